@@ -271,6 +271,18 @@ export interface BenchmarkPoint extends Figures {
   shards: number;
   replicas: number;
   errors: number;
+  /** Only in a result that compares loads. */
+  loads?: LoadFigures[];
+}
+
+/** One load at one size. */
+export interface LoadFigures {
+  load: string;
+  distribution: string;
+  requests_per_second: number;
+  cpu_per_request_us: number;
+  busiest_node_cpu_per_request_us: number;
+  errors: number;
 }
 
 export interface ClusterEvent {

@@ -4,6 +4,7 @@ import { CartesianGrid, Legend, Line, LineChart, ResponsiveContainer, Tooltip, X
 import type { Benchmark, Figures } from "./api";
 import { brief, count, some } from "./format";
 import { usePolled } from "./live";
+import { LoadCharts, LoadTables } from "./loads";
 import { Tip } from "./tip";
 
 const EVERY_MS = 10_000;
@@ -37,14 +38,21 @@ interface Other {
   points: Figures[];
 }
 
-/** What a run can be compared with: its reference, and all other runs. */
+function comparesLoads(result: Benchmark): boolean {
+  return result.points.some((point) => point.loads !== undefined);
+}
+
+/** What a run by number of nodes can be compared with: its reference, and all other such runs. */
 export function othersOf(results: Benchmark[], shown: Benchmark): Other[] {
-  const runs = results.filter((result) => result !== shown);
+  if (comparesLoads(shown)) {
+    return [];
+  }
+  const runs = results.filter((result) => result !== shown && !comparesLoads(result));
   const others = runs.map((result) => ({ name: `run of ${dateOf(result)}`, points: result.points }));
   return shown.reference ? [shown.reference, ...others] : others;
 }
 
-function Results({ results }: { results: Benchmark[] }) {
+export function Results({ results }: { results: Benchmark[] }) {
   const [at, setAt] = useState(0);
   const [against, setAgainst] = useState("");
   const shown = results[at] ?? results[0];
@@ -53,14 +61,21 @@ function Results({ results }: { results: Benchmark[] }) {
   }
   const others = othersOf(results, shown);
   const other = others.find((other) => other.name === against);
+  const isByLoad = comparesLoads(shown);
   return (
     <>
       <section className="lead">
         <h1>{shown.title}</h1>
-        <p className="quiet">{dateOf(shown)}, operations per second by number of nodes</p>
+        <p className="quiet">
+          {dateOf(shown)}, {isByLoad ? "requests per second by nodes:shards" : "operations per second by number of nodes"}
+        </p>
       </section>
       <section aria-label="Chart">
-        <Chart rows={rowsOf(shown.points, other?.points ?? [])} other={other?.name} />
+        {isByLoad ? (
+          <LoadCharts points={shown.points} />
+        ) : (
+          <Chart rows={rowsOf(shown.points, other?.points ?? [])} other={other?.name} />
+        )}
         <p className="caption">{shown.caption}</p>
         {shown.notes.map((note) => (
           <p key={note} className="quiet">
@@ -87,7 +102,7 @@ function Results({ results }: { results: Benchmark[] }) {
           )}
         </div>
       </section>
-      <Table shown={shown} />
+      {isByLoad ? <LoadTables points={shown.points} /> : <Table shown={shown} />}
     </>
   );
 }

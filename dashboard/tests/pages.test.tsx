@@ -1,6 +1,6 @@
 import { renderToStaticMarkup } from "react-dom/server";
 import { expect, test } from "vitest";
-import { othersOf, rowsOf } from "../src/benchmarks";
+import { Results, othersOf, rowsOf } from "../src/benchmarks";
 import { ClusterPage } from "../src/cluster";
 import { drawAll, type Box } from "../src/edges";
 import { bytes, duration, latency } from "../src/format";
@@ -126,6 +126,22 @@ test("a chart has the numbers of its file", () => {
     expect(rows[1]?.shown).toBe(newest.points[1]);
     expect(rows[1]?.other?.reads_per_second).toBe(42000);
   }
+});
+
+test("a run that compares loads shows the mean of each load and size", () => {
+  const plain = sampleBenchmarks[0]!;
+  const point = (shards: number, rate: number) => {
+    const cpu = { cpu_per_request_us: 30, busiest_node_cpu_per_request_us: 12.5 };
+    const loads = [{ load: "mget-10", distribution: "zipf", requests_per_second: rate, errors: 0, ...cpu }];
+    return { ...plain.points[1]!, shards, loads };
+  };
+  const byLoad = { ...plain, measured_at: 1, points: [point(1, 9000), point(3, 4700), point(1, 11_000)] };
+  const page = renderToStaticMarkup(<Results results={[byLoad, plain]} />);
+  for (const text of ["mget-10", "zipf keys", ">3:1<", ">3:3<", "10,000", "4,700", "30.0 (12.5) µs"]) {
+    expect(page).toContain(text);
+  }
+  expect(page).not.toContain("Compare with");
+  expect(othersOf([byLoad, plain], plain)).toEqual([plain.reference]);
 });
 
 test("a job in a list is the same job by itself", () => {

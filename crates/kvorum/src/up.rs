@@ -115,22 +115,27 @@ pub(crate) struct Options {
     /// More arguments of each node
     #[arg(skip)]
     node_arguments: Vec<String>,
+    /// The binary that the nodes run, if not this one
+    #[arg(skip)]
+    program: Option<PathBuf>,
     /// Say nothing
     #[arg(skip)]
     quiet: bool,
 }
 
 impl Options {
-    /// Nodes that are measured, each with one thread and primary of one shard, and no router.
+    /// Nodes that are measured, each with one thread, and no router.
     pub(crate) fn measured(
         nodes: u16,
+        shards: u16,
         dir: PathBuf,
         port: u16,
+        program: Option<PathBuf>,
         node_arguments: Vec<String>,
     ) -> Self {
         Self {
             nodes,
-            shards: Some(Shards::Count(nodes)),
+            shards: Some(Shards::Count(shards)),
             replicas: None,
             keys: None,
             dir,
@@ -144,6 +149,7 @@ impl Options {
             journal_every: None,
             hold_upgrade: false,
             node_arguments,
+            program,
             quiet: true,
         }
     }
@@ -336,9 +342,12 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Of processes that are not started yet.
     pub(crate) fn new(options: Options) -> Result<Self, String> {
-        let program = std::env::current_exe().map_err(|error| {
-            format!("cannot find the kvorum executable to start the nodes: {error}")
-        })?;
+        let program = options.program.clone();
+        let program = program
+            .map_or_else(std::env::current_exe, Ok)
+            .map_err(|error| {
+                format!("cannot find the kvorum executable to start the nodes: {error}")
+            })?;
         make_dir(&options.dir)
             .map_err(|error| format!("cannot make {}: {error}", options.dir.display()))?;
         if let Some(certificates) = options.certificates() {

@@ -1,6 +1,7 @@
 //! One client: takes requests as they become due, sends them, waits for the replies, follows redirects.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::once;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use kvorum_client::{Link, Retry};
 use kvorum_resp::request::put_words;
 use tokio::time::{sleep, sleep_until};
 
+use super::load::Request;
 use super::run::Shared;
 use super::tally::Class;
 use crate::login::LoginFlags;
@@ -29,7 +31,8 @@ const NULL: &[u8] = b"$-1\r\n";
 #[derive(Clone, Copy, Debug)]
 struct Job {
     due: Instant,
-    class: Class,
+    request: Request,
+    /// The first key. Further keys are drawn when the request is sent.
     key: u64,
 }
 
@@ -106,7 +109,7 @@ impl Client {
     fn pipeline(&self) -> usize {
         match self.source {
             Source::Fill { .. } => FILL_PIPELINE,
-            _ => self.shared.options.pipeline as usize,
+            _ => self.shared.options.depth() as usize,
         }
     }
 
@@ -128,10 +131,9 @@ impl Client {
         while self.queue.len() < 4 * FILL_PIPELINE && *next < keys.count() {
             if keys.has(*next) {
                 let due = Instant::now();
-                let class = Class::Write;
                 self.queue.push_back(Job {
                     due,
-                    class,
+                    request: Request::Set,
                     key: *next,
                 });
             }
@@ -177,13 +179,14 @@ impl Client {
     }
 
     fn job(&mut self, due: Instant) -> Job {
-        let class = if self.prng.below(100) < u64::from(self.shared.options.reads) {
-            Class::Read
-        } else {
-            Class::Write
+        let options = &self.shared.options;
+        let request = match options.load {
+            Some(load) => load.request,
+            None if self.prng.below(100) < u64::from(options.reads) => Request::Get,
+            None => Request::Set,
         };
         let key = self.draw_key();
-        Job { due, class, key }
+        Job { due, request, key }
     }
 
     fn draw_key(&mut self) -> u64 {
@@ -242,13 +245,13 @@ impl Client {
         }
         self.out.clear();
         for job in &batch {
-            put_request(&self.shared, *job, &mut self.out);
+            put_request(&self.shared, *job, &mut self.prng, &mut self.out);
         }
         if let Ended::Broke(answered) = self.exchange(server, &batch).await {
             self.leave(server);
             for job in &batch[answered..] {
                 // A read, and a write that says the same twice, may be sent again; another one is lost.
-                if job.class == Class::Read || self.is_filling() {
+                if job.request.class() == Class::Read || self.is_filling() {
                     self.queue.push_back(*job);
                 } else {
                     self.shared.tally.borrow_mut().failed("LOST");
@@ -321,12 +324,43 @@ pub(crate) async fn ask_once(
     Ok(link.ask(words).await?)
 }
 
-fn put_request(shared: &Shared, job: Job, out: &mut Vec<u8>) {
-    let mut key = Vec::with_capacity(shared.options.key_size as usize);
-    shared.keys.put(job.key, &mut key);
-    match job.class {
-        Class::Read => put_words(out, &[b"GET", &key]),
-        Class::Write => put_words(out, &[b"SET", &key, &shared.value]),
+fn put_request(shared: &Shared, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {
+    let key_bytes = shared.options.key_size as usize;
+    let count = job.request.key_count() as usize;
+    let mut names = Vec::with_capacity(key_bytes * count);
+    shared.keys.put(job.key, &mut names);
+    // A key with a large number is longer than `key_bytes`.
+    let mut ends = Vec::new();
+    for _ in 1..count {
+        ends.push(names.len());
+        shared.keys.put(shared.keys.draw(prng), &mut names);
+    }
+    let mut start = 0;
+    let keys = (ends.into_iter().chain([names.len()]))
+        .map(|end| &names[std::mem::replace(&mut start, end)..end]);
+    let value = &*shared.value;
+    let words: Vec<&[u8]> = match job.request {
+        Request::Get => return put_words(out, &[b"GET", &names]),
+        Request::Set => return put_words(out, &[b"SET", &names, value]),
+        Request::Mget(_) => once(&b"MGET"[..]).chain(keys).collect(),
+        Request::Mset(_) => (once(&b"MSET"[..]).chain(keys.flat_map(|key| [key, value]))).collect(),
+        Request::Script => {
+            let call: [&[u8]; 3] = [b"EVALSHA", &shared.script_sha, b"2"];
+            call.into_iter().chain(keys).chain([value]).collect()
+        }
+    };
+    put_words(out, &words);
+}
+
+/// Whether a read found no value for one of its keys.
+fn is_miss(request: Request, reply: &[u8]) -> bool {
+    match request {
+        Request::Get => reply == NULL,
+        // The search for one byte is much faster, and the benchmark's own values have no minus sign.
+        Request::Mget(_) => {
+            reply.contains(&b'-') && reply.windows(NULL.len()).any(|part| part == NULL)
+        }
+        Request::Set | Request::Mset(_) | Request::Script => false,
     }
 }
 
@@ -358,13 +392,13 @@ fn settle(shared: &Shared, job: Job, reply: &[u8]) -> Settled {
         tally.failed(text);
         return Settled::Over;
     }
-    if job.class == Class::Read && reply == NULL {
+    if is_miss(job.request, reply) {
         tally.missed();
     }
     let now = Instant::now();
     // With thousands of clients what is on its way at the end would be much of a short measurement.
     if shared.options.warm_up.is_zero() || now <= shared.end.get() {
-        tally.answered(job.class, job.due, now);
+        tally.answered(job.request.class(), job.due, now);
     }
     Settled::Over
 }

@@ -1,12 +1,13 @@
 //! Which key is asked for next.
 
+use std::fmt;
 use std::io::Write;
 use std::ops::RangeInclusive;
 
 use clap::ValueEnum;
 use kvorum_base::Prng;
 use kvorum_base::slot::slot_of;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::RunOptions;
 
@@ -14,13 +15,22 @@ use super::RunOptions;
 const ZIPF_EXPONENT: f64 = 0.99;
 
 /// How often each key is asked for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Distribution {
     /// Every key is equally likely
     Uniform,
     /// The n-th key is n^0.99 times less likely than the first
     Zipf,
+}
+
+impl fmt::Display for Distribution {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::Uniform => "uniform",
+            Self::Zipf => "zipf",
+        })
+    }
 }
 
 /// All keys of a run, and how they are drawn.

@@ -12,6 +12,7 @@
 
 mod client;
 mod keys;
+mod load;
 mod processor;
 mod report;
 mod run;
@@ -26,6 +27,8 @@ use clap::{Args, Subcommand, value_parser};
 use kvorum_server::control::discovery::ports::client_address;
 
 use self::keys::Distribution;
+use self::load::Load;
+use self::tally::Class;
 use crate::login::LoginFlags;
 
 #[derive(Args)]
@@ -40,10 +43,10 @@ enum Command {
     Run(Box<RunOptions>),
     /// Start clusters of several sizes on this machine and measure each one
     ///
-    /// At each size, all connections first read and then write. The command writes a file for the
-    /// dashboard, a chart and a table. The nodes share the machine with each other and with the
-    /// clients. With --cpu-per-node, each node gets the same share of a processor at every size,
-    /// which shows how a cluster scales.
+    /// At each size, all connections first read and then write, or send each of --loads in turn.
+    /// The command writes a file for the dashboard, a chart and a table. The nodes share the
+    /// machine with each other and with the clients. With --cpu-per-node, each node gets the same
+    /// share of a processor at every size, which shows how a cluster scales.
     Scale(scale::ScaleOptions),
     /// Redraw the chart of a `bench scale` result, and print its table
     Chart(scale::ChartOptions),
@@ -83,6 +86,10 @@ pub(crate) struct RunOptions {
     /// Percentage of requests that are reads (GET); the rest are writes (SET)
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = value_parser!(u32).range(0..=100))]
     reads: u32,
+    /// Send only one kind of request: get, set, mget-N or mset-N with N keys, or script, which
+    /// copies one key to another. Append -pN for pipelines of N requests, as in get-p16
+    #[arg(long, value_name = "LOAD", conflicts_with = "reads")]
+    load: Option<Load>,
     /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = value_parser!(u64).range(1..))]
     keys: u64,
@@ -122,6 +129,21 @@ pub(crate) struct RunOptions {
     servers: Vec<u32>,
 }
 
+impl RunOptions {
+    /// The number of requests in a pipeline.
+    fn depth(&self) -> u32 {
+        (self.load.and_then(|load| load.pipeline)).unwrap_or(self.pipeline)
+    }
+
+    fn reads_percent(&self) -> u32 {
+        match self.load.map(|load| load.request.class()) {
+            None => self.reads,
+            Some(Class::Read) => 100,
+            Some(Class::Write) => 0,
+        }
+    }
+}
+
 fn slots(text: &str) -> Result<RangeInclusive<u16>, String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.parse::<u16>(), last.parse::<u16>()) {
@@ -134,6 +156,9 @@ fn slots(text: &str) -> Result<RangeInclusive<u16>, String> {
 pub(crate) fn run(options: Options) -> Result<(), String> {
     match options.command {
         Command::Run(mut options) => {
+            if let Some(load) = options.load.filter(|_| options.cluster) {
+                load.check_for_cluster_client("leave out --cluster, and name one-Redis ports")?;
+            }
             options.tls.install(kvorum_tls::Role::Tool, None)?;
             for address in &mut options.address {
                 *address = client_address(address)?;

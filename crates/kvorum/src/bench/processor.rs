@@ -6,12 +6,12 @@ use std::fs;
 const SECONDS_PER_TICK: f64 = 0.01;
 
 /// Processor time that was spent, in seconds.
-#[derive(Clone, Copy, Default, PartialEq, Debug)]
+#[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct Spent {
     /// By this process.
     pub(crate) own: f64,
-    /// By the servers, where their processes are known.
-    pub(crate) servers: f64,
+    /// By each server whose process is known.
+    pub(crate) servers: Vec<f64>,
 }
 
 impl Spent {
@@ -19,18 +19,19 @@ impl Spent {
     pub(crate) fn now(servers: &[u32]) -> Self {
         let of =
             |process: &str| seconds(&fs::read_to_string(format!("/proc/{process}/stat")).ok()?);
-        let servers = servers.iter().filter_map(|id| of(&id.to_string()));
+        let servers = servers.iter().map(|id| of(&id.to_string()));
         Self {
             own: of("self").unwrap_or_default(),
-            servers: servers.sum(),
+            servers: servers.map(Option::unwrap_or_default).collect(),
         }
     }
 
     /// What was spent since then.
-    pub(crate) fn since(self, before: Self) -> Self {
+    pub(crate) fn since(self, before: &Self) -> Self {
+        let servers = self.servers.iter().zip(&before.servers);
         Self {
             own: self.own - before.own,
-            servers: self.servers - before.servers,
+            servers: servers.map(|(now, then)| (now - then).max(0.0)).collect(),
         }
     }
 }

@@ -20,6 +20,8 @@ struct Measured<'a> {
     /// Requests a second that were due; nothing: closed loop.
     rate: Option<u32>,
     reads_percent: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    load: Option<String>,
     keys: u64,
     key_bytes: u32,
     value_bytes: u32,
@@ -72,9 +74,10 @@ pub(crate) fn print(options: &RunOptions, totals: &Totals) -> Result<(), String>
         addresses: &options.address,
         is_cluster_client: options.cluster,
         clients: options.clients,
-        pipeline: options.pipeline,
+        pipeline: options.depth(),
         rate: options.rate,
-        reads_percent: options.reads,
+        reads_percent: options.reads_percent(),
+        load: options.load.map(|load| load.to_string()),
         keys: options.keys,
         key_bytes: options.key_size,
         value_bytes: options.value_size,
@@ -107,10 +110,11 @@ fn table(options: &RunOptions, totals: &Totals) {
         Some(rate) => format!("open loop, {rate} requests/s due"),
         None => "closed loop".to_owned(),
     };
+    let load = (options.load).map_or(String::new(), |load| format!("{load}, "));
     println!(
-        "{kind}, {}, pipeline {}, {} of {}, values of {}",
+        "{load}{kind}, {}, pipeline {}, {} of {}, values of {}",
         counted(options.clients, "clients"),
-        options.pipeline,
+        options.depth(),
         counted(options.keys, "keys"),
         counted(options.key_size, "bytes"),
         counted(options.value_size, "bytes")

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use super::RunOptions;
 use super::client::{Client, Source, ask_once};
 use super::keys::Keys;
+use super::load::{Request, SCRIPT};
 use super::processor::Spent;
 use super::report;
 use super::tally::{Tally, Totals};
@@ -32,6 +33,8 @@ pub(crate) struct Shared {
     pub(crate) options: RunOptions,
     pub(crate) keys: Keys,
     pub(crate) value: Vec<u8>,
+    /// The hash by which the servers know the script; empty for other loads.
+    pub(crate) script_sha: Vec<u8>,
     pub(crate) places: RefCell<Places>,
     pub(crate) tally: RefCell<Tally>,
     pub(crate) end: Cell<Instant>,
@@ -66,8 +69,13 @@ pub(super) fn measure(options: &RunOptions) -> Result<Totals, String> {
             "the system allows {room} connections of this process: raise ulimit -n, or use fewer --clients"
         ));
     }
+    let script_sha = match options.load.map(|load| load.request) {
+        Some(Request::Script) => runtime.block_on(load_script(options))?,
+        _ => Vec::new(),
+    };
     let now = Instant::now();
     let shared = Rc::new(Shared {
+        script_sha,
         value: vec![b'x'; options.value_size as usize],
         places: RefCell::new(Places::new(&options.address)),
         tally: RefCell::new(Tally::new(now)),
@@ -85,6 +93,21 @@ pub(super) fn measure(options: &RunOptions) -> Result<Totals, String> {
         }
         load(&shared).await
     })
+}
+
+/// Loads the script at every named server, and returns its hash.
+async fn load_script(options: &RunOptions) -> Result<Vec<u8>, String> {
+    let mut sha = Vec::new();
+    for address in &options.address {
+        let words: [&[u8]; 3] = [b"SCRIPT", b"LOAD", SCRIPT.as_bytes()];
+        let reply = ask_once(address, &options.login, &words).await?;
+        let Some(line) = reply.strip_prefix(b"$40\r\n") else {
+            let reply = String::from_utf8_lossy(reply.trim_ascii_end());
+            return Err(format!("{address} refused the script: {reply}"));
+        };
+        sha = line.trim_ascii_end().to_vec();
+    }
+    Ok(sha)
 }
 
 /// Asks the named servers, until one answers, who serves what.
@@ -179,10 +202,10 @@ async fn load(shared: &Rc<Shared>) -> Result<Totals, String> {
     let before = Spent::now(&options.servers);
     let spent = async {
         tokio::time::sleep_until(shared.end.get().into()).await;
-        Spent::now(&options.servers).since(before)
+        Spent::now(&options.servers).since(&before)
     };
     let ((), spent) = tokio::join!(watch(shared, clients), spent);
-    let is_written = options.reads < 100;
+    let is_written = options.reads_percent() < 100;
     let tally = shared.tally.replace(Tally::new(begin));
     let mut totals = tally.close(Instant::now().min(shared.end.get()), is_written);
     totals.spent = spent;

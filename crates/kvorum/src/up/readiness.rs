@@ -4,8 +4,6 @@
 //! never serves, and is not waited for. A node that joined later is not started here, and matters only if a
 //! shard has no primary without it. Nor is a replica waited for that loads while its shard has a primary.
 
-use kvorum_node::LEVEL_MAX;
-
 use crate::ctl::MANAGER;
 use crate::ctl::survey::Survey;
 use crate::ctl::upgrade::keeps_way_back;
@@ -50,7 +48,8 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
         return Err(waiting(format!("shard {shard} has no primary")));
     }
     if notes.is_empty() && survey.members.len() == own.len() && is_level_rising(&survey) {
-        return Err(format!("not all shards are at level {LEVEL_MAX} yet"));
+        let level = level_max(&survey);
+        return Err(format!("not all shards are at level {level} yet"));
     }
     let best = survey.running().min_by_key(|status| !status.ready);
     let best = best.ok_or_else(|| waiting("no node answers".to_owned()))?;
@@ -62,6 +61,12 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     })
 }
 
+/// The highest level of the nodes' binary, which under `bench scale --kvorum` is not the running one.
+fn level_max(survey: &Survey) -> u32 {
+    let levels = survey.statuses().map(|status| status.level_max);
+    levels.max().unwrap_or(0)
+}
+
 /// A new cluster begins at the first level, where scripts reach only one shard. The level only rises
 /// while every group has a primary, and no upgrade is held.
 fn is_level_rising(survey: &Survey) -> bool {
@@ -69,7 +74,7 @@ fn is_level_rising(survey: &Survey) -> bool {
     let levels: Option<Vec<u32>> = groups
         .map(|(_, group)| Some(group.primary()?.level))
         .collect();
-    levels.is_some_and(|levels| levels.iter().any(|level| *level < u32::from(LEVEL_MAX)))
+    levels.is_some_and(|levels| levels.iter().any(|level| *level < level_max(survey)))
         && !keeps_way_back(survey)
 }
 

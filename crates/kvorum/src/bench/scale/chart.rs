@@ -1,8 +1,9 @@
 //! The chart of a result as an image (SVG): what was measured on the left, the reference on the right,
-//! each with a scale of its own.
+//! each with a scale of its own. A comparison of loads has a bar chart for each load instead.
 
 use std::fmt::Write as _;
 
+use super::loads::{Comparison, Row as LoadRow, distinct};
 use super::result::{Point, ReferencePoint, ScaleResult};
 
 /// The lines: name and colour.
@@ -16,12 +17,20 @@ const FAINT: &str = "#7f8c8d";
 const GRID: &str = "#e5e8eb";
 
 const WIDTH: f64 = 1000.0;
-const HEIGHT: f64 = 520.0;
+const CAPTION_HEIGHT: f64 = 60.0;
 /// From the top of the image to that of the panels, and to their lower end.
 const TOP: f64 = 110.0;
 const BOTTOM: f64 = 420.0;
 /// Characters of a caption that fit one line.
 const CAPTION_CHARS: usize = 150;
+
+/// Bar charts side by side.
+const BAR_COLUMNS: usize = 3;
+/// The height of a bar, and the room between the bars of two sizes.
+const BAR: f64 = 14.0;
+const BAR_GAP: f64 = 6.0;
+/// The length of a load's longest bar.
+const BAR_LENGTH: f64 = 190.0;
 
 /// A size and its three figures, in the order of [`LINES`].
 type Row = (u16, [f64; 3]);
@@ -55,21 +64,70 @@ struct Panel<'a> {
 
 /// The image.
 pub(crate) fn draw(result: &ScaleResult) -> String {
+    let mut body = String::new();
+    let bottom = match Comparison::of(&result.points) {
+        Some(comparison) => draw_loads(&mut body, &comparison),
+        None => draw_panels(&mut body, result),
+    };
+    let height = bottom + CAPTION_HEIGHT;
     let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" \
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" \
          font-family=\"system-ui, 'Segoe UI', Helvetica, Arial, sans-serif\">\n\
-         <title>{0}</title>\n<rect width=\"{WIDTH}\" height=\"{HEIGHT}\" fill=\"#ffffff\"/>\n",
+         <title>{0}</title>\n<rect width=\"{WIDTH}\" height=\"{height}\" fill=\"#ffffff\"/>\n",
         escaped(&result.title)
     );
-    text(
-        &mut svg,
-        (WIDTH / 2.0, 34.0),
-        "middle",
-        21,
-        TEXT,
-        &result.title,
-    );
-    legend(&mut svg);
+    let top = (WIDTH / 2.0, 34.0);
+    text(&mut svg, top, "middle", 21, TEXT, &result.title);
+    svg.push_str(&body);
+    for (number, line) in wrapped(&result.caption).iter().enumerate() {
+        let place = (WIDTH / 2.0, bottom + 22.0 + 17.0 * number as f64);
+        text(&mut svg, place, "middle", 12, FAINT, line);
+    }
+    svg.push_str("</svg>\n");
+    svg
+}
+
+/// Draws a bar chart for each load, each with its own scale. Returns their lower edge.
+fn draw_loads(svg: &mut String, comparison: &Comparison<'_>) -> f64 {
+    let rows = &comparison.rows;
+    let distributions = distinct(rows.iter().map(|row| row.distribution));
+    let names = distributions.iter().map(|name| format!("{name} keys"));
+    legend(svg, &names.collect::<Vec<_>>());
+    let unit = "requests a second, by nodes:shards";
+    text(svg, (WIDTH / 2.0, 84.0), "middle", 12, FAINT, unit);
+    let size_height = BAR * distributions.len() as f64 + BAR_GAP;
+    let chart_height = size_height * comparison.sizes.len() as f64 + 40.0;
+    let loads = distinct(rows.iter().map(|row| row.load));
+    for (number, load) in loads.iter().enumerate() {
+        let left = 70.0 + 320.0 * (number % BAR_COLUMNS) as f64;
+        let top = TOP + 16.0 + chart_height * (number / BAR_COLUMNS) as f64;
+        text(svg, (left, top - 8.0), "start", 13, TEXT, load);
+        let rows: Vec<&LoadRow<'_>> = rows.iter().filter(|row| row.load == *load).collect();
+        let cells = rows.iter().flat_map(|row| &row.cells);
+        let highest = cells.fold(1.0, |most, cell| cell.requests_per_second.max(most));
+        for (index, size) in comparison.sizes.iter().enumerate() {
+            let top = top + size_height * index as f64;
+            let label = (left - 8.0, top + (size_height - BAR_GAP) / 2.0 + 4.0);
+            text(svg, label, "end", 12, FAINT, &size.to_string());
+            for (place, (row, (_, colour))) in rows.iter().zip(LINES).enumerate() {
+                let rate = row.cells[index].requests_per_second;
+                let (y, length) = (top + BAR * place as f64, BAR_LENGTH * rate / highest);
+                let _ = writeln!(
+                    svg,
+                    "<rect x=\"{left}\" y=\"{y}\" width=\"{length:.1}\" height=\"{}\" fill=\"{colour}\"/>",
+                    BAR - 1.0
+                );
+                let end = (left + length + 5.0, y + 11.0);
+                text(svg, end, "start", 11, TEXT, &format!("{rate:.0}"));
+            }
+        }
+    }
+    TOP - 16.0 + chart_height * loads.len().div_ceil(BAR_COLUMNS) as f64
+}
+
+/// Draws the measured lines beside the reference. Returns their lower edge.
+fn draw_panels(svg: &mut String, result: &ScaleResult) -> f64 {
+    legend(svg, &LINES.map(|(name, _)| format!("{name}/s")));
     let panels = [
         Panel {
             left: 70.0,
@@ -87,14 +145,9 @@ pub(crate) fn draw(result: &ScaleResult) -> String {
         },
     ];
     for panel in &panels {
-        panel.draw(&mut svg);
+        panel.draw(svg);
     }
-    for (number, line) in wrapped(&result.caption).iter().enumerate() {
-        let place = (WIDTH / 2.0, 482.0 + 17.0 * number as f64);
-        text(&mut svg, place, "middle", 12, FAINT, line);
-    }
-    svg.push_str("</svg>\n");
-    svg
+    BOTTOM + 40.0
 }
 
 impl Panel<'_> {
@@ -175,21 +228,15 @@ impl Panel<'_> {
     }
 }
 
-fn legend(svg: &mut String) {
-    for (place, (name, colour)) in LINES.iter().enumerate() {
-        let x = WIDTH / 2.0 - 210.0 + 150.0 * place as f64;
+/// The names take the colours of [`LINES`] in order.
+fn legend(svg: &mut String, names: &[String]) {
+    for (place, (name, (_, colour))) in names.iter().zip(LINES).enumerate() {
+        let x = WIDTH / 2.0 - 70.0 * names.len() as f64 + 150.0 * place as f64;
         let _ = writeln!(
             svg,
             "<rect x=\"{x}\" y=\"54\" width=\"22\" height=\"4\" rx=\"2\" fill=\"{colour}\"/>"
         );
-        text(
-            svg,
-            (x + 30.0, 61.0),
-            "start",
-            13,
-            TEXT,
-            &format!("{name}/s"),
-        );
+        text(svg, (x + 30.0, 61.0), "start", 13, TEXT, name);
     }
 }
 
@@ -263,6 +310,18 @@ mod tests {
                 step_for(highest)
             );
         }
+    }
+
+    #[test]
+    fn each_load_has_a_bar_for_each_size() {
+        let mut result = sample();
+        result.points = crate::bench::scale::loads::tests::points();
+        let svg = draw(&result);
+        assert_eq!(svg.matches("height=\"13\"").count(), 2 * 3);
+        for label in [">script<", ">3:1<", ">9:9<", ">4000<", ">zipf keys<"] {
+            assert!(svg.contains(label), "{label}");
+        }
+        assert!(!svg.contains("<polyline") && !svg.contains("NaN"));
     }
 
     #[test]

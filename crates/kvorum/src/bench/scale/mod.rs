@@ -1,8 +1,8 @@
 //! `kvorum bench scale`: how much clusters of several sizes do, all on this machine.
 //!
-//! For each size a new cluster is started, one shard for each node, so that each is primary of one. Then all
-//! connections read, and after that all write; each belongs to one node and asks for keys that it serves.
-//! So there are as many connections as were asked for, at every size.
+//! For each size a new cluster is started, by default with one shard for each node, so that each is primary
+//! of one. Then the clients send each load in turn: by default GET, and after that SET. Each client belongs
+//! to one node. At a cluster port it asks only for keys that its node serves, at a one-Redis port for any.
 //!
 //! On one machine more nodes share the same processors, and do not do more. What can be seen so is what a
 //! request costs. With a slice for each node ([`slices`]) every node has as much as it would have at any
@@ -10,21 +10,28 @@
 //! processor is ten times slower in everything, so its election timeout is ten times as long.
 
 pub(super) mod chart;
+mod loads;
+mod options;
 pub(super) mod result;
 mod slices;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::{Args, value_parser};
+use clap::Args;
+use kvorum_server::config::REDIS_PORT_OFFSET;
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::{NodeStatus, ProcessStatus};
 
-use self::result::{Point, ScaleResult, Settings};
+use self::loads::{Comparison, distinct};
+pub(crate) use self::options::ScaleOptions;
+use self::options::Size;
+use self::result::{LoadPoint, Point, ScaleResult, Settings};
 use self::slices::{Slice, Slices};
 use super::keys::Distribution;
+use super::load::Load;
 use super::run::measure;
-use super::tally::Totals;
+use super::tally::{Class, Totals};
 use super::{RunOptions, write};
 use crate::shards::REPLICAS_DEFAULT;
 use crate::up::{self, Cluster};
@@ -43,63 +50,13 @@ const LOOK: Duration = Duration::from_millis(100);
 /// How often a node is asked what it has counted. Under load it may be slow to answer.
 const ASKED_MAX: u32 = 10;
 
-#[derive(Args, Clone)]
-pub(crate) struct ScaleOptions {
-    /// Cluster sizes to measure, in nodes
-    #[arg(
-        long, value_name = "N,...", value_delimiter = ',', default_value = "1,3,5,10",
-        value_parser = value_parser!(u16).range(1..=49)
-    )]
-    nodes: Vec<u16>,
-    /// Number of concurrent clients
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 5000,
-        value_parser = value_parser!(u32).range(1..=50_000)
-    )]
-    clients: u32,
-    /// Number of requests that a client sends before it waits for replies
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..=10_000))]
-    pipeline: u32,
-    /// Duration of the read phase and of the write phase at each size, in seconds
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
-    seconds: u32,
-    /// Number of distinct keys
-    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = value_parser!(u64).range(1000..))]
-    keys: u64,
-    /// Size of a value, in bytes
-    #[arg(
-        long,
-        value_name = "SIZE",
-        default_value_t = 100,
-        value_parser = super::size::<1, 1_048_576>
-    )]
-    value_size: u32,
-    /// Limit each node to this share of a processor, at most 1. Uses a control group and needs root
-    #[arg(long, value_name = "PART", value_parser = part)]
-    cpu_per_node: Option<f64>,
-    /// Directory for the result file, the chart and the nodes' temporary data
-    #[arg(long, value_name = "DIR", default_value = "./kvorum-bench")]
-    out: PathBuf,
-    /// Node i (from 1) uses the ports PORT + i, + 50 + i, + 100 + i and + 200 + i
-    #[arg(long, value_name = "PORT", default_value_t = 17000)]
-    port: u16,
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-}
-
-fn part(text: &str) -> Result<f64, String> {
-    match text.parse::<f64>() {
-        Ok(part) if (0.01..=1.0).contains(&part) => Ok(part),
-        _ => Err("give a share of one processor, from 0.01 to 1".into()),
-    }
-}
-
 /// Measures all sizes; prints and writes the result.
 pub(super) fn run(options: &ScaleOptions) -> Result<(), String> {
-    let mut notes = Vec::new();
+    options.check()?;
+    let binary = options.kvorum.iter().map(|path| path.display());
+    let mut notes: Vec<_> = binary
+        .map(|path| format!("The nodes run {path}."))
+        .collect();
     let slice = permitted_slice(options).unwrap_or_else(|refusal| {
         notes.push(format!(
             "The benchmark cannot limit each node's processor time, so the nodes share the \
@@ -112,7 +69,9 @@ pub(super) fn run(options: &ScaleOptions) -> Result<(), String> {
         eprintln!("{note}");
     }
     let settings = Settings {
-        clients: options.clients,
+        clients: options.clients_at(options.nodes_max()),
+        clients_per_node: options.clients_per_node,
+        one_redis: options.one_redis,
         pipeline: options.pipeline,
         seconds: options.seconds,
         keys: options.keys,
@@ -122,8 +81,8 @@ pub(super) fn run(options: &ScaleOptions) -> Result<(), String> {
         slice,
     };
     let mut points = Vec::new();
-    for nodes in &options.nodes {
-        points.push(measure_size(options, &settings, *nodes)?);
+    for size in &options.nodes {
+        points.push(measure_size(options, &settings, *size)?);
     }
     let result = ScaleResult::new(settings, notes, points);
     let json = result.to_json()?;
@@ -147,15 +106,15 @@ fn permitted_slice(options: &ScaleOptions) -> Result<Option<Slice>, String> {
     let Some(part) = options.cpu_per_node else {
         return Ok(None);
     };
-    let slice = Slice::of(part);
+    let slice = Slice::of(part, options.cpu_period_ms * 1000);
     Slices::new()?.make("kvorum-bench-trial", slice)?;
     Ok(Some(slice))
 }
 
 /// A warning, if the machine cannot give all slices and the clients theirs.
 fn overbooked(options: &ScaleOptions, slice: Option<Slice>) -> Option<String> {
-    let most = options.nodes.iter().max()?;
-    let wanted = f64::from(*most) * slice?.processors;
+    let most = options.nodes_max();
+    let wanted = f64::from(most) * slice?.processors;
     let processors = std::thread::available_parallelism().map_or(0, usize::from);
     (wanted + 1.0 > processors as f64).then(|| {
         format!(
@@ -171,8 +130,9 @@ fn election_ms(slice: Option<Slice>) -> u64 {
 }
 
 /// One size: a new cluster, which is gone afterwards.
-fn measure_size(options: &ScaleOptions, settings: &Settings, nodes: u16) -> Result<Point, String> {
-    eprintln!("nodes: {nodes}");
+fn measure_size(options: &ScaleOptions, settings: &Settings, size: Size) -> Result<Point, String> {
+    let Size { nodes, shards } = size;
+    eprintln!("nodes: {nodes}, shards: {shards}");
     let runtime = crate::runtime()?;
     let dir = options
         .out
@@ -187,38 +147,49 @@ fn measure_size(options: &ScaleOptions, settings: &Settings, nodes: u16) -> Resu
     let arguments = arguments
         .into_iter()
         .flat_map(|(name, value)| [name.to_owned(), value]);
-    let cluster = up::Options::measured(nodes, dir.clone(), options.port, arguments.collect());
+    let cluster = up::Options::measured(
+        nodes,
+        shards,
+        dir.clone(),
+        options.port,
+        options.kvorum.clone(),
+        arguments.collect(),
+    );
     up::check(&cluster)?;
     let mut cluster = Cluster::new(cluster)?;
     // They can only be removed when the nodes have ended.
     let mut slices = settings.slice.map(|_| Slices::new()).transpose()?;
     let point = runtime
         .block_on(cluster.begin())
-        .and_then(|_| load(settings, &cluster, slices.as_mut()));
+        .and_then(|_| prepare(settings, size, &cluster, slices.as_mut()))
+        .and_then(|filled| measure_loads(options, size, &cluster, filled));
     runtime.block_on(cluster.stop());
     drop(slices);
     let _ = std::fs::remove_dir_all(&dir);
     point
 }
 
-/// Fills, reads and writes.
-fn load(
+/// Writes every key, and then limits the nodes. Returns the options of a cluster client.
+fn prepare(
     settings: &Settings,
+    size: Size,
     cluster: &Cluster,
     slices: Option<&mut Slices>,
-) -> Result<Point, String> {
+) -> Result<RunOptions, String> {
     let nodes = cluster.running();
     let http: Vec<&str> = nodes.iter().map(|(_, _, http)| &**http).collect();
-    wait_for_home(&http);
+    wait_for_home(&http, size);
     let run = RunOptions {
         address: nodes.iter().map(|(_, client, _)| client.clone()).collect(),
         cluster: true,
-        keeps_to_one: true,
+        // With fewer shards, some nodes serve no keys.
+        keeps_to_one: size.shards >= size.nodes,
         clients: 1,
         pipeline: 1,
         seconds: 1,
         rate: None,
         reads: 100,
+        load: None,
         keys: settings.keys,
         key_size: settings.key_bytes,
         value_size: settings.value_bytes,
@@ -239,42 +210,83 @@ fn load(
             slices.put(*process, slice)?;
         }
     }
-    let reads = RunOptions {
-        clients: settings.clients,
-        pipeline: settings.pipeline,
-        seconds: settings.seconds,
-        warm_up: WARM_UP,
-        fill: false,
-        ..run
-    };
-    let read = measure(&reads)?;
-    let before = counted(&http, status)?;
-    let wrote = measure(&RunOptions { reads: 0, ..reads })?;
-    let after = counted(&http, status)?;
-    let copies = copies(before, after)?;
-    Ok(point(http.len() as u16, &read, &wrote, copies))
+    Ok(run)
 }
 
-fn point(nodes: u16, read: &Totals, wrote: &Totals, copies: f64) -> Point {
-    let per = |seconds: f64, count: u64| seconds * 1e6 / count.max(1) as f64;
-    let (clients, servers) = (
-        read.spent.own + wrote.spent.own,
-        read.spent.servers + wrote.spent.servers,
-    );
-    let errors = |totals: &Totals| totals.errors.values().sum::<u64>() + totals.misses;
-    Point {
-        nodes,
-        shards: nodes,
-        replicas: nodes.min(REPLICAS_DEFAULT),
-        reads_per_second: read.reads.per_second,
-        writes_per_second: wrote.writes.per_second,
-        replicated_per_second: copies * wrote.writes.per_second,
-        read_latency: read.reads.latency.clone(),
-        write_latency: wrote.writes.latency.clone(),
-        cpu_per_read_us: per(read.spent.servers, read.reads.requests),
-        cpu_per_write_us: per(wrote.spent.servers, wrote.writes.requests),
-        clients_cpu_share: clients / (clients + servers).max(1e-9),
-        errors: errors(read) + errors(wrote),
+/// Measures each load with each distribution.
+fn measure_loads(
+    options: &ScaleOptions,
+    size: Size,
+    cluster: &Cluster,
+    filled: RunOptions,
+) -> Result<Point, String> {
+    let nodes = cluster.running();
+    let http: Vec<&str> = nodes.iter().map(|(_, _, http)| &**http).collect();
+    let mut run = RunOptions {
+        clients: options.clients_at(size.nodes),
+        pipeline: options.pipeline,
+        seconds: options.seconds,
+        warm_up: WARM_UP,
+        fill: false,
+        ..filled
+    };
+    if options.one_redis {
+        let address = |node| format!("127.0.0.1:{}", options.port + REDIS_PORT_OFFSET + node);
+        run.address = (1..=size.nodes).map(address).collect();
+        (run.cluster, run.keeps_to_one) = (false, false);
+    }
+    let mut point = Point {
+        nodes: size.nodes,
+        shards: size.shards,
+        replicas: size.nodes.min(REPLICAS_DEFAULT),
+        ..Point::default()
+    };
+    let (mut clients_seconds, mut nodes_seconds) = (0.0, 0.0);
+    for distribution in distinct(options.distribution.iter().copied()) {
+        let is_first = distribution == options.distribution[0];
+        for load in options.loads() {
+            eprintln!("{size}, {load}, {distribution} keys");
+            (run.load, run.distribution) = (Some(load), distribution);
+            let before = (is_first && load == Load::SET).then(|| counted(&http, status));
+            let before = before.transpose()?;
+            let totals = measure(&run)?;
+            let measured = load_point(load, distribution, &totals);
+            if let Some(before) = before {
+                let copies = copies(before, counted(&http, status)?)?;
+                point.writes_per_second = measured.requests_per_second;
+                point.replicated_per_second = copies * measured.requests_per_second;
+                point.write_latency = measured.latency.clone();
+                point.cpu_per_write_us = measured.cpu_per_request_us;
+            } else if is_first && load == Load::GET {
+                point.reads_per_second = measured.requests_per_second;
+                point.read_latency = measured.latency.clone();
+                point.cpu_per_read_us = measured.cpu_per_request_us;
+            }
+            clients_seconds += totals.spent.own;
+            nodes_seconds += totals.spent.servers.iter().sum::<f64>();
+            point.errors += measured.errors;
+            (point.loads).extend(options.compares_loads().then_some(measured));
+        }
+    }
+    point.clients_cpu_share = clients_seconds / (clients_seconds + nodes_seconds).max(1e-9);
+    Ok(point)
+}
+
+fn load_point(load: Load, distribution: Distribution, totals: &Totals) -> LoadPoint {
+    let count = match load.request.class() {
+        Class::Read => &totals.reads,
+        Class::Write => &totals.writes,
+    };
+    let per_request_us = |seconds: f64| seconds * 1e6 / count.requests.max(1) as f64;
+    let seconds = totals.spent.servers.iter().copied();
+    LoadPoint {
+        load: load.to_string(),
+        distribution,
+        requests_per_second: count.per_second,
+        latency: count.latency.clone(),
+        cpu_per_request_us: per_request_us(seconds.clone().sum()),
+        busiest_node_cpu_per_request_us: per_request_us(seconds.fold(0.0, f64::max)),
+        errors: totals.errors.values().sum::<u64>() + totals.misses,
     }
 }
 
@@ -282,16 +294,22 @@ fn status(http: &str) -> Option<NodeStatus> {
     get::<ProcessStatus>(http, "/api/v1/status").ok()?.status
 }
 
-/// Waits until every node is primary of one shard. After some time it is measured as it is.
-fn wait_for_home(http: &[&str]) {
+/// Waits until the primaries are spread evenly. After some time it is measured as it is.
+fn wait_for_home(http: &[&str], size: Size) {
     let begin = Instant::now();
-    let leads_one = |http: &&str| {
+    let (nodes, shards) = (usize::from(size.nodes), usize::from(size.shards));
+    let even = shards / nodes..=shards.div_ceil(nodes);
+    let primaries = |http: &&str| {
         let groups = status(http).map(|status| status.groups).unwrap_or_default();
-        groups.iter().filter(|group| group.role == "leader").count() == 1
+        groups.iter().filter(|group| group.role == "leader").count()
     };
-    while !http.iter().all(leads_one) {
+    loop {
+        let counts: Vec<usize> = http.iter().map(primaries).collect();
+        if counts.iter().sum::<usize>() == shards && counts.iter().all(|n| even.contains(n)) {
+            return;
+        }
         if begin.elapsed() > HOME_PATIENCE {
-            eprintln!("  some nodes are primary of several shards, others of none");
+            eprintln!("  the primaries are not spread evenly over the nodes");
             return;
         }
         std::thread::sleep(LOOK);
@@ -335,6 +353,31 @@ fn copies(before: Counted, after: Counted) -> Result<f64, String> {
 
 fn table(result: &ScaleResult) {
     println!("{}\n{}\n", result.title, result.caption);
+    match Comparison::of(&result.points) {
+        Some(comparison) => table_by_load(result, &comparison),
+        None => table_by_nodes(result),
+    }
+    for note in &result.notes {
+        println!("{note}");
+    }
+}
+
+fn table_by_load(result: &ScaleResult, comparison: &Comparison<'_>) {
+    print!("{}", comparison.tables());
+    for point in &result.points {
+        for run in point.loads.iter().filter(|run| run.errors > 0) {
+            println!(
+                "{}, {}, {} keys: {} errors, or reads that found nothing",
+                point.size(),
+                run.load,
+                run.distribution,
+                run.errors
+            );
+        }
+    }
+}
+
+fn table_by_nodes(result: &ScaleResult) {
     println!(
         "nodes copies      reads/s     writes/s replicated/s  read p99 ms write p99 ms  us/read us/write \
          clients' part"
@@ -369,9 +412,6 @@ fn table(result: &ScaleResult) {
         );
     }
     println!();
-    for note in &result.notes {
-        println!("{note}");
-    }
 }
 
 /// `kvorum bench chart`.

@@ -7,7 +7,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
+use super::options::Size;
 use super::slices::Slice;
+use crate::bench::keys::Distribution;
 use crate::bench::tally::Quantiles;
 
 /// What tells such a file from others.
@@ -48,7 +50,14 @@ pub(crate) struct Machine {
 /// How it was measured.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(crate) struct Settings {
+    /// The number of clients of the largest cluster.
     pub(crate) clients: u32,
+    /// Without it, every size has the same number of clients.
+    #[serde(default)]
+    pub(crate) clients_per_node: Option<u32>,
+    /// Whether the clients use the nodes' one-Redis ports instead of their cluster ports.
+    #[serde(default)]
+    pub(crate) one_redis: bool,
     pub(crate) pipeline: u32,
     pub(crate) seconds: u32,
     pub(crate) keys: u64,
@@ -60,7 +69,8 @@ pub(crate) struct Settings {
     pub(crate) election_ms: u64,
 }
 
-/// One size.
+/// One size. The figures of reads and writes are those of the loads `get` and `set` with the first
+/// distribution, or zero if that load was not measured.
 #[derive(Serialize, Deserialize, Clone, Default, PartialEq, Debug)]
 pub(crate) struct Point {
     pub(crate) nodes: u16,
@@ -78,6 +88,33 @@ pub(crate) struct Point {
     pub(crate) cpu_per_write_us: f64,
     /// Of the processor time of clients and nodes together, what the clients used.
     pub(crate) clients_cpu_share: f64,
+    pub(crate) errors: u64,
+    /// Empty if the fields above say it all: GET and SET of uniform keys, with a shard for each node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) loads: Vec<LoadPoint>,
+}
+
+impl Point {
+    pub(super) fn size(&self) -> Size {
+        Size {
+            nodes: self.nodes,
+            shards: self.shards,
+        }
+    }
+}
+
+/// One load at one size. A request is one command, however many keys it has.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub(crate) struct LoadPoint {
+    pub(crate) load: String,
+    pub(crate) distribution: Distribution,
+    pub(crate) requests_per_second: f64,
+    pub(crate) latency: Quantiles,
+    /// CPU time of all nodes together for one request, in microseconds.
+    pub(crate) cpu_per_request_us: f64,
+    /// The part of that time that the busiest node spent.
+    pub(crate) busiest_node_cpu_per_request_us: f64,
+    /// Error replies, and reads that found nothing.
     pub(crate) errors: u64,
 }
 
@@ -141,14 +178,16 @@ impl ScaleResult {
     pub(crate) fn new(settings: Settings, mut notes: Vec<String>, points: Vec<Point>) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let machine = Machine::this();
-        notes.extend(findings(&points));
+        if points.iter().all(|point| point.loads.is_empty()) {
+            notes.extend(findings(&points));
+        }
         Self {
             kind: KIND.to_owned(),
             version: VERSION,
             title: TITLE.to_owned(),
             measured_at: now.unwrap_or_default().as_secs(),
             kvorum: env!("CARGO_PKG_VERSION").to_owned(),
-            caption: caption(&machine, &settings),
+            caption: caption(&machine, &settings, &points),
             machine,
             settings,
             notes,
@@ -179,18 +218,29 @@ impl ScaleResult {
     }
 }
 
-fn caption(machine: &Machine, settings: &Settings) -> String {
+fn caption(machine: &Machine, settings: &Settings, points: &[Point]) -> String {
+    let mut loads = points.iter().flat_map(|point| &point.loads);
+    let names_pipelines = loads.any(|run| run.load.contains("-p"));
     let slice = match settings.slice {
         None => "nodes and clients share them".to_owned(),
         Some(slice) => format!("each node has {} of one", slice.processors),
     };
     let pipeline = match settings.pipeline {
+        1 if names_pipelines => "one request at a time, or N in a load with -pN".to_owned(),
         1 => "one request at a time".to_owned(),
         count => format!("{count} requests at a time"),
     };
+    let clients = match settings.clients_per_node {
+        None => format!("{} connections", settings.clients),
+        Some(count) => format!("{count} connections per node"),
+    };
+    let port = match settings.one_redis {
+        true => " to one-Redis ports",
+        false => "",
+    };
     format!(
-        "One machine, {} processors ({}), {slice}; {} connections, {pipeline}; values of {} bytes",
-        machine.processors, machine.model, settings.clients, settings.value_bytes
+        "One machine, {} processors ({}), {slice}; {clients}{port}, {pipeline}; values of {} bytes",
+        machine.processors, machine.model, settings.value_bytes
     )
 }
 
@@ -244,12 +294,14 @@ pub(super) mod tests {
     pub(in crate::bench::scale) fn sample() -> ScaleResult {
         let settings = Settings {
             clients: 5000,
+            clients_per_node: None,
+            one_redis: false,
             pipeline: 1,
             seconds: 10,
             keys: 1000,
             key_bytes: 16,
             value_bytes: 100,
-            slice: Some(Slice::of(0.1)),
+            slice: Some(Slice::of(0.1, 5000)),
             election_ms: 5000,
         };
         let point = |nodes: u16, reads| Point {
@@ -263,6 +315,16 @@ pub(super) mod tests {
         };
         let points = vec![point(1, 1000.0), point(3, 2000.0), point(10, 7000.0)];
         ScaleResult::new(settings, vec!["a < b & c".to_owned()], points)
+    }
+
+    #[test]
+    fn a_file_of_an_earlier_release_opens() {
+        let mut old = serde_json::to_value(sample()).expect("JSON");
+        let settings = old["settings"].as_object_mut().expect("settings");
+        settings.retain(|name, _| name != "clients_per_node" && name != "one_redis");
+        assert!(old["points"][0].get("loads").is_none());
+        let read: ScaleResult = serde_json::from_value(old).expect("a result");
+        assert_eq!(read.points, sample().points);
     }
 
     #[test]

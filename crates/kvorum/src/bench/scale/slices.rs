@@ -13,8 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::bench::write;
 
-/// The period, where the quota allows it.
-const PERIOD_US: u32 = 5000;
 /// The least that the kernel takes.
 const QUOTA_US_MIN: u32 = 1000;
 
@@ -30,13 +28,14 @@ pub(crate) struct Slice {
 }
 
 impl Slice {
-    pub(crate) fn of(processors: f64) -> Self {
-        let quota_us = (f64::from(PERIOD_US) * processors).round() as u32;
+    /// The period is longer than `period_us` if the kernel's smallest quota demands it.
+    pub(crate) fn of(processors: f64, period_us: u32) -> Self {
+        let quota_us = (f64::from(period_us) * processors).round() as u32;
         if quota_us >= QUOTA_US_MIN {
             return Self {
                 processors,
                 quota_us,
-                period_us: PERIOD_US,
+                period_us,
             };
         }
         Self {
@@ -152,10 +151,12 @@ mod tests {
 
     #[test]
     fn the_period_is_short_where_the_kernel_allows_it() {
-        let slice = Slice::of(0.5);
+        let slice = Slice::of(0.5, 5000);
         assert_eq!((slice.quota_us, slice.period_us), (2500, 5000));
-        let slice = Slice::of(0.1);
+        let slice = Slice::of(0.1, 5000);
         assert_eq!((slice.quota_us, slice.period_us), (1000, 10_000));
+        let slice = Slice::of(0.1, 20_000);
+        assert_eq!((slice.quota_us, slice.period_us), (2000, 20_000));
     }
 
     #[test]

@@ -42,6 +42,79 @@ fn a_node_is_loaded_in_closed_and_in_open_loop() {
 }
 
 #[test]
+fn each_load_sends_its_own_command() {
+    let dir = TempDir::new();
+    let nodes = cluster(&dir, 1);
+    let port = nodes[primary(&nodes)].port;
+    let address = format!("127.0.0.1:{port}");
+    // Few slots, so that the keys of one request can meet at the cluster port.
+    let slot = slot_of(b"key:000000000007").get().to_string();
+    let run = |load| measured(&address, &["--load", load, "--slots", &slot]);
+    let empty = run("mget-3");
+    assert_eq!(empty["misses"], requests(&empty, "reads"), "{empty}");
+    for (load, class, other) in [
+        ("script", "writes", "reads"),
+        ("mset-3-p4", "writes", "reads"),
+        ("mget-3", "reads", "writes"),
+    ] {
+        let result = run(load);
+        nothing_went_wrong(&result);
+        assert_eq!(result["load"], load);
+        assert_eq!(result["pipeline"], if load.ends_with("p4") { 4 } else { 1 });
+        assert!(requests(&result, class) > 0 && requests(&result, other) == 0);
+        let length = ask(port, &["STRLEN", "key:000000000007"]).expect("a reply");
+        assert_eq!(length, Reply::Integer(100), "{load}");
+    }
+    let said = refused(&[
+        "bench",
+        "run",
+        "--address",
+        &address,
+        "--cluster",
+        "--load",
+        "script",
+    ]);
+    assert!(said.contains("leave out --cluster"), "{said}");
+    let said = refused(&["bench", "scale", "--loads", "all"]);
+    assert!(said.contains("add --one-redis"), "{said}");
+}
+
+#[test]
+#[ignore = "takes long"]
+fn loads_are_compared_at_one_redis_ports() {
+    let dir = TempDir::new();
+    let out = dir.path().display().to_string();
+    let port = free_port(3).to_string();
+    let line = "bench scale --nodes 3:1,3:3 --one-redis --clients-per-node 4 --distribution zipf \
+                --loads set,mget-10,script --seconds 1 --keys 1000";
+    let mut words: Vec<&str> = line.split(' ').collect();
+    words.extend(["--port", &port, "--out", &out]);
+    let said = succeeds(&words);
+    assert!(said.contains("3:3/3:1"), "{said}");
+    let file = said.lines().find(|line| line.ends_with(".json"));
+    let file = file.expect("the result file");
+    let text = std::fs::read_to_string(file).expect("a result");
+    let result: Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!(result["settings"]["clients"], 12, "{result}");
+    for (index, shards) in [1, 3].into_iter().enumerate() {
+        let point = &result["points"][index];
+        assert_eq!(point["shards"], shards, "{point}");
+        assert_eq!(point["errors"], 0, "{point}");
+        let loads = point["loads"].as_array().expect("loads");
+        let names: Vec<&Value> = loads.iter().map(|run| &run["load"]).collect();
+        assert_eq!(names, ["set", "mget-10", "script"]);
+        assert_eq!(point["writes_per_second"], loads[0]["requests_per_second"]);
+        for run in loads {
+            let figure = |name: &str| run[name].as_f64().expect("a number");
+            assert!(figure("requests_per_second") > 0.0, "{run}");
+            assert!(figure("busiest_node_cpu_per_request_us") <= figure("cpu_per_request_us"));
+        }
+    }
+    let again = succeeds(&["bench", "chart", file]);
+    assert!(again.contains("geometric mean"), "{again}");
+}
+
+#[test]
 #[ignore = "takes long"]
 fn the_owners_of_slots_are_found_in_a_cluster() {
     let dir = TempDir::new();
