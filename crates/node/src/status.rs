@@ -191,6 +191,8 @@ pub struct Counters {
     pub published: u64,
     /// Subscribers that were disconnected because they did not read.
     pub deaf: u64,
+    /// Requests of this node's one-Redis clients: all writes, and the reads that replicas here served.
+    pub one_redis_requests: u64,
 }
 
 impl Counters {

@@ -26,10 +26,11 @@ pub(super) enum Shards {
         #[arg(long, value_name = "N")]
         replicas: Option<u8>,
     },
-    /// Remove a shard; the shard serves until all its slots have moved to other shards
+    /// Remove shards in the given order; a shard serves until all its slots have moved to others
     Remove {
-        /// Name or number of the shard
-        shard: String,
+        /// Names or numbers of the shards
+        #[arg(required = true)]
+        shard: Vec<String>,
     },
     /// Move slots to a shard; they stay there until you add, remove or rebalance shards
     Move {
@@ -129,7 +130,11 @@ pub(super) fn shards(named: &[String], command: Shards, access: &Access) -> Resu
                 None => replicas_default(&entrances(named)?)?,
             },
         },
-        Shards::Remove { shard } => Order::RemoveShard { shard },
+        Shards::Remove { shard: shards } => {
+            let nodes = entrances(named)?;
+            let mut orders = shards.into_iter().map(|shard| Order::RemoveShard { shard });
+            return orders.try_for_each(|order| give(&nodes, &order, access));
+        }
         Shards::Move { slots, shard } => Order::MoveSlots {
             slots: runs(&slots)?,
             shard,

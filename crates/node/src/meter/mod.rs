@@ -108,6 +108,8 @@ pub(crate) struct Meter {
     front_units: u64,
     /// The work of all reads and writes on the states.
     executed_units: u64,
+    /// The reads that replicas here have served for this node's one-Redis clients.
+    local_reads: u64,
     /// The counts and the whole work at the beginning of this span.
     before: (Activity, u64),
     samples: Vec<Sample>,
@@ -139,6 +141,7 @@ impl Meter {
             quantum: READ_UNITS,
             front_units: SOCKET_UNITS + REQUEST_UNITS,
             executed_units: 0,
+            local_reads: 0,
             before: Default::default(),
             samples: Vec::new(),
             spans: VecDeque::new(),
@@ -161,6 +164,7 @@ impl Meter {
         } else {
             1
         };
+        self.local_reads += u64::from(reader.is_local) * reads;
         let executed = units + reads * READ_UNITS;
         let all = executed + u64::from(!reader.is_local) * reads * self.front_units;
         if self.is_due(executed, all) {
@@ -249,6 +253,10 @@ impl Meter {
         if self.samples.len() > SAMPLES && self.samples.len().is_multiple_of(SAMPLES) {
             self.quantum *= 4;
         }
+    }
+
+    pub(crate) fn local_reads(&self) -> u64 {
+        self.local_reads
     }
 
     /// All work since the node's start, by the model.

@@ -5,6 +5,7 @@
 pub mod catch_up;
 pub mod load;
 pub mod ranges;
+pub mod recent;
 pub mod routing;
 pub mod statistics;
 pub(super) mod vitals;
@@ -23,6 +24,7 @@ use crate::sockets::TICK;
 use catch_up::CatchUp;
 use load::LoadStatus;
 use ranges::RangeInfo;
+use recent::RecentLoad;
 use routing::Routing;
 use statistics::{Spread, Statistics};
 
@@ -58,6 +60,9 @@ pub struct NodeStatus {
     /// How busy the node is, once it has measured that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<LoadStatus>,
+    /// Its load over the last minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recent: Option<RecentLoad>,
     /// For how long slots have been due to move without any progress that this node has seen.
     pub moves_stalled_ms: u64,
     /// Whether its process is so near the end of the system's memory that it takes no more data.
@@ -433,6 +438,7 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
         ("commands", counters.commands),
         ("reads", counters.reads),
         ("writes", counters.writes),
+        ("one_redis_requests", counters.one_redis_requests),
         ("errors", counters.errors),
         ("redirects", counters.redirects),
         ("unknown", counters.unknown),
