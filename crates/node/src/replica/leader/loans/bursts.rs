@@ -10,7 +10,6 @@
 use kvorum_kv::Command;
 use kvorum_kv::loans::{LoanId, Wants};
 
-use super::home::Stage;
 use super::primary::Primary;
 use super::requests::{Obstacle, Request};
 use crate::config::Config;
@@ -42,7 +41,7 @@ impl Primary<'_> {
         let lender_of = |name: &[u8]| {
             let loan = home.loan_with(name, true).and_then(|id| home.loan(id));
             let is_here =
-                loan.is_some_and(|loan| loan.stage == Stage::Held) || self.keyspace.serves(name);
+                loan.is_some_and(|loan| loan.stage.has_parcel()) || self.keyspace.serves(name);
             (!is_here).then(|| self.owner_of(name))?
         };
         let Some(plan) = Command::decode(&request.command).plan(&lender_of) else {

@@ -15,7 +15,7 @@ use kvorum_front::ReplyTo;
 use kvorum_kv::loans::{ByName, LoanId, LockedAt, Name, ParcelPiece, Phase, Wants, shrink};
 
 use super::primary::{Primary, Proposed};
-use super::requests::Request;
+use super::requests::{Obstacle, Request};
 use crate::format::loans::{Age, LoanNote, LoanStep, put_step};
 use crate::limits::{
     BORROWED_BYTES_MAX, KEPT_LARGE_BYTES, KEPT_LARGE_TICKS, KEPT_SHARED_TICKS, KEPT_TICKS_MAX,
@@ -35,6 +35,8 @@ pub(super) enum Stage {
     TooLarge,
     /// Refused because of large values. The loan's requests learn their sizes and plan again.
     Large,
+    /// The whole parcel waits in memory for the other loans of its request, so that one entry takes them all.
+    Offered,
     /// A piece of the parcel is proposed, and more will follow.
     Arriving,
     /// The proposed piece is applied, and the next one is awaited.
@@ -61,6 +63,8 @@ pub(super) struct Loan {
     /// The request that the loan was made for, and whether another has used it.
     made_for: Age,
     is_shared: bool,
+    /// The lock and its parcel, at [`Stage::Offered`].
+    offer: Option<(LockedAt, ParcelPiece)>,
     /// Bytes of the parcel received so far.
     pub(super) parcel_bytes: u64,
     /// The lender was asked more than once.
@@ -84,6 +88,13 @@ pub(super) struct Home {
 /// A loan on all keys, or with a trial, belongs to one request.
 fn can_be_shared(wants: &Wants) -> bool {
     !wants.is_all() && wants.trial.is_empty()
+}
+
+impl Stage {
+    /// Whether the home needs nothing more from the lender.
+    pub(super) fn has_parcel(self) -> bool {
+        matches!(self, Self::Offered | Self::Held)
+    }
 }
 
 impl Loan {
@@ -129,7 +140,7 @@ impl Home {
     /// Whether a loan brings its values even if they are large.
     pub(super) fn brings_large(&self, id: LoanId) -> bool {
         self.loan(id)
-            .is_some_and(|loan| loan.knows_sizes || loan.stage == Stage::Held)
+            .is_some_and(|loan| loan.knows_sizes || loan.stage.has_parcel())
     }
 
     /// Whether a loan is one round trip of a request with remote keys.
@@ -271,13 +282,15 @@ impl Primary<'_> {
             };
             if !goes_on {
                 self.work.needs_pass |= needed_by.is_some() && loan.stage != Stage::Asked;
-                ended.push((*id, loan.stage));
+                ended.push((*id, loan.stage, loan.lender, loan.offer.take()));
             }
         }
         self.work.home.loans = loans;
-        for (id, stage) in ended {
+        for (id, stage, lender, offer) in ended {
             self.work.home.remove(id);
-            if matches!(stage, Stage::Arriving | Stage::AwaitsMore | Stage::Held) {
+            if let Some((since, piece)) = offer {
+                self.offered(id, (lender, since), piece);
+            } else if matches!(stage, Stage::Arriving | Stage::AwaitsMore | Stage::Held) {
                 self.close(id);
             }
         }
@@ -304,7 +317,7 @@ impl Primary<'_> {
                 LoanNote::Return(since, self.no_changes(self.work.term)),
             ),
             Some(Loan {
-                stage: Stage::Arriving | Stage::Held,
+                stage: Stage::Offered | Stage::Arriving | Stage::Held,
                 ..
             })
             | None => {}
@@ -318,17 +331,49 @@ impl Primary<'_> {
                 self.refuse_if_alone_too_large(id, bytes_max);
             }
             Some(loan) => {
-                loan.stage = if piece.is_last {
-                    Stage::Held
-                } else {
-                    Stage::Arriving
-                };
-                loan.parcel_bytes = piece.offset + piece.bytes.len() as u64;
-                loan.held_tick = self.env.now_tick;
-                let step = LoanStep::Borrow(id, (lender, since), piece);
-                self.propose(Proposed::Borrow, id, &step);
+                let may_wait = loan.stage == Stage::Asked
+                    && piece.is_last
+                    && (piece.bytes.len() as u64) < KEPT_LARGE_BYTES;
+                (loan.stage, loan.offer) = (Stage::Offered, Some((since, piece)));
+                if !may_wait {
+                    self.borrow(id);
+                }
             }
         }
+    }
+
+    /// Proposes the piece that a loan's lender has offered, if there is one.
+    pub(super) fn borrow(&mut self, id: LoanId) {
+        if let Some(loan) = self.work.home.loans.get_mut(&id)
+            && let Some((since, piece)) = loan.offer.take()
+        {
+            loan.stage = match piece.is_last {
+                true => Stage::Held,
+                false => Stage::Arriving,
+            };
+            loan.parcel_bytes = piece.offset + piece.bytes.len() as u64;
+            loan.held_tick = self.env.now_tick;
+            let step = LoanStep::Borrow(id, (loan.lender, since), piece);
+            self.propose(Proposed::Borrow, id, &step);
+        }
+    }
+
+    /// Proposes the parcels of these loans once all have come. Returns a lender that is still awaited; `Err`
+    /// if that may take long.
+    pub(super) fn borrow_all(&mut self, ids: &[LoanId]) -> Result<Option<Obstacle>, Obstacle> {
+        let mut awaited = None;
+        for loan in ids.iter().filter_map(|id| self.work.home.loan(*id)) {
+            match loan.stage {
+                Stage::Offered | Stage::Held => {}
+                Stage::NotHere => return Err(Obstacle::Move),
+                _ if !self.is_reachable(loan.lender) => return Err(Obstacle::Lender(loan.lender)),
+                _ => awaited = awaited.or(Some(Obstacle::Lender(loan.lender))),
+            }
+        }
+        if awaited.is_none() {
+            ids.iter().for_each(|id| self.borrow(*id));
+        }
+        Ok(awaited)
     }
 
     /// A piece must wait for other loans to end. That is in vain if its request's own loans take the room.

@@ -442,19 +442,8 @@ impl Primary<'_> {
             }
             request.loans = self.loans_for(request, age)?;
         }
-        let mut obstacle = locks.first().map(|lock| Obstacle::Home(lock.home));
-        for loan in request
-            .loans
-            .iter()
-            .filter_map(|id| self.work.home.loan(*id))
-        {
-            match loan.stage {
-                Stage::Held => {}
-                Stage::NotHere => return Err(Obstacle::Move),
-                _ if !self.is_reachable(loan.lender) => return Err(Obstacle::Lender(loan.lender)),
-                _ => obstacle = obstacle.or(Some(Obstacle::Lender(loan.lender))),
-            }
-        }
+        let lender = self.borrow_all(&request.loans)?;
+        let obstacle = (locks.first().map(|lock| Obstacle::Home(lock.home))).or(lender);
         self.recall(locks, age);
         let is_ready = request.is_burst || self.has_trials_applied(request);
         Ok(obstacle.or((!is_ready).then_some(Obstacle::Others)))
