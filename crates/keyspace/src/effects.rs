@@ -24,7 +24,7 @@ pub struct SideEffects {
     /// Messages of scripts, as requests of PUBLISH and SPUBLISH.
     pub messages: Vec<ArgsBuf>,
     /// The names of changed keys that no request named: those of scripts, and streams that have expired.
-    pub touched: Vec<Vec<u8>>,
+    pub touched: Vec<Name>,
     /// Whether any key may be gone, as after FLUSHALL.
     pub removed_unnamed: bool,
 }
@@ -226,6 +226,10 @@ impl Effects {
     #[inline]
     pub fn list_uses(&mut self) {
         self.uses.get_or_insert_default();
+    }
+
+    pub(crate) fn lists_uses(&self) -> bool {
+        self.uses.is_some()
     }
 
     /// The keys that were read, and those that were written, since the last call.

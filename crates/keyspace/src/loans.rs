@@ -71,6 +71,18 @@ pub fn shrink<T>(names: &mut ByName<T>) {
     }
 }
 
+/// Removes the keys of a loan from a table that has all of them.
+pub fn remove_all<T>(names: &mut ByName<T>, wants: &Wants) {
+    if names.len() == wants.keys.len() {
+        names.clear();
+    } else {
+        for name in wants.keys.keys() {
+            names.swap_remove(name);
+        }
+    }
+    shrink(names);
+}
+
 impl<'a> Loans<'a> {
     #[inline]
     pub(crate) fn new(locks: &'a Locks, borrows: &'a Borrows) -> Self {

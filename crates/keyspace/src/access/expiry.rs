@@ -73,7 +73,7 @@ impl KeyAccess {
     pub(crate) fn wake_readers_of_stream(&mut self, at: Located<'_>) {
         let held = self.entry(at).and_then(Entry::collection);
         if held.is_some_and(|held| held.kind() == Kind::Stream) {
-            self.effects.side_effects.touched.push(at.key.to_vec());
+            self.effects.side_effects.touched.push(at.key.into());
         }
     }
 

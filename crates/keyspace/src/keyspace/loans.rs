@@ -100,9 +100,10 @@ impl<D> Keyspace<D> {
         piece: &ParcelPiece,
         run: RunTrial<D>,
     ) {
-        let Some((wants, tried_at, returning)) = self.table_mut().unlock(id, since, piece) else {
+        let Some(lock) = self.table_mut().unlock(id, since, piece) else {
             return;
         };
+        let (wants, tried_at, returning) = (lock.wants, lock.tried.0, lock.returning);
         self.follow_clock(returning.clock);
         let mut confirmation = returning.confirmation;
         if self.has_planted(bugs::UNCONFIRMED_TRIAL_RUN) {
@@ -113,7 +114,7 @@ impl<D> Keyspace<D> {
                 Some(trial) => self.run_confirmed(&trial, (tried_at, &confirmation), run),
                 None => drop(self.run_trial((id, tried_at), &wants.trial, run)),
             }
-            let names = wants.keys.keys().map(|name| name.to_vec());
+            let names = wants.keys.into_keys();
             self.effects_mut().side_effects.touched.extend(names);
         }
         if let Some(slots) = returning.slots.filter(|_| returning.flushed != 0) {
@@ -121,7 +122,7 @@ impl<D> Keyspace<D> {
         }
         for (name, key) in returning.keys {
             self.table_mut().put_returned(&name, key);
-            self.effects_mut().side_effects.touched.push(name.to_vec());
+            self.effects_mut().side_effects.touched.push(name);
         }
         for founding in returning.foundings {
             self.found_ranges(founding);

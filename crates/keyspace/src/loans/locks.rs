@@ -7,7 +7,7 @@ use kvorum_base::{SlotSet, Term, UnixMillis};
 use triomphe::Arc;
 
 use super::{
-    ByName, LentKey, LoanId, LockedAt, Parcel, REPLIES, RESULTS, Wants, parcel, shrink,
+    ByName, LentKey, LoanId, LockedAt, Parcel, REPLIES, RESULTS, Wants, parcel, remove_all,
     trial_of_burst,
 };
 use crate::limits::{LENT_UNASKED_BYTES_MAX, PARCEL_UNASKED_BYTES_MAX};
@@ -24,9 +24,11 @@ pub struct Lock {
     /// By how many bytes the keys may grow.
     pub(super) room: u64,
     /// The clock of its trial, and the replies.
-    pub(super) tried: (UnixMillis, Vec<u8>),
+    pub(crate) tried: (UnixMillis, Vec<u8>),
     /// The part of the home's parcel that has arrived.
     pub(crate) returning: Parcel,
+    /// Whether any of the keys has an expiry time. Derived.
+    pub(crate) has_deadlines: bool,
 }
 
 /// Invariants: a key is in one lock at most; a lock on all keys is the only lock; locked keys are served.
@@ -50,6 +52,7 @@ impl Lock {
             room,
             tried,
             returning: Parcel::default(),
+            has_deadlines: false,
         }
     }
 
@@ -133,15 +136,14 @@ impl Locks {
     pub(crate) fn is_free(&self, id: LoanId, wants: &Wants) -> bool {
         let is_free = match wants.is_all() {
             true => self.by_id.is_empty(),
+            false if self.by_id.is_empty() => true,
             false => wants.keys.keys().all(|name| self.holder(name).is_none()),
         };
         is_free && !self.by_id.contains_key(&id)
     }
 
     pub(crate) fn insert(&mut self, id: LoanId, lock: Lock) {
-        for name in lock.wants.keys.keys() {
-            own(&mut self.by_name).insert(name.clone(), id);
-        }
+        own(&mut self.by_name).extend(lock.wants.keys.keys().map(|name| (name.clone(), id)));
         self.by_id.insert(id, lock);
     }
 
@@ -155,23 +157,20 @@ impl Locks {
     }
 
     /// Passes a lock's returning parcel to `receive`, and unlocks if that reports it complete. Then returns
-    /// the lock's keys, the clock of its trial, and the parcel.
+    /// the lock.
     pub(crate) fn take_back(
         &mut self,
         id: LoanId,
         since: LockedAt,
         receive: impl FnOnce(&mut Parcel) -> bool,
-    ) -> Option<(Wants, UnixMillis, Parcel)> {
+    ) -> Option<Lock> {
         let lock = self.by_id.get_mut(&id).filter(|lock| lock.since == since)?;
         if !receive(&mut lock.returning) {
             return None;
         }
         let (lock, names) = (self.by_id.remove(&id)?, own(&mut self.by_name));
-        for name in lock.wants.keys.keys() {
-            names.swap_remove(name);
-        }
-        shrink(names);
-        Some((lock.wants, lock.tried.0, lock.returning))
+        remove_all(names, &lock.wants);
+        Some(lock)
     }
 
     /// A copy with the partners of the loans and the locked names, but without parcels.

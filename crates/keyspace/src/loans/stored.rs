@@ -38,6 +38,7 @@ impl<'a> Loans<'a> {
                 room,
                 returning,
                 tried,
+                has_deadlines: _,
             } = lock;
             let mut head = head(*id, *since, returning, [0, *room]);
             wants.put(&mut head);

@@ -13,7 +13,7 @@ use crate::position::Name;
 
 /// A hash table by names: a loan may have a million. It goes over them in the order in which they came, so
 /// its random hasher decides nothing.
-pub type ByName<T> = indexmap::IndexMap<Name, T>;
+pub type ByName<T> = indexmap::IndexMap<Name, T, foldhash::fast::RandomState>;
 
 /// Keys, and questions about all keys.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]

@@ -2,12 +2,12 @@
 //!
 //! A locked key must not expire, so its deadline leaves the index until the key is unlocked.
 
-use kvorum_base::{SlotSet, UnixMillis};
+use kvorum_base::SlotSet;
 
 use super::Table;
 use crate::bugs;
 use crate::effects::Effects;
-use crate::loans::{LentKey, LoanId, Lock, LockedAt, Parcel, ParcelPiece, Wants};
+use crate::loans::{LentKey, LoanId, Lock, LockedAt, ParcelPiece, Wants};
 use crate::position::{Located, Name};
 use crate::storage::directory::WARM_KEYS_MAX;
 use crate::storage::{Due, Entry};
@@ -38,11 +38,14 @@ impl Table {
     }
 
     /// Locks keys that are served and free. That counts as one use of each.
-    pub(crate) fn lock(&mut self, id: LoanId, lock: Lock, effects: &mut Effects) {
-        self.each_due(&lock.wants, |table, at, due| {
-            table.index_deadline(at, due, Due::default());
-            effects.trace_use(at, &table.served);
-        });
+    pub(crate) fn lock(&mut self, id: LoanId, mut lock: Lock, effects: &mut Effects) {
+        if self.deadlines.next().is_some() || effects.lists_uses() {
+            self.each_due(&lock.wants, |table, at, due| {
+                lock.has_deadlines |= due != Due::default();
+                table.index_deadline(at, due, Due::default());
+                effects.trace_use(at, &table.served);
+            });
+        }
         self.meter.on_places(lock.wants.keys.len() as u64);
         self.locks.insert(id, lock);
     }
@@ -51,26 +54,27 @@ impl Table {
         self.locks.restore(id, stored)
     }
 
-    /// Receives a piece of a home's parcel. The last piece unlocks the keys, and returns them with the clock
-    /// of their trial and the parcel.
+    /// Receives a piece of a home's parcel. The last piece unlocks the keys, and returns the lock.
     pub(crate) fn unlock(
         &mut self,
         id: LoanId,
         since: LockedAt,
         piece: &ParcelPiece,
-    ) -> Option<(Wants, UnixMillis, Parcel)> {
+    ) -> Option<Lock> {
         let as_lent = |name: &[u8]| {
             let at = self.locator.locate(self.ranges.slot_of(name), name);
             self.keys.get(at).cloned()
         };
-        let (wants, tried_at, parcel) = self.locks.take_back(id, since, |parcel| {
+        let lock = self.locks.take_back(id, since, |parcel| {
             let is_complete = parcel.receive(piece, (&self.locator, &self.meter), as_lent);
             is_complete || self.planted.has(bugs::RETURN_SHOWN_EARLY)
         })?;
-        self.each_due(&wants, |table, at, due| {
-            table.index_deadline(at, Due::default(), due);
-        });
-        Some((wants, tried_at, parcel))
+        if lock.has_deadlines {
+            self.each_due(&lock.wants, |table, at, due| {
+                table.index_deadline(at, Due::default(), due);
+            });
+        }
+        Some(lock)
     }
 
     /// Stores a returned key with a version above all that it had, so that no watcher sees an old one.

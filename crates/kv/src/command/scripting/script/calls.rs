@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use kvorum_base::name::key_of;
 use kvorum_base::{Slot, SlotSet};
+use kvorum_keyspace::loans::Name;
 use kvorum_keyspace::{Limit, Reach, Rule};
 use kvorum_lua::{Heap, HostCall, Native, Value, number};
 use kvorum_resp::number::{parse_integer, put_double};
@@ -393,7 +394,7 @@ impl<'a> Calls<'a> {
             (Access::Everything(keyspace), Run::Write { .. }) => {
                 let encoded = command::resolve_at(keyspace.level(), spec, words)?;
                 let unnamed = keys_of(spec, words).filter(|key| !self.named.contains(key));
-                let unnamed: Vec<Vec<u8>> = unnamed.map(<[u8]>::to_vec).collect();
+                let unnamed: Vec<Name> = unnamed.map(Name::from).collect();
                 (unnamed.iter()).for_each(|key| keyspace.guard().keep(key.len()));
                 keyspace.effects_mut().side_effects.touched.extend(unnamed);
                 // Events follow the logged command, not the requested one.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use kvorum_base::{SlotSet, Term, UnixMillis};
 use kvorum_kv::Rule;
 use kvorum_kv::loans::{
-    ByName, LoanId, LockedAt, Name, ParcelPiece, RemoteTrial, Wants, shrink, trial_of_burst,
+    ByName, LoanId, LockedAt, Name, ParcelPiece, RemoteTrial, Wants, remove_all, trial_of_burst,
 };
 use kvorum_shard::Summary;
 
@@ -244,11 +244,9 @@ impl Primary<'_> {
 
     pub(super) fn lend_ended(&mut self, id: LoanId) {
         let lender = &mut self.work.lender;
-        let wants = lender.lending.remove(&id);
-        for name in wants.iter().flat_map(|wants| wants.keys.keys()) {
-            lender.lending_keys.swap_remove(name);
+        if let Some(wants) = lender.lending.remove(&id) {
+            remove_all(&mut lender.lending_keys, &wants);
         }
-        shrink(&mut lender.lending_keys);
         if self.keyspace.loans().locks().contains_key(&id) {
             self.out.counters.loans += 1;
             self.offer(id);
