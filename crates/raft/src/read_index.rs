@@ -15,7 +15,7 @@
 //! and rounds that begin before take their index then.
 //!
 //! A leader that only reads makes thousands of rounds a second, and each wakes every follower. So the first
-//! rounds of a tick ask all voters, and later ones ask the quorum that answered first. If that stays silent,
+//! round of a tick asks all voters, and later ones ask the quorum that answered first. If that stays silent,
 //! the next tick asks the others. While entries are on their way all are asked: any follower may be busy with
 //! its disk.
 //!
@@ -35,9 +35,6 @@ use crate::effect::Effect;
 use crate::quorum;
 use crate::raft::{NotLeader, Raft, Role};
 
-/// So many rounds of a tick ask all voters. Fewer cost little, and get the earliest answer.
-const FULL_ROUNDS: u32 = 5;
-
 /// A round that is not confirmed yet.
 #[derive(Debug)]
 struct Round {
@@ -50,8 +47,8 @@ struct Round {
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     rounds: VecDeque<Round>,
-    /// How many began in this tick.
-    in_tick: u32,
+    /// One began in this tick.
+    has_begun_in_tick: bool,
     /// The followers that confirmed the last one.
     quick: Vec<ReplicaId>,
     /// The voters that the newest round has not asked.
@@ -83,9 +80,9 @@ impl Raft {
         }
         let index = (own_term || self.config.planted.has(bugs::READ_BEFORE_OWN_TERM))
             .then(|| self.log.commit());
-        leader.reads.in_tick = leader.reads.in_tick.saturating_add(1);
+        let is_first_of_tick = !std::mem::replace(&mut leader.reads.has_begun_in_tick, true);
         let quick = &leader.reads.quick;
-        let asks_all = leader.reads.in_tick <= FULL_ROUNDS
+        let asks_all = is_first_of_tick
             || !leader.reads.is_empty()
             || self.log.commit() < self.log.last_index();
         leader.reads.rounds.push_back(Round {
@@ -139,7 +136,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        leader.reads.in_tick = 0;
+        leader.reads.has_begun_in_tick = false;
         if !leader.reads.is_empty() {
             for to in std::mem::take(&mut leader.reads.spared) {
                 self.send_heartbeat(to);
