@@ -9,8 +9,16 @@ kvorum_base::bugs! {
     QUEUED_BY_RANGE = "queued-by-range",
     /// The commands of a connection keep their order only for each slot.
     PIPELINE_UNORDERED = "pipeline-unordered",
-    /// Reads over shards are answered whatever the versions of their keys say.
+    /// Reads over shards are answered whatever their shards say about the keys.
     READS_UNCHECKED = "reads-unchecked",
+    /// A client joins a flight of reads that has left.
+    LATE_READER_JOINS = "late-reader-joins",
+    /// A part of a flight leaves after the others are answered, with a newer point.
+    POINT_REFRESHED = "point-refreshed",
+    /// The end of a primary's log is taken for a point.
+    POINT_UNCOMMITTED = "point-uncommitted",
+    /// A client's reads behind one whose key has changed are answered too.
+    READS_PASS_FLAG = "reads-pass-flag",
     /// A speculation is answered whatever its round shows.
     SPECULATION_UNCHECKED = "speculation-unchecked",
     /// A speculation is answered whatever the versions at other nodes say.

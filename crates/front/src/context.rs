@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kvorum_base::Slot;
+use kvorum_kv::burst::epoch;
 use kvorum_kv::command::table;
 use kvorum_kv::{Keys, keys_of, names_all_keys};
 use kvorum_resp::ArgsBuf;
@@ -111,17 +112,23 @@ impl Context {
         if !shows_keys || request.is_for_round() {
             return;
         }
-        let mut names = keys_of(spec, args).peekable();
-        let is_sweep = matches!(request.owner, Owner::Sweep | Owner::InOrder);
-        let mut lists_all_keys = !is_sweep && names.peek().is_some() && names_all_keys(spec, args);
-
         let planted = self.env.config.planted;
-        lists_all_keys |= planted.has(bugs::UNDECLARED_UNSTAMPED);
         if planted.has(bugs::WRITE_UNSTAMPED) && spec.is_write()
             || planted.has(bugs::REMOTE_READ_UNSTAMPED) && !spec.is_write()
         {
             return;
         }
+        if epoch::is_epoch(spec) {
+            for member in epoch::members(args) {
+                (self.clients.stamps).stamp(keys_of(member.spec, member.args()));
+            }
+            return;
+        }
+        let mut names = keys_of(spec, args).peekable();
+        let is_sweep = matches!(request.owner, Owner::Sweep | Owner::InOrder);
+        let mut lists_all_keys = !is_sweep && names.peek().is_some() && names_all_keys(spec, args);
+
+        lists_all_keys |= planted.has(bugs::UNDECLARED_UNSTAMPED);
 
         match lists_all_keys {
             true => self.clients.stamps.stamp(names),

@@ -37,6 +37,8 @@ pub(crate) struct Env {
     pub(crate) is_upgrading: bool,
     /// The cluster is known not to follow [`kvorum_kv::Rule::LargeValues`] yet.
     pub(crate) lacks_large_values: bool,
+    /// A level that some shard has reached, so that every node knows it. 0 while none is known.
+    pub(crate) level: u32,
     pub(crate) counters: Counters,
     pub(crate) rates: Rates,
     pub(crate) effects: Vec<Effect>,

@@ -270,6 +270,35 @@ pub(crate) const BURST_WINDOW_TICKS: usize = 15;
 /// Ticks for which clients wait for a shared burst that is under way. Then theirs goes beside it.
 pub const SHARED_BURST_TICKS: u64 = 3;
 
+/// The bursts of one front end that may be on their way through epochs. Further clients gather for the next.
+pub(crate) const EPOCH_BURSTS_MAX: usize = 4;
+
+/// Ticks for which a front end keeps from epochs, or from sharing scripts, after such a burst was refused.
+pub(crate) const SHARING_PAUSE_TICKS: u64 = 100;
+
+/// The longest pause of epochs, at a front end whose bursts keep failing at its own homes too.
+pub(crate) const EPOCH_PAUSE_TICKS_MAX: u64 = 1_000;
+
+/// The most keys of one client's scripts that share loans with other clients, and of a member whose slots
+/// count for bundles.
+pub(crate) const SHARED_KEYS_MAX: usize = 32;
+
+/// A link is far if its round trips take so many microseconds. Epochs do not overlap, so between distant nodes
+/// a front end's own homes answer sooner.
+pub(crate) const FAR_LINK_US: u64 = 3_000;
+
+/// The slow probes after which a link counts as far. It is then probed so many times less often.
+pub(crate) const FAR_PROBES: u32 = 20;
+
+/// Ticks between two probes of a link whose distance is not known.
+pub(crate) const PROBE_TICKS: u64 = 5;
+
+/// The keys of a burst of scripts are contended if those that repeat exceed their number divided by this.
+pub(crate) const CONTENDED_SHARE_DIVISOR: usize = 16;
+
+/// Ticks after such a burst for which the next ones go to the common home too.
+pub(crate) const CONTENDED_TICKS: u64 = 50;
+
 /// A slot decides the home of a burst if it has more than the members divided by this.
 pub const HOT_SHARE_DIVISOR: usize = 8;
 

@@ -21,7 +21,12 @@ fn opened<'a>(lists: &[&'a [u8]]) -> Vec<Elements<'a>> {
 }
 
 /// Makes one reply of those to the parts of a command.
-pub(crate) fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &mut Replies<'_>) {
+pub(crate) fn merge(
+    how: Merge,
+    parts: &[&[u8]],
+    part_of_key: impl ExactSizeIterator<Item = u32>,
+    replies: &mut Replies<'_>,
+) {
     match how {
         Merge::Ok => replies.ok(),
         Merge::Sum => {
@@ -32,7 +37,7 @@ pub(crate) fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &
             let mut parts = opened(parts);
             replies.array(part_of_key.len());
             for part in part_of_key {
-                match parts[*part as usize].raw() {
+                match parts[part as usize].raw() {
                     Some(value) => replies.encoded(value),
                     None => replies.null(),
                 }

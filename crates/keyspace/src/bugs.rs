@@ -61,4 +61,16 @@ kvorum_base::bugs! {
     RETURN_UNMARKED = "return-unmarked",
     /// A search counts the documents of slots that have left.
     HIDDEN_SLOT_SEARCHED = "hidden-slot-searched",
+    /// A shard compares its stamps with a point in another shard's log.
+    POINT_OF_OTHER_GROUP = "point-of-other-group",
+    /// A shard compares its stamps with a point from before a recovery.
+    POINT_OF_OTHER_TERM = "point-of-other-term",
+    /// A lent key is stamped when it is locked, and not when it returns.
+    STAMPED_AT_LEND = "stamped-at-lend",
+    /// The removal of a key leaves no stamp.
+    REMOVAL_UNSTAMPED = "removal-unstamped",
+    /// A key that has expired and is still stored counts as unchanged.
+    EXPIRY_UNFLAGGED = "expiry-unflagged",
+    /// Moves and flushes leave the stamps as they are.
+    FLOOR_KEPT = "floor-kept",
 }

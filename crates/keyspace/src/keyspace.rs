@@ -23,6 +23,7 @@ mod expiry;
 pub(crate) mod load;
 mod loans;
 mod memory;
+mod points;
 mod records;
 mod snapshots;
 mod steps;

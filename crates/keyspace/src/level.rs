@@ -86,6 +86,10 @@ pub enum Rule {
     /// Entries carry the free memory of the nodes, and a step that needs more is taken back. Commands that
     /// repeat a value in their reply have a guard.
     Headroom,
+    /// Shards tell which keys of a read have changed since a [`Point`](crate::Point). Apply is unchanged.
+    Points,
+    /// A home runs the bursts of all front ends as one step. A trial may have known replies.
+    Epochs,
 }
 
 impl Rule {
@@ -123,7 +127,7 @@ impl Rule {
             | Self::DataInKeys
             | Self::LargeValues
             | Self::IndexFilters => 5,
-            Self::Headroom => 6,
+            Self::Headroom | Self::Points | Self::Epochs => 6,
         };
         level >= since
     }

@@ -42,6 +42,7 @@
 //! | `table` | the data in slots, with its sums and indexes |
 //! | `loans`, `indexing`, `effects` | locks and borrowed keys; changes for search indexes and for the node |
 //! | `ranges`, `sessions`, `views` | ordered databases, the session table, pinned views |
+//! | `stamps` | the entry that last changed each key |
 //! | `garbage` | frees dropped data in steps |
 //! | `expiry`, `catalog`, `fences` | clock and deadlines; rows that hold for all slots |
 //! | `storage` | entries, their directory, counters |
@@ -72,6 +73,7 @@ pub mod ranges;
 mod rng;
 mod sessions;
 mod snapshot;
+mod stamps;
 mod step;
 mod storage;
 mod table;
@@ -94,6 +96,7 @@ pub use sessions::{NotRun, Once, Recorded, SessionRow, Token};
 pub use snapshot::delta::{Change, Delta};
 pub use snapshot::frozen::Frozen;
 pub use snapshot::view::{Item, KeyItem, MetaItem, SlotItem, View};
+pub use stamps::Point;
 pub use step::{Guard, Headroom, Limit, Pace, Reach, Step, TakenBack, Terms};
 pub use storage::directory::{WARM_KEYS_MAX, warm_bytes};
 pub use storage::{KeyBucket, KeyWalk, StoredKey};

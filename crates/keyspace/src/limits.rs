@@ -281,3 +281,7 @@ pub(crate) const PRODUCERS_FORGOTTEN_AT_ONCE: usize = 16;
 
 /// The producers of a stream whose expired requests XINFO leaves out of its count: two searches each.
 pub(crate) const PRODUCERS_INSPECTED_MAX: usize = 1000;
+
+/// The cells of a replica's stamps: 384 KiB. If a thousand keys of the shard change during a read, one
+/// unchanged key in 2,000 is read again.
+pub(crate) const STAMP_CELLS: usize = 1 << 15;

@@ -29,6 +29,7 @@ use crate::loans::Locks;
 use crate::position::{Located, Locator, Position};
 use crate::ranges::Ranges;
 use crate::sessions::Sessions;
+use crate::stamps::Stamps;
 use crate::storage::{Directory, Entry, KeyCounts, Slots};
 use prefetch::Prefetched;
 
@@ -52,6 +53,7 @@ pub struct Table {
     counts: KeyCounts,
     deadlines: Deadlines,
     indexing: Indexing,
+    pub(crate) stamps: Stamps,
     garbage: Garbage,
     meter: Meter,
     prefetched: RefCell<Prefetched>,
@@ -73,6 +75,7 @@ impl Table {
             counts: KeyCounts::default(),
             deadlines: Deadlines::default(),
             indexing: Indexing::default(),
+            stamps: Stamps::default(),
             garbage: Garbage::default(),
             meter: Meter::default(),
             prefetched: RefCell::default(),

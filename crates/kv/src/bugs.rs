@@ -23,6 +23,12 @@ kvorum_base::bugs! {
     WATCH_UNCONFIRMED = "watch-unconfirmed",
     /// A speculation does not confirm the slots whose keys it has listed or counted.
     LISTED_SLOTS_UNCHECKED = "listed-slots-unchecked",
+    /// A shared read uses a key that is lent.
+    SHARED_READ_PASSES_LOCK = "shared-read-passes-lock",
+    /// The home of an epoch runs its own parts although it does not serve their keys, or has lent them.
+    EPOCH_TRUSTS_SPLIT = "epoch-trusts-split",
+    /// A transaction with watched keys is a member of an epoch.
+    EPOCH_TRIES_WATCH = "epoch-tries-watch",
 }
 
 kvorum_base::bugs! {

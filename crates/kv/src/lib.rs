@@ -81,9 +81,9 @@ pub use kvorum_keyspace::fences::Fences;
 pub use kvorum_keyspace::{
     Change, Changed, Changes, Compaction, Delta, Fixed, Found, Frozen, Headroom, IndexLoad, Item,
     KeyEvent, KeyHash, KeyItem, LEVEL_FIRST, LEVEL_MAX, Lifetime, Limit, LoadError, Loader,
-    MetaItem, Pace, PinnedItem, Position, Reach, Recorded, Resident, Rule, ScriptCall, SessionRow,
-    SideEffects, SlotItem, Table, TakenBack, Terms, Text, Token, Value, ValueRef, Versions, View,
-    WARM_KEYS_MAX, loans, value, warm_bytes,
+    MetaItem, Pace, PinnedItem, Point, Position, Reach, Recorded, Resident, Rule, ScriptCall,
+    SessionRow, SideEffects, SlotItem, Table, TakenBack, Terms, Text, Token, Value, ValueRef,
+    Versions, View, WARM_KEYS_MAX, loans, value, warm_bytes,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};

@@ -85,4 +85,14 @@ kvorum_base::bugs! {
     CLOCKS_AGE_BY_TICKS = "clocks-age-by-ticks",
     /// A node that should not lead does not say so.
     UNFITNESS_UNTOLD = "unfitness-untold",
+    /// One lender gets the bursts of an epoch in the reverse order.
+    EPOCH_ORDER_DIFFERS = "epoch-order-differs",
+    /// A burst joins an epoch whose lenders were asked already.
+    EPOCH_JOINED_LATE = "epoch-joined-late",
+    /// An epoch goes on with the trials of a burst that was refused.
+    EPOCH_KEEPS_REFUSED = "epoch-keeps-refused",
+    /// The receipts of an epoch are kept only where its replies are sent.
+    EPOCH_RECEIPTS_LATE = "epoch-receipts-late",
+    /// An epoch keeps its loans although an older request waits for them.
+    EPOCH_IGNORES_RECALL = "epoch-ignores-recall",
 }

@@ -61,7 +61,12 @@ impl CoAccess {
         names: impl Iterator<Item = &'a [u8]>,
         hauled: Option<Slot>,
     ) {
-        if !self.take_slots(names) {
+        self.count_slots(slots_of(names, self.ordered), hauled);
+    }
+
+    /// As [`Self::count`], for the slots of the keys.
+    pub(crate) fn count_slots(&mut self, slots: impl Iterator<Item = Slot>, hauled: Option<Slot>) {
+        if !self.take_slots(slots) {
             return;
         }
         self.uses.resize(usize::from(SLOT_COUNT), 0);
@@ -86,16 +91,15 @@ impl CoAccess {
 
     /// A request with these keys was refused, since too much would have travelled. One shard could run it.
     pub(crate) fn count_too_large<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) {
-        if self.take_slots(names) {
+        if self.take_slots(slots_of(names, self.ordered)) {
             self.haul(self.slots[0], HAULS_MIN);
         }
     }
 
     /// Notes the slots of a request; says whether it counts.
-    fn take_slots<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) -> bool {
+    fn take_slots(&mut self, slots: impl Iterator<Item = Slot>) -> bool {
         self.slots.clear();
-        let names = names.filter(|name| !is_among(self.ordered, database_of(name)));
-        for slot in names.take_while(|_| self.is_on).map(slot_of) {
+        for slot in slots.take_while(|_| self.is_on) {
             if !self.slots.contains(&slot) {
                 if self.slots.len() == MEETING_SLOTS_MAX {
                     return false;
@@ -208,6 +212,11 @@ fn news_of(found: BTreeMap<Pair, Reason>, cluster: &State) -> Vec<Meeting> {
     news.truncate(MEETINGS_TOLD_MAX);
     news.sort_unstable();
     news
+}
+
+/// The slots of the keys that are not in these ordered databases.
+fn slots_of<'a>(names: impl Iterator<Item = &'a [u8]>, ordered: u16) -> impl Iterator<Item = Slot> {
+    (names.filter(move |name| !is_among(ordered, database_of(name)))).map(slot_of)
 }
 
 fn pairs_with(one: Slot, slots: impl Iterator<Item = Slot>) -> impl Iterator<Item = Pair> {

@@ -551,3 +551,10 @@ pub(crate) const SLOW_SYNC_KEEP_MS: u64 = 60_000;
 /// The pause between failed hand-overs doubles at most so often. Each stops a shard's writes for an election
 /// timeout.
 pub(crate) const HAND_OVER_DOUBLINGS_MAX: u32 = 5;
+
+/// The bytes of an epoch's parts for one shard, each piece counted with [`EPOCH_PIECE_COST`]: the shard needs
+/// some milliseconds for them. Further bursts wait for the next epoch.
+pub(crate) const EPOCH_COST_MAX: usize = kvorum_front::limits::BURST_COST_MAX;
+
+/// What a piece counts for beside its bytes: its key is locked and looked up.
+pub(crate) const EPOCH_PIECE_COST: usize = 128;

@@ -435,4 +435,5 @@ fn tell_rules(store: &Store, front: &mut Front) {
     let follows = |rule| is_followed(rule, &store.groups, &store.env, &store.shared.peers);
     front.set_bursts(follows(Rule::Bursts));
     front.set_large_values(follows(Rule::LargeValues));
+    front.set_level(store.shared.peers.level_in_use);
 }

@@ -175,6 +175,10 @@ pub struct Counters {
     pub loan_bytes: u64,
     /// Steps that were taken back at primaries here: they met a lock, or lacked a key.
     pub taken_back: u64,
+    /// Epochs that this node has proposed as their home.
+    pub epochs: u64,
+    /// Bursts that it has refused as the home of epochs.
+    pub epoch_refusals: u64,
     /// How often a state has left the event loop for long work.
     pub long_steps: u64,
     /// How often one has left it to use another core.

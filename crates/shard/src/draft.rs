@@ -9,7 +9,7 @@ use crate::limits::RECEIPT_REPLY_BYTES_MAX;
 const DRAFT_BYTES_MIN: usize = 32 << 20;
 
 /// A reply that is not sent at once: its step may be taken back, or it is kept as a receipt.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Draft {
     /// The reply in the stored form.
     pub stored: Vec<u8>,

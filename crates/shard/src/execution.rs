@@ -10,11 +10,12 @@ use kvorum_kv::ranges::moves_boundary;
 use kvorum_kv::{Command, Keys, Keyspace, Reach, Terms, WARM_KEYS_MAX, standby, warm_bytes};
 
 use crate::bugs;
+use crate::executed::{Executed, NotServed};
 use crate::format::entry::Commands;
 use crate::format::eviction::{Victims, is_eviction};
 use crate::format::loans::{command_in, is_step};
 use crate::moves::{Moves, Whereabouts};
-use crate::steps::{Ran, apply_step, may_meet_lock, run_as_step, run_for_draft};
+use crate::steps::{apply_step, may_meet_lock, run_as_step, run_for_draft};
 
 /// Bytes to prefetch for a group of small commands. Each length in an entry tells where the next one is, so a
 /// decoder would wait for one cache line after the other.
@@ -32,38 +33,6 @@ pub struct Logged<'a> {
     pub bytes: &'a [u8],
     /// The client's command that the bytes are or carry.
     pub command: Option<Command<'a>>,
-}
-
-/// The result of executing a command.
-#[derive(Debug)]
-pub enum Executed {
-    /// The command needs no step, and has not run yet: the caller knows where its reply goes.
-    Plain,
-    /// The command has run as a step.
-    Ran(Ran),
-    /// The command exceeds [`Runner::patience_units`], and has had no effect.
-    Long,
-    /// The command's slot is not served here.
-    NotServed(NotServed),
-    /// The command's receipt id names another term.
-    TooLate,
-    /// The shard is closed to its clients.
-    Closed,
-    /// The command asks for a receipt.
-    Asked(Box<Question>),
-    /// The number of evicted keys.
-    Evicted(u64),
-    /// A step of a loan was applied.
-    LoanStep,
-}
-
-/// Why a command must not be applied: its slot is not served here as of this entry.
-#[derive(Debug)]
-pub struct NotServed {
-    /// The first slot that is not served.
-    pub slot: Slot,
-    /// The slot's owner, if this log knows.
-    pub whose: Option<Whereabouts>,
 }
 
 /// The context of an entry's commands, beside the keyspace.
@@ -146,10 +115,8 @@ impl Runner<'_> {
             Executed::Asked(Box::new(question))
         } else if is_eviction(logged) {
             Executed::Evicted(apply_eviction(keyspace, logged))
-        } else if apply_step(keyspace, logged, self.at, self.patience_units) {
-            Executed::LoanStep
         } else {
-            Executed::Long
+            apply_step(keyspace, logged, self.at, self.patience_units)
         }
     }
 

@@ -8,12 +8,16 @@
 //! | `summary` | the part of the state that stays readable while another thread applies |
 //! | `execution`, `move_steps`, `precautions` | one command; one entry of a move; apply after a crash |
 //! | `steps` | the steps of loans, and commands that can be taken back |
+//! | `executed` | the results of a command |
+//! | `epoch` | the step that runs the bursts of all front ends |
 //! | `format`, `draft` | entries, snapshots and replies as bytes |
 //! | `moves`, `orders`, `limits`, `bugs` | the state beside the keyspace; limits; planted bugs |
 //! | `rope` | bytes that arrive in many entries |
 
 pub mod bugs;
 mod draft;
+mod epoch;
+mod executed;
 mod execution;
 pub mod format;
 pub mod limits;
@@ -27,11 +31,13 @@ mod steps;
 mod summary;
 
 pub use draft::Draft;
-pub use execution::{Executed, Logged, NotServed, Runner, each_logged};
+pub use epoch::EpochReplies;
+pub use executed::{Executed, NotServed, Ran};
+pub use execution::{Logged, Runner, each_logged};
 pub use orders::{Taken, members_of};
 pub use rope::Rope;
 pub use shard::apply::{CommandState, Decision, Host};
 pub use shard::offload::{Applied, ApplyJob, CommandResult};
 pub use shard::{Shard, Whole};
-pub use steps::{Ran, look, may_seal, pack, step_of};
+pub use steps::{look, may_seal, pack, step_of};
 pub use summary::Summary;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use kvorum_base::receipt::ReceiptId;
 use kvorum_base::{GroupId, Index, Term};
+use kvorum_kv::burst::epoch::keys_of_trial;
 use kvorum_kv::spec::Group;
 use kvorum_kv::{Command, Keys};
 use kvorum_raft::Entry;
@@ -156,6 +157,10 @@ impl Description {
                     let keys = wants.keys.keys().map(|name| name.to_vec()).collect();
                     ("the first step of a request over shards", keys, true)
                 }
+                LoanStep::Epoch(epoch) => {
+                    let keys = keys_of_trial(epoch.own).into_iter().map(<[u8]>::to_vec);
+                    ("pipelined commands over shards", keys.collect(), true)
+                }
                 _ => ("a later step of a request over shards", Vec::new(), false),
             },
         };
@@ -215,7 +220,7 @@ pub fn concerns_other_shards(entry: &Entry, from: Place, has_borrowed: bool) -> 
                 .filter(|bytes| is_step(bytes));
             steps.any(|bytes| match step_of(bytes) {
                 LoanStep::Lend(..) => true,
-                LoanStep::Run(..) => has_borrowed,
+                LoanStep::Run(..) | LoanStep::Epoch(_) => has_borrowed,
                 _ => false,
             })
         }

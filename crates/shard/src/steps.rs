@@ -7,12 +7,14 @@ use kvorum_base::SlotSet;
 use kvorum_kv::loans::{LoanId, LockedAt, Wants};
 use kvorum_kv::mark::is_of_marks;
 use kvorum_kv::{
-    Command, Keyspace, Spec, TakenBack, Terms, Work, answer_question, meets_all_locks, run_trial,
+    Command, Keyspace, Spec, TakenBack, Terms, answer_question, meets_all_locks, run_trial,
 };
 use kvorum_resp::{Args, Replies};
 
 use crate::bugs;
 use crate::draft::Draft;
+use crate::epoch::apply_epoch;
+use crate::executed::{Executed, Ran};
 use crate::format::loans::{LoanStep, is_step, read_step};
 use crate::limits::LOAN_UNITS_PER_BYTE;
 
@@ -22,24 +24,24 @@ pub fn step_of(logged: &[u8]) -> LoanStep<'_> {
     read_step(logged).unwrap_or_else(|error| panic!("a logged step: {error}"))
 }
 
-/// Applies a step of a loan, unless it would take more than `patience` units. Returns whether it did.
+/// Applies a step of a loan, unless it would take more than `patience` units.
 pub(crate) fn apply_step(
     keyspace: &mut Keyspace,
     logged: &[u8],
     entry: LockedAt,
     patience: u64,
-) -> bool {
+) -> Executed {
     if logged.len() as u64 * LOAN_UNITS_PER_BYTE > patience {
-        return false;
+        return Executed::Long;
     }
     let step = step_of(logged);
     let loans = match &step {
         LoanStep::Borrow(id, ..) | LoanStep::Close(id) | LoanStep::Return(id, ..) => from_ref(id),
         LoanStep::Forget(ids) => ids,
-        LoanStep::Lend(..) | LoanStep::Run(..) => &[],
+        LoanStep::Lend(..) | LoanStep::Run(..) | LoanStep::Epoch(_) | LoanStep::Reply => &[],
     };
     if loans.iter().any(|id| keyspace.loan_units(*id) > patience) {
-        return false;
+        return Executed::Long;
     }
     match step {
         LoanStep::Lend(id, wants) => {
@@ -48,6 +50,7 @@ pub(crate) fn apply_step(
                 since = LockedAt::default();
             }
             keyspace.lend(id, since, wants.into_owned(), run_trial);
+            return Executed::Lent(id);
         }
         // A later primary has told the lender that nothing came of this loan.
         LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
@@ -55,9 +58,11 @@ pub(crate) fn apply_step(
         LoanStep::Close(id) => keyspace.close_loan(id),
         LoanStep::Return(id, since, piece) => keyspace.take_back(id, since, &piece, run_trial),
         LoanStep::Forget(ids) => ids.into_iter().for_each(|id| keyspace.forget_loan(id)),
+        LoanStep::Epoch(epoch) => return Executed::Epoch(apply_epoch(keyspace, &epoch, entry.0)),
+        LoanStep::Reply => return Executed::EpochReply,
         LoanStep::Run(..) => unreachable!("a command is run"),
     }
-    true
+    Executed::LoanStep
 }
 
 /// Whether slots may be sealed. A move would lose their locks. And a shard keeps its last slots until its
@@ -79,19 +84,6 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
             || meets_all_locks(command.spec())
             || command.finds_keys());
     meets_lock && !(keyspace.has_planted(bugs::MARK_PASSES_LOCKS) && is_of_marks(command.spec()))
-}
-
-/// The result of running a command as a step.
-#[derive(Debug)]
-pub enum Ran {
-    /// No reply was kept, since no local client awaits it.
-    Unseen,
-    /// The reply, for a client or a receipt.
-    Replied(Draft),
-    /// A read that goes on in later turns.
-    Begun(Box<dyn Work>),
-    /// The step has left no trace.
-    TakenBack(TakenBack),
 }
 
 /// Runs a command of the log as a step. A command with a receipt id has a reply on every replica.
@@ -187,13 +179,6 @@ pub fn look(
     keyspace
         .look(terms, read)
         .map_or_else(Ran::TakenBack, |()| ran)
-}
-
-impl Ran {
-    /// Whether the step must run again outside the event loop.
-    pub fn is_long(&self) -> bool {
-        matches!(self, Self::TakenBack(TakenBack::Long))
-    }
 }
 
 /// The parcel that this end of a loan sends; `None` if the loan is gone.

@@ -9,7 +9,7 @@ use kvorum_base::name::DATABASES;
 use kvorum_base::{Bug, GroupId, Index, Prng, Slot, SlotSet, UnixMillis};
 use kvorum_kv::loans::{LoanId, Phase, Wants};
 use kvorum_kv::ranges::{Bounds, Place, Range};
-use kvorum_kv::{Catalog, Frozen, Keyspace, Resident, Rule, Spec};
+use kvorum_kv::{Catalog, Frozen, Keyspace, Point, Resident, Rule, Spec};
 use kvorum_resp::{Args, Replies};
 
 use crate::format::chunk::SnapshotHeader;
@@ -33,6 +33,17 @@ macro_rules! queries {
             self.keyspace.$first $(().$next)* ($($argument),*)
         }
     )*};
+}
+
+impl SnapshotHeader {
+    /// The last entry that is applied whole.
+    pub fn point(&self) -> Point {
+        Point {
+            group: self.group,
+            term: self.term,
+            index: self.index,
+        }
+    }
 }
 
 impl Summary {

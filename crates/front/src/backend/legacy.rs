@@ -4,7 +4,7 @@
 //! command or script can begin an error with a word after which a request is sent again.
 
 use kvorum_kv::ranges::ORDERED;
-use kvorum_kv::{Keys, NOT_DONE, Spec, TOO_MANY_CLIENTS};
+use kvorum_kv::{Keys, NOT_DONE, Spec, TOO_MANY_CLIENTS, burst};
 use kvorum_resp::limits::{REPLY_LACKS_MEMORY, REPLY_TOO_LONG};
 
 use super::remote::wire::parse_slot;
@@ -41,7 +41,7 @@ pub fn outcome_of<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
             Reason::TooLarge
         }
         // The errors of its members stand inside its reply.
-        _ if spec.keys == Keys::Burst && !is_left_out(text) => Reason::Final,
+        _ if burst::is_any(spec) && !is_left_out(text) => Reason::Final,
         _ => return Outcome::Done(reply),
     };
     Rejection::new(reason, text).into()

@@ -6,7 +6,7 @@
 
 use kvorum_base::{GroupId, Slot, SlotSet, UnixMillis};
 use kvorum_kv::speculation::Replica;
-use kvorum_kv::{Demand, Keyspace, NodeCommand, Operation, Spec};
+use kvorum_kv::{Demand, Keyspace, NodeCommand, Operation, Point, Spec};
 use kvorum_resp::{Args, Replies};
 
 use crate::event::{PortMode, Process};
@@ -110,8 +110,13 @@ pub trait Groups {
         None
     }
 
+    /// The last entry that this replica has applied.
+    fn point_of(&self, _slot: Slot) -> Option<Point> {
+        None
+    }
+
     /// The versions that keys have in that replica, which may lag: see [`kvorum_kv::burst::versions`].
-    fn versions(&self, _replica: usize, _names: &[&[u8]]) -> Option<Vec<u8>> {
+    fn versions(&self, _slot: Slot, _names: &[&[u8]]) -> Option<Vec<u8>> {
         None
     }
 

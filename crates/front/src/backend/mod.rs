@@ -12,6 +12,8 @@ pub(crate) mod wait_queues;
 
 use std::collections::VecDeque;
 
+use kvorum_base::GroupId;
+
 use crate::event::LinkId;
 
 /// A back end.
@@ -19,6 +21,17 @@ use crate::event::LinkId;
 pub(crate) enum Via {
     Groups,
     Link(LinkId),
+}
+
+/// Tells the shards of keys apart, as far as they are known.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Shard {
+    /// A node says that it leads this group.
+    Led(GroupId),
+    /// No primary is known, and a replica is at this place in this process.
+    Here(usize),
+    /// By the first slot of a run in the map, if that has one. A shard may have several runs.
+    Elsewhere(Option<u16>),
 }
 
 /// Names one attempt of a sub-request. An answer to an earlier attempt is not heard.

@@ -152,7 +152,7 @@ impl Gather {
             (Some(how), _) if is_done => merge(
                 how,
                 &done[first..][..self.requests.len()],
-                &self.part_of_key,
+                self.part_of_key.iter().copied(),
                 replies,
             ),
             (_, Some(text)) if is_unchanged => replies.error_bytes(text),

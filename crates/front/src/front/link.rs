@@ -10,6 +10,7 @@
 //!   reads behind the unanswered writes of the link would send nearly all of them through the log.
 
 use kvorum_base::Slot;
+use kvorum_kv::burst::epoch::{self, EPOCH};
 use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 use kvorum_kv::{Keys, LOOK, Spec, burst};
 use kvorum_resp::number::parse_integer;
@@ -22,6 +23,7 @@ use crate::links::handshake::handshake;
 use crate::outcome::Rejection;
 use crate::request::{Call, Ran};
 
+const NO_BURST: &str = "ERR this is no valid burst";
 const NO_LINK: &str = "ERR only a router waits for others: send the command itself";
 
 impl Front {
@@ -32,6 +34,7 @@ impl Front {
         let is_link = self.cx.clients[asked.conn].is_link();
         match (&*Keyword::of(args.get(1)), is_link) {
             (b"burst" | b"reads" | b"try", true) => self.serve_burst(call, (args, None), groups),
+            (b"epoch", true) => self.serve_epoch(call, groups),
             (b"scripts", true) => self.tell_scripts(call),
             (b"receipt" | b"copies" | b"feed", true) => return self.submit(call, groups),
             (b"clients", true) if args.len() > 3 => self.client_commands().answer_front_end(call),
@@ -144,7 +147,7 @@ impl Front {
         }
     }
 
-    /// Runs a burst that has come over a link. Its members are counted and shown like requests.
+    /// Runs a burst that has come over a link.
     fn serve_burst(
         &mut self,
         call: &Call<'_>,
@@ -152,7 +155,7 @@ impl Front {
         groups: &mut dyn Groups,
     ) {
         let Some(spec) = burst::checked(args) else {
-            let rejection = Rejection::error("ERR this is no valid burst");
+            let rejection = Rejection::error(NO_BURST);
             return self.cx.clients.conclude(call.asked, &rejection.into());
         };
         if std::ptr::eq(spec, &raw const burst::TRIED) {
@@ -161,18 +164,43 @@ impl Front {
             let (call, stamps) = (call.with_args(spec, args), stamps.collect());
             return self.pipelines.speculate_for_link(&self.cx, &call, stamps);
         }
-        let (conn, mut stamps) = (call.asked.conn, Vec::new());
-        for member in burst::members(args).take_while(|_| burst::runs_members(spec, args)) {
-            stamps.push(self.cx.clients.statistics.stamp(member.spec));
-            if self.monitors.has_clients() {
-                let words = member.spelled_out(args);
+        let mut call = call.with_args(spec, args);
+        call.home = home;
+        let count = usize::from(burst::runs_members(spec, args)) * args.len();
+        let (specs, members) = (burst::specs(args), burst::members(args));
+        self.run_members(&call, specs.take(count), members.take(count), groups);
+    }
+
+    /// KVORUM.LINK EPOCH.
+    fn serve_epoch(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
+        if !epoch::is_well_formed(call.args) {
+            return self
+                .cx
+                .clients
+                .conclude(call.asked, &Rejection::error(NO_BURST).into());
+        }
+        let (specs, members) = (epoch::specs(call.args), epoch::members(call.args));
+        self.run_members(&call.with_args(&EPOCH, call.args), specs, members, groups);
+    }
+
+    /// Runs a checked burst. Its members are counted and shown like requests.
+    fn run_members<'a>(
+        &mut self,
+        call: &Call<'a>,
+        specs: impl Iterator<Item = &'static Spec>,
+        members: impl Iterator<Item = burst::Member<'a>>,
+        groups: &mut dyn Groups,
+    ) {
+        let (conn, statistics) = (call.asked.conn, &self.cx.clients.statistics);
+        let stamps: Vec<_> = specs.map(|spec| statistics.stamp(spec)).collect();
+        if self.monitors.has_clients() {
+            for member in members {
+                let words = member.spelled_out(call.args);
                 (self.monitors).show_request(&mut self.cx, conn, member.spec, words.as_args());
             }
         }
         self.cx.env.counters.commands += stamps.len().saturating_sub(1) as u64;
         self.cx.clients[conn].bursts.insert(call.asked.seq, stamps);
-        let mut call = call.with_args(spec, args);
-        call.home = home;
-        self.run_or_hold(&call, groups);
+        self.run_or_hold(call, groups);
     }
 }

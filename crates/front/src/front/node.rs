@@ -280,6 +280,11 @@ impl Front {
         links::set_large_values(&mut self.cx, are_taken);
     }
 
+    /// Notes the highest level that any shard is known to have reached.
+    pub fn set_level(&mut self, level: u32) {
+        links::set_level(&mut self.cx, level);
+    }
+
     /// This node is cut off from the others and misses their messages. Routers are to listen elsewhere.
     pub fn close_listening_links(&mut self) {
         for conn in self.cx.clients.routers() {

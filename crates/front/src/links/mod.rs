@@ -1,7 +1,7 @@
 //! The links of other front ends at this node: how they open, and the pushes that keep them informed.
 //!
 //! Every link hears which groups are led here. A router also hears the catalog, the ranges, the members,
-//! whether the cluster takes bursts and large values, and pauses of deadlines.
+//! the rules that the cluster follows, and pauses of deadlines.
 
 pub(crate) mod handshake;
 
@@ -84,6 +84,13 @@ pub(crate) fn set_large_values(cx: &mut Context, are_taken: bool) {
     }
 }
 
+/// Notes the level in use, and tells routers of a change.
+pub(crate) fn set_level(cx: &mut Context, level: u32) {
+    if std::mem::replace(&mut cx.env.level, level) != level {
+        tell_routers(cx, push_level);
+    }
+}
+
 /// Counts a tick of the [pause](crate::pause) of deadlines, and tells routers when that is due. Returns this
 /// node's own stall if the other nodes must hear of it too.
 pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
@@ -122,6 +129,7 @@ fn brief(cx: &mut Context, conn: ConnId) {
     push_ranges(cx, conn);
     push_bursts(cx, conn);
     push_large_values(cx, conn);
+    push_level(cx, conn);
     push_members(cx, conn);
 }
 
@@ -161,6 +169,12 @@ fn push_large_values(cx: &mut Context, conn: ConnId) {
     (cx.clients).push_on_link(conn, wire::LARGE_VALUES, |replies| {
         replies.integer(are_taken);
     });
+}
+
+/// A router of 0.5.0 ignores this push.
+fn push_level(cx: &mut Context, conn: ConnId) {
+    let level = i64::from(cx.env.level);
+    (cx.clients).push_on_link(conn, wire::LEVEL, |replies| replies.integer(level));
 }
 
 /// A router keeps a link to every node, so that it hears of a new primary at once.

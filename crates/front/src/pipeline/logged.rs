@@ -1,31 +1,35 @@
 //! Bursts that go through a log.
 //!
-//! A burst over shards costs a loan at each but its home. So clients whose bursts need the same shards share
-//! one: while such a burst is under way they gather for the next, as writes do for an entry. Between distant
-//! nodes the bursts [overlap](Pacer).
+//! A burst over shards costs a loan at each but its home. So clients share one: while such a burst is under
+//! way they gather for the next, as writes do for an entry. Between distant nodes the bursts
+//! [overlap](Pacer). Where it can, a shared burst joins those of the other front ends in an
+//! [epoch](super::epochs).
 //!
 //! The front end joins the bursts, so a shared loan still serves one request and needs no rule of its own.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
+use kvorum_kv::burst::epoch::EPOCH;
 use kvorum_kv::burst::{Answers, Builder, LOGGED};
 use kvorum_resp::Version;
 
 use super::Pipelines;
-use super::plan::ShardBits;
+use super::epochs::{Epochs, request_of};
+use super::homes::{Contention, own_home};
+use super::plan::Sharing;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
+use super::split::{Split, Spot};
 use super::window::Window;
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
 use crate::env::Env;
-use crate::limits::{BURST_COST_MAX, FAR_BURST_US, HOT_SHARE_DIVISOR, SHARED_BURST_TICKS};
+use crate::limits::{EPOCH_BURSTS_MAX, FAR_BURST_US, SHARED_BURST_TICKS, SHARING_PAUSE_TICKS};
 use crate::outcome::{Outcome, Rejection};
 use crate::pacer::Pacer;
-use crate::ranges::RangeTable;
 use crate::request::Call;
 use crate::router::table::{Owner, SubRequest};
 
@@ -36,13 +40,25 @@ const UNREAD: Rejection = Rejection::unavailable(
     "TRYAGAIN the reply was lost with that of a later write; nothing was changed",
 );
 
+/// No node answers an epoch with too few replies, but a front end must not rely on that.
+const PIECE_LOST: &[u8] = b"-UNKNOWN it may or may not have happened: its reply is missing\r\n";
+
 /// What the clients of a shared burst have in common.
-type Route = (Version, ShardBits);
+type Route = (Version, Sharing);
+
+/// A burst that is under way.
+#[derive(Debug)]
+struct Sent {
+    ids: Vec<QueueId>,
+    /// The route and the cost of a shared one.
+    shared: Option<(Route, usize)>,
+    /// The pieces of one in an epoch.
+    split: Option<Split>,
+}
 
 #[derive(Default, Debug)]
 pub(super) struct Bursts {
-    /// The clients of each burst that is under way, by its number.
-    sent: BTreeMap<u64, Vec<QueueId>>,
+    sent: BTreeMap<u64, Sent>,
     last_number: u64,
     /// The clients that wait for the next shared burst.
     waiting: BTreeMap<Route, Vec<QueueId>>,
@@ -50,8 +66,10 @@ pub(super) struct Bursts {
     ahead: BTreeMap<Route, (u64, u64)>,
     pacer: Pacer<FAR_BURST_US>,
     windows: BTreeMap<Route, Window>,
-    /// The route and the cost of each shared burst that is under way, by its number.
-    shared: BTreeMap<u64, (Route, usize)>,
+    epochs: Epochs,
+    contention: Contention,
+    /// Until this tick scripts go alone: one of them may be too long for a burst.
+    scripts_alone_until_tick: u64,
 }
 
 impl Bursts {
@@ -65,6 +83,56 @@ impl Bursts {
 
     fn has_room(&self, route: Route) -> bool {
         self.windows.get(&route).is_none_or(Window::has_room)
+    }
+
+    pub(super) fn shares_scripts(&self, env: &Env) -> bool {
+        env.now_tick >= self.scripts_alone_until_tick
+    }
+
+    /// Has the next clients of a route wait for the bursts that it has sent. The home of an epoch gathers
+    /// bursts itself, so several may go there.
+    fn wait_behind_last(&mut self, route: Route, is_epoch: bool, env: &Env) {
+        let mut in_epochs = (self.sent.iter().rev()).filter(|(_, sent)| sent.split.is_some());
+        let ahead = match is_epoch {
+            true => in_epochs
+                .nth(EPOCH_BURSTS_MAX - 1)
+                .map(|(number, _)| *number),
+            false => Some(self.last_number),
+        };
+        match ahead {
+            Some(number) => self
+                .ahead
+                .insert(route, (number, env.now_tick + SHARED_BURST_TICKS)),
+            None => self.ahead.remove(&route),
+        };
+        if !is_epoch {
+            self.pacer.sent(self.last_number, env.now_us);
+        }
+    }
+
+    /// Takes a burst out that has ended, and lets its outcome pace the next ones.
+    fn end(&mut self, number: u64, outcome: &Outcome<'_>, env: &Env) -> Sent {
+        let sent = self.sent.remove(&number).expect("a burst that was sent");
+        self.ahead.retain(|_, (ahead, _)| *ahead != number);
+        let is_done = matches!(outcome, Outcome::Done(_));
+        match is_done {
+            true => self.pacer.answered(number..=number, env.now_us),
+            false => self.pacer.forget(number..=number),
+        }
+        let Some((route, cost)) = sent.shared else {
+            return sent;
+        };
+        if let Some(window) = self.windows.get_mut(&route) {
+            window.ended(cost, is_done.then(|| env.deadline_tick()));
+        }
+        match route.1 {
+            _ if is_done => {}
+            Sharing::Epoch if sent.split.is_some() => self.epochs.pause(env),
+            Sharing::Epoch => self.epochs.note_own_failure(env),
+            Sharing::Scripts => self.scripts_alone_until_tick = env.now_tick + SHARING_PAUSE_TICKS,
+            Sharing::Commands => {}
+        }
+        sent
     }
 
     pub(super) fn tick(&mut self, env: &Env) {
@@ -81,144 +149,127 @@ impl Pipelines {
         cx: &mut Context,
         id: QueueId,
         count: usize,
-        shards: Option<ShardBits>,
+        sharing: Option<Sharing>,
         groups: &dyn Groups,
     ) {
         let queue = &mut self.queues[id];
         queue.flight = Flight::Burst(count);
-        match shards {
-            Some(shards) => self
-                .bursts
-                .waiting
-                .entry((queue.version, shards))
-                .or_default()
-                .push(id),
-            None => self.send_burst(cx, vec![id], groups),
+        match sharing {
+            Some(sharing) => {
+                let waiting = self.bursts.waiting.entry((queue.version, sharing));
+                waiting.or_default().push(id);
+            }
+            None => self.send_burst(cx, vec![id], None, None, groups),
         }
     }
 
     pub(super) fn send_shared_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) {
         while let Some(route) = self.bursts.due_route(cx.env.now_us) {
+            let epoch_home = (route.1 == Sharing::Epoch).then(|| self.bursts.epochs.home(cx));
+            let epoch_home = epoch_home.flatten();
             while self.bursts.waiting.contains_key(&route) && self.bursts.has_room(route) {
-                self.send_shared_burst(cx, route, groups);
+                self.send_shared_burst(cx, route, epoch_home, groups);
             }
-            let ahead = (
-                self.bursts.last_number,
-                cx.env.now_tick + SHARED_BURST_TICKS,
-            );
-            self.bursts.ahead.insert(route, ahead);
-            self.bursts
-                .pacer
-                .sent(self.bursts.last_number, cx.env.now_us);
+            (self.bursts).wait_behind_last(route, epoch_home.is_some(), &cx.env);
         }
     }
 
     /// Sends one burst, of the clients that have waited longest.
-    fn send_shared_burst(&mut self, cx: &mut Context, route: Route, groups: &dyn Groups) {
+    fn send_shared_burst(
+        &mut self,
+        cx: &mut Context,
+        route: Route,
+        epoch_home: Option<Slot>,
+        groups: &dyn Groups,
+    ) {
         let mut waiting = self.bursts.waiting.remove(&route).unwrap_or_default();
+        let (count, cost) = self.fitting(&waiting);
+        if count < waiting.len() {
+            self.bursts.waiting.insert(route, waiting.split_off(count));
+        }
         let window = (self.bursts.windows.entry(route))
             .or_insert_with(|| Window::new(cx.env.deadline_tick()));
-        let (mut count, mut cost) = (0, 0);
         for &id in &waiting {
-            let own_cost: usize = self.queues[id].burst().map(Member::cost).sum();
-            if cost + own_cost > BURST_COST_MAX {
-                break;
-            }
-            (count, cost) = (count + 1, cost + own_cost);
             if let Some(tick) = cx.clients.get(id.0).and(window.renewed_deadline()) {
                 self.queues[id].extend_deadline(tick);
             }
         }
         window.sent(cost);
-        if count < waiting.len() {
-            self.bursts.waiting.insert(route, waiting.split_off(count));
-        }
-        self.send_burst(cx, waiting, groups);
-        self.bursts
-            .shared
-            .insert(self.bursts.last_number, (route, cost));
+        self.send_burst(cx, waiting, Some((route, cost)), epoch_home, groups);
     }
 
     /// Gives the members that wait for a shared burst back to their queues.
     pub(super) fn recall_shared_bursts(&mut self) {
-        for id in std::mem::take(&mut self.bursts.waiting)
-            .into_values()
-            .flatten()
-        {
+        let waiting = std::mem::take(&mut self.bursts.waiting).into_values();
+        for id in waiting.flatten() {
             self.queues.end_flight(id);
         }
     }
 
-    fn send_burst(&mut self, cx: &mut Context, ids: Vec<QueueId>, groups: &dyn Groups) {
+    fn send_burst(
+        &mut self,
+        cx: &mut Context,
+        ids: Vec<QueueId>,
+        shared: Option<(Route, usize)>,
+        epoch_home: Option<Slot>,
+        groups: &dyn Groups,
+    ) {
         let members = ids.iter().flat_map(|id| self.queues[*id].burst());
-        let home = home_of(&cx.env.ranges, members.clone(), groups);
-        let mut builder = Builder::new(&LOGGED, home);
-        for member in members {
-            if let Some((spec, words)) = member.borrowing() {
-                builder.push(spec, words.as_args());
+        let (spec, words, slot, split) = if let Some(slot) = epoch_home {
+            let (words, split) = request_of(members, slot, cx, groups);
+            (&EPOCH, words, slot, Some(split))
+        } else {
+            let has_scripts = matches!(shared, Some(((_, Sharing::Scripts), _))) && ids.len() > 1;
+            let keys_of =
+                |&id| (self.queues[id].burst().flat_map(Member::keys)).map(move |name| (name, id));
+            let keys = has_scripts.then(|| ids.iter().flat_map(keys_of).collect());
+            let home = (keys.and_then(|keys| self.bursts.contention.common_home(keys, cx)))
+                .unwrap_or_else(|| own_home(members.clone(), cx, groups));
+            let mut builder = Builder::new(&LOGGED, home);
+            for member in members {
+                if let Some((spec, words)) = member.borrowing() {
+                    builder.push(spec, words.as_args());
+                }
+                builder.push(member.spec, member.args.as_args());
             }
-            builder.push(member.spec, member.args.as_args());
-        }
+            (&LOGGED, builder.into_logged(), slot_of(home), None)
+        };
         let deadline_tick = ids
             .iter()
             .map(|id| self.flight_deadline(cx, *id))
             .fold(0, u64::max);
         let (first, number) = (&self.queues[ids[0]], self.bursts.last_number + 1);
         let call = Call {
-            spec: &LOGGED,
+            spec,
             deadline_tick,
             ..first.members[0].call()
         };
-        let mut sub_request = SubRequest::new(
-            &call,
-            builder.into_logged(),
-            slot_of(home),
-            Owner::Burst(number),
-        );
+        let mut sub_request = SubRequest::new(&call, words, slot, Owner::Burst(number));
         // The first client may have gone.
         sub_request.version = first.version;
         cx.send_request(sub_request);
         self.bursts.last_number = number;
-        self.bursts.sent.insert(number, ids);
+        self.bursts.sent.insert(number, Sent { ids, shared, split });
     }
 
     pub(crate) fn burst_answered(&mut self, cx: &mut Context, number: u64, outcome: &Outcome<'_>) {
-        self.bursts.ahead.retain(|_, (ahead, _)| *ahead != number);
-        if let Some((route, cost)) = self.bursts.shared.remove(&number)
-            && let Some(window) = self.bursts.windows.get_mut(&route)
-        {
-            let is_done = matches!(outcome, Outcome::Done(_));
-            window.ended(cost, is_done.then(|| cx.env.deadline_tick()));
-        }
-        match outcome {
-            Outcome::Done(_) => self.bursts.pacer.answered(number..=number, cx.env.now_us),
-            _ => self.bursts.pacer.forget(number..=number),
-        }
-        let (mut replies, doubt) = match outcome {
+        let Sent { ids, split, .. } = self.bursts.end(number, outcome, &cx.env);
+        let doubt = match outcome {
             Outcome::Done(reply) if let Some(answers) = Answers::parse(reply) => {
-                (Some(answers.replies.into_iter()), None)
+                return match &split {
+                    Some(split) => self.answer_epoch(cx, &ids, split, &answers.replies),
+                    None => self.answer_clients(cx, &ids, answers.replies),
+                };
             }
-            Outcome::Rejected(_) => (None, None),
-            Outcome::Unknown(text) => (None, Some(*text)),
-            Outcome::Done(_) => (None, Some(REPLIES_LOST)),
+            Outcome::Rejected(_) => None,
+            Outcome::Unknown(text) => Some(*text),
+            Outcome::Done(_) => Some(REPLIES_LOST),
         };
         let doubt = doubt.filter(|_| !cx.env.config.planted.has(bugs::UNKNOWN_BURST_REPEATED));
-        let ids = self.bursts.sent.remove(&number);
-        for id in ids.expect("a burst that was sent") {
-            match &mut replies {
-                Some(replies) => {
-                    let cut = self.answer_burst(cx, id, |member| {
-                        let borrowing = usize::from(member.learnt.is_some());
-                        replies.nth(borrowing).map(Outcome::Done)
-                    });
-                    self.queues[id].conflicts = 0;
-                    match cut {
-                        // Other clients have used the burst up, and could do so every time.
-                        Some(0) => self.queues[id].window = 0,
-                        _ => self.note_progress(cx, id, cut),
-                    }
-                }
-                None => self.queues[id].window = 0,
+        for id in ids {
+            // After an epoch, a burst has another try at one of the front end's own homes.
+            if split.is_none() || doubt.is_some() {
+                self.queues[id].window = 0;
             }
             if let Some(text) = doubt {
                 self.answer_in_doubt(cx, id, text);
@@ -227,28 +278,86 @@ impl Pipelines {
         }
     }
 
+    /// Hands out the replies of the members that have run, which are the first ones.
+    fn answer_clients(&mut self, cx: &mut Context, ids: &[QueueId], replies: Vec<&[u8]>) {
+        let mut replies = replies.into_iter();
+        for id in ids {
+            let cut = self.answer_burst(cx, *id, |cx, member| {
+                let borrowing = usize::from(member.learnt.is_some());
+                let outcome = Outcome::Done(replies.nth(borrowing)?);
+                (cx.clients).reply(member.asked, cx.clients.outcome_writer(&outcome));
+                Some(())
+            });
+            self.go_on(cx, *id, cut);
+        }
+    }
+
+    /// Hands out the replies of an epoch, which has run all pieces.
+    fn answer_epoch(
+        &mut self,
+        cx: &mut Context,
+        ids: &[QueueId],
+        split: &Split,
+        replies: &[&[u8]],
+    ) {
+        let mut rest = replies;
+        let parts: Vec<&[&[u8]]> = (split.parts.iter())
+            .map(|part| rest.split_off(..part.len as usize).unwrap_or_default())
+            .collect();
+        let reply_to = |spot: Spot| {
+            let reply = parts[spot.part as usize].get(spot.piece as usize);
+            reply.copied().unwrap_or(PIECE_LOST)
+        };
+        let mut numbers = 0..;
+        for id in ids {
+            self.answer_burst(cx, *id, |cx, member| {
+                let own = (numbers.next()?, member.spec);
+                (cx.clients).reply(member.asked, |replies| {
+                    split.write_reply(own, reply_to, replies)
+                });
+                Some(())
+            });
+            self.go_on(cx, *id, None);
+        }
+    }
+
+    /// Lets a queue go on after its burst has run, if `cut` only for so many members.
+    fn go_on(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
+        self.queues[id].conflicts = 0;
+        match cut {
+            // Other clients have used the burst up, and could do so every time.
+            Some(0) => self.queues[id].window = 0,
+            _ => self.note_progress(cx, id, cut),
+        }
+        self.queues.end_flight(id);
+    }
+
     /// Only the reads behind the last write can be sent again: the others might see a later write.
     fn answer_in_doubt(&mut self, cx: &mut Context, id: QueueId, text: &[u8]) {
         let mut writes = self.queues[id]
             .burst()
             .filter(|member| member.spec.is_write())
             .count();
-        self.answer_burst(cx, id, |member| match member.spec.is_write() {
-            true => {
-                writes -= 1;
-                Some(Outcome::Unknown(text))
-            }
-            false => (writes > 0).then_some(Outcome::Rejected(UNREAD)),
+        self.answer_burst(cx, id, |cx, member| {
+            let outcome = match member.spec.is_write() {
+                true => {
+                    writes -= 1;
+                    Outcome::Unknown(text)
+                }
+                false => (writes > 0).then_some(Outcome::Rejected(UNREAD))?,
+            };
+            (cx.clients).reply(member.asked, cx.clients.outcome_writer(&outcome));
+            Some(())
         });
     }
 
-    /// Answers a client's members of a burst, up to the first without an answer. Gives their number if there
-    /// is such a one. The messages between them stay, and are next.
-    fn answer_burst<'a>(
+    /// Has `answer` reply to a client's members of a burst, up to the first for which it gives `None`.
+    /// Returns their number if there is such a one. The messages between them stay, and are next.
+    fn answer_burst(
         &mut self,
         cx: &mut Context,
         id: QueueId,
-        mut outcome_of: impl FnMut(&Member) -> Option<Outcome<'a>>,
+        mut answer: impl FnMut(&mut Context, &Member) -> Option<()>,
     ) -> Option<usize> {
         let queue = &mut self.queues[id];
         let (count, mut members) = (queue.in_flight(), std::mem::take(&mut queue.members));
@@ -256,8 +365,8 @@ impl Pipelines {
         for (at, member) in members.drain(..count).enumerate() {
             if member.role.is_none() || cut.is_some() {
                 kept.push(member);
-            } else if let Some(outcome) = outcome_of(&member) {
-                self.answer_member(cx, &member, cx.clients.outcome_writer(&outcome));
+            } else if answer(cx, &member).is_some() {
+                self.release(cx, &member);
             } else {
                 cut = Some(at);
                 kept.push(member);
@@ -269,28 +378,4 @@ impl Pipelines {
         self.queues[id].members = members;
         cut
     }
-}
-
-/// A key of the most used slot, which is then never locked. If no slot stands out, one that is led here:
-/// that saves a link.
-fn home_of<'a>(
-    ranges: &RangeTable,
-    members: impl Iterator<Item = &'a Member>,
-    groups: &dyn Groups,
-) -> &'a [u8] {
-    let keys = members.map(Member::first_key).enumerate();
-    let mut keys: Vec<_> = keys
-        .map(|(at, name)| (ranges.slot_of(name), at, name))
-        .collect();
-    keys.sort_by_key(|(slot, ..)| *slot);
-    let by_slot = keys.chunk_by(|one, other| one.0 == other.0);
-    let best = by_slot.max_by_key(|uses| {
-        let (slot, at, _) = uses[0];
-        (
-            uses.len().max(keys.len() / HOT_SHARE_DIVISOR),
-            groups.leads(slot),
-            Reverse(at),
-        )
-    });
-    best.expect("a burst has members")[0].2
 }

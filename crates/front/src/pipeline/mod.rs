@@ -10,18 +10,23 @@
 //! its error like any request. Then the bursts grow again. So no limit or error of a burst reaches a client.
 //!
 //! - [`queue`], [`queues`]: the state; [`plan`]: what a queue sends next;
-//! - [`logged`]: bursts that go through a log; [`window`]: how many at a time; [`reads`]: bursts of reads;
+//! - [`logged`]: bursts that go through a log; [`window`]: how many at a time; [`epochs`], [`homes`]: where;
+//! - [`reads`]: bursts of reads; [`versions`]: during an upgrade; [`split`]: the parts of a burst by shard;
 //! - [`speculation`]: scripts and transactions that may only read.
 //!
 //! A cluster client's commands form no bursts. They share commits in the batch anyway, each needs its own
 //! redirect, and a burst would cost them about a tenth of their rate.
 
+mod epochs;
+mod homes;
 mod logged;
 mod plan;
 pub(crate) mod queue;
 mod queues;
 mod reads;
 pub(crate) mod speculation;
+mod split;
+mod versions;
 mod window;
 
 use kvorum_base::slot::SLOT_COUNT;
@@ -30,6 +35,7 @@ use kvorum_kv::burst::Role;
 use kvorum_kv::{keys_of, names_all_keys, slot_of_keys};
 use kvorum_resp::{Args, Outcome as ReplyKind, Reason, Replies};
 
+use crate::backend::Shard;
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::connection::client::Client;
@@ -42,7 +48,7 @@ use crate::request::{Asked, Call, Cause, Ran};
 use crate::settings::{PIPELINE_ORDERS, Setting};
 use logged::Bursts;
 use plan::Plan;
-use queue::{Flight, Member, Shard, cost_of};
+use queue::{Flight, Member, cost_of};
 use queues::{QueueId, Queues, Scope};
 use reads::Readings;
 use speculation::long::LongSpeculation;
@@ -156,10 +162,10 @@ impl Pipelines {
                 must_borrow = own.members[0].must_borrow(cx, groups) && own.window > 0;
                 queue = own;
             }
-            match plan::next(queue, &|name| shard_of(cx, name, groups), groups) {
+            match plan::next(queue, cx, groups, self.bursts.shares_scripts(&cx.env)) {
                 Plan::Alone(_) if must_borrow => self.log_burst(cx, id, 1, None, groups),
-                Plan::Reads(count) => self.send_reads(cx, id, count, groups),
-                Plan::Logged(count, shards) => self.log_burst(cx, id, count, shards, groups),
+                Plan::Reads(count, is_shared) => self.read(cx, id, count, is_shared, groups),
+                Plan::Logged(count, sharing) => self.log_burst(cx, id, count, sharing, groups),
                 Plan::Alone(shard) => {
                     let member = self
                         .queues
@@ -169,6 +175,7 @@ impl Pipelines {
                 }
             }
         }
+        self.send_shared_reads(cx, groups);
         self.send_shared_bursts(cx, groups);
         None
     }
@@ -365,9 +372,14 @@ fn only_slot(env: &Env, call: &Call<'_>) -> Option<Slot> {
 
 /// The shard of a key, as far as known. A wrong guess costs time only.
 fn shard_of(cx: &Context, name: &[u8], groups: &dyn Groups) -> Shard {
-    let slot = cx.env.ranges.slot_of(name);
-    match groups.replica_of(slot) {
-        Some(place) => Shard::Here(place),
+    shard_of_slot(cx, cx.env.ranges.slot_of(name), groups)
+}
+
+#[inline]
+fn shard_of_slot(cx: &Context, slot: Slot, groups: &dyn Groups) -> Shard {
+    match cx.router.remote.group_of(slot) {
+        Some(group) => Shard::Led(group),
+        None if let Some(place) = groups.replica_of(slot) => Shard::Here(place),
         None => Shard::Elsewhere(cx.router.remote.map.run_of(slot)),
     }
 }

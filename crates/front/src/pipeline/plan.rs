@@ -1,23 +1,36 @@
 //! What a queue sends next. Any plan keeps the order; a good one needs few commits.
 
-use kvorum_kv::burst::{Role, only_removes};
+use kvorum_kv::burst::{Role, epoch, only_removes};
+use kvorum_kv::{may_be_long, names_all_keys};
 
-use super::queue::{Member, Queue, Shard};
+use super::queue::{Member, Queue};
+use super::shard_of;
+use crate::backend::Shard;
 use crate::backend::local::Groups;
-use crate::limits::{BURST_COST_MAX, READ_TRIES_MAX, STRETCHES_MAX};
+use crate::bugs;
+use crate::context::Context;
+use crate::limits::{BURST_COST_MAX, READ_TRIES_MAX, SHARED_KEYS_MAX, STRETCHES_MAX};
 use crate::merge::merge_of;
-
-/// Some shards, each as one bit. Two shards may have the same.
-pub(super) type ShardBits = u64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Plan {
     /// The first member as a request of its own, whose first key is in this shard.
     Alone(Shard),
-    /// This number of members, which only read.
-    Reads(usize),
-    /// This number of members, through a log. With their shards, if other clients' members may join them.
-    Logged(usize, Option<ShardBits>),
+    /// This number of members, which only read; and whether other clients' reads may join them.
+    Reads(usize, bool),
+    /// This number of members, through a log; and which members of other clients may join them.
+    Logged(usize, Option<Sharing>),
+}
+
+/// The kinds of bursts over shards that clients share.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Sharing {
+    /// Commands that can each go to their keys, in an epoch.
+    Epoch,
+    /// Other commands, and transactions among them.
+    Commands,
+    /// Scripts that use only a few declared keys, and small transactions. Their values may travel.
+    Scripts,
 }
 
 /// Some members at the front of a queue.
@@ -25,18 +38,14 @@ pub(super) enum Plan {
 struct Prefix {
     /// With the messages between them.
     len: usize,
-    shards: ShardBits,
-    /// How many stretches of members have one shard each. A member over shards counts for many.
+    /// How many stretches of members have one shard each. A member over shards counts for many, and the count
+    /// ends beyond [`STRETCHES_MAX`].
     stretches: usize,
     needs_log: bool,
     finds_keys: bool,
-}
-
-fn bit(shard: Shard) -> ShardBits {
-    match shard {
-        Shard::Here(place) => 1 << (place % 32),
-        Shard::Elsewhere(run) => 1 << (32 + run.unwrap_or(0) % 31),
-    }
+    has_long_reads: bool,
+    /// A member uses keys of several shards together.
+    needs_values: bool,
 }
 
 /// Whether the shards can each do their part of a member.
@@ -44,35 +53,69 @@ fn splits(member: &Member) -> bool {
     member.role == Some(Role::Transaction { splits: true }) || merge_of(member.spec).is_some()
 }
 
-pub(super) fn next(queue: &Queue, shard_of: &dyn Fn(&[u8]) -> Shard, groups: &dyn Groups) -> Plan {
+/// `shares_scripts`: the last shared burst of scripts was not refused.
+pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, shares_scripts: bool) -> Plan {
     let first = &queue.members[0];
-    let alone = || Plan::Alone(shard_of(first.first_key()));
-    if first.role.is_none() || queue.window == 0 || queue.members.len() == 1 && !splits(first) {
+    let alone = || Plan::Alone(shard_of(cx, first.first_key(), groups));
+    let borrows = matches!(first.role, Some(Role::Finding | Role::Transaction { .. }));
+    let may_share = || splits(first) || shares_scripts && borrows && first.keys().nth(1).is_some();
+    if first.role.is_none() || queue.window == 0 || queue.members.len() == 1 && !may_share() {
         return alone();
     }
-    let (stretch, all) = prefixes(queue, shard_of, groups);
+    let (stretch, all) = prefixes(queue, cx, groups);
+    // A first conflict may only mean that the point was old.
     let may_read = |prefix: Prefix| {
-        !prefix.needs_log && (prefix.stretches == 1 || queue.conflicts < READ_TRIES_MAX)
+        !prefix.needs_log && (prefix.stretches == 1 || queue.conflicts <= READ_TRIES_MAX)
     };
     let prefix = if may_read(all) || all.stretches > STRETCHES_MAX {
         all
     } else {
         stretch
     };
-    let spans = prefix.stretches > 1;
+    let (spans, is_lone) = (prefix.stretches > 1, prefix.len == 1 && !splits(first));
+    if may_read(prefix) && !is_lone {
+        return Plan::Reads(prefix.len, !prefix.has_long_reads && !queue.reads_alone);
+    }
+    let sharing = (spans.then(|| sharing_of(queue, prefix, cx)).flatten())
+        .filter(|sharing| shares_scripts || *sharing != Sharing::Scripts);
     match prefix.len {
-        1 if !(splits(first) && (spans || may_read(prefix))) => alone(),
-        len if may_read(prefix) => Plan::Reads(len),
-        len => Plan::Logged(len, (spans && !prefix.finds_keys).then_some(prefix.shards)),
+        1 if !spans || is_lone && sharing != Some(Sharing::Scripts) => alone(),
+        len => Plan::Logged(len, sharing),
+    }
+}
+
+/// Which other clients may share the loans of a burst over shards.
+fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context) -> Option<Sharing> {
+    let members = || (queue.members.range(..prefix.len)).filter(|member| member.role.is_some());
+    let keys = || members().flat_map(Member::keys);
+    let (remote, ranges) = (&cx.router.remote, &cx.env.ranges);
+    // The other clients would wait for a shard that they do not need.
+    let is_led = |name| remote.group_of(ranges.slot_of(name)).is_some();
+    if !remote.are_all_slots_led() && !keys().all(is_led) {
+        return None;
+    }
+    let is_small_transaction =
+        prefix.len == 1 && queue.members[0].role == Some(Role::Transaction { splits: false });
+    if prefix.finds_keys || is_small_transaction {
+        let is_modest = keys().nth(SHARED_KEYS_MAX).is_none()
+            && members().all(|member| names_all_keys(member.spec, member.args.as_args()));
+        return is_modest.then_some(Sharing::Scripts);
+    }
+    let may_join = |member: &Member| {
+        let role = member.role.unwrap_or(Role::Finding);
+        epoch::may_join(member.spec, member.args.as_args(), role)
+            || cx.env.config.planted.has(bugs::EPOCH_TRIES_WATCH) && !splits(member)
+    };
+    // A shard counts the load of its ranges when it admits a request.
+    let is_ordered = ranges.ordered() != 0 && keys().any(|name| ranges.is_ordered(name));
+    match !prefix.needs_values && !is_ordered && members().all(may_join) {
+        true => Some(Sharing::Epoch),
+        false => Some(Sharing::Commands),
     }
 }
 
 /// The first stretch of a queue, and all that fits into a burst.
-fn prefixes(
-    queue: &Queue,
-    shard_of: &dyn Fn(&[u8]) -> Shard,
-    groups: &dyn Groups,
-) -> (Prefix, Prefix) {
+fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix) {
     let (mut stretch, mut all) = (Prefix::default(), Prefix::default());
     let (mut cost, mut last, mut passes_message, mut has_messages) = (0, None, false, false);
     for (at, member) in queue.members.iter().enumerate().take(queue.window) {
@@ -95,25 +138,28 @@ fn prefixes(
         if cost > BURST_COST_MAX || reorders {
             break;
         }
-        let mut shards = member.keys().map(shard_of);
-        let (shard, mut spans) = (shards.next().unwrap_or_else(|| shard_of(b"")), false);
-        all.shards |= bit(shard);
-        for other in shards.filter(|other| *other != shard) {
-            (all.shards, spans) = (all.shards | bit(other), true);
+        let mut keys = member.keys();
+        let name = keys.next().unwrap_or_default();
+        let mut others = keys.peekable();
+        if all.stretches <= STRETCHES_MAX || others.peek().is_some() && !splits(member) {
+            let shard = shard_of(cx, name, groups);
+            let spans = others.any(|name| shard_of(cx, name, groups) != shard);
+            all.stretches += usize::from(last.replace(shard) != Some(shard))
+                + usize::from(spans) * STRETCHES_MAX;
+            all.needs_values |= spans && !splits(member);
         }
-        all.len = at + 1;
-        all.stretches +=
-            usize::from(last.replace(shard) != Some(shard)) + usize::from(spans) * STRETCHES_MAX;
         let removes_nothing = || {
             only_removes(member.spec)
                 && queue.conflicts == 0
                 && member.keys().all(|name| groups.lacks(name))
         };
+        all.len = at + 1;
         all.needs_log = all.needs_log
             || passes_message
-            || spans && !splits(member)
+            || all.needs_values
             || role != Role::Read && !removes_nothing();
         all.finds_keys |= role == Role::Finding;
+        all.has_long_reads |= role == Role::Read && may_be_long(member.spec, member.args.as_args());
         if all.stretches == 1 {
             stretch = all;
         }

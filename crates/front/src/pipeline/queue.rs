@@ -7,18 +7,10 @@ use kvorum_kv::{Spec, keys_of};
 use kvorum_resp::{Args, ArgsBuf, Reason, Version};
 
 use super::speculation::Prospect;
+use crate::backend::Shard;
 use crate::event::PortMode;
 use crate::limits::{BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX, WORD_COST};
 use crate::request::{Asked, Call};
-
-/// Tells the shards of keys apart.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Shard {
-    /// By the place of its replica in this process.
-    Here(usize),
-    /// By the first slot of a run in the map, if that has one. A shard may have several runs.
-    Elsewhere(Option<u16>),
-}
 
 /// A command in a pipeline.
 #[derive(Debug)]
@@ -89,6 +81,8 @@ pub(super) struct Queue {
     pub(super) window: usize,
     /// How many reads over shards in a row have met a write.
     pub(super) conflicts: u8,
+    /// Its next reads go without those of other clients, so that they can wait for a lock.
+    pub(super) reads_alone: bool,
     /// Whether any member so far was a candidate for a speculation.
     pub(super) has_candidates: bool,
     /// How many commands in a row have joined that could have gone by key.
@@ -108,6 +102,7 @@ impl Queue {
             flight: Flight::None,
             window: BURST_MEMBERS_MAX,
             conflicts: 0,
+            reads_alone: false,
             has_candidates: false,
             guests: 0,
             until_tick: 0,
@@ -155,6 +150,7 @@ impl Queue {
     /// After a burst that was cut short the next is not much longer than what ran: the rest is sent in vain.
     pub(super) fn progress(&mut self, until_tick: Option<u64>, cut: Option<usize>) {
         (self.until_tick, self.stalls) = (until_tick.unwrap_or(self.until_tick), 0);
+        self.reads_alone = false;
         self.window = (cut.unwrap_or(self.window).max(1) * BURST_GROWTH).min(BURST_MEMBERS_MAX);
     }
 

@@ -14,8 +14,9 @@ use std::ops::{Index, IndexMut};
 use kvorum_base::{ConnId, Slot};
 use kvorum_resp::Version;
 
-use super::queue::{Flight, Member, Queue, Shard};
+use super::queue::{Flight, Member, Queue};
 use super::speculation::Prospect;
+use crate::backend::Shard;
 use crate::request::Asked;
 
 /// Which commands of its connection a queue has.

@@ -1,264 +1,392 @@
 //! Bursts of reads: one request to each shard, and no entry.
 //!
-//! Reads over shards show one moment:
+//! A *flight* takes the reads of all clients that are due, and a client is answered as soon as its own shards
+//! have replied. No client joins a flight that has left: it could miss an acknowledged write. A shard does
+//! not wait for a lock on behalf of a shared flight. It flags the piece, and that client repeats alone.
 //!
-//! 1. The front end notes the versions of the keys. A node takes them from its own replicas, however old
-//!    those are. Without such replicas it asks the shards.
-//! 2. Each shard then reads, and tells the versions too. It waits for locks, as for any read.
-//! 3. A key whose version is the same held its value all the time, and so at the end of step 1.
+//! A client's reads over shards show one moment:
 //!
-//! The members before the first changed key are answered, and the others are read again. The member with that
-//! key is answered too if one shard has all of it, since it shows a later moment. After some conflicts in a
-//! row the reads go through the log.
+//! 1. Before any part leaves, the front end fixes a [`Point`] for each shard: an entry that was applied
+//!    there. It takes that from its own replica, or from the shard's last reply.
+//! 2. Each shard reads, and flags the pieces whose keys may have changed after its point.
+//! 3. All other keys held their values when the flight left.
+//!
+//! A point must not be newer than any part. Otherwise A is read, a transfer from A to B commits, and B's
+//! point hides it.
+//!
+//! The members before the first flagged one are answered, and the others are read again. That member is
+//! answered too if one shard has all of it, since it shows a later moment. After some conflicts in a row the
+//! reads go through the log.
 //!
 //! Caches often delete keys that are not there. If a node's replicas lack all keys of a DEL, the shards only
 //! count them. The reply 0 is then that of the DEL, and any other counts as a conflict.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use kvorum_base::Slot;
-use kvorum_base::slot::slot_of;
-use kvorum_kv::burst::{Answers, Builder, READS, Wish};
+use kvorum_kv::burst::{Answers, Builder, Flag, READS, Wish};
+use kvorum_kv::{Point, Rule, keys_of};
 use kvorum_resp::answer::Elements;
-use kvorum_resp::{Args, ArgsBuf};
+use kvorum_resp::{ArgsBuf, Version};
 
-use super::queue::{Flight, Member, Shard};
+use super::queue::{Flight, Member};
 use super::queues::QueueId;
-use super::{Pipelines, shard_of};
+use super::split::{self, Split, Spot, is_whole};
+use super::{Pipelines, versions};
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
-use crate::merge::{merge, merge_of};
+use crate::limits::BURST_COST_MAX;
 use crate::outcome::Outcome;
-use crate::request::Call;
-use crate::router::table::Owner;
+use crate::request::{Asked, Call};
+use crate::router::table::{Owner, Replica, SubRequest};
 
-/// The reads for one shard.
-#[derive(Debug)]
+/// The request to one shard, and its answer.
+#[derive(Default, Debug)]
 struct Part {
-    shard: Shard,
-    slot: Slot,
     /// Until the values are asked for.
     request: Option<Builder>,
-    /// The versions of step 1.
-    versions: Vec<u8>,
-    /// Empty if the shard has refused.
-    reply: Vec<u8>,
+    /// The places of the readers that wait for it.
+    readers: Vec<usize>,
+    /// During an upgrade, the versions from before the read.
+    versions: Option<Vec<u8>>,
+    /// The replies of the pieces that have run; `None` if the shard has refused.
+    replies: Option<ArgsBuf>,
+    /// Their flags, if any were wished.
+    flags: Vec<u8>,
+}
+
+/// One client of a flight.
+#[derive(Clone, Debug)]
+struct Reader {
+    id: QueueId,
+    members: Range<usize>,
+    /// The number of its parts, and of those that have not answered.
+    parts: usize,
+    awaited: usize,
 }
 
 #[derive(Default, Debug)]
 struct Reading {
+    split: Split,
     parts: Vec<Part>,
-    /// The number of the part for each key of each member, and where those of each member end.
-    part_of_key: Vec<u32>,
-    ends: Vec<usize>,
+    readers: Vec<Reader>,
     awaited: usize,
+    has_points: bool,
+    /// Its share in [`Readings::bytes`].
+    bytes: usize,
 }
 
-/// The bursts of reads that are under way, and the bytes of the replies that wait for others.
+/// What the clients of a flight have in common: their protocol, and whether they have said READONLY.
+type Kind = (Version, bool);
+
+/// The flights of reads, and the bytes of the replies that wait for others.
 #[derive(Default, Debug)]
 pub(super) struct Readings {
-    all: BTreeMap<u64, (QueueId, Reading)>,
+    /// The clients of the next shared flights.
+    due: BTreeMap<Kind, Vec<QueueId>>,
+    all: BTreeMap<u64, Reading>,
     last_number: u64,
     bytes: usize,
 }
 
-fn is_whole(parts: &[u32]) -> bool {
-    parts.iter().all(|part| *part == parts[0])
-}
-
-impl Part {
-    fn push(&mut self, member: &Member, words: Args<'_>) {
-        if let Some(request) = &mut self.request {
-            request.push(member.spec, words);
-        }
-    }
-}
-
-impl Reading {
-    fn add(&mut self, member: &Member, shard_of: impl Fn(&[u8]) -> Shard) {
-        let (start, args) = (self.part_of_key.len(), member.args.as_args());
-        for name in member.keys() {
-            let part = self.part_for(shard_of(name), name);
-            self.part_of_key.push(part);
-        }
-        self.ends.push(self.part_of_key.len());
-        if self.parts.is_empty() {
-            // Wrong arguments can leave a read without keys. The first part tells its error.
-            self.part_for(shard_of(b""), b"");
-        }
-        let own = &self.part_of_key[start..];
-        if is_whole(own) {
-            let part = own.first().map_or(0, |part| *part as usize);
-            return self.parts[part].push(member, args);
-        }
-        let mut split = BTreeMap::<u32, ArgsBuf>::new();
-        for (name, part) in member.keys().zip(own) {
-            split
-                .entry(*part)
-                .or_insert_with(|| args.iter().take(1).collect())
-                .push(name);
-        }
-        for (part, words) in split {
-            self.parts[part as usize].push(member, words.as_args());
-        }
-    }
-
-    fn part_for(&mut self, shard: Shard, name: &[u8]) -> u32 {
-        let known = self.parts.iter().position(|part| part.shard == shard);
-        known.unwrap_or_else(|| {
-            self.parts.push(Part {
-                shard,
-                slot: slot_of(name),
-                request: Some(Builder::new(&READS, name)),
-                versions: Vec::new(),
-                reply: Vec::new(),
-            });
-            self.parts.len() - 1
-        }) as u32
-    }
-
-    /// Step 1 without a message, if it can be.
-    fn note_versions<'a>(
-        &mut self,
-        keys: impl Iterator<Item = &'a [u8]>,
-        groups: &dyn Groups,
-    ) -> Option<()> {
-        let mut names = vec![Vec::new(); self.parts.len()];
-        keys.zip(&self.part_of_key)
-            .for_each(|(name, part)| names[*part as usize].push(name));
-        for (part, names) in self.parts.iter_mut().zip(names) {
-            let Shard::Here(place) = part.shard else {
-                return None;
-            };
-            part.versions = groups.versions(place, &names)?;
-        }
-        Some(())
-    }
-}
-
-/// What is left of a part's answer.
-struct Cursor<'a> {
-    replies: std::vec::IntoIter<&'a [u8]>,
-    /// How many keys come before the first one that has changed.
-    unchanged: usize,
-}
-
-impl<'a> Cursor<'a> {
-    fn new(part: &'a Part, is_checked: bool) -> Self {
-        let answers = Answers::parse(&part.reply).unwrap_or_default();
-        let bytes = part.versions.iter().zip(answers.versions);
-        let unchanged =
-            bytes.take_while(|(before, after)| before == after).count() / size_of::<u64>();
-        Self {
-            replies: answers.replies.into_iter(),
-            unchanged: if is_checked { unchanged } else { usize::MAX },
-        }
-    }
-}
-
-/// Why the members from some one on are read again.
+/// Why a client's members from some one on are read again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Halt {
     Conflict,
     /// A shard has not run the member at this place.
     Missing(usize),
+    /// A shard has refused the flight, or could not use a key.
+    Refused,
+}
+
+impl Reading {
+    fn add(&mut self, id: QueueId, pipelines: &Pipelines, cx: &Context, groups: &dyn Groups) {
+        let (start, place, mut parts) = (self.split.len(), self.readers.len(), 0);
+        for member in pipelines.queues[id].burst() {
+            self.split.add(member, cx, groups, |at, _, _, words| {
+                if at == self.parts.len() {
+                    let home = keys_of(member.spec, words).next().unwrap_or_default();
+                    self.parts.push(Part {
+                        request: Some(Builder::new(&READS, home)),
+                        ..Part::default()
+                    });
+                }
+                let part = &mut self.parts[at];
+                if part.readers.last() != Some(&place) {
+                    part.readers.push(place);
+                    parts += 1;
+                }
+                (part.request.iter_mut()).for_each(|request| request.push(member.spec, words));
+            });
+        }
+        self.readers.push(Reader {
+            id,
+            members: start..self.split.len(),
+            parts,
+            awaited: parts,
+        });
+    }
+
+    /// Takes in a shard's answer to the reads of a part. Returns its point, if it has told one.
+    fn take_answer(&mut self, at: usize, answers: &Answers<'_>) -> Option<Point> {
+        let part = &mut self.parts[at];
+        let bytes = answers.replies.iter().map(|reply| reply.len()).sum();
+        let mut replies = ArgsBuf::with_capacity(answers.replies.len(), bytes);
+        answers.replies.iter().for_each(|reply| replies.push(reply));
+        let (flags, point) = match (&part.versions, answers.versions.split_last_chunk()) {
+            (Some(before), _) => (
+                versions::compare(&self.split, at, before, answers.versions),
+                None,
+            ),
+            (None, Some((flags, point))) if self.has_points => (flags.to_vec(), Some(point)),
+            // A node that knows no points has run nothing.
+            (None, None) if self.has_points => return None,
+            (None, _) => (answers.versions.to_vec(), None),
+        };
+        (part.replies, part.flags) = (Some(replies), flags);
+        point.map(Point::decode)
+    }
+
+    /// The reply to the piece of a key, with its flag. `at`: the member's place in its client's burst.
+    fn piece(&self, spot: Spot, at: usize) -> Result<(&[u8], Flag), Halt> {
+        let (part, piece) = (&self.parts[spot.part as usize], spot.piece as usize);
+        let replies = part.replies.as_ref().ok_or(Halt::Refused)?.as_args();
+        match part.flags.get(piece).copied().map(Flag::of) {
+            _ if piece >= replies.len() => Err(Halt::Missing(at)),
+            Some(Flag::Unavailable) => Err(Halt::Refused),
+            flag => Ok((replies.get(piece), flag.unwrap_or(Flag::Unchanged))),
+        }
+    }
 }
 
 impl Pipelines {
-    pub(super) fn send_reads(
+    /// Sends the first members of a queue, or has them wait for the other clients that are due.
+    pub(super) fn read(
         &mut self,
         cx: &mut Context,
         id: QueueId,
         count: usize,
+        is_shared: bool,
         groups: &dyn Groups,
     ) {
         self.queues[id].flight = Flight::Burst(count);
-        let (members, mut reading) = (self.queues[id].burst(), Reading::default());
-        reading.part_of_key.reserve(count);
-        reading.ends.reserve(count);
-        members
-            .clone()
-            .for_each(|member| reading.add(member, |name| shard_of(cx, name, groups)));
-        let wish = match reading.parts.len() {
-            1 => Wish::Replies,
-            _ if reading
-                .note_versions(members.clone().flat_map(Member::keys), groups)
-                .is_some() =>
-            {
-                Wish::Both
+        if cx.env.config.planted.has(bugs::LATE_READER_JOINS) && self.join_late(id) {
+            return;
+        }
+        match cx.clients.get(id.0) {
+            Some(client) if is_shared && Rule::Points.holds_at(cx.env.level) => {
+                let kind = (self.queues[id].version, client.is_readonly);
+                self.readings.due.entry(kind).or_default().push(id);
             }
-            _ => Wish::Versions,
-        };
-        drop(members);
-        cx.env.counters.splits += u64::from(wish != Wish::Replies);
-        self.ask_shards(cx, id, reading, wish);
+            _ => self.send_reads(cx, &[id], groups),
+        }
     }
 
-    fn ask_shards(&mut self, cx: &mut Context, id: QueueId, mut reading: Reading, wish: Wish) {
-        let deadline_tick = self.flight_deadline(cx, id);
-        self.readings.last_number += 1;
-        let number = self.readings.last_number;
-        for (place, part) in reading.parts.iter_mut().enumerate() {
-            let request = if wish == Wish::Versions {
-                part.request.clone()
-            } else {
-                part.request.take()
+    /// The planted bug that gives a client the replies of an earlier one with the same reads.
+    fn join_late(&mut self, id: QueueId) -> bool {
+        let words = |id: QueueId| self.queues[id].burst().map(|member| member.args.as_args());
+        for reading in self.readings.all.values_mut() {
+            let is_alike = |reader: &Reader| {
+                reader.awaited > 0
+                    && self.queues[reader.id].version == self.queues[id].version
+                    && words(reader.id).eq(words(id))
             };
-            if let Some(request) = request {
-                let call = Call {
-                    spec: &READS,
-                    deadline_tick,
-                    ..self.queues[id].members[0].call()
-                };
-                let owner = Owner::Reads(number, place as u32);
-                cx.send_words(&call, request.into_reads(wish), part.slot, owner);
-                reading.awaited += 1;
+            if let Some(at) = reading.readers.iter().position(is_alike) {
+                for part in reading
+                    .parts
+                    .iter_mut()
+                    .filter(|part| part.readers.contains(&at))
+                {
+                    part.readers.push(reading.readers.len());
+                }
+                let twin = reading.readers[at].clone();
+                reading.readers.push(Reader { id, ..twin });
+                return true;
             }
         }
-        self.readings.all.insert(number, (id, reading));
+        false
+    }
+
+    pub(super) fn send_shared_reads(&mut self, cx: &mut Context, groups: &dyn Groups) {
+        while let Some((_, due)) = self.readings.due.pop_first() {
+            let mut due = &due[..];
+            while !due.is_empty() {
+                let (flight, rest) = due.split_at(self.fitting(due).0);
+                self.send_reads(cx, flight, groups);
+                due = rest;
+            }
+        }
+    }
+
+    /// How many of these clients fit into one burst, and its cost.
+    pub(super) fn fitting(&self, ids: &[QueueId]) -> (usize, usize) {
+        let (mut count, mut cost) = (0, 0);
+        for id in ids {
+            let own_cost: usize = self.queues[*id].burst().map(Member::cost).sum();
+            if cost + own_cost > BURST_COST_MAX && count > 0 {
+                break;
+            }
+            (count, cost) = (count + 1, cost + own_cost);
+        }
+        (count, cost)
+    }
+
+    fn send_reads(&mut self, cx: &mut Context, ids: &[QueueId], groups: &dyn Groups) {
+        let members = ids.iter().map(|id| self.queues[*id].in_flight()).sum();
+        let mut reading = Reading {
+            split: Split::with_capacity(members),
+            ..Reading::default()
+        };
+        ids.iter().for_each(|id| reading.add(*id, self, cx, groups));
+        let spanning = reading.readers.iter().filter(|reader| reader.parts > 1);
+        let spanning = spanning.count() as u64;
+        cx.env.counters.splits += spanning;
+        reading.has_points = spanning > 0 && Rule::Points.holds_at(cx.env.level);
+        let mut wish = Wish::REPLIES;
+        if spanning > 0 && !reading.has_points {
+            let keys = self.queues[ids[0]].burst().flat_map(Member::keys);
+            let local = versions::of_local_replicas(&reading.split, keys, groups);
+            wish = local.as_ref().map_or(Wish::Versions, |_| Wish::Both);
+            for (part, versions) in reading.parts.iter_mut().zip(local.into_iter().flatten()) {
+                part.versions = Some(versions);
+            }
+        }
+        self.ask_shards(cx, reading, wish, Some(groups));
+    }
+
+    /// Sends the parts whose values were not asked for yet.
+    fn ask_shards(
+        &mut self,
+        cx: &mut Context,
+        mut reading: Reading,
+        wish: Wish,
+        groups: Option<&dyn Groups>,
+    ) {
+        let (first, is_shared) = (reading.readers[0].id, reading.readers.len() > 1);
+        let waiting = reading.readers.iter().filter(|reader| reader.awaited > 0);
+        let deadline_tick = (waiting.clone())
+            .map(|reader| self.flight_deadline(cx, reader.id))
+            .fold(0, u64::max);
+        let first = waiting.map(|reader| reader.id).next().unwrap_or(first);
+        let mut call = Call {
+            spec: &READS,
+            deadline_tick,
+            ..self.queues[first].members[0].call()
+        };
+        let is_readonly = (cx.clients.get(first.0)).is_some_and(|client| client.is_readonly);
+        if is_shared {
+            call.asked = Asked::by_nobody(0);
+        }
+        self.readings.last_number += 1;
+        let (number, planted) = (self.readings.last_number, cx.env.config.planted);
+        for (at, (part, own)) in (reading.parts.iter_mut().zip(&reading.split.parts)).enumerate() {
+            let request = match wish {
+                _ if planted.has(bugs::POINT_REFRESHED)
+                    && reading.has_points
+                    && reading.awaited > 0 =>
+                {
+                    None
+                }
+                Wish::Versions => part.request.clone(),
+                _ => part.request.take(),
+            };
+            let Some(request) = request else { continue };
+            let since = reading.has_points.then(|| point_of(own, cx, groups));
+            let wish = match wish {
+                Wish::Replies { .. } => Wish::Replies { is_shared, since },
+                other => other,
+            };
+            let owner = Owner::Reads(number, at as u32);
+            let mut request = SubRequest::new(&call, request.into_reads(wish), own.slot, owner);
+            request.version = self.queues[first].version;
+            request.replica = if is_readonly {
+                Replica::Follower
+            } else {
+                Replica::Local
+            };
+            cx.send_request(request);
+            reading.awaited += 1;
+        }
+        self.readings.all.insert(number, reading);
     }
 
     pub(crate) fn reads_answered(
         &mut self,
         cx: &mut Context,
-        (number, place): (u64, u32),
+        (number, at): (u64, u32),
         outcome: &Outcome<'_>,
     ) {
-        let Readings { all, bytes, .. } = &mut self.readings;
-        let (_, reading) = all.get_mut(&number).expect("reads that were sent");
-        let part = &mut reading.parts[place as usize];
-        match outcome.value() {
-            Ok(reply) if part.request.is_some() => {
-                part.versions = Answers::parse(reply).unwrap_or_default().versions.to_vec();
-            }
-            Ok(reply) if cx.clients.may_gather(*bytes + reply.len()) => {
-                (part.reply, *bytes) = (reply.to_vec(), *bytes + reply.len());
-            }
-            _ => part.request = None,
-        }
+        let (at, all) = (at as usize, &mut self.readings.all);
+        let mut reading = all.remove(&number).expect("reads that were sent");
+        let fits = |reply: &&[u8]| cx.clients.may_gather(self.readings.bytes + reply.len());
+        let reply = outcome.value().ok().filter(fits);
+        let bytes = reply.map_or(0, <[u8]>::len);
+        (reading.bytes, self.readings.bytes) = (reading.bytes + bytes, self.readings.bytes + bytes);
         reading.awaited -= 1;
+        let part = &mut reading.parts[at];
+        match reply.and_then(Answers::parse) {
+            Some(answers) if part.request.is_some() => {
+                part.versions = Some(answers.versions.to_vec());
+            }
+            Some(answers) => {
+                let (shard, point) = (
+                    reading.split.parts[at].shard,
+                    reading.take_answer(at, &answers),
+                );
+                cx.router
+                    .remote
+                    .points
+                    .extend(point.map(|point| (shard, point)));
+            }
+            None => part.request = None,
+        }
+        if reading.parts[at].request.is_none() {
+            for place in std::mem::take(&mut reading.parts[at].readers) {
+                reading.readers[place].awaited -= 1;
+                if reading.readers[place].awaited == 0 {
+                    self.end_reads(cx, &reading, &reading.readers[place]);
+                }
+            }
+        }
         if reading.awaited > 0 {
-            return;
-        }
-        let (id, reading) = all.remove(&number).expect("just seen");
-        if reading.parts.iter().any(|part| part.request.is_some()) {
-            return self.ask_shards(cx, id, reading, Wish::Both);
-        }
-        for part in &reading.parts {
-            *bytes -= part.reply.len();
-        }
-        let halt = self.answer_reads(cx, id, &reading).err();
-        let queue = &mut self.queues[id];
-        queue.conflicts = if halt == Some(Halt::Conflict) {
-            queue.conflicts.saturating_add(1)
+            self.readings.all.insert(number, reading);
+        } else if reading.parts.iter().any(|part| part.request.is_some()) {
+            let wish = if reading.has_points {
+                Wish::REPLIES
+            } else {
+                Wish::Both
+            };
+            self.ask_shards(cx, reading, wish, None);
         } else {
-            0
-        };
+            self.readings.bytes -= reading.bytes;
+        }
+    }
+
+    /// Answers a client whose shards have all replied, and lets its queue go on.
+    fn end_reads(&mut self, cx: &mut Context, reading: &Reading, reader: &Reader) {
+        let (id, halt) = (reader.id, self.answer_reads(cx, reading, reader).err());
+        let queue = &mut self.queues[id];
+        let (conflicts, was_alone) = (queue.conflicts, queue.reads_alone);
         match halt {
-            _ if reading.parts.iter().any(|part| part.reply.is_empty()) => queue.window = 0,
-            Some(Halt::Missing(at)) => self.note_progress(cx, id, Some(at)),
-            _ => self.note_progress(cx, id, None),
+            // Other clients may have used the reply up, and could do so every time.
+            Some(Halt::Refused | Halt::Missing(_)) if reading.readers.len() > 1 => {
+                queue.reads_alone = true;
+            }
+            Some(Halt::Refused) => (queue.window, queue.conflicts) = (0, 0),
+            Some(Halt::Conflict) => {
+                self.note_progress(cx, id, None);
+                let queue = &mut self.queues[id];
+                (queue.conflicts, queue.reads_alone) = (conflicts.saturating_add(1), was_alone);
+            }
+            Some(Halt::Missing(at)) => {
+                queue.conflicts = 0;
+                self.note_progress(cx, id, Some(at));
+            }
+            None => {
+                queue.conflicts = 0;
+                self.note_progress(cx, id, None);
+            }
         }
         self.queues.end_flight(id);
     }
@@ -267,51 +395,53 @@ impl Pipelines {
     fn answer_reads(
         &mut self,
         cx: &mut Context,
-        id: QueueId,
         reading: &Reading,
+        reader: &Reader,
     ) -> Result<(), Halt> {
-        let mut is_checked = reading.parts.len() > 1;
-        is_checked &= !cx.env.config.planted.has(bugs::READS_UNCHECKED);
-        let mut cursors: Vec<_> = reading
-            .parts
-            .iter()
-            .map(|part| Cursor::new(part, is_checked))
-            .collect();
-        let mut start = 0;
-        for (at, end) in reading.ends.iter().enumerate() {
-            let own = &reading.part_of_key[std::mem::replace(&mut start, *end)..*end];
-            let mut has_changed = false;
-            for part in own {
-                let cursor = &mut cursors[*part as usize];
-                has_changed |= cursor.unchanged == 0;
-                cursor.unchanged = cursor.unchanged.saturating_sub(1);
-            }
-            let removes = self.queues[id].members[0].spec.is_write();
-            let mut next_of = |part: u32| match cursors[part as usize].replies.next() {
-                Some(reply) if removes && Elements::new(reply).integer() != Some(0) => {
-                    Err(Halt::Conflict)
-                }
-                reply => reply.ok_or(Halt::Missing(at)),
-            };
-            if is_whole(own) {
-                let reply = next_of(own.first().copied().unwrap_or(0))?;
-                let member = self.queues[id].members.pop_front().expect("a member");
-                self.answer_member(cx, &member, |replies| Outcome::Done(reply).tell(replies));
-            } else if !has_changed {
-                let mut parts: Vec<&[u8]> = vec![&[]; reading.parts.len()];
-                for part in own {
-                    if parts[*part as usize].is_empty() {
-                        parts[*part as usize] = next_of(*part)?;
+        let planted = cx.env.config.planted;
+        let is_checked = reader.parts > 1 && !planted.has(bugs::READS_UNCHECKED);
+        let mut members = std::mem::take(&mut self.queues[reader.id].members);
+        let result = reader
+            .members
+            .clone()
+            .enumerate()
+            .try_for_each(|(at, number)| {
+                let spots = reading.split.spots(number..number + 1);
+                let (removes, mut has_changed) = (members[0].spec.is_write(), false);
+                for spot in spots {
+                    let (reply, flag) = reading.piece(*spot, at)?;
+                    if removes && Elements::new(reply).integer() != Some(0) {
+                        return Err(Halt::Conflict);
                     }
+                    has_changed |= is_checked && flag == Flag::Changed;
                 }
-                let member = self.queues[id].members.pop_front().expect("a member");
-                let how = merge_of(member.spec).expect("a command that splits");
-                self.answer_member(cx, &member, |replies| merge(how, &parts, own, replies));
-            }
-            if has_changed {
-                return Err(Halt::Conflict);
-            }
-        }
-        Ok(())
+                if has_changed && !is_whole(spots) {
+                    return Err(Halt::Conflict);
+                }
+                let member = members.pop_front().expect("a member");
+                let reply_to = |spot| reading.piece(spot, at).map_or(&[][..], |(reply, _)| reply);
+                self.answer_member(cx, &member, |replies| {
+                    (reading.split).write_reply((number, member.spec), reply_to, replies);
+                });
+                match has_changed && !planted.has(bugs::READS_PASS_FLAG) {
+                    true => Err(Halt::Conflict),
+                    false => Ok(()),
+                }
+            });
+        self.queues[reader.id].members = members;
+        result
     }
+}
+
+/// The newest point that is known for the shard of a part. The replica here may lag.
+fn point_of(part: &split::Part, cx: &Context, groups: Option<&dyn Groups>) -> Point {
+    let remote = &cx.router.remote;
+    if cx.env.config.planted.has(bugs::POINT_UNCOMMITTED) {
+        return remote.end_of_log(part.slot).unwrap_or_default();
+    }
+    let local = groups.and_then(|groups| groups.point_of(part.slot));
+    let last = (remote.points.get(&part.shard).copied())
+        .filter(|last| local.is_none_or(|local| local.group == last.group));
+    let newest = (local.into_iter().chain(last)).max_by_key(|point| (point.term, point.index));
+    newest.unwrap_or_default()
 }

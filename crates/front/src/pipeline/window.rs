@@ -1,4 +1,4 @@
-//! How much of the shared bursts over the same shards may be in flight.
+//! How much of the shared bursts of one kind may be in flight.
 //!
 //! Large bursts of random keys nearly always have a key in common, so they run one after the other. Without a
 //! limit, overload ends all progress:

@@ -41,6 +41,9 @@ impl Router {
             self.follow_map(env, true);
         }
         self.remote.own_led = Some(led);
+        if is_news {
+            self.remote.forget_shards();
+        }
         is_news
     }
 

@@ -4,7 +4,7 @@
 //! read or has a session; see [`super::doubts`] for a write.
 
 use kvorum_base::ConnId;
-use kvorum_kv::Keys;
+use kvorum_kv::burst;
 
 use super::Router;
 use super::table::{Class, Id, Owner, Replica, SubRequest};
@@ -115,7 +115,7 @@ impl Router {
         self.table.recall(id);
         self.remote.want_map();
         let request = &mut self.table[id];
-        if request.spec.keys == Keys::Burst && !request.is_in_doubt || request.is_for_round() {
+        if burst::is_any(request.spec) && !request.is_in_doubt || request.is_for_round() {
             // Only the members that need this shard are to wait.
             return self.end(id, rejection);
         }

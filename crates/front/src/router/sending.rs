@@ -39,7 +39,9 @@ impl Router {
                 ..
             } = self.table[id];
             if !is_in_doubt && is_needless(asked.conn, owner)
-                || spec.is_read() && clients.get(asked.conn).is_none()
+                || spec.is_read()
+                    && clients.get(asked.conn).is_none()
+                    && !burst::is_shared(spec, self.table[id].args.as_args())
             {
                 self.end(id, WITHDRAWN);
                 continue;
@@ -277,7 +279,7 @@ fn reads_one_replica(request: &SubRequest, groups: &dyn Groups) -> bool {
 /// time must not go back between two reads of a client.
 fn may_tell_time(spec: &Spec, args: Args<'_>) -> bool {
     match spec.keys {
-        Keys::Burst => burst::members(args).any(|member| may_tell_time(member.spec, member.args())),
+        Keys::Burst => burst::may_tell_time(args),
         _ => spec.tells_time() || kvorum_kv::finds_keys(spec),
     }
 }

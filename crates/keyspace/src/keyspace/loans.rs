@@ -24,12 +24,17 @@ impl<D> Keyspace<D> {
         if !self.table().locks().is_free(id, &wants) || !self.table().can_lend(&wants) {
             return;
         }
-        let ceiling = self.guard().memory.ceiling();
-        let room = ceiling.saturating_sub(self.logical_bytes());
+        let room = self.room_below_ceiling();
         let tried = match RemoteTrial::of(&wants) {
             Some(trial) => self.try_remote(&trial, run),
             None => (self.clock(), self.try_out(id, &wants.trial, run)),
         };
+        if self.has_planted(bugs::STAMPED_AT_LEND) {
+            for name in wants.keys.keys() {
+                let position = self.locate(name).position();
+                self.access.table.stamps.stamp(position);
+            }
+        }
         let lock = Lock::new(since, wants, room, tried);
         self.access.table.lock(id, lock, &mut self.access.effects);
     }
@@ -104,6 +109,8 @@ impl<D> Keyspace<D> {
             return;
         };
         let (wants, tried_at, returning) = (lock.wants, lock.tried.0, lock.returning);
+        let unstamped = (self.has_planted(bugs::STAMPED_AT_LEND))
+            .then(|| std::mem::take(&mut self.access.table.stamps));
         self.follow_clock(returning.clock);
         let mut confirmation = returning.confirmation;
         if self.has_planted(bugs::UNCONFIRMED_TRIAL_RUN) {
@@ -126,6 +133,9 @@ impl<D> Keyspace<D> {
         }
         for founding in returning.foundings {
             self.found_ranges(founding);
+        }
+        if let Some(stamps) = unstamped {
+            self.access.table.stamps = stamps;
         }
     }
 

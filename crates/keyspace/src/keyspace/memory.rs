@@ -43,6 +43,11 @@ impl<D> Keyspace<D> {
         self.guard().own_headroom
     }
 
+    /// By how many logical bytes the keys may grow in this entry.
+    pub fn room_below_ceiling(&self) -> u64 {
+        (self.guard().memory.ceiling()).saturating_sub(self.logical_bytes())
+    }
+
     /// Whether a command that needs memory is to be refused.
     #[inline]
     pub fn is_full(&self) -> bool {

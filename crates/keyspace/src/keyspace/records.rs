@@ -40,6 +40,9 @@ impl<D> Keyspace<D> {
         };
         if catalog.version() > self.catalog().version() {
             self.access.catalog = Arc::new(catalog);
+            // The promotion of a standby lets keys expire.
+            let planted = self.table().planted();
+            self.access.table.stamps.raise_floor(planted);
         }
         true
     }

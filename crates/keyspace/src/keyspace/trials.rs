@@ -45,10 +45,13 @@ impl<D> Keyspace<D> {
         let logged_clock = self.access.clock.replace(clock);
         let memory = std::mem::take(&mut self.access.guard.memory);
         self.access.rng.fix(Some(fixed));
-        // Its lock has counted one use of each key.
-        let uses = self.effects_mut().replace_uses(None);
+        // A burst counts its uses when it runs for good. Any other lock has counted one use of each key.
+        let counts_uses = trial_of_burst(trial).is_some() && !self.is_undoable();
+        let uses = (!counts_uses).then(|| self.effects_mut().replace_uses(None));
         let replies = run(self, trial);
-        self.effects_mut().replace_uses(uses);
+        if let Some(uses) = uses {
+            self.effects_mut().replace_uses(uses);
+        }
         self.access.rng.fix(None);
         self.access.clock.replace(logged_clock);
         self.access.guard.memory = memory;
@@ -74,6 +77,12 @@ impl<D> Keyspace<D> {
     pub fn end_trial(&mut self, id: LoanId) {
         let confirmation = self.access.step.is_carried_out().then(Vec::new);
         self.access.borrows.confirm(id, confirmation);
+        self.close_loan(id);
+    }
+
+    /// Confirms the trial of a loan, and closes the loan. Only in apply.
+    pub fn confirm_trial(&mut self, id: LoanId) {
+        self.access.borrows.confirm(id, Some(Vec::new()));
         self.close_loan(id);
     }
 

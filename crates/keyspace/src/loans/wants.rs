@@ -31,6 +31,9 @@ pub struct Wants {
 /// The trial of a burst begins with an empty block.
 const OF_BURST: &[u8] = &[0];
 
+/// In place of a trial, the ask of an epoch has this byte and the lender's parts. It names no key.
+const OF_PARTS: &[u8] = &[2];
+
 /// The commands of a trial, if it is that of a burst. Then the home gets only the replies, and no key.
 pub fn trial_of_burst(trial: &[u8]) -> Option<&[u8]> {
     trial.strip_prefix(OF_BURST)
@@ -43,6 +46,19 @@ impl Wants {
             trial: OF_BURST.to_vec(),
             ..Self::default()
         }
+    }
+
+    /// The beginning of an epoch's ask.
+    pub fn for_parts() -> Self {
+        Self {
+            trial: OF_PARTS.to_vec(),
+            ..Self::default()
+        }
+    }
+
+    /// The pieces that an epoch's ask has for its lender to resolve.
+    pub fn parts(&self) -> Option<&[u8]> {
+        self.trial.strip_prefix(OF_PARTS)
     }
 
     pub fn is_empty(&self) -> bool {

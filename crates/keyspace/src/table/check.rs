@@ -45,6 +45,7 @@ impl Table {
             meter: _,
             prefetched: _,
             unindexed: _,
+            stamps: _,
             planted: _,
         } = self;
         let (_, open) = sessions.meta();

@@ -155,6 +155,7 @@ impl Table {
     /// Removes all keys of served slots in O(slots). Their memory is freed later.
     pub(crate) fn clear(&mut self) {
         self.indexing.note_all();
+        self.stamps.raise_floor(self.planted);
         let held = self.slots.with_keys(&self.served);
         let held: Vec<Slot> = held.map(|(slot, _)| slot).collect();
         let keys: Vec<Walk<Entry>> = match self.counts.hidden() {

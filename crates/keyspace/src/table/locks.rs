@@ -7,7 +7,7 @@ use kvorum_base::SlotSet;
 use super::Table;
 use crate::bugs;
 use crate::effects::Effects;
-use crate::loans::{LentKey, LoanId, Lock, LockedAt, ParcelPiece, Wants};
+use crate::loans::{LentKey, LoanId, Lock, LockedAt, ParcelPiece, Wants, trial_of_burst};
 use crate::position::{Located, Name};
 use crate::storage::directory::WARM_KEYS_MAX;
 use crate::storage::{Due, Entry};
@@ -37,13 +37,16 @@ impl Table {
         wants.keys.keys().all(is_served) && !(wants.is_all() && self.served.is_empty())
     }
 
-    /// Locks keys that are served and free. That counts as one use of each.
+    /// Locks keys that are served and free. That counts as one use of each, except for a burst.
     pub(crate) fn lock(&mut self, id: LoanId, mut lock: Lock, effects: &mut Effects) {
-        if self.deadlines.next().is_some() || effects.lists_uses() {
+        let counts_uses = effects.lists_uses() && trial_of_burst(&lock.wants.trial).is_none();
+        if counts_uses || self.deadlines.next().is_some() {
             self.each_due(&lock.wants, |table, at, due| {
                 lock.has_deadlines |= due != Due::default();
                 table.index_deadline(at, due, Due::default());
-                effects.trace_use(at, &table.served);
+                if counts_uses {
+                    effects.trace_use(at, &table.served);
+                }
             });
         }
         self.meter.on_places(lock.wants.keys.len() as u64);

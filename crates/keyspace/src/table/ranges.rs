@@ -111,6 +111,7 @@ impl Table {
 
     /// Creates this shard's ranges of a database that has no keys here.
     pub(crate) fn found_ranges(&mut self, founding: Founding) {
+        self.stamps.raise_floor(self.planted);
         let (keys, slots) = (&self.keys, &mut self.slots);
         (self.ranges).found(founding, &self.locator, keys, slots, &self.served);
     }

@@ -61,6 +61,7 @@ impl Table {
         self.deadlines.set_served(&self.keys, slot, served);
         self.sessions.set_served(slot, served);
         self.ranges.set_served(slot, &self.served);
+        self.stamps.raise_floor(self.planted);
         let is_unnoted = self.planted.has(bugs::HIDDEN_SLOT_SEARCHED) && !served;
         if !is_unnoted {
             self.indexing.note_slot(slot);

@@ -3,6 +3,7 @@
 use kvorum_base::{Slot, UnixMillis};
 
 use super::Table;
+use crate::bugs;
 use crate::collection::{Collection, Edit, Kind, Lifetime};
 use crate::hash::{self, Weight};
 use crate::limits::{KEYS_PER_FREED_BUCKET, PATH_NODES, SPLICE_UNITS};
@@ -30,6 +31,7 @@ impl Table {
     #[inline]
     pub(crate) fn put(&mut self, at: Located<'_>, fresh: Fresh<'_>, lifetime: Lifetime) {
         self.meter.on_bytes(fresh.string_len());
+        self.stamps.stamp(at.position);
         let guess = self.prefetched_place(at.position);
         let slot = self.slots.get_mut(at.slot());
         slot.version += 1;
@@ -136,7 +138,12 @@ impl Table {
     }
 
     pub(crate) fn remove(&mut self, at: Located<'_>) -> bool {
+        let unstamped =
+            (self.planted.has(bugs::REMOVAL_UNSTAMPED)).then(|| std::mem::take(&mut self.stamps));
         let was_there = self.take_out(at);
+        if let Some(stamps) = unstamped {
+            self.stamps = stamps;
+        }
         if was_there {
             self.slots.next_version(at.slot());
             self.note_removal(at);
@@ -231,6 +238,7 @@ impl Table {
 
     #[inline]
     fn note_dirty(&mut self, at: Located<'_>) {
+        self.stamps.stamp(at.position);
         if self.indexing.is_on() && self.served.contains(at.slot()) {
             self.indexing.note_key(at.key);
         }

@@ -197,6 +197,17 @@ impl Meter {
         }
     }
 
+    /// Counts the commands of a burst that this shard has got as a trial. One key stands for them.
+    pub(crate) fn count_trial(&mut self, place: Place<'_>, trial: &[u8]) {
+        let writes = burst::epoch::len_of_trial(trial);
+        let units = writes * WRITE_UNITS + trial.len() as u64 * ENTRY_UNITS_PER_BYTE;
+        if writes > 0 && self.is_due(units, units) {
+            let keys = burst::epoch::keys_of_trial(trial);
+            let chosen = self.prng.pick(&keys).copied();
+            self.sample(place, chosen.into_iter(), (0, units));
+        }
+    }
+
     /// One member stands for a burst.
     #[cold]
     fn sample_write(&mut self, place: Place<'_>, command: &Command<'_>, units: (u64, u64)) {

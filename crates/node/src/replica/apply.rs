@@ -144,6 +144,7 @@ impl Replica {
             driver: &mut self.moves,
             queue,
             receipts: &mut self.requests.receipts,
+            epoch_replies: &mut self.requests.epoch_replies,
             unfinished: &mut self.loans.requests.unfinished,
             env,
             peers: &shared.peers,

@@ -1,22 +1,26 @@
 //! The commands of one entry, one after the other: where each runs, and who gets its reply.
 
+use std::collections::VecDeque;
+
 use kvorum_base::GroupId;
 use kvorum_front::{ChangedBy, Origin, Question, ReceiptId, Rejection, ReplyTo};
+use kvorum_kv::burst::epoch::keys_of_trial;
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::standby::CLOSED;
 use kvorum_kv::{Changes, Command, Headroom, Keyspace, Reach, TakenBack};
 use kvorum_resp::Replies;
 use kvorum_shard::moves::Whereabouts;
 use kvorum_shard::{
-    CommandState, Draft, Executed, Host, Logged, NotServed, Ran, Runner, Summary, each_logged,
-    step_of,
+    CommandState, Draft, EpochReplies, Executed, Host, Logged, NotServed, Ran, Runner, Summary,
+    each_logged, step_of,
 };
 
 use super::executor::needs_keys;
 use super::leader::loans::requests::Unfinished;
 use super::leader::moves::MoveDriver;
 use super::requests::receipts::{Receipts, TOO_LATE};
-use crate::clients::{Clients, MOVING, redirect};
+use crate::bugs;
+use crate::clients::{Clients, DISSOLVED, MOVING, redirect};
 use crate::co_access::CoAccess;
 use crate::config::Config;
 use crate::env::Env;
@@ -46,6 +50,7 @@ pub(super) struct Applying<'a> {
     /// Number of commands completed.
     pub(super) count: usize,
     pub(super) receipts: &'a mut Receipts,
+    pub(super) epoch_replies: &'a mut VecDeque<Draft>,
     pub(super) unfinished: &'a mut Vec<Unfinished>,
     pub(super) env: &'a Env,
     pub(super) peers: &'a Peers,
@@ -276,11 +281,47 @@ impl Applying<'_> {
                 .for_each(|to| self.clients.front.refuse(*to, Rejection::error(CLOSED))),
             (Executed::Asked(question), _) => self.answer_question(&question, to),
             (Executed::Evicted(keys), _) => self.out.counters.evicted_keys += keys,
+            (Executed::Lent(id), _) => {
+                if let Some(lock) = keyspace.loans().locks().get(&id) {
+                    (self.meter).count_trial((self.group, keyspace), &lock.wants.trial);
+                }
+            }
+            (Executed::Epoch(replies), _) => self.end_epoch(keyspace, logged.bytes, replies),
+            (Executed::EpochReply, _) => match (self.epoch_replies.pop_front(), to) {
+                (Some(draft), _) => drop(self.clients.send(draft, to)),
+                (None, Some(to)) => {
+                    self.out.counters.epoch_refusals += 1;
+                    (self.clients.front).refuse(to, Rejection::unavailable(DISSOLVED));
+                }
+                (None, None) => {}
+            },
             (Executed::LoanStep, _) => {}
             (Executed::Plain | Executed::Ran(_), None) | (Executed::Long, _) => {
                 unreachable!("no result of this command")
             }
         }
+    }
+
+    /// Keeps the receipts of an epoch, and its replies for the commands that follow it.
+    fn end_epoch(&mut self, keyspace: &Keyspace, logged: &[u8], replies: Option<EpochReplies>) {
+        self.epoch_replies.clear();
+        let (Some(replies), LoanStep::Epoch(epoch)) = (replies, step_of(logged)) else {
+            return;
+        };
+        let has_clients = self.waiting.len() > self.count;
+        for (id, draft) in replies {
+            self.epoch_replies
+                .extend(has_clients.then(|| draft.clone()));
+            if let Some(id) = id
+                && (has_clients || !keyspace.has_planted(bugs::EPOCH_RECEIPTS_LATE))
+            {
+                (self.receipts).keep(id, Some(draft.stored), self.at, self.env.now_tick);
+            }
+        }
+        let parts = epoch.bursts.iter().flat_map(|burst| &burst.parts);
+        self.out.counters.commands_applied += parts.map(|(_, count)| count).sum::<u64>();
+        (self.clients.front).signal_ready(|| keys_of_trial(epoch.own).into_iter());
+        self.meter.count_trial((self.group, keyspace), epoch.own);
     }
 
     /// Sends a command's changed keys to the feed, if a front end follows it.

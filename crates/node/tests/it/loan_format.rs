@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use kvorum_base::{GroupId, Index, Term, UnixMillis};
 use kvorum_kv::loans::{LoanId, ParcelPiece, Wants};
 use kvorum_kv::{Fixed, Keyspace};
-use kvorum_node::format::loans::{LoanStep, fuzz, put_step, read_step};
+use kvorum_node::format::loans::{EpochBurst, EpochStep, LoanStep, fuzz, put_step, read_step};
 
 use crate::formats::drive;
 
@@ -37,7 +37,15 @@ fn steps_have_their_bytes_and_survive_noise() {
         clock: UnixMillis(7),
         seed: 8,
     };
-    let steps: [(LoanStep<'_>, &[u8]); 6] = [
+    let epoch = EpochStep {
+        trials: vec![ID],
+        own: b"t",
+        bursts: vec![EpochBurst {
+            id: None,
+            parts: vec![(0, 2), (1, 9)],
+        }],
+    };
+    let steps: [(LoanStep<'_>, &[u8]); 8] = [
         (
             LoanStep::Run(Some(fixed), vec![ID], b"c"),
             b"\x01\x01\x07\x08\x01\x01\x02\x03c",
@@ -56,6 +64,11 @@ fn steps_have_their_bytes_and_survive_noise() {
             b"\x05\x01\x02\x03\x04\x05\x06\0\x01\x01p",
         ),
         (LoanStep::Forget(vec![ID]), b"\x06\x01\x02\x03"),
+        (
+            LoanStep::Epoch(epoch),
+            b"\x07\x01\x01\x02\x03\x01t\0\x02\0\x02\x01\x09",
+        ),
+        (LoanStep::Reply, b"\x08"),
     ];
     // An ask and an offer.
     let mut samples = vec![

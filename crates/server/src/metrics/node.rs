@@ -109,6 +109,16 @@ const TOTALS: &[Figure<NodeStatus>] = &[
         |node| node.counted("taken_back"),
     ),
     (
+        "kvorum_epochs_total",
+        "Epochs that this node proposed: steps that join the pipelines of all nodes and routers.",
+        |node| node.counted("epochs"),
+    ),
+    (
+        "kvorum_epoch_refusals_total",
+        "Bursts that could not run in an epoch here, and took a slower way.",
+        |node| node.counted("epoch_refusals"),
+    ),
+    (
         "kvorum_long_steps_total",
         "Times that a replica here ran a large request on a thread of its own.",
         |node| node.counted("long_steps"),

@@ -12,6 +12,11 @@
 //! | 4 | close | loan |
 //! | 5 | return | loan, lock, piece |
 //! | 6 | forget | loans to the end |
+//! | 7 | epoch | count and loans of trials; the home's trial, a block; bursts to the end |
+//! | 8 | reply | - |
+//!
+//! A burst is its receipt id as a block, which may be empty; a count; and for each part its trial and its
+//! number of replies. Kinds 7 and 8 need level 6.
 //!
 //! A message is the sending group, the receiving group, the sender's stamp, the loan, a kind and its fields.
 //!
@@ -32,7 +37,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
-use kvorum_base::receipt::Question;
+use kvorum_base::receipt::{Question, ReceiptId};
 use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
 use kvorum_kv::Fixed;
 use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants};
@@ -56,6 +61,29 @@ pub enum LoanStep<'a> {
     Return(LoanId, LockedAt, ParcelPiece),
     /// The home forgets these loans, whose return is confirmed.
     Forget(Vec<LoanId>),
+    /// The home runs the bursts of several front ends, whole or not at all.
+    Epoch(EpochStep<'a>),
+    /// Changes nothing. It stands for the next burst of the epoch before it, which is in the same entry: each
+    /// waiting client needs a command of its own.
+    Reply,
+}
+
+/// The bursts of an epoch, as the home logs them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct EpochStep<'a> {
+    /// The loans whose trials have the lenders' parts.
+    pub trials: Vec<LoanId>,
+    /// The home's parts, in the form of a trial.
+    pub own: &'a [u8],
+    pub bursts: Vec<EpochBurst>,
+}
+
+/// Where the replies of one burst of an epoch are.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct EpochBurst {
+    pub id: Option<ReceiptId>,
+    /// For each part: its trial, where 0 is the home's and 1 the first loan's, and its number of replies.
+    pub parts: Vec<(u64, u64)>,
 }
 
 /// A request's priority: the Lamport time at which it began to wait, and its group. Smaller is older.
@@ -133,6 +161,50 @@ fn read_age(reader: &mut Reader<'_>) -> Result<Age, Malformed> {
     Ok((read_count(reader, "age")?, GroupId(reader.varint("group")?)))
 }
 
+fn read_ids(reader: &mut Reader<'_>) -> Result<Vec<LoanId>, Malformed> {
+    let count = reader.varint("trials")?;
+    (0..count).map(|_| read_id(reader)).collect()
+}
+
+fn put_epoch(out: &mut Vec<u8>, epoch: &EpochStep<'_>) {
+    put_varint(out, epoch.trials.len() as u64);
+    epoch.trials.iter().for_each(|id| put_id(out, *id));
+    put_block(out, epoch.own);
+    let mut id = Vec::new();
+    for burst in &epoch.bursts {
+        id.clear();
+        burst.id.iter().for_each(|own| own.put(&mut id));
+        put_block(out, &id);
+        put_varint(out, burst.parts.len() as u64);
+        for (trial, count) in &burst.parts {
+            put_numbers(out, &[*trial, *count]);
+        }
+    }
+}
+
+fn read_epoch<'a>(reader: &mut Reader<'a>) -> Result<EpochStep<'a>, Malformed> {
+    let (trials, own, mut bursts) = (read_ids(reader)?, reader.block("own trial")?, Vec::new());
+    while !reader.is_empty() {
+        let (id, []) = ReceiptId::split(reader.block("receipt")?) else {
+            return Err(reader.malformed("receipt"));
+        };
+        let mut parts = Vec::new();
+        for _ in 0..reader.varint("parts")? {
+            let (trial, count) = (reader.varint("trial")?, reader.varint("replies")?);
+            if trial > trials.len() as u64 {
+                return Err(reader.malformed("trial"));
+            }
+            parts.push((trial, count));
+        }
+        bursts.push(EpochBurst { id, parts });
+    }
+    Ok(EpochStep {
+        trials,
+        own,
+        bursts,
+    })
+}
+
 pub fn put_step(out: &mut Vec<u8>, step: &LoanStep<'_>) {
     out.extend_from_slice(&MARK);
     match step {
@@ -169,6 +241,11 @@ pub fn put_step(out: &mut Vec<u8>, step: &LoanStep<'_>) {
             out.push(6);
             ids.iter().for_each(|id| put_id(out, *id));
         }
+        LoanStep::Epoch(epoch) => {
+            out.push(7);
+            put_epoch(out, epoch);
+        }
+        LoanStep::Reply => out.push(8),
     }
 }
 
@@ -209,10 +286,7 @@ pub fn read_step(bytes: &[u8]) -> Result<LoanStep<'_>, Malformed> {
                 }),
                 false => None,
             };
-            let trials = (0..reader.varint("trials")?)
-                .map(|_| read_id(reader))
-                .collect::<Result<_, _>>()?;
-            return Ok(LoanStep::Run(fixed, trials, reader.rest()));
+            return Ok(LoanStep::Run(fixed, read_ids(reader)?, reader.rest()));
         }
         (true, 2) => LoanStep::Lend(read_id(reader)?, Cow::Owned(Wants::read(reader)?)),
         (true, 3) => {
@@ -225,6 +299,8 @@ pub fn read_step(bytes: &[u8]) -> Result<LoanStep<'_>, Malformed> {
             let ids = std::iter::from_fn(|| (!reader.is_empty()).then(|| read_id(reader)));
             LoanStep::Forget(ids.collect::<Result<_, _>>()?)
         }
+        (true, 7) => LoanStep::Epoch(read_epoch(reader)?),
+        (true, 8) => LoanStep::Reply,
         _ => return Err(reader.malformed("kind of step")),
     };
     reader.end("step").map(|()| step)

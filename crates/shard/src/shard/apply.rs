@@ -25,7 +25,8 @@ use kvorum_raft::{Entry, Membership, Payload};
 
 use super::{Shard, Whole};
 use crate::bugs;
-use crate::execution::{Executed, Runner, each_logged};
+use crate::executed::Executed;
+use crate::execution::{Runner, each_logged};
 use crate::format::entry::{self, Commands, Content, Part};
 use crate::format::moves::MoveEntry;
 use crate::limits::{
@@ -91,6 +92,7 @@ impl Shard {
         if let Some(careful) = &careful {
             careful.begin(0, &[]);
         }
+        self.keyspace.begin_entry(entry.index);
         self.keyspace.advance_clock(entry::clock(entry));
         if self.begun == 0 {
             if entry.term != self.header.term {
@@ -134,6 +136,7 @@ impl Shard {
         self.joined = None;
         let decision = self.decide(content, &entry.payload, host);
         self.remove_expired(EXPIRED_PER_ENTRY, budget, host);
+        self.state.keyspace.end_entry(self.state.header.point());
         let units = ENTRY_UNITS + entry.data.len() as u64 * ENTRY_UNITS_PER_BYTE;
         *budget = budget.saturating_sub(units);
         Some(decision)

@@ -41,6 +41,7 @@ impl Shard {
     /// Builds a shard from the contents of a snapshot.
     pub fn new(header: SnapshotHeader, mut keyspace: Keyspace, planted: Planted) -> Box<Self> {
         keyspace.table_mut().set_planted(planted);
+        keyspace.end_entry(header.point());
         Box::new(Self {
             state: Summary {
                 header,
@@ -78,7 +79,8 @@ impl Shard {
     /// The slot of a request's keys, if it is not served here (any more): then the request must not be run.
     #[inline]
     pub fn slot_not_served(&self, spec: &Spec, args: Args<'_>) -> Option<Slot> {
-        if !self.moves().has_sealed && self.keyspace.ranges().ordered() == 0 {
+        let has_all = !self.moves().has_sealed && self.keyspace.ranges().ordered() == 0;
+        if has_all || kvorum_kv::burst::is_shared(spec, args) {
             return None;
         }
         let is_elsewhere = |slot: &Slot| !self.keyspace.served().contains(*slot);

@@ -9,11 +9,11 @@ use kvorum_kv::{Changes, ScriptCall};
 use kvorum_raft::Entry;
 
 use super::Shard;
-use crate::execution::{Executed, Runner, each_logged};
+use crate::executed::{Executed, Ran};
+use crate::execution::{Runner, each_logged};
 use crate::format::entry::{self, Content};
 use crate::limits::TOLD_BYTES_PER_UNIT;
 use crate::precautions::Precautions;
-use crate::steps::Ran;
 
 /// The next commands of the entry that is being applied.
 #[derive(Debug)]

@@ -1,13 +1,46 @@
 //! Which node leads which group, as the nodes themselves say. What a link has said ends with the link.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Slot, Term};
+use kvorum_kv::Point;
 
 use super::Remote;
 use super::map::NodeAt;
 use crate::backend::Via;
 use crate::receipt::{Leadership, Led};
+
+/// The groups that have a primary, by slot.
+#[derive(Debug)]
+pub(super) struct Shards {
+    groups: Vec<GroupId>,
+    /// Places in `groups`, or beyond it for none.
+    place_of_slot: Vec<u16>,
+    is_complete: bool,
+    first_slot: Option<Slot>,
+}
+
+impl Shards {
+    fn of(mut all: Vec<&Led>) -> Self {
+        // Of two primaries of one group the later term counts.
+        all.sort_by_key(|led| (led.leadership.group, Reverse(led.leadership.term)));
+        all.dedup_by_key(|led| led.leadership.group);
+        let mut place_of_slot = vec![u16::MAX; SLOT_COUNT.into()];
+        for (place, led) in (0..).zip(&all) {
+            for (first, last) in led.slots.runs() {
+                place_of_slot[first.into()..=last.into()].fill(place);
+            }
+        }
+        Self {
+            groups: all.iter().map(|led| led.leadership.group).collect(),
+            is_complete: !place_of_slot.contains(&u16::MAX),
+            first_slot: all.iter().find_map(|led| led.slots.iter().next()),
+            place_of_slot,
+        }
+    }
+}
 
 impl Remote {
     fn leaderships(&self) -> impl Iterator<Item = (Leadership, NodeAt)> {
@@ -32,11 +65,45 @@ impl Remote {
         terms
     }
 
-    /// A group that is said to serve a slot.
-    pub(crate) fn group_of(&self, slot: Slot) -> Option<GroupId> {
+    fn all_led(&self) -> impl Iterator<Item = &Led> {
         let of_links = self.main_links().map(|link| &link.led);
-        let mut all = of_links.chain([&self.own_led]).flatten().flatten();
-        Some(all.find(|led| led.slots.contains(slot))?.leadership.group)
+        of_links.chain([&self.own_led]).flatten().flatten()
+    }
+
+    /// A group that is said to serve a slot.
+    #[inline]
+    pub(crate) fn group_of(&self, slot: Slot) -> Option<GroupId> {
+        let shards = self.shards();
+        let place = shards.place_of_slot[usize::from(slot.get())];
+        shards.groups.get(usize::from(place)).copied()
+    }
+
+    /// Whether each slot is in a group with a primary.
+    pub(crate) fn are_all_slots_led(&self) -> bool {
+        self.shards().is_complete
+    }
+
+    /// A slot of the lowest group that has a primary and serves any.
+    pub(crate) fn slot_of_first_group(&self) -> Option<Slot> {
+        self.shards().first_slot
+    }
+
+    #[inline]
+    fn shards(&self) -> &Shards {
+        self.shards
+            .get_or_init(|| Shards::of(self.all_led().collect()))
+    }
+
+    /// A node leads other groups or slots, or its link has ended.
+    pub(crate) fn forget_shards(&mut self) {
+        self.shards.take();
+    }
+
+    /// The planted bug that takes the end of a log for a point.
+    pub(crate) fn end_of_log(&self, slot: Slot) -> Option<Point> {
+        let led = self.all_led().find(|led| led.slots.contains(slot))?;
+        let Leadership { group, term, index } = led.leadership;
+        Some(Point { group, term, index })
     }
 
     /// The groups that a back end leads; `None` if it does not say.

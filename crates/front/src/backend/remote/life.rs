@@ -128,6 +128,8 @@ impl Remote {
             let text = format!("the link to {} broke: {reason}", self.address(id.index));
             env.effects.push(Effect::Note(text));
             env.counters.links_broken += 1;
+            self.points.clear();
+            self.forget_shards();
         }
         self.map_asked_at.take_if(|index| *index == id.index);
         self.want_map();
@@ -193,6 +195,7 @@ impl Remote {
                 });
             }
             Awaited::Time(sent_us) => self.time.note(env, sent_us, integer()),
+            Awaited::Probe(sent_us) => link.distance.note_round_trip(env.now_us - sent_us),
             Awaited::Still(number) if integer() != Some(1) => return Ok(Heard::Ready(number)),
             Awaited::Hello | Awaited::Renewal(_) | Awaited::Still(_) | Awaited::Nobody => {}
         }
@@ -250,6 +253,7 @@ impl Remote {
                 let led = wire::read_led(&mut elements, &before)?;
                 let is_news = wire::is_other_lead(&led, &before);
                 if is_news {
+                    self.forget_shards();
                     self.follow_lead(self[index].node, &led, env.now_tick);
                 }
                 self[index].led = Some(led);
@@ -279,15 +283,21 @@ impl Remote {
                 self.follow_rules(env);
                 Heard::Nothing
             }
+            wire::LEVEL => {
+                self[index].level = elements.integer()?.try_into().ok()?;
+                self.follow_rules(env);
+                Heard::Nothing
+            }
             word => Heard::Published(word, elements),
         })
     }
 
-    /// A router believes any node that takes bursts, or large values: others may lag.
+    /// A router believes any node that reports a newer rule: others may lag.
     fn follow_rules(&self, env: &mut Env) {
         if env.is_router() {
             env.is_upgrading = !self.links.iter().any(|link| link.takes_bursts);
             env.lacks_large_values = !self.links.iter().any(|link| link.takes_large_values);
+            env.level = self.links.iter().map(|link| link.level).fold(0, u32::max);
         }
     }
 }

@@ -7,6 +7,7 @@ use kvorum_kv::{Keys, Run, Spec};
 use kvorum_resp::request::put_request;
 use kvorum_resp::{OutBuf, Version};
 
+use super::distance::Distance;
 use super::map::NodeAt;
 use super::wire::{ReplyReader, Tag};
 use crate::backend::{Numbered, Ticket};
@@ -60,6 +61,8 @@ pub(crate) enum Awaited {
     Map,
     /// The cluster's time, which was requested at this microsecond of the monotonic clock.
     Time(u64),
+    /// A `PING` that left at this microsecond.
+    Probe(u64),
     Request(Ticket, &'static Spec),
     /// The client that waits for keys under this number: whether it is still queued.
     Still(u64),
@@ -84,6 +87,9 @@ pub(crate) struct Link {
     pub(super) is_numbered: bool,
     pub(super) takes_bursts: bool,
     pub(super) takes_large_values: bool,
+    /// The level in use, as its node has told a router.
+    pub(super) level: u32,
+    pub(super) distance: Distance,
     /// The groups that its node leads; `None` for a node before 0.3.0.
     pub(crate) led: Option<Vec<Led>>,
     /// Why the node did not take the password. The secret may open the link all the same.

@@ -14,6 +14,7 @@
 //! a whole peer frame for one unknown message. A front end that proves the cluster's secret gets a numbered
 //! link. A link to a node of the first release, or from a router without the secret, has only the password.
 
+mod distance;
 mod leaders;
 pub(crate) mod life;
 pub(crate) mod link;
@@ -21,16 +22,21 @@ pub(crate) mod map;
 mod time;
 pub(crate) mod wire;
 
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 
 use kvorum_base::Slot;
+use kvorum_kv::Point;
 use kvorum_resp::Version;
 
+use crate::backend::Shard;
 use crate::config::Config;
 use crate::env::Env;
 use crate::event::{Effect, LinkId};
 use crate::limits::{LINK_DOUBT_TICKS, MAP_TICKS_MAX, MAP_TICKS_MIN, NODES_MAX};
 use crate::receipt::Led;
+use leaders::Shards;
 use link::{Awaited, Link, State, Way};
 use map::{Map, NodeAt, parse_slots};
 use time::TimeBounds;
@@ -84,6 +90,10 @@ pub(crate) struct Remote {
     dials: Vec<Effect>,
     touched: Vec<u32>,
     pub(crate) map: Map,
+    /// Derived from what the nodes lead, when it is needed.
+    shards: OnceCell<Shards>,
+    /// The point in the last reply of each shard. They end with any link: a rebuilt cluster repeats its ids.
+    pub(crate) points: BTreeMap<Shard, Point>,
     pub(crate) time: TimeBounds,
     /// When the map was last asked for, and on which link the question is.
     map_asked_tick: u64,
@@ -115,6 +125,7 @@ impl Remote {
             node.is_optional = !all.contains(&node.address);
         }
         self.own = own.map(|own| self.node_at(own, false));
+        self.forget_shards();
         self.want_map();
     }
 
@@ -286,6 +297,7 @@ impl Remote {
         let main = self.main_links().map(|link| link.id.index);
         for index in main.collect::<Vec<_>>() {
             self.maybe_dial(index, env.now_tick);
+            self.maybe_probe(env, index);
         }
         self.is_map_wanted |= self.time.has_stepped(env);
         self.maybe_ask_map(env);

@@ -9,6 +9,7 @@
 //! KVORUM.LINK PROOF proof                      -> OK; of the secret that replaces the one of its opening
 //! KVORUM.LINK SCRIPTS hash ... | FORGET        -> the texts of scripts | OK
 //! KVORUM.LINK BURST|READS|TRY ...              -> many commands: see `kvorum_kv::burst`
+//! KVORUM.LINK EPOCH ...                        -> the same, split by shard: see `kvorum_kv::burst::epoch`
 //! KVORUM.LINK AT slot command ...              -> the command, with this slot as its home
 //! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
 //! KVORUM.LINK TIME                             -> the median of the nodes' clocks in milliseconds, or null
@@ -55,7 +56,7 @@ pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
 /// The groups that the node leads: see [`put_led`].
 pub(crate) const LEADS: &[u8] = b"kvorum.leads";
 /// Those to routers: the addresses of all nodes; a command about clients; the catalog; the table of ranges;
-/// the pause of deadlines; whether the cluster takes bursts, and large values.
+/// the pause of deadlines; whether the cluster takes bursts, and large values; the level in use.
 pub(crate) const MEMBERS: &[u8] = b"kvorum.members";
 pub(crate) const CLIENTS: &[u8] = b"kvorum.clients";
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
@@ -63,6 +64,7 @@ pub(crate) const RANGES: &[u8] = b"kvorum.ranges";
 pub(crate) const BUSY: &[u8] = b"kvorum.busy";
 pub(crate) const BURSTS: &[u8] = b"kvorum.bursts";
 pub(crate) const LARGE_VALUES: &[u8] = b"kvorum.large";
+pub(crate) const LEVEL: &[u8] = b"kvorum.level";
 
 /// An outcome without its text: a byte for the kind, then a slot (2 bytes) and a text if it has them.
 #[derive(Clone, Default, Debug)]

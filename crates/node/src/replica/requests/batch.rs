@@ -4,7 +4,7 @@
 //! A batch is sealed at the end of a turn if no other batch of the group is unacknowledged, if batches
 //! [overlap](Pacer), if it is large enough, or if it has waited for a tick. So an idle group answers a lone
 //! write at once, a busy one makes few large entries, and a slow link is kept full. A small batch may wait
-//! one turn longer (`gathering.rs`).
+//! one turn longer (`gathering.rs`), and one with only [deferred](Batches::push_deferred) commands for the tick.
 //!
 //! A proposed batch stays pending when this replica is deposed. Only the log decides: if the entry is applied
 //! in its term the clients get their replies, if another entry is applied at its index the batch certainly
@@ -34,6 +34,8 @@ pub(crate) struct OpenBatch {
     pub(crate) number: BatchNumber,
     /// When the first command came.
     since_tick: u64,
+    /// It has a command that is not deferred.
+    is_urgent: bool,
     /// Of a batch that is logged in parts: the term of those that are proposed, and their bytes.
     pub(crate) parts: (Term, usize),
 }
@@ -87,6 +89,7 @@ impl OpenBatch {
             replies,
             number,
             since_tick: 0,
+            is_urgent: false,
             parts: (Term::ZERO, 0),
         }
     }
@@ -126,6 +129,7 @@ impl Batches {
     /// Records the reply target of the command just added. Returns its batch.
     pub(crate) fn added(&mut self, reply_to: ReplyTo) -> BatchNumber {
         self.open.replies.push(reply_to);
+        self.open.is_urgent = true;
         self.open.number
     }
 
@@ -136,7 +140,35 @@ impl Batches {
         now_tick: u64,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> BatchNumber {
-        let Ok(()) = self.open(now_tick).push_command(|out| {
+        self.open(now_tick);
+        self.push_beside(to, write)
+    }
+
+    /// Adds a command that is not urgent. It goes with the next other command, or at the next tick.
+    pub(crate) fn push_deferred(
+        &mut self,
+        now_tick: u64,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> BatchNumber {
+        self.open(now_tick);
+        let was_urgent = self.open.is_urgent;
+        let batch = self.push_beside(ReplyTo::nobody(), write);
+        self.open.is_urgent = was_urgent;
+        batch
+    }
+
+    /// A client may wait for the deferred commands.
+    pub(crate) fn hurry(&mut self) {
+        self.open.is_urgent |= !self.open.is_empty();
+    }
+
+    /// Adds a short command to the batch of the one before it, even if that is full.
+    pub(crate) fn push_beside(
+        &mut self,
+        to: ReplyTo,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> BatchNumber {
+        let Ok(()) = self.open.builder.push_command(|out| {
             write(out);
             Ok::<(), Infallible>(())
         });
@@ -216,7 +248,7 @@ impl Batches {
         if let Some(full) = self.closed.pop_front() {
             return Some(full);
         }
-        if self.open.is_empty() {
+        if self.open.is_empty() || !self.open.is_urgent && self.open.since_tick == now.tick {
             return None;
         }
         let last = self.pending.back();

@@ -9,8 +9,11 @@ mod recent;
 
 use std::collections::BTreeSet;
 
+use std::collections::VecDeque;
+
 use kvorum_front::{Outcome, Rejection, ReplyTo};
 use kvorum_raft::Entry;
+use kvorum_shard::Draft;
 
 use super::consensus::Consensus;
 use super::executor::Executor;
@@ -39,6 +42,8 @@ pub(crate) struct Requests {
     pub(crate) reads: Reads,
     pub(super) receipts: Receipts,
     pub(crate) refusals: Refusals,
+    /// The replies of the last applied epoch that their clients have yet to get.
+    pub(super) epoch_replies: VecDeque<Draft>,
     read_index: ReadIndexRequests,
     /// The keyspace's work before the local reads of this turn, if there were any.
     pub(super) units_before_local_reads: Option<u64>,
@@ -53,6 +58,7 @@ impl Requests {
             reads: Reads::default(),
             receipts: Receipts::default(),
             refusals: Refusals::default(),
+            epoch_replies: VecDeque::new(),
             read_index: ReadIndexRequests::default(),
             units_before_local_reads: None,
             has_speculations: false,

@@ -9,6 +9,7 @@ use kvorum_base::{GroupId, NodeId, Slot};
 use kvorum_front::{
     Admission, Order, Origin, PortMode, Question, Reason, Rejection, ReplyTo, Request,
 };
+use kvorum_kv::burst::epoch;
 use kvorum_kv::ranges::NOT_IN_RANGES;
 use kvorum_kv::{Blocked, Keys, Operation, asks_for_usage, burst, keys_of, standby};
 
@@ -21,6 +22,7 @@ use crate::format::loans::{LoanStep, put_step};
 use crate::limits::BLOCKED_TRY_TICKS;
 use crate::replica::Replica;
 use crate::replica::leader::loans::bursts::patience_ticks;
+use crate::replica::leader::loans::epochs::Burst;
 use crate::replica::requests::Requests;
 use crate::replica::requests::batch::BatchNumber;
 use crate::store::Store;
@@ -53,6 +55,10 @@ impl Store {
         if request.operation.is_burst() {
             let of_home = || self.slot_of_key(burst::home_of(request.operation.args));
             let slot = request.home.unwrap_or_else(of_home);
+            return self.admit_to_slot(request, order, (slot, true));
+        }
+        if epoch::is_epoch(request.operation.spec) {
+            let slot = epoch::home_of(request.operation.args);
             return self.admit_to_slot(request, order, (slot, true));
         }
         let mut slots = request.operation.names().map(|name| self.slot_of_key(name));
@@ -180,6 +186,9 @@ impl Store {
         {
             return admission;
         }
+        if way == Way::Epoch {
+            return self.take_for_epoch(request, at, slot);
+        }
         let group = &self.groups[at];
         let has_reads = order
             .as_ref()
@@ -213,17 +222,33 @@ impl Store {
         if !burst::runs_members(burst.spec, burst.args) {
             return;
         }
+        for spec in burst::specs(burst.args) {
+            shared.out.counters.count_request(spec.is_write());
+        }
         let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
-        for member in burst::members(burst.args) {
-            shared.out.counters.count_request(member.spec.is_write());
-            if has_ranges
-                && let Some(name) = keys_of(member.spec, member.args()).next()
+        for member in burst::members(burst.args).take(if has_ranges { usize::MAX } else { 0 }) {
+            if let Some(name) = keys_of(member.spec, member.args()).next()
                 && self.env.ranges.is_ordered(name)
             {
                 let peers = &mut shared.peers;
                 (group.ranges).count_request(name, &group.raft, &group.executor, &self.env, peers);
             }
         }
+    }
+
+    /// Gives an admitted burst to the home of its epoch. Each shard counts its own parts as requests.
+    fn take_for_epoch(&mut self, request: &Request<'_>, at: usize, slot: Slot) -> Admission {
+        for slots in epoch::meetings(request.operation.args) {
+            self.shared.co_access.count_slots(slots, None);
+        }
+        let until_tick = self.env.now_tick + patience_ticks(&self.env.config);
+        self.groups[at].loans.join_epoch(Burst {
+            to: ReplyTo { slot, ..request.to },
+            id: request.receipt,
+            words: request.operation.args.into(),
+            deadline_tick: request.deadline_tick.min(until_tick),
+        });
+        Admission::Taken
     }
 
     /// Gives an admitted request to its group.

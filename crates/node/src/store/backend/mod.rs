@@ -19,7 +19,7 @@ pub(crate) mod wait_command;
 use kvorum_base::{Slot, UnixMillis};
 use kvorum_front::{Admission, Groups, LocalRead, Order, PortMode, Process, Rejection, Request};
 use kvorum_kv::speculation::{self, CONFIRM};
-use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Run, Spec, WARM_KEYS_MAX, keys_of};
+use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Point, Run, Spec, WARM_KEYS_MAX, keys_of};
 use kvorum_resp::{Args, Replies};
 use kvorum_shard::Summary;
 
@@ -48,8 +48,12 @@ impl Groups for Store {
         self.groups.position_of(slot)
     }
 
-    fn versions(&self, replica: usize, names: &[&[u8]]) -> Option<Vec<u8>> {
-        kvorum_kv::burst::versions(self.groups.get(replica)?.keys()?, names)
+    fn point_of(&self, slot: Slot) -> Option<Point> {
+        Some(self.groups.by_slot(slot)?.summary()?.header().point())
+    }
+
+    fn versions(&self, slot: Slot, names: &[&[u8]]) -> Option<Vec<u8>> {
+        kvorum_kv::burst::versions(self.groups.by_slot(slot)?.keys()?, names)
     }
 
     fn lacks(&self, name: &[u8]) -> bool {

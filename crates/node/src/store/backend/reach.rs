@@ -13,7 +13,7 @@ use kvorum_front::{
 };
 use kvorum_kv::spec::Traits;
 use kvorum_kv::{
-    LEVEL_MAX, LOOK, Operation, REFUSAL, Rule, Spec, keys_of_encoded, meets_all_locks,
+    LEVEL_MAX, LOOK, Operation, REFUSAL, Rule, Spec, burst, keys_of_encoded, meets_all_locks,
     names_all_keys,
 };
 use kvorum_resp::ArgsBuf;
@@ -39,6 +39,8 @@ pub(super) enum Way {
     Finding,
     /// The request waits for its keys before it is logged.
     Gathering,
+    /// The request is a burst that waits for the next epoch.
+    Epoch,
 }
 
 /// Decides how a request reaches its keys. `Err` if it must wait or is refused.
@@ -53,6 +55,13 @@ pub(super) fn way_of(
     let operation = request.operation;
     if operation.is_burst() {
         return way_of_burst(group, operation, request.home.is_some(), env.now_tick);
+    }
+    if burst::epoch::is_epoch(operation.spec) {
+        let may_be_home = |state: &Summary| state.follows(Rule::Epochs) && !state.is_closed();
+        return match group.summary().is_some_and(may_be_home) {
+            true => Ok(Way::Epoch),
+            false => Err(Admission::Later(DISSOLVED, 0)),
+        };
     }
     if std::ptr::eq(operation.spec, &raw const LOOK) {
         // Its answer names the keys of other shards.
@@ -108,6 +117,9 @@ fn way_of_burst(
     let Some(state) = group.summary().filter(|state| state.follows(Rule::Bursts)) else {
         return dissolved;
     };
+    if burst::is_shared(burst.spec, burst.args) {
+        return Ok(Way::Plain);
+    }
     let is_here = !has_moved && burst.names().all(|name| state.serves(name));
     if !burst.is_write() {
         return if is_here { Ok(Way::Plain) } else { dissolved };

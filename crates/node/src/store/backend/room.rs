@@ -15,6 +15,7 @@ use kvorum_kv::{OUT_OF_MEMORY, Operation};
 
 use super::reach::Way;
 use crate::bugs;
+use crate::clients::DISSOLVED;
 use crate::env::Env;
 use crate::limits::{
     UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR, WAITING_REQUESTS_MAX,
@@ -59,7 +60,7 @@ impl Store {
         way: Way,
     ) -> Option<Admission> {
         let waiting = &group.loans.requests;
-        if way == Way::Gathering
+        if matches!(way, Way::Gathering | Way::Epoch)
             && (waiting.len() >= WAITING_REQUESTS_MAX
                 || waiting.bytes() as u64 >= UNCOMMITTED_BYTES_MAX)
         {
@@ -79,7 +80,7 @@ impl Store {
             Some(later(group, EVICTION_BEHIND))
         } else if self.memory_is_full(group)
             && group.evictor.room().is_none()
-            && let Some(admission) = self.without_memory(group, request.operation)
+            && let Some(admission) = self.without_memory(group, request.operation, way)
         {
             Some(admission)
         } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
@@ -90,7 +91,16 @@ impl Store {
     }
 
     /// Delays or refuses a write while a node is full and nothing is evicted. `None` if it may proceed.
-    fn without_memory(&self, group: &Replica, operation: &Operation<'_>) -> Option<Admission> {
+    fn without_memory(
+        &self,
+        group: &Replica,
+        operation: &Operation<'_>,
+        way: Way,
+    ) -> Option<Admission> {
+        // A script of another client may have no key here, and must not fail for this shard's memory.
+        if matches!(way, Way::Gathering) && operation.is_burst() && operation.finds_keys() {
+            return Some(Admission::Later(DISSOLVED, 0));
+        }
         let eviction = &self.shared.eviction;
         // A new primary may have a policy in entries that it has yet to apply, and measures its room only at
         // the end of a turn.

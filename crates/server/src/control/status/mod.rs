@@ -462,6 +462,8 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
         ("long_steps", counters.long_steps),
         ("parallel_steps", counters.parallel_steps),
         ("taken_back", counters.taken_back),
+        ("epochs", counters.epochs),
+        ("epoch_refusals", counters.epoch_refusals),
         ("moves_broken", counters.moves_broken),
         ("truncations", counters.truncations),
         ("divergences", counters.divergences),

@@ -48,6 +48,13 @@ impl Marker {
         put_answer(&bytes, &[], out);
     }
 
+    /// Appends [`Self::Deadlines`] to a trial.
+    pub(super) fn put_deadlines(trial: &mut Vec<u8>) {
+        let mut marker = Vec::new();
+        Self::Deadlines.put(0, &mut marker);
+        put_block(trial, &marker);
+    }
+
     fn read(answer: &[u8]) -> Option<(Self, usize)> {
         let (kind, number) = answer.split_first()?;
         let all = [Self::Tried, Self::List, Self::Elements, Self::Sum, Self::Ok];
@@ -153,7 +160,7 @@ pub(super) fn overwrites(command: &Logged<'_>) -> bool {
     matches!(command, Logged::Command(spec, decoded) if (spec.overwrites)(decoded.args()))
 }
 
-fn commands_in(trial: &[u8]) -> impl Iterator<Item = Logged<'_>> {
+pub(super) fn commands_in(trial: &[u8]) -> impl Iterator<Item = Logged<'_>> {
     let mut reader = Reader::new(trial);
     std::iter::from_fn(move || reader.block("command").ok().map(Logged::of))
 }
@@ -163,37 +170,58 @@ fn commands_in(trial: &[u8]) -> impl Iterator<Item = Logged<'_>> {
 /// answered by then.
 pub(crate) fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
     if keyspace.is_undoable() {
-        return foresee(keyspace, trial)
+        return foresee(trial, keyspace.guard().room_for_trial(), |_| true)
             .or_else(|| try_out(keyspace, trial))
             .unwrap_or_default();
     }
+    run_for_good(keyspace, trial);
+    Vec::new()
+}
+
+pub(super) fn run_for_good(keyspace: &mut Keyspace, trial: &[u8]) {
     let mut commands = Ahead::new(commands_in(trial));
     while let Some(command) = commands.next(keyspace) {
         if let Logged::Command(spec, decoded) = command {
             run(spec, keyspace, decoded.args(), &mut Replies::nobody());
         }
     }
-    Vec::new()
 }
 
-/// The result of a trial that needs no first run: its replies are known, and it surely has room.
-fn foresee(keyspace: &Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
+/// The result of a trial that needs no first run: its replies are known, it surely has room, and its keys
+/// are usable.
+pub(super) fn foresee(
+    trial: &[u8],
+    room: u64,
+    is_usable: impl Fn(&[u8]) -> bool,
+) -> Option<Vec<u8>> {
     let (mut all, mut bytes) = (u64::MAX.to_le_bytes().to_vec(), trial.len() as u64);
     for command in commands_in(trial) {
         overwrites(&command).then(|| put_block(&mut all, b"+OK\r\n"))?;
-        bytes += KEY_OVERHEAD_BYTES;
+        for name in keys_of_member(&command) {
+            bytes += is_usable(name).then_some(KEY_OVERHEAD_BYTES)?;
+        }
     }
-    (bytes < keyspace.guard().room_for_trial()).then_some(all)
+    (bytes < room).then_some(all)
 }
 
-fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
     let (mut commands, budget) = (Ahead::new(commands_in(trial)), Budget::new(keyspace));
     let (mut all, mut reply, mut until, mut is_marked) = (Vec::new(), Vec::new(), u64::MAX, false);
     while let Some(command) = commands.next(keyspace) {
-        let Logged::Command(spec, decoded) = &command else {
-            is_marked = true;
-            continue;
+        let (spec, decoded) = match &command {
+            Logged::Command(spec, decoded) => (spec, decoded),
+            Logged::Answered(answer) => {
+                match answer.args().get(0) {
+                    [kind, ..] if *kind == Marker::Deadlines as u8 => is_marked = true,
+                    refusal => put_block(&mut all, refusal),
+                }
+                continue;
+            }
         };
+        // Only a home knows a ceiling. The error could leave half of an MSET.
+        if keyspace.is_full() && takes_memory(keyspace, spec, decoded.args()) {
+            return None;
+        }
         if std::mem::take(&mut is_marked) {
             let deadlines =
                 keys_of_member(&command).filter_map(|name| keyspace.next_deadline_of(name));

@@ -8,29 +8,32 @@
 //! KVORUM.LINK BURST home member ... scripts     one place in the log
 //! KVORUM.LINK READS home member ... wish        one read
 //! KVORUM.LINK TRY home member ... scripts       a [speculation](super::speculation) at the node that gets it
-//! reply: a place for each member, how many have run, the versions of their keys (8 bytes each, if wished)
+//! reply: a place for each member, how many have run, and for reads what they wished to know of their keys
 //! ```
 //!
 //! `home` is a key of the shard that runs the burst. A member has the words of its request, encoded like a
 //! logged command. Its operation number saves looking the name up, and may be 0. `scripts` has each script's
 //! text once, as a block, and a member has the offset of its block (8 bytes) in place of the text.
 //!
-//! - [`apply`]: the burst in the log;
-//! - [`plan`]: which members of a burst over several shards go to their keys.
+//! - [`reads`]: a burst of reads, and its wish; [`apply`]: the burst in the log;
+//! - [`plan`]: which members of a burst over several shards go to their keys;
+//! - [`epoch`]: bursts that a front end has split by shard.
 
 mod apply;
+pub mod epoch;
 mod plan;
+mod reads;
 
 use std::ops::Range;
 
 use kvorum_base::Reader;
 use kvorum_base::cursor::put_block;
-use kvorum_keyspace::{Rule, WARM_KEYS_MAX};
+use kvorum_keyspace::Rule;
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::command::admin::fence::Fence;
-use crate::command::compound::speculation::{self, Times};
+use crate::command::compound::speculation;
 use crate::command::compound::transaction::Transaction;
 use crate::command::keys::object::asks_for_usage;
 use crate::command::reach::{self, calls_only_named_keys, finds_keys};
@@ -44,6 +47,8 @@ use crate::state::Keyspace;
 
 pub(crate) use apply::{each_logged, keys_of_logged, run_trial};
 pub use plan::Plan;
+pub(crate) use reads::has_long_reads;
+pub use reads::{Flag, Wish, is_shared, may_tell_time, runs_members, versions};
 
 const OPERATION: u16 = 164;
 
@@ -53,12 +58,9 @@ const HOME: usize = 2;
 /// The number of earlier scripts of a burst that are searched for a duplicate text.
 const SCRIPTS_COMPARED: usize = 16;
 
-/// Set beside the [`Wish`] of a burst with a read that may be long.
-const HAS_LONG_READS: u8 = 4;
-
-/// Set beside the [`Wish`] of a burst whose versions are to be followed by their [`Times`].
-const WISHES_TIMES: u8 = 8;
-
+/// A builder begins with room for so many members of so many bytes.
+const MEMBERS_FEW: usize = 16;
+const MEMBER_BYTES_FEW: usize = 32;
 /// See [`Role::Transaction`].
 const COMMANDS_FEW: usize = 4;
 
@@ -70,7 +72,7 @@ pub static LOGGED: Spec =
         .needs(Rule::Bursts);
 
 /// A burst of reads, all of one shard.
-pub static READS: Spec = Spec::shard_read(0, "kvorum.reads", -5, read)
+pub static READS: Spec = Spec::shard_read(0, "kvorum.reads", -5, reads::read)
     .keys(Keys::Burst, &[])
     .cost(|_| Cost::Reply);
 
@@ -134,27 +136,6 @@ impl Role {
     }
 }
 
-/// The content of the reply to a burst of reads.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Wish {
-    /// The replies of its members.
-    Replies = 1,
-    /// The versions of their keys. No member runs.
-    Versions = 2,
-    /// Replies and versions, of one moment.
-    Both = 3,
-}
-
-impl Wish {
-    fn is_in(self, args: Args<'_>) -> bool {
-        matches!(args.get(args.len() - 1), [bits] if bits & self as u8 != 0)
-    }
-}
-
-pub(crate) fn has_long_reads(args: Args<'_>) -> bool {
-    matches!(args.get(args.len() - 1), [bits] if bits & HAS_LONG_READS != 0)
-}
-
 /// Makes the request of a burst.
 #[derive(Clone, Debug)]
 pub struct Builder {
@@ -175,11 +156,15 @@ impl Builder {
             false if std::ptr::eq(spec, &raw const TRIED) => b"TRY",
             false => b"READS",
         };
+        let mut words = ArgsBuf::with_capacity(MEMBERS_FEW, MEMBERS_FEW * MEMBER_BYTES_FEW);
+        for word in [b"KVORUM.LINK", kind, home] {
+            words.push(word);
+        }
         Self {
-            words: [&b"KVORUM.LINK"[..], kind, home].into_iter().collect(),
+            words,
             scripts: Vec::new(),
             known: Vec::new(),
-            member: Vec::new(),
+            member: Vec::with_capacity(MEMBER_BYTES_FEW),
             flags: 0,
         }
     }
@@ -195,9 +180,7 @@ impl Builder {
             None => encoder.arguments(args, 1),
         }
         self.words.push(&self.member);
-        if spec.is_read() && crate::command::cost::may_be_long(spec, args) {
-            self.flags = HAS_LONG_READS;
-        }
+        self.flags |= reads::flags_of(spec, args);
     }
 
     fn offset_of(&mut self, text: &[u8]) -> u64 {
@@ -222,14 +205,14 @@ impl Builder {
     /// The words of a burst of reads.
     #[must_use]
     pub fn into_reads(mut self, wish: Wish) -> ArgsBuf {
-        self.words.push(&[wish as u8 | self.flags]);
+        self.words.push(&wish.encode(self.flags));
         self.words
     }
 
     /// The words of a burst of reads whose reply is for [`speculation::Fetched`].
     #[must_use]
     pub fn into_fetch(mut self) -> ArgsBuf {
-        self.flags |= WISHES_TIMES;
+        self.flags |= reads::WISHES_TIMES;
         self.into_reads(Wish::Both)
     }
 }
@@ -239,7 +222,7 @@ impl Builder {
 pub struct Answers<'a> {
     /// The replies of the members that have run, which are the first ones.
     pub replies: Vec<&'a [u8]>,
-    /// The versions of the members' keys, in their order.
+    /// The answer to a [`Wish`] about the members' keys.
     pub versions: &'a [u8],
 }
 
@@ -273,6 +256,12 @@ fn end_reply(replies: &mut Replies<'_>, (ran, places): (usize, usize), versions:
     (ran..places).for_each(|_| replies.null());
     replies.integer(ran as i64);
     replies.bulk(versions);
+}
+
+/// Whether a request is a burst of any kind: it is tried once, and its members' errors are inside its reply.
+#[must_use]
+pub fn is_any(spec: &Spec) -> bool {
+    spec.keys == Keys::Burst || epoch::is_epoch(spec)
 }
 
 /// Whether the second word of a command is the text of a script.
@@ -380,10 +369,16 @@ pub fn home_of(args: Args<'_>) -> &[u8] {
     args.get(HOME)
 }
 
-/// Whether its members run, and so count as requests.
-#[must_use]
-pub fn runs_members(spec: &Spec, args: Args<'_>) -> bool {
-    spec.is_write() || Wish::Replies.is_in(args)
+/// The commands of a burst's members. Most need no decoding.
+pub fn specs(args: Args<'_>) -> impl Iterator<Item = &'static Spec> {
+    encoded_members(args).filter_map(spec_of)
+}
+
+fn spec_of(member: &[u8]) -> Option<&'static Spec> {
+    table::by_operation(u16::from_le_bytes(*member.first_chunk()?)).or_else(|| {
+        let decoded = Decoded::new(member).ok()?;
+        table::of_request(Some(decoded.args()).filter(|words| !words.is_empty())?)
+    })
 }
 
 /// The home, then the keys of all members.
@@ -421,62 +416,4 @@ impl Budget {
             || reply_bytes > BURST_REPLY_BYTES
             || keyspace.guard().is_stopped()
     }
-}
-
-/// The versions of keys, encoded for a burst of reads; `None` if the shard does not serve all.
-#[must_use]
-pub fn versions(keyspace: &Keyspace, names: &[&[u8]]) -> Option<Vec<u8>> {
-    let mut versions = Vec::with_capacity(names.len() * size_of::<u64>());
-    for group in names.chunks(WARM_KEYS_MAX) {
-        keyspace.table().warm(group, |name| [*name]);
-        for name in group {
-            versions.extend(
-                keyspace
-                    .serves(name)
-                    .then(|| keyspace.version_of(name))?
-                    .to_le_bytes(),
-            );
-        }
-    }
-    Some(versions)
-}
-
-fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (runs, tells_versions) = (Wish::Replies.is_in(args), Wish::Versions.is_in(args));
-    let members: Vec<Member<'_>> = members(args).collect();
-    let places = if runs { members.len() } else { 0 };
-    let (budget, mut ran, mut versions) = (Budget::new(keyspace), 0, Vec::new());
-    replies.array(places + 2);
-    for (at, member) in members.iter().enumerate() {
-        if at % WARM_KEYS_MAX == 0 {
-            keyspace
-                .table()
-                .warm(&members[at..], |member| keys_of(member.spec, member.args()));
-        }
-        for key in keys_of(member.spec, member.args()).take_while(|_| tells_versions) {
-            versions.extend_from_slice(&keyspace.version_of(key).to_le_bytes());
-        }
-        if runs && (ran == 0 || !budget.is_spent(keyspace, replies.size())) {
-            read_member(keyspace, member, replies);
-            ran += 1;
-        }
-    }
-    if matches!(args.get(args.len() - 1), [bits] if bits & WISHES_TIMES != 0) {
-        let names = (members.iter()).flat_map(|member| keys_of(member.spec, member.args()));
-        Times::of(keyspace, names).put(&mut versions);
-    }
-    end_reply(replies, (ran, places), &versions);
-}
-
-fn read_member(keyspace: &Keyspace, member: &Member<'_>, replies: &mut Replies<'_>) {
-    if member.spec.is_read() {
-        return crate::command::read(member.spec, member.args(), keyspace, replies);
-    }
-    let found = member
-        .args()
-        .iter()
-        .skip(1)
-        .filter_map(|name| keyspace.found(keyspace.locate(name)));
-    keyspace.meter().on_places(member.args().len() as u64);
-    replies.integer(found.count() as i64);
 }

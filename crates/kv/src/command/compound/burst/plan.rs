@@ -184,9 +184,7 @@ impl Command<'_> {
             });
             let (_, wants) = &mut trials[at];
             if are_shared[number] && !overwrites(part) {
-                marker.clear();
-                Marker::Deadlines.put(0, &mut marker);
-                put_block(&mut wants.trial, &marker);
+                Marker::put_deadlines(&mut wants.trial);
             }
             put_block(&mut wants.trial, bytes);
             keys_of_member(part).for_each(|name| wants.add(name, false));

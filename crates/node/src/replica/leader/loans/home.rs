@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::GroupId;
-use kvorum_front::ReplyTo;
 use kvorum_kv::loans::{ByName, LoanId, LockedAt, Name, ParcelPiece, Phase, Wants, shrink};
 
 use super::primary::{Primary, Proposed};
@@ -213,7 +212,7 @@ impl Primary<'_> {
     pub(super) fn new_loan(
         &mut self,
         lender: GroupId,
-        wants: Wants,
+        wants: Arc<Wants>,
         (age, knows_sizes): (Age, bool),
     ) -> LoanId {
         let home = &mut self.work.home;
@@ -229,7 +228,7 @@ impl Primary<'_> {
         }
         let loan = Loan {
             lender,
-            wants: Arc::new(wants),
+            wants,
             knows_sizes,
             made_for: age,
             ..Loan::default()
@@ -251,7 +250,7 @@ impl Primary<'_> {
             loan.is_some_and(|loan| loan.lender == lender && *loan.wants == wants)
         };
         let known = request.loans.iter().copied().find(is_same);
-        known.unwrap_or_else(|| self.new_loan(lender, wants, (age, true)))
+        known.unwrap_or_else(|| self.new_loan(lender, wants.into(), (age, true)))
     }
 
     /// After a pass over the queue: asks for the loans that are needed, and ends the others.
@@ -452,7 +451,7 @@ impl Primary<'_> {
             .returned
             .extend(forgotten.iter().map(|id| (*id, now_tick)));
         for ids in forgotten.chunks((self.step_bytes_max() / size_of::<LoanId>()).max(1)) {
-            self.log(ReplyTo::nobody(), |out| {
+            self.batches.push_deferred(self.env.now_tick, |out| {
                 put_step(out, &LoanStep::Forget(ids.to_vec()));
             });
         }

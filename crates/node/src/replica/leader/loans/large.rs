@@ -133,7 +133,7 @@ impl Primary<'_> {
             ..Wants::default()
         };
         wants.add(name, false);
-        Some(self.new_loan(self.owner_of(name)?, wants, (age, true)))
+        Some(self.new_loan(self.owner_of(name)?, wants.into(), (age, true)))
     }
 
     /// The loans of a request that have a trial, other than its round trips.

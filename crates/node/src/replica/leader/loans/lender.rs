@@ -32,6 +32,8 @@ struct Ask {
     met: Option<BTreeSet<LoanId>>,
     /// The ask has let this shard's requests go first.
     has_yielded: bool,
+    /// The ask is that of an epoch, which holds up the writes of all front ends.
+    is_of_epoch: bool,
 }
 
 #[derive(Debug, Default)]
@@ -74,19 +76,29 @@ impl Lender {
 }
 
 impl Primary<'_> {
-    pub(super) fn asked(&mut self, id: LoanId, age: Age, knows_sizes: bool, wants: Arc<Wants>) {
-        let (lender, heard_tick) = (&mut self.work.lender, self.env.now_tick);
-        if !self.keyspace.loans().locks().contains_key(&id) && !lender.lending.contains_key(&id) {
-            let ask = lender.asks.entry(id).or_insert(Ask {
-                age,
-                knows_sizes,
-                wants,
-                heard_tick,
-                met: None,
-                has_yielded: false,
-            });
-            (ask.age, ask.heard_tick) = (ask.age.min(age), heard_tick);
+    pub(super) fn asked(&mut self, id: LoanId, age: Age, knows_sizes: bool, mut wants: Arc<Wants>) {
+        let lender = &self.work.lender;
+        if self.keyspace.loans().locks().contains_key(&id) || lender.lending.contains_key(&id) {
+            return;
         }
+        let is_of_epoch = wants.parts().is_some();
+        if is_of_epoch && !lender.asks.contains_key(&id) {
+            match self.resolve_parts(&wants) {
+                Some(resolved) => wants = Arc::new(resolved),
+                None => return self.tell(id.home, id, LoanNote::NotHere),
+            }
+        }
+        let (lender, heard_tick) = (&mut self.work.lender, self.env.now_tick);
+        let ask = lender.asks.entry(id).or_insert(Ask {
+            age,
+            knows_sizes,
+            wants,
+            heard_tick,
+            met: None,
+            has_yielded: false,
+            is_of_epoch,
+        });
+        (ask.age, ask.heard_tick) = (ask.age.min(age), heard_tick);
     }
 
     /// Grants, refuses or requeues an ask when the pass over the queue reaches it.
@@ -162,6 +174,8 @@ impl Primary<'_> {
             self.recall(locks.iter().copied(), ask.age);
             reserved.add(&ask.wants);
             ask.met = Some(locks);
+        } else if ask.is_of_epoch {
+            return self.tell(id.home, id, LoanNote::NotHere);
         }
         self.work.lender.asks.insert(id, ask);
     }
@@ -175,7 +189,7 @@ impl Primary<'_> {
 
     /// Whether the trial in `wants`, if any, may run. The shard's level must support it, and its writes must
     /// not keep a move from catching up.
-    fn may_try(&self, wants: &Wants) -> bool {
+    pub(super) fn may_try(&self, wants: &Wants) -> bool {
         let is_held_back = |name: &Name| {
             self.driver
                 .holds_back(self.keyspace.slot_of(name), self.env.now_tick)
@@ -268,8 +282,19 @@ impl Primary<'_> {
         match self.lock(id) {
             Some(lock) if lock.since == since && piece.follows(lock.received()) => {
                 self.work.lender.returning.insert(id, piece.is_last);
+                // Where several homes borrow, the next ask comes soon, and one entry takes both.
+                let is_of_other_home = |other: &LoanId| {
+                    other.home != id.home
+                        && self.is_standing(*other)
+                        && self.is_reachable(other.home)
+                };
+                let may_wait =
+                    piece.is_last && self.keyspace.loans().locks().keys().any(is_of_other_home);
                 let step = LoanStep::Return(id, since, piece);
-                self.propose(Proposed::Return(since), id, &step);
+                match may_wait {
+                    true => self.defer(Proposed::Return(since), id, &step),
+                    false => self.propose(Proposed::Return(since), id, &step),
+                }
             }
             _ => self.answer_return(id, since),
         }

@@ -8,7 +8,7 @@
 //! - [`requests`]: requests that wait at their home; [`reads`]: reads that wait for a lock;
 //! - [`home`] and [`lender`]: the two ends of a loan; [`large`]: values that should not travel;
 //! - [`remote`]: the round trips in which commands go to such values;
-//! - [`bursts`]: the commands of pipelines, which go to their keys;
+//! - [`bursts`]: the commands of pipelines, which go to their keys; [`epochs`]: those of all front ends;
 //! - [`primary`]: proposes steps and sends messages to the other end, with retries.
 //!
 //! # Rules
@@ -40,6 +40,7 @@
 //!   lock.
 
 pub(crate) mod bursts;
+pub(crate) mod epochs;
 mod home;
 mod large;
 mod lender;
@@ -203,6 +204,12 @@ impl LoanDriver {
             (command, kvorum_kv::Reach::Cluster),
             (request.deadline_tick, request.home.is_some()),
         );
+        self.needs_pass = true;
+    }
+
+    /// Queues a burst for the next epoch.
+    pub(crate) fn join_epoch(&mut self, burst: epochs::Burst) {
+        self.requests.epochs.add(burst);
         self.needs_pass = true;
     }
 

@@ -6,7 +6,7 @@
 //! the next one when the last is applied.
 
 use bytes::Bytes;
-use kvorum_base::{GroupId, Index, NodeId, Term};
+use kvorum_base::{GroupId, Index, NodeId, Slot, Term};
 use kvorum_front::ReplyTo;
 use kvorum_kv::Keyspace;
 use kvorum_kv::loans::{Borrowed, LoanId, Lock, LockedAt, ParcelPiece};
@@ -156,6 +156,12 @@ impl<'a> Primary<'a> {
         self.work.proposed.push_back((batch, kind, id));
     }
 
+    /// As [`Self::propose`], but the step waits for the next entry that is needed anyway, or for the tick.
+    pub(super) fn defer(&mut self, kind: Proposed, id: LoanId, step: &LoanStep<'_>) {
+        let batch = (self.batches).push_deferred(self.env.now_tick, |out| put_step(out, step));
+        self.work.proposed.push_back((batch, kind, id));
+    }
+
     pub(super) fn tell(&mut self, to: GroupId, id: LoanId, note: LoanNote) {
         if let Some(node) = self.peers.primary_of(to)
             && self.peers.can_apply(node, self.keyspace.level())
@@ -279,15 +285,25 @@ impl<'a> Primary<'a> {
         self.env.hears_primary_of(group, self.peers)
     }
 
+    /// Whether all slots of this shard are about to be sealed, so that it must not borrow.
+    pub(super) fn is_leaving(&self) -> bool {
+        let mut sealing = self.work.sealing.iter();
+        sealing.any(|(slots, _)| *slots == **self.keyspace.served())
+    }
+
     pub(super) fn is_retired(&self, group: GroupId) -> bool {
         let cluster = self.env.cluster();
         cluster.is_some_and(|cluster| cluster.is_retired(group))
     }
 
-    /// The other shard that has a key, as far as known here. Local replicas of other shards know of their
-    /// moves even if the shard manager is unreachable.
     pub(super) fn owner_of(&self, name: &[u8]) -> Option<GroupId> {
-        let (cluster, slot) = (self.env.cluster(), self.env.ranges.slot_of(name));
+        self.owner_of_slot(self.env.ranges.slot_of(name))
+    }
+
+    /// The other shard that has a slot, as far as known here. Local replicas of other shards know of their
+    /// moves even if the shard manager is unreachable.
+    pub(super) fn owner_of_slot(&self, slot: Slot) -> Option<GroupId> {
+        let cluster = self.env.cluster();
         let is_news = |id| cluster.is_none_or(|cluster| id >= cluster.brought_by(slot));
         let others = self
             .moving

@@ -57,6 +57,7 @@ impl Reserved {
 #[derive(Clone, Copy)]
 enum Waiter<'a> {
     Request,
+    Epoch,
     Read(&'a super::reads::LockedRead),
     Ask(LoanId),
 }
@@ -71,6 +72,7 @@ impl Primary<'_> {
                 .filter(|(_, lock)| self.keyspace.table().wants_any_of(&lock.wants, &slots));
             self.recall(sealed.map(|(id, _)| *id), Age::default());
         }
+        self.prepare_epoch();
         let (reads, mut requests) = (
             std::mem::take(&mut self.work.reads),
             std::mem::take(&mut self.work.requests),
@@ -83,12 +85,14 @@ impl Primary<'_> {
             .collect();
         let youngest_ask = queue.iter().map(|(age, _)| *age).max();
         queue.extend(requests.begin_pass().map(|age| (age, Waiter::Request)));
+        queue.extend(requests.epochs.age().map(|age| (age, Waiter::Epoch)));
         queue.extend(reads.iter().map(|read| (read.age, Waiter::Read(read))));
         queue.sort_by_key(|(age, _)| *age);
         let mut reserved = Reserved::default();
         for (age, waiter) in queue {
             let wants = match waiter {
                 Waiter::Request => self.serve_request(&mut requests, age),
+                Waiter::Epoch => self.serve_epoch(&mut requests),
                 Waiter::Read(read) => self.serve_read(read),
                 Waiter::Ask(id) => {
                     self.serve_ask(id, &mut reserved, reads.iter().next().is_some());

@@ -15,7 +15,7 @@ use kvorum_front::{Origin, Rejection, ReplyTo, RequestKey};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::{
-    Keys, Keyspace, Reach, Rule, Spec, Terms, finds_keys, keys_of, meets_all_locks, pace_of,
+    Keys, Keyspace, Reach, Rule, Spec, Terms, burst, finds_keys, keys_of, meets_all_locks, pace_of,
 };
 use kvorum_resp::Args;
 use kvorum_shard::{Ran, Shard, look};
@@ -24,7 +24,7 @@ use super::LoanDriver;
 use super::primary::Primary;
 use super::requests::{Obstacle, Unfinished};
 use crate::bugs;
-use crate::clients::{Clients, OrElse, encode};
+use crate::clients::{Clients, DISSOLVED, OrElse, encode};
 use crate::config::command_bytes_max;
 use crate::env::Env;
 use crate::format::loans::Age;
@@ -150,6 +150,14 @@ impl LoanDriver {
         (env, peers, clients, queue): (&Env, &Peers, &mut Clients, &mut Queue),
     ) -> Checked {
         let (keyspace, loans) = (at.state.keyspace(), at.state.keyspace().loans());
+        if burst::is_shared(spec, args) {
+            // It reports its locked keys, and must not hold its clients up for one long reply.
+            if !is_step(keyspace, (spec, args), clients) {
+                return Checked::Free;
+            }
+            (clients.front).refuse(asked.0, Rejection::unavailable(DISSOLVED));
+            return Checked::Gone;
+        }
         let mut is_locked = !loans.locks().is_empty()
             && (meets_all_locks(spec)
                 || keys_of(spec, args).any(|name| loans.lock_on(name).is_some()));
@@ -329,6 +337,7 @@ impl Primary<'_> {
             && !read.lacks_room
             && locks.iter().all(|lock| self.is_reachable(lock.home));
         self.recall(locks, read.age);
+        self.batches.hurry();
         reserves.then_some(&read.wants)
     }
 }

@@ -21,6 +21,7 @@ use kvorum_kv::loans::{LoanId, Name, Wants};
 use kvorum_kv::{Command, Fixed, Operation, Reach};
 
 use super::bursts::{Planned, patience_ticks};
+use super::epochs::Epochs;
 use super::home::Stage;
 use super::large::LargeKeys;
 use super::primary::Primary;
@@ -114,6 +115,7 @@ pub(crate) struct WaitingRequests {
     /// The proposed requests with their batches, in order.
     proposed: VecDeque<(BatchNumber, Age)>,
     pub(crate) unfinished: Vec<Unfinished>,
+    pub(super) epochs: Epochs,
     guarded: Guarded,
     /// The number of requests in this pass over the queue, by their largest remote key.
     rivals: BTreeMap<Name, u64>,
@@ -143,15 +145,15 @@ impl Request {
 impl WaitingRequests {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.all.is_empty() && self.unfinished.is_empty()
+        self.all.is_empty() && self.unfinished.is_empty() && self.epochs.is_empty()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.all.len()
+        self.all.len() + self.epochs.len()
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.epochs.bytes()
     }
 
     /// Whether a new write has to wait behind a request that guards its keys.
@@ -162,6 +164,12 @@ impl WaitingRequests {
             && !self.all.is_empty()
             && (*is_all && operation.finds_keys()
                 || operation.names().any(|name| keys.contains(name)))
+    }
+
+    /// Whether a request that this pass over the queue has reached guards one of these keys.
+    pub(super) fn guards_any_of(&self, wants: &Wants) -> bool {
+        let guarded = &self.guarded.keys;
+        !guarded.is_empty() && wants.keys.keys().any(|name| guarded.contains(name))
     }
 
     pub(super) fn add(
@@ -207,7 +215,10 @@ impl WaitingRequests {
     /// Drops all requests. Returns the clients that no batch will answer.
     pub(super) fn take_unproposed(&mut self) -> Vec<ReplyTo> {
         let Self {
-            all, unfinished, ..
+            all,
+            unfinished,
+            mut epochs,
+            ..
         } = std::mem::take(self);
         let waiting = all
             .values()
@@ -215,6 +226,7 @@ impl WaitingRequests {
             .map(|request| request.to);
         waiting
             .chain(unfinished.iter().map(|command| command.to))
+            .chain(epochs.take(|_| true))
             .collect()
     }
 
@@ -226,6 +238,7 @@ impl WaitingRequests {
             self.bytes -= request.command.len();
             out.refuse(request.to, request.obstacle.rejection());
         }
+        self.epochs.refuse_overdue(env.now_tick, out);
     }
 
     /// The requests that take part in a pass over the queue: a script in the log may need its loans again,
@@ -247,6 +260,7 @@ impl Primary<'_> {
             self.wait_again();
         }
         let requests = &mut self.work.requests;
+        self.work.needs_pass |= requests.epochs.settle(resolved);
         while let Some((batch, age)) = requests
             .proposed
             .pop_front_if(|(batch, _)| *batch <= resolved)
@@ -405,12 +419,7 @@ impl Primary<'_> {
     /// Requests the loans and recalls the locks for a request's keys. Returns the remaining obstacle, if any.
     /// `Err` means that the wait may be long, so the request must hold no keys meanwhile.
     fn gather(&mut self, request: &mut Request, age: Age) -> Result<Option<Obstacle>, Obstacle> {
-        let is_leaving = self
-            .work
-            .sealing
-            .iter()
-            .any(|(slots, _)| *slots == **self.keyspace.served());
-        if is_leaving || self.env.now_tick < request.not_before_tick {
+        if self.is_leaving() || self.env.now_tick < request.not_before_tick {
             return Err(Obstacle::Move);
         }
         // The request's first pass has recalled the local locks, and it has reserved their keys since.
@@ -520,7 +529,7 @@ impl Primary<'_> {
             .large
             .keys()
             .any(|name| wants.keys.contains_key(name));
-        let id = self.new_loan(lender, wants, (age, knows_sizes));
+        let id = self.new_loan(lender, wants.into(), (age, knows_sizes));
         if is_too_large {
             self.work.home.refused(id, Stage::TooLarge);
         }

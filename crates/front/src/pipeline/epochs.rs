@@ -1,0 +1,77 @@
+//! The front end's side of epochs: it splits a shared burst by shard, and sends it to the one home that all
+//! front ends agree on, the lowest shard with a primary.
+//!
+//! A front end uses its own homes instead while some node is far away, and for a while after a refusal. So a
+//! full shard or one client's huge reply cannot spoil every epoch.
+
+use kvorum_base::Slot;
+use kvorum_base::cursor::put_varint;
+use kvorum_kv::Rule;
+use kvorum_kv::burst::epoch;
+use kvorum_resp::ArgsBuf;
+
+use super::queue::Member;
+use super::split::Split;
+use crate::backend::local::Groups;
+use crate::context::Context;
+use crate::env::Env;
+use crate::limits::{EPOCH_PAUSE_TICKS_MAX, SHARED_KEYS_MAX, SHARING_PAUSE_TICKS};
+
+#[derive(Default, Debug)]
+pub(super) struct Epochs {
+    paused_until_tick: u64,
+    /// The length of the last pause, and whether bursts failed at this front end's own homes during it.
+    pause_ticks: u64,
+    has_failed_alone: bool,
+}
+
+impl Epochs {
+    /// A slot of the home; `None` if this front end is to use its own homes.
+    pub(super) fn home(&self, cx: &Context) -> Option<Slot> {
+        let is_on = Rule::Epochs.holds_at(cx.env.level)
+            && cx.env.now_tick >= self.paused_until_tick
+            && !cx.router.remote.has_far_node();
+        cx.router.remote.slot_of_first_group().filter(|_| is_on)
+    }
+
+    /// The home has refused a burst. The pause doubles for a front end whose clients are the likely cause.
+    pub(super) fn pause(&mut self, env: &Env) {
+        if env.now_tick >= self.paused_until_tick {
+            self.pause_ticks = match std::mem::take(&mut self.has_failed_alone) {
+                true => (2 * self.pause_ticks).min(EPOCH_PAUSE_TICKS_MAX),
+                false => SHARING_PAUSE_TICKS,
+            };
+            self.paused_until_tick = env.now_tick + self.pause_ticks;
+        }
+    }
+
+    /// One of the front end's own homes has refused a burst that would have joined an epoch.
+    pub(super) fn note_own_failure(&mut self, env: &Env) {
+        self.has_failed_alone |= env.now_tick < self.paused_until_tick;
+    }
+}
+
+/// The request for an epoch at the shard of `home`, and where the pieces of each member are.
+pub(super) fn request_of<'a>(
+    members: impl Iterator<Item = &'a Member>,
+    home: Slot,
+    cx: &Context,
+    groups: &dyn Groups,
+) -> (ArgsBuf, Split) {
+    let (mut split, mut parts, mut meetings) = (Split::default(), Vec::new(), Vec::new());
+    for member in members {
+        split.add(member, cx, groups, |at, slot, piece, words| {
+            if at == parts.len() {
+                parts.push(epoch::begin_part(slot));
+            }
+            epoch::put_piece(&mut parts[at], piece, member.spec, words);
+        });
+        // The home sees no keys, and counts these slots for bundles.
+        let spots = split.spots(split.len() - 1..split.len());
+        if (2..=SHARED_KEYS_MAX).contains(&spots.len()) {
+            put_varint(&mut meetings, 2 * spots.len() as u64);
+            meetings.extend(spots.iter().flat_map(|spot| spot.slot.get().to_le_bytes()));
+        }
+    }
+    (epoch::request(home, &parts, &meetings), split)
+}

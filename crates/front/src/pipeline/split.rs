@@ -1,0 +1,165 @@
+//! Splits the members of a burst into a *part* for each shard, and puts their replies together again.
+//!
+//! A member is one *piece* of a part if that shard has all of its keys. Otherwise it has a piece in the part
+//! of each shard, with the keys of that shard in their order.
+
+use std::ops::Range;
+
+use kvorum_base::Slot;
+use kvorum_kv::burst::epoch::Piece;
+use kvorum_kv::{Keys, Spec};
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use super::queue::Member;
+use super::shard_of_slot;
+use crate::backend::Shard;
+use crate::backend::local::Groups;
+use crate::context::Context;
+use crate::merge::{merge, merge_of};
+use crate::outcome::Outcome;
+
+#[derive(Debug)]
+pub(super) struct Part {
+    pub(super) shard: Shard,
+    /// The slot of its first key.
+    pub(super) slot: Slot,
+    /// The number of its pieces.
+    pub(super) len: u32,
+}
+
+/// Where a key has gone.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Spot {
+    pub(super) slot: Slot,
+    pub(super) part: u32,
+    /// The number of the piece in the part.
+    pub(super) piece: u32,
+    /// It stands for a member without keys.
+    pub(super) is_keyless: bool,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Split {
+    pub(super) parts: Vec<Part>,
+    /// One for each key of each member, and one for a member without keys.
+    spots: Vec<Spot>,
+    /// Where the spots of each member end.
+    ends: Vec<u32>,
+    /// Reused between members.
+    order: Vec<(u32, usize)>,
+    words: ArgsBuf,
+}
+
+/// Whether these keys are all in one part.
+pub(super) fn is_whole(spots: &[Spot]) -> bool {
+    spots.iter().all(|spot| spot.part == spots[0].part)
+}
+
+impl Split {
+    pub(super) fn with_capacity(members: usize) -> Self {
+        Self {
+            spots: Vec::with_capacity(members),
+            ends: Vec::with_capacity(members),
+            ..Self::default()
+        }
+    }
+
+    /// The number of members.
+    pub(super) fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// The keys of some members.
+    pub(super) fn spots(&self, members: Range<usize>) -> &[Spot] {
+        let end_of = |count: usize| count.checked_sub(1).map_or(0, |at| self.ends[at] as usize);
+        &self.spots[end_of(members.start)..end_of(members.end)]
+    }
+
+    /// Adds a member that lies in one shard or splits by key. `put` gets each piece with the number of its
+    /// part, which for a new part is the next number.
+    pub(super) fn add(
+        &mut self,
+        member: &Member,
+        cx: &Context,
+        groups: &dyn Groups,
+        mut put: impl FnMut(usize, Slot, Piece, Args<'_>),
+    ) {
+        let (start, known_parts) = (self.spots.len(), self.parts.len());
+        let args = member.args.as_args();
+        for name in member.keys() {
+            self.add_key(cx.env.ranges.slot_of(name), cx, groups);
+        }
+        if self.spots.len() == start {
+            // Wrong arguments can leave a read without keys. Any shard tells its error.
+            let slot = self.parts.first().map(|part| part.slot);
+            self.add_key(slot.unwrap_or_default(), cx, groups);
+            self.spots[start].is_keyless = true;
+        }
+        self.ends.push(self.spots.len() as u32);
+        let spots = &self.spots[start..];
+        let step = match member.spec.keys {
+            Keys::Range { step, .. } if !is_whole(spots) && merge_of(member.spec).is_some() => step,
+            // If the map has changed since the plan, the shard finds a key that it does not serve.
+            _ => {
+                let first = spots[0];
+                self.parts
+                    .truncate(known_parts.max(first.part as usize + 1));
+                self.spots[start..].iter_mut().for_each(|spot| {
+                    (spot.part, spot.piece) = (first.part, first.piece);
+                });
+                self.parts[first.part as usize].len += 1;
+                return put(first.part as usize, first.slot, Piece::Whole, args);
+            }
+        } as usize;
+        self.order.clear();
+        (self.order).extend(spots.iter().zip(0..).map(|(spot, at)| (spot.part, at)));
+        self.order.sort_unstable();
+        let mut piece = Piece::First;
+        for keys in self.order.chunk_by(|one, next| one.0 == next.0) {
+            self.words.clear();
+            self.words.push(args.get(0));
+            for (_, at) in keys {
+                (1 + at * step..=(at + 1) * step).for_each(|at| self.words.push(args.get(at)));
+            }
+            let (part, slot) = (keys[0].0 as usize, spots[keys[0].1].slot);
+            self.parts[part].len += 1;
+            put(part, slot, piece, self.words.as_args());
+            piece = Piece::Further;
+        }
+    }
+
+    #[inline]
+    fn add_key(&mut self, slot: Slot, cx: &Context, groups: &dyn Groups) {
+        let shard = shard_of_slot(cx, slot, groups);
+        let known = self.parts.iter().position(|part| part.shard == shard);
+        let part = known.unwrap_or_else(|| {
+            let len = 0;
+            self.parts.push(Part { shard, slot, len });
+            self.parts.len() - 1
+        });
+        self.spots.push(Spot {
+            slot,
+            part: part as u32,
+            piece: self.parts[part].len,
+            is_keyless: false,
+        });
+    }
+
+    /// Writes the reply to a member, from the replies to its pieces.
+    pub(super) fn write_reply<'a>(
+        &self,
+        (at, spec): (usize, &Spec),
+        reply_to: impl Fn(Spot) -> &'a [u8],
+        replies: &mut Replies<'_>,
+    ) {
+        let spots = self.spots(at..at + 1);
+        let Some(how) = merge_of(spec).filter(|_| !is_whole(spots)) else {
+            return Outcome::Done(reply_to(spots[0])).tell(replies);
+        };
+        let mut pieces: Vec<&[u8]> = vec![&[]; self.parts.len()];
+        for spot in spots {
+            pieces[spot.part as usize] = reply_to(*spot);
+        }
+        merge(how, &pieces, spots.iter().map(|spot| spot.part), replies);
+    }
+}

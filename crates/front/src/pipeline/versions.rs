@@ -1,0 +1,47 @@
+//! Reads over shards while some node may not know [points](kvorum_kv::Rule::Points).
+//!
+//! 1. The front end notes the versions of the keys. A node takes them from its own replicas, however old
+//!    those are. Without such replicas it asks the shards first.
+//! 2. Each shard then reads, and tells the versions too.
+//! 3. A key whose version is the same held its value all the time, and so at the end of step 1.
+
+use kvorum_kv::burst::Flag;
+
+use super::split::Split;
+use crate::backend::local::Groups;
+
+const VERSION_BYTES: usize = size_of::<u64>();
+
+/// Step 1 without a message, for each part; `None` unless this process has a replica of each.
+pub(super) fn of_local_replicas<'a>(
+    split: &Split,
+    keys: impl Iterator<Item = &'a [u8]>,
+    groups: &dyn Groups,
+) -> Option<Vec<Vec<u8>>> {
+    let mut names = vec![Vec::new(); split.parts.len()];
+    for (name, spot) in keys.zip(
+        split
+            .spots(0..split.len())
+            .iter()
+            .filter(|spot| !spot.is_keyless),
+    ) {
+        names[spot.part as usize].push(name);
+    }
+    let parts = split.parts.iter().zip(names);
+    (parts.map(|(part, names)| groups.versions(part.slot, &names))).collect()
+}
+
+/// Step 3: a flag for each piece of a part.
+pub(super) fn compare(split: &Split, part: usize, before: &[u8], after: &[u8]) -> Vec<u8> {
+    let mut flags = vec![Flag::Unchanged as u8; split.parts[part].len as usize];
+    let (mut before, mut after) = (before.chunks(VERSION_BYTES), after.chunks(VERSION_BYTES));
+    for spot in split.spots(0..split.len()) {
+        if spot.part as usize == part && !spot.is_keyless {
+            let (before, after) = (before.next(), after.next());
+            if before.is_none() || before != after {
+                flags[spot.piece as usize] = Flag::Changed as u8;
+            }
+        }
+    }
+    flags
+}

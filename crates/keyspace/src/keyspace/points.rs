@@ -1,0 +1,44 @@
+//! Follows the applied entries for the [stamps](crate::stamps), and compares keys with a point.
+
+use kvorum_base::Index;
+
+use super::Keyspace;
+use crate::bugs;
+use crate::stamps::{Point, Since};
+
+impl<D> Keyspace<D> {
+    /// The following changes belong to this entry. Only in apply.
+    pub fn begin_entry(&mut self, index: Index) {
+        self.access.table.stamps.begin_entry(index);
+    }
+
+    /// The keyspace is exactly at this entry: it was applied, or loaded from a snapshot.
+    pub fn end_entry(&mut self, applied: Point) {
+        self.access.table.stamps.end_entry(applied);
+    }
+
+    /// The last entry that is applied whole.
+    pub fn point(&self) -> Point {
+        self.table().stamps.applied()
+    }
+
+    /// Returns a test of whether a key may have changed after `point`. An expired key or field that is still
+    /// stored counts as changed: it has vanished without a write.
+    pub fn changes_since(&self, point: Point) -> impl Fn(&[u8]) -> bool {
+        let (table, clock) = (self.table(), self.expiry_clock());
+        let since = table.stamps.since(point, table.planted());
+        let any_expired = table.deadlines().next().is_some_and(|first| first < clock)
+            && !self.has_planted(bugs::EXPIRY_UNFLAGGED);
+        move |name| {
+            if matches!(since, Since::None) && !any_expired {
+                return false;
+            }
+            let at = table.locate(name);
+            let has_expired = || {
+                let due = table.find(at).map(|entry| entry.due()).unwrap_or_default();
+                (due.key.into_iter().chain(due.first_field)).any(|deadline| deadline < clock)
+            };
+            since.has(at.position()) || any_expired && has_expired()
+        }
+    }
+}

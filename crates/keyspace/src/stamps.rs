@@ -1,0 +1,167 @@
+//! Tells whether a key may have changed since a [`Point`], so that a read over shards needs only one round.
+//!
+//! A table maps the hash of each written key to the index of the entry that wrote it: its *stamp*. A cell knows
+//! its last key by a fingerprint, and has one stamp for all its other keys. So the answer may be a needless
+//! "yes" if two other keys of a cell have changed, but never a wrong "no". Changes of many keys at once drop
+//! the table instead. It is made again at the next read, and knows nothing below its *floor*.
+//!
+//! Stamps are derived, and apply never reads them. A shard without such reads has no table.
+//!
+//! | rule | otherwise |
+//! |---|---|
+//! | A point of another group or term fits no key | redirects mix logs, and a recovery reuses indexes |
+//! | A lent key is stamped at its return | a point between lock and return hides the write |
+//! | Removals stamp, by expiry and eviction too | a key that vanished during the read seems long absent |
+//! | Moves, flushes and a new catalog drop the table | a key leaves, is deleted, and its slot returns |
+
+use std::cell::OnceCell;
+
+use kvorum_base::{GroupId, Index, Planted, Term};
+
+use crate::bugs;
+use crate::limits::STAMP_CELLS;
+use crate::position::Position;
+
+/// An entry that a replica has applied whole. It was committed before anybody learnt of the point.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Point {
+    /// The shard.
+    pub group: GroupId,
+    /// The term of the entry.
+    pub term: Term,
+    /// The index of the entry.
+    pub index: Index,
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Stamps {
+    applied: Point,
+    /// The entry that is being applied, or else the last one.
+    current: Index,
+    table: OnceCell<Cells>,
+}
+
+#[derive(Debug)]
+struct Cells {
+    floor: Index,
+    /// The highest stamp.
+    newest: Index,
+    stamps: Box<[Cell]>,
+}
+
+/// Stamps are distances from the floor.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Cell {
+    fingerprint: u32,
+    own: u32,
+    others: u32,
+}
+
+/// The keys that may have changed since a point.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Since<'a> {
+    All,
+    None,
+    /// The keys with a higher stamp.
+    Above(&'a [Cell], u32),
+}
+
+impl Point {
+    /// The length of [`Self::encode`].
+    pub const BYTES: usize = 24;
+
+    /// Group, term and index, each in little-endian order.
+    #[must_use]
+    pub fn encode(self) -> [u8; Self::BYTES] {
+        let numbers = [self.group.0, self.term.0, self.index.0].map(u64::to_le_bytes);
+        std::array::from_fn(|at| numbers[at / 8][at % 8])
+    }
+
+    /// The inverse of [`Self::encode`].
+    #[must_use]
+    pub fn decode(bytes: &[u8; Self::BYTES]) -> Self {
+        let number = |at: usize| u64::from_le_bytes(bytes.as_chunks().0[at]);
+        Self {
+            group: GroupId(number(0)),
+            term: Term(number(1)),
+            index: Index(number(2)),
+        }
+    }
+}
+
+impl Stamps {
+    pub(crate) fn applied(&self) -> Point {
+        self.applied
+    }
+
+    pub(crate) fn begin_entry(&mut self, index: Index) {
+        self.current = index;
+        let is_full = |cells: &Cells| u32::try_from(index.0 - cells.floor.0).is_err();
+        if self.table.get().is_some_and(is_full) {
+            self.table.take();
+        }
+    }
+
+    pub(crate) fn end_entry(&mut self, applied: Point) {
+        (self.applied, self.current) = (applied, applied.index);
+    }
+
+    #[inline]
+    pub(crate) fn stamp(&mut self, at: Position) {
+        if let Some(cells) = self.table.get_mut() {
+            cells.newest = self.current;
+            let (place, fingerprint) = cell_of(at);
+            let cell = &mut cells.stamps[place];
+            if std::mem::replace(&mut cell.fingerprint, fingerprint) != fingerprint {
+                cell.others = cell.own;
+            }
+            cell.own = (self.current.0 - cells.floor.0) as u32;
+        }
+    }
+
+    /// Counts as a change of every key.
+    pub(crate) fn raise_floor(&mut self, planted: Planted) {
+        if !planted.has(bugs::FLOOR_KEPT) {
+            self.table.take();
+        }
+    }
+
+    pub(crate) fn since(&self, point: Point, planted: Planted) -> Since<'_> {
+        let cells = self.table.get_or_init(|| Cells {
+            floor: self.current,
+            newest: self.current,
+            stamps: vec![Cell::default(); STAMP_CELLS].into(),
+        });
+        let is_own = (point.group == self.applied.group || planted.has(bugs::POINT_OF_OTHER_GROUP))
+            && (point.term == self.applied.term || planted.has(bugs::POINT_OF_OTHER_TERM));
+        if !is_own || point.index < cells.floor {
+            Since::All
+        } else if point.index >= cells.newest {
+            Since::None
+        } else {
+            Since::Above(&cells.stamps, (point.index.0 - cells.floor.0) as u32)
+        }
+    }
+}
+
+impl Since<'_> {
+    pub(crate) fn has(self, at: Position) -> bool {
+        match self {
+            Self::All => true,
+            Self::None => false,
+            Self::Above(stamps, point) => {
+                let (place, fingerprint) = cell_of(at);
+                match stamps[place] {
+                    cell if cell.fingerprint == fingerprint => cell.own > point,
+                    cell => cell.others > point,
+                }
+            }
+        }
+    }
+}
+
+/// A key's cell and fingerprint. They ignore the slot, so a key keeps them when its range is split.
+fn cell_of(at: Position) -> (usize, u32) {
+    let (hash, cells) = (at.key_hash(), STAMP_CELLS as u64);
+    ((hash % cells) as usize, (hash / cells) as u32)
+}

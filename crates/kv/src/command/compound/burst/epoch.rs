@@ -1,0 +1,272 @@
+//! A burst for an epoch. Its front end has split it into a *part* for each shard, so that the home can pass
+//! the parts on without decoding them.
+//!
+//! ```text
+//! KVORUM.LINK EPOCH slot part ... meetings
+//! slot:      a slot of the home (2 bytes)
+//! part:      a slot of its shard (2 bytes); then for each piece its length (4), its kind (1) and a member
+//! meetings:  for each member with several keys, a block of their slots (2 bytes each)
+//! reply:     that of a burst whose members are the pieces, part after part
+//! ```
+//!
+//! The primary of each shard checks its pieces and [resolves](resolve) them to the trial of a burst.
+
+use kvorum_base::cursor::put_block;
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{Reader, Slot};
+use kvorum_keyspace::loans::{Wants, trial_of_burst};
+use kvorum_keyspace::{Pace, Reach, Terms};
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use super::apply::{
+    Marker, commands_in, foresee, keys_of_member, overwrites, run_for_good, try_out,
+};
+use super::{Member, Role, spec_of};
+use crate::bugs;
+use crate::command::compound::transaction::{Logged, put_answer};
+use crate::command::cost::may_be_long;
+use crate::command::operation::Operation;
+use crate::command::{find, keys_of};
+use crate::encode::{Decoded, Encoder};
+use crate::refusal::Refusal;
+use crate::spec::{Flags, Group, Keys, Spec, Split};
+use crate::state::Keyspace;
+
+/// The position of the first part among the words.
+const FIRST_PART: usize = 3;
+
+/// A burst for an epoch. It reaches a log only inside the step of its epoch. A home that is out of memory
+/// refuses it.
+pub static EPOCH: Spec = Spec::shard_write(
+    0,
+    "kvorum.epoch",
+    -5,
+    |_, _| Err(Refusal::new("ERR an epoch is no command".to_owned())),
+    |_, _, _| unreachable!("an epoch is no command"),
+)
+.flags(Flags::DENYOOM);
+
+/// How much of a member a piece is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Piece {
+    /// All of it.
+    Whole = 0,
+    /// Its keys in one shard. This piece counts as the request.
+    First = 1,
+    /// Its keys in another shard.
+    Further = 2,
+}
+
+/// The pieces of a burst for one shard.
+#[derive(Clone, Copy, Debug)]
+pub struct Part<'a> {
+    /// A slot that the front end believes the shard to serve.
+    pub slot: Slot,
+    /// The pieces. Those of several parts may be concatenated.
+    pub pieces: &'a [u8],
+}
+
+/// Whether a request is a burst for an epoch.
+#[must_use]
+#[inline]
+pub fn is_epoch(spec: &Spec) -> bool {
+    std::ptr::eq(spec, &raw const EPOCH)
+}
+
+/// Whether a request with this role may be a member of an epoch, if one shard has its keys or it splits by
+/// key. Versions can change under a lock, so a trial that reads them could end otherwise at its return.
+#[must_use]
+pub fn may_join(spec: &Spec, args: Args<'_>, role: Role) -> bool {
+    let is_plain = matches!(role, Role::Read | Role::Write) && spec.group != Group::Kvorum;
+    is_plain
+        && match (spec.split, spec.keys) {
+            (Some(Split::Each(_)), Keys::Range { step, .. }) => {
+                (args.len() - 1).is_multiple_of(step as usize)
+            }
+            // All replies of a shard must fit one trial.
+            _ if role == Role::Read && may_be_long(spec, args) => false,
+            _ => keys_of(spec, args).next().is_some(),
+        }
+}
+
+/// Begins a part for the shard of this slot.
+#[must_use]
+pub fn begin_part(slot: Slot) -> Vec<u8> {
+    slot.get().to_le_bytes().to_vec()
+}
+
+/// Appends a piece to a part.
+pub fn put_piece(part: &mut Vec<u8>, piece: Piece, spec: &Spec, args: Args<'_>) {
+    let start = part.len();
+    part.extend_from_slice(&[0, 0, 0, 0, piece as u8]);
+    let mut encoder = Encoder::new(part);
+    encoder.begin(spec.operation, args.len()).arguments(args, 0);
+    let len = (part.len() - start - 4) as u32;
+    part[start..start + 4].copy_from_slice(&len.to_le_bytes());
+}
+
+/// The words of a request to the home that serves `slot`.
+#[must_use]
+pub fn request(slot: Slot, parts: &[Vec<u8>], meetings: &[u8]) -> ArgsBuf {
+    let head: [&[u8]; FIRST_PART] = [b"KVORUM.LINK", b"EPOCH", &slot.get().to_le_bytes()];
+    let words = (head.into_iter().chain(parts.iter().map(Vec::as_slice))).chain([meetings]);
+    let bytes = words.clone().map(<[u8]>::len).sum();
+    let mut request = ArgsBuf::with_capacity(FIRST_PART + parts.len() + 1, bytes);
+    words.for_each(|word| request.push(word));
+    request
+}
+
+/// Whether the words of a link have slots, and parts that consist of pieces. All other functions trust that.
+#[must_use]
+pub fn is_well_formed(args: Args<'_>) -> bool {
+    let has_slot = |word: &[u8]| {
+        (word.first_chunk()).is_some_and(|slot| u16::from_le_bytes(*slot) < SLOT_COUNT)
+    };
+    let is_whole = |part: Part<'_>| {
+        let lens = pieces_in(part.pieces).map(|(_, member)| 5 + member.len());
+        lens.sum::<usize>() == part.pieces.len()
+    };
+    EPOCH.takes(args.len())
+        && (FIRST_PART - 1..args.len() - 1).all(|at| has_slot(args.get(at)))
+        && parts(args).all(is_whole)
+}
+
+fn slot_in(word: &[u8]) -> Slot {
+    Slot(u16::from_le_bytes([word[0], word[1]]) % SLOT_COUNT)
+}
+
+/// A slot of the home that a request is for.
+#[must_use]
+pub fn home_of(args: Args<'_>) -> Slot {
+    slot_in(args.get(FIRST_PART - 1))
+}
+
+/// The parts of a request.
+pub fn parts(args: Args<'_>) -> impl Iterator<Item = Part<'_>> {
+    (FIRST_PART..args.len() - 1).map(move |at| Part {
+        slot: slot_in(args.get(at)),
+        pieces: &args.get(at)[2..],
+    })
+}
+
+/// The slots of each member of a request that has several keys.
+pub fn meetings(args: Args<'_>) -> impl Iterator<Item = impl Iterator<Item = Slot>> {
+    let mut reader = Reader::new(args.get(args.len() - 1));
+    std::iter::from_fn(move || Some(reader.block("slots").ok()?.chunks_exact(2).map(slot_in)))
+}
+
+/// The kind and the encoded member of each piece.
+fn pieces_in(mut pieces: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    std::iter::from_fn(move || {
+        let (len, rest) = pieces.split_first_chunk()?;
+        let (piece, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+        let (kind, member) = piece.split_first()?;
+        pieces = rest;
+        Some((*kind, member))
+    })
+}
+
+impl Part<'_> {
+    /// The number of its pieces, and so of its replies.
+    #[must_use]
+    pub fn count(self) -> usize {
+        pieces_in(self.pieces).count()
+    }
+}
+
+/// The commands of the clients' requests in a burst, one for each.
+pub fn specs(args: Args<'_>) -> impl Iterator<Item = &'static Spec> {
+    let pieces = parts(args).flat_map(|part| pieces_in(part.pieces));
+    let requests = pieces.filter(|(kind, _)| *kind != Piece::Further as u8);
+    requests.filter_map(|(_, member)| spec_of(member))
+}
+
+/// The valid pieces of a request.
+pub fn members(args: Args<'_>) -> impl Iterator<Item = Member<'_>> {
+    let pieces = parts(args).flat_map(|part| pieces_in(part.pieces));
+    let members = pieces.filter_map(|(_, member)| checked(member));
+    members.filter(|member| member.spec.script.is_none())
+}
+
+#[inline]
+fn checked(member: &[u8]) -> Option<Member<'_>> {
+    let decoded = Decoded::new(member).ok()?;
+    let spec = find(Some(decoded.args()).filter(|words| !words.is_empty())?).ok()?;
+    Some(Member { spec, decoded })
+}
+
+/// Makes the trial of some pieces, and lists its keys. `count` is called for each request of a client.
+/// Returns `None` if a piece is invalid, or if its refusal would leave half of a command.
+pub fn resolve(pieces: &[u8], keyspace: &Keyspace, mut count: impl FnMut(&Spec)) -> Option<Wants> {
+    let (mut wants, mut logged) = (Wants::for_burst(), Vec::new());
+    wants.trial.reserve(pieces.len());
+    for (kind, member) in pieces_in(pieces) {
+        let member = checked(member)?;
+        let (spec, args) = (member.spec, member.args());
+        let is_member = may_join(spec, args, Role::of(spec, args)?)
+            || keyspace.has_planted(bugs::EPOCH_TRIES_WATCH);
+        (is_member && Operation::plain(spec, args).is_known_at(keyspace.level())).then_some(())?;
+        logged.clear();
+        if let Err(refusal) = crate::command::resolve(spec, args, &mut logged) {
+            (kind == Piece::Whole as u8).then_some(())?;
+            let mut reply = Vec::new();
+            refusal.reply(&mut Replies::stored(&mut reply));
+            put_answer(&reply, &[], &mut logged);
+        } else if kind != Piece::Whole as u8 && !overwrites(&Logged::of(&logged)) {
+            Marker::put_deadlines(&mut wants.trial);
+        }
+        put_block(&mut wants.trial, &logged);
+        if kind != Piece::Further as u8 {
+            count(spec);
+        }
+    }
+    let keys = keys_of_trial(&wants.trial).into_iter();
+    wants.keys = keys.map(|name| (name.into(), false)).collect();
+    Some(wants)
+}
+
+/// The number of commands and markers in a burst's trial.
+#[must_use]
+pub fn len_of_trial(trial: &[u8]) -> u64 {
+    let mut reader = Reader::new(trial_of_burst(trial).unwrap_or_default());
+    std::iter::from_fn(|| reader.block("command").ok()).count() as u64
+}
+
+/// The keys of a burst's trial in their order, with repetitions.
+#[must_use]
+pub fn keys_of_trial(trial: &[u8]) -> Vec<&[u8]> {
+    let mut keys = Vec::new();
+    for command in commands_in(trial_of_burst(trial).unwrap_or_default()) {
+        if let Logged::Command(_, decoded) = &command {
+            keys.extend(keys_of_member(&command).map(|name| decoded.lasting(name)));
+        }
+    }
+    keys
+}
+
+/// Runs the home's own trial for good, whole or not at all. Returns its result, as a lender sends it.
+pub fn run_at_home(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
+    let commands = trial_of_burst(trial)?;
+    let is_trusting = keyspace.has_planted(bugs::EPOCH_TRUSTS_SPLIT);
+    let is_usable = |name: &[u8]| {
+        is_trusting || keyspace.serves(name) && keyspace.loans().lock_on(name).is_none()
+    };
+    // Commands that cannot fail need no undo log.
+    if let Some(result) = foresee(commands, keyspace.room_below_ceiling(), is_usable) {
+        run_for_good(keyspace, commands);
+        return Some(result);
+    }
+    let terms = Terms {
+        reach: (!is_trusting).then_some(Reach::Shard),
+        pace: Some(Pace::Brief),
+        is_awaited: false,
+    };
+    let mut result = None;
+    let counts = keyspace.step(terms, None, |keyspace| {
+        result = try_out(keyspace, commands);
+        if result.is_none() {
+            keyspace.abandon_step();
+        }
+    });
+    counts.ok().and(result)
+}

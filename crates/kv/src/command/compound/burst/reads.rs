@@ -1,0 +1,198 @@
+//! A burst of reads at its shard.
+//!
+//! ```text
+//! wish:    bits (1 byte); a point, if the reads are to be compared with one
+//! answer:  with flags:    a flag for each member that has run (1 byte); the shard's point, if one was given
+//!          with versions: that of each key (8 bytes); the times, if wished
+//! ```
+
+use kvorum_keyspace::{Point, WARM_KEYS_MAX};
+use kvorum_resp::{Args, Replies};
+
+use super::{Budget, Member, end_reply, members};
+use crate::bugs;
+use crate::command::compound::speculation::Times;
+use crate::command::cost::may_be_long;
+use crate::command::keys_of;
+use crate::command::reach::finds_keys;
+use crate::spec::Spec;
+use crate::state::Keyspace;
+
+const WISHES_REPLIES: u8 = 1;
+const WISHES_VERSIONS: u8 = 2;
+const HAS_LONG_READS: u8 = 4;
+pub(super) const WISHES_TIMES: u8 = 8;
+/// Nodes before level 6 ignore these two.
+const IS_SHARED: u8 = 16;
+const TELLS_TIME: u8 = 32;
+
+/// The content of the reply to a burst of reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Wish {
+    /// The replies of its members, with a [`Flag`] for each if the burst is shared or has a point.
+    Replies {
+        /// The members are of several clients, so none waits for a lock.
+        is_shared: bool,
+        /// The point to compare the keys with. Needs [`kvorum_keyspace::Rule::Points`].
+        since: Option<Point>,
+    },
+    /// The versions of their keys. No member runs.
+    Versions,
+    /// Replies and versions, of one moment.
+    Both,
+}
+
+/// What a shard says about the keys of a member. A higher flag is worse.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Flag {
+    /// No key has changed since the point.
+    Unchanged = 0,
+    /// A key may have changed since the point.
+    Changed = 1,
+    /// A key is locked or not served here, and the member has not run.
+    Unavailable = 2,
+}
+
+impl Wish {
+    /// Only the replies, for one client.
+    pub const REPLIES: Self = Self::Replies {
+        is_shared: false,
+        since: None,
+    };
+
+    pub(super) fn encode(self, flags: u8) -> Vec<u8> {
+        let (bits, point) = match self {
+            Self::Replies { is_shared, since } => {
+                (WISHES_REPLIES | (IS_SHARED * u8::from(is_shared)), since)
+            }
+            Self::Versions => (WISHES_VERSIONS, None),
+            Self::Both => (WISHES_REPLIES | WISHES_VERSIONS, None),
+        };
+        let mut bytes = Vec::with_capacity(1 + Point::BYTES);
+        bytes.push(bits | flags);
+        bytes.extend(point.into_iter().flat_map(Point::encode));
+        bytes
+    }
+}
+
+impl Flag {
+    /// The flag that a byte of an answer stands for.
+    #[must_use]
+    pub fn of(byte: u8) -> Self {
+        match byte {
+            0 => Self::Unchanged,
+            1 => Self::Changed,
+            _ => Self::Unavailable,
+        }
+    }
+}
+
+/// The bits that a member sets beside the wish.
+pub(super) fn flags_of(spec: &Spec, args: Args<'_>) -> u8 {
+    let is_long = spec.is_read() && may_be_long(spec, args);
+    let tells_time = spec.tells_time() || finds_keys(spec);
+    (HAS_LONG_READS * u8::from(is_long)) | (TELLS_TIME * u8::from(tells_time))
+}
+
+fn has(args: Args<'_>, bit: u8) -> bool {
+    matches!(args.get(args.len() - 1), [bits, ..] if bits & bit != 0)
+}
+
+pub(crate) fn has_long_reads(args: Args<'_>) -> bool {
+    has(args, HAS_LONG_READS)
+}
+
+/// Whether a member of a burst of reads may tell a time to live or an idle time.
+#[must_use]
+pub fn may_tell_time(args: Args<'_>) -> bool {
+    has(args, TELLS_TIME)
+}
+
+/// Whether a request is a burst of reads that checks for itself whether its keys are served and free.
+#[must_use]
+#[inline]
+pub fn is_shared(spec: &Spec, args: Args<'_>) -> bool {
+    std::ptr::eq(spec, &raw const super::READS) && has(args, IS_SHARED)
+}
+
+/// Whether the members of a burst run, and so count as requests.
+#[must_use]
+pub fn runs_members(spec: &Spec, args: Args<'_>) -> bool {
+    spec.is_write() || has(args, WISHES_REPLIES)
+}
+
+/// The versions of keys, encoded for a burst of reads; `None` if the shard does not serve all.
+#[must_use]
+pub fn versions(keyspace: &Keyspace, names: &[&[u8]]) -> Option<Vec<u8>> {
+    let mut versions = Vec::with_capacity(names.len() * size_of::<u64>());
+    for group in names.chunks(WARM_KEYS_MAX) {
+        keyspace.table().warm(group, |name| [*name]);
+        for name in group {
+            let version = keyspace.serves(name).then(|| keyspace.version_of(name))?;
+            versions.extend(version.to_le_bytes());
+        }
+    }
+    Some(versions)
+}
+
+pub(super) fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (runs, tells_versions) = (has(args, WISHES_REPLIES), has(args, WISHES_VERSIONS));
+    let point = args.get(args.len() - 1).last_chunk().map(Point::decode);
+    let has_changed = point.map(|point| keyspace.changes_since(point));
+    let is_shared = has(args, IS_SHARED);
+    let flag_of = |name: &[u8]| match &has_changed {
+        _ if is_shared && !is_available(keyspace, name) => Flag::Unavailable,
+        Some(has_changed) if has_changed(name) => Flag::Changed,
+        _ => Flag::Unchanged,
+    };
+    let members: Vec<Member<'_>> = members(args).collect();
+    let places = if runs { members.len() } else { 0 };
+    let (budget, mut ran, mut answer) = (Budget::new(keyspace), 0, Vec::with_capacity(places));
+    let mut warm_keys = 0_usize;
+    replies.array(places + 2);
+    for (at, member) in members.iter().enumerate() {
+        if warm_keys == 0 {
+            (keyspace.table()).warm(&members[at..], |member| keys_of(member.spec, member.args()));
+            warm_keys = WARM_KEYS_MAX;
+        }
+        let mut flag = Flag::Unchanged;
+        for name in keys_of(member.spec, member.args()) {
+            (flag, warm_keys) = (flag.max(flag_of(name)), warm_keys.saturating_sub(1));
+            if tells_versions {
+                answer.extend_from_slice(&keyspace.version_of(name).to_le_bytes());
+            }
+        }
+        if runs && (ran == 0 || !budget.is_spent(keyspace, replies.size())) {
+            match flag {
+                Flag::Unavailable => replies.null(),
+                _ => read_member(keyspace, member, replies),
+            }
+            answer.extend((is_shared || point.is_some()).then_some(flag as u8));
+            ran += 1;
+        }
+    }
+    if point.is_some() {
+        answer.extend(keyspace.point().encode());
+    }
+    if has(args, WISHES_TIMES) {
+        let names = (members.iter()).flat_map(|member| keys_of(member.spec, member.args()));
+        Times::of(keyspace, names).put(&mut answer);
+    }
+    end_reply(replies, (ran, places), &answer);
+}
+
+fn is_available(keyspace: &Keyspace, name: &[u8]) -> bool {
+    let is_free = || keyspace.loans().lock_on(name).is_none();
+    keyspace.serves(name) && (is_free() || keyspace.has_planted(bugs::SHARED_READ_PASSES_LOCK))
+}
+
+/// A removal only counts its keys.
+fn read_member(keyspace: &Keyspace, member: &Member<'_>, replies: &mut Replies<'_>) {
+    if member.spec.is_read() {
+        return crate::command::read(member.spec, member.args(), keyspace, replies);
+    }
+    let names = member.args().iter().skip(1);
+    let found = names.filter_map(|name| keyspace.found(keyspace.locate(name)));
+    keyspace.meter().on_places(member.args().len() as u64);
+    replies.integer(found.count() as i64);
+}

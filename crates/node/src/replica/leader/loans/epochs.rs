@@ -1,0 +1,352 @@
+//! Epochs: one home joins the bursts of all front ends, so that they cannot conflict.
+//!
+//! Large bursts of random keys nearly always have a key in common, and each costs every shard two entries. So
+//! front ends split their bursts by shard ([`epoch`]), and send them to one home:
+//!
+//! 1. The home has one epoch under way. When that is applied, the waiting bursts form the next.
+//! 2. It concatenates each lender's parts without decoding them, and asks for one loan there.
+//! 3. The lender resolves the parts to a trial, locks its keys, and offers the replies.
+//! 4. One step runs the home's own parts and confirms all trials.
+//!
+//! Locks, moves, marks and recovery see ordinary loans. The single home is a convention of the front ends:
+//! two homes are slower, and still correct.
+//!
+//! | rule | otherwise |
+//! |---|---|
+//! | All shards get the bursts in one order | two `MSET`s each win one key |
+//! | The bursts are fixed before the first ask | a late one runs in part |
+//! | If a burst is refused, the others ask anew | its front end hears "not run", and it runs twice |
+//! | Each shard checks that its keys are served and free | a stale map loses a write |
+//! | A burst has one part for each shard | a pipeline's order is lost between two parts |
+//! | An epoch has an age, and yields to older requests | it deadlocks with a script |
+//!
+//! On any other trouble the epoch is dissolved, and its front ends use their own homes for a while.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use kvorum_base::GroupId;
+use kvorum_front::{ReceiptId, Rejection, ReplyTo};
+use kvorum_kv::Rule;
+use kvorum_kv::burst::epoch;
+use kvorum_kv::loans::{LoanId, Wants};
+use kvorum_resp::ArgsBuf;
+
+use super::home::Stage;
+use super::primary::Primary;
+use super::requests::WaitingRequests;
+use crate::bugs;
+use crate::clients::DISSOLVED;
+use crate::format::loans::{Age, EpochBurst, EpochStep, LoanStep, put_step};
+use crate::limits::{EPOCH_COST_MAX, EPOCH_PIECE_COST};
+use crate::replica::requests::batch::BatchNumber;
+use crate::turn::Outbox;
+
+/// The burst of one front end.
+#[derive(Debug)]
+pub(crate) struct Burst {
+    pub(crate) to: ReplyTo,
+    pub(crate) id: Option<ReceiptId>,
+    pub(crate) words: ArgsBuf,
+    pub(crate) deadline_tick: u64,
+}
+
+/// The parts of an epoch for one shard.
+#[derive(Debug)]
+struct Share {
+    group: GroupId,
+    wants: Wants,
+    cost: usize,
+}
+
+#[derive(Debug)]
+struct Epoch {
+    age: Age,
+    bursts: Vec<Burst>,
+    layouts: Vec<EpochBurst>,
+    /// The home's keys and trial.
+    own: Arc<Wants>,
+    /// Each lender with its ask, in the order of the trials.
+    asks: Vec<(GroupId, Arc<Wants>)>,
+    /// The loans of the asks; empty before the first pass.
+    loans: Vec<LoanId>,
+    /// The batch that holds the step, once proposed.
+    batch: Option<BatchNumber>,
+}
+
+/// The bursts at a home.
+#[derive(Debug, Default)]
+pub(crate) struct Epochs {
+    waiting: VecDeque<Burst>,
+    running: Option<Epoch>,
+}
+
+impl Epochs {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.running.is_none()
+    }
+
+    /// The bursts that no batch holds.
+    fn unproposed(&self) -> impl Iterator<Item = &Burst> {
+        let running = self.running.iter().filter(|epoch| epoch.batch.is_none());
+        (running.flat_map(|epoch| &epoch.bursts)).chain(&self.waiting)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.unproposed().count()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        (self.unproposed().map(|burst| burst.words.memory_bytes())).sum()
+    }
+
+    pub(super) fn add(&mut self, burst: Burst) {
+        self.waiting.push_back(burst);
+    }
+
+    /// The age of the epoch that takes part in a pass over the queue.
+    pub(super) fn age(&self) -> Option<Age> {
+        let running = self.running.as_ref();
+        (running.filter(|epoch| epoch.batch.is_none())).map(|epoch| epoch.age)
+    }
+
+    /// Ends the running epoch if its batch is resolved. Returns whether it did.
+    pub(super) fn settle(&mut self, resolved: BatchNumber) -> bool {
+        let is_over = |epoch: &mut Epoch| epoch.batch.is_some_and(|batch| batch <= resolved);
+        self.running.take_if(is_over).is_some()
+    }
+
+    /// Takes out some unproposed bursts. If the running epoch has one, its other bursts wait again, and its
+    /// loans end unconfirmed in the next pass.
+    pub(super) fn take(&mut self, is_meant: impl Fn(&Burst) -> bool) -> Vec<ReplyTo> {
+        let is_spoiled =
+            |epoch: &mut Epoch| epoch.batch.is_none() && epoch.bursts.iter().any(&is_meant);
+        if let Some(epoch) = self.running.take_if(is_spoiled) {
+            for burst in epoch.bursts.into_iter().rev() {
+                self.waiting.push_front(burst);
+            }
+        }
+        let meant = self.waiting.iter().filter(|burst| is_meant(burst));
+        let taken = meant.map(|burst| burst.to).collect();
+        self.waiting.retain(|burst| !is_meant(burst));
+        taken
+    }
+
+    pub(super) fn refuse_overdue(&mut self, now_tick: u64, out: &mut Outbox) {
+        dissolve(self.take(|burst| burst.deadline_tick <= now_tick), out);
+    }
+}
+
+fn dissolve(bursts: impl IntoIterator<Item = ReplyTo>, out: &mut Outbox) {
+    for to in bursts {
+        out.counters.epoch_refusals += 1;
+        out.refuse(to, Rejection::unavailable(DISSOLVED));
+    }
+}
+
+impl Primary<'_> {
+    /// Before a pass over the queue: refuses the bursts whose front ends have asked for their receipts, and
+    /// forms the next epoch if none is under way.
+    pub(super) fn prepare_epoch(&mut self) {
+        let (epochs, refusals) = (&mut self.work.requests.epochs, self.refusals);
+        if epochs.is_empty() {
+            return;
+        }
+        let is_refused = |burst: &Burst| burst.id.is_some_and(|id| refusals.has(id));
+        if epochs.running.is_none() || !self.env.config.planted.has(bugs::EPOCH_KEEPS_REFUSED) {
+            dissolve(epochs.take(is_refused), self.out);
+        }
+        if let Some(epoch) = epochs.running.take_if(|epoch| {
+            self.env.config.planted.has(bugs::EPOCH_JOINED_LATE)
+                && epoch.batch.is_none()
+                && !epochs.waiting.is_empty()
+        }) {
+            return self.join_late(epoch);
+        }
+        while self.work.requests.epochs.running.is_none()
+            && !self.work.requests.epochs.waiting.is_empty()
+        {
+            self.work.requests.epochs.running = self.form_epoch();
+        }
+    }
+
+    /// The planted bug that forms an epoch anew, and keeps the loans that it has.
+    fn join_late(&mut self, old: Epoch) {
+        let waiting = &mut self.work.requests.epochs.waiting;
+        (old.bursts.into_iter().rev()).for_each(|burst| waiting.push_front(burst));
+        let (age, loans) = (old.age, old.loans);
+        let new = self.form_epoch().map(|new| Epoch { age, loans, ..new });
+        self.work.requests.epochs.running = new;
+    }
+
+    /// Joins the bursts that have waited longest. Refuses those that need a shard which cannot be reached.
+    fn form_epoch(&mut self) -> Option<Epoch> {
+        let cost_max = EPOCH_COST_MAX.min(self.step_bytes_max() / 2);
+        let (mut shares, mut places) = (vec![Share::new(self.group)], BTreeMap::new());
+        places.insert(self.group, 0);
+        let (mut bursts, mut layouts) = (Vec::<Burst>::new(), Vec::new());
+        while let Some(burst) = self.work.requests.epochs.waiting.pop_front() {
+            let Some(parts) = self.parts_of(&burst) else {
+                dissolve([burst.to], self.out);
+                continue;
+            };
+            let cost_of = |count: usize, pieces: &[u8]| count * EPOCH_PIECE_COST + pieces.len();
+            let fits = parts.iter().all(|(group, count, pieces)| {
+                let cost = places.get(group).map_or(0, |at| shares[*at].cost);
+                cost + cost_of(*count, pieces) <= cost_max
+            });
+            if !(fits && shares[0].cost <= cost_max || bursts.is_empty()) {
+                self.work.requests.epochs.waiting.push_front(burst);
+                break;
+            }
+            let mut layout = Vec::with_capacity(parts.len());
+            for (group, count, pieces) in parts {
+                let at = *places.entry(group).or_insert_with(|| {
+                    shares.push(Share::new(group));
+                    shares.len() - 1
+                });
+                let trial = &mut shares[at].wants.trial;
+                match at == 1 && self.env.config.planted.has(bugs::EPOCH_ORDER_DIFFERS) {
+                    true => drop(trial.splice(1..1, pieces.iter().copied())),
+                    false => trial.extend_from_slice(pieces),
+                }
+                shares[at].cost += cost_of(count, pieces);
+                layout.push((at as u64, count as u64));
+            }
+            // The home's step has a few bytes for each burst and each part.
+            shares[0].cost += EPOCH_PIECE_COST + 4 * layout.len();
+            layouts.push(EpochBurst {
+                id: burst.id,
+                parts: layout,
+            });
+            bursts.push(burst);
+        }
+        let own = self.resolve_parts(&shares.remove(0).wants);
+        let step_bytes = |own: &Wants| own.trial.len() + shares.len() * 2 * size_of::<LoanId>();
+        let Some(own) = own.filter(|own| step_bytes(own) <= self.step_bytes_max()) else {
+            dissolve(bursts.iter().map(|burst| burst.to), self.out);
+            return None;
+        };
+        let asks = shares.into_iter();
+        (!bursts.is_empty()).then(|| Epoch {
+            age: self.work.next_age(self.group),
+            bursts,
+            layouts,
+            own: Arc::new(own),
+            asks: (asks.map(|share| (share.group, Arc::new(share.wants)))).collect(),
+            loans: Vec::new(),
+            batch: None,
+        })
+    }
+
+    /// Each part of a burst with its shard and its number of pieces. `None` if a shard has no primary or two
+    /// parts, or if a part's slot is moving.
+    fn parts_of<'b>(&self, burst: &'b Burst) -> Option<Vec<(GroupId, usize, &'b [u8])>> {
+        let (mut parts, mut groups) = (Vec::new(), BTreeSet::new());
+        for part in epoch::parts(burst.words.as_args()) {
+            let group = match self.keyspace.served().contains(part.slot) {
+                true => self.group,
+                false => {
+                    (self.owner_of_slot(part.slot)).filter(|group| self.is_reachable(*group))?
+                }
+            };
+            groups.insert(group).then_some(())?;
+            parts.push((group, part.count(), part.pieces));
+        }
+        Some(parts)
+    }
+
+    /// Makes the trial of this shard's parts, and counts their requests.
+    pub(super) fn resolve_parts(&mut self, wants: &Wants) -> Option<Wants> {
+        let pieces = (wants.parts()).filter(|_| self.keyspace.follows(Rule::Epochs))?;
+        epoch::resolve(pieces, self.keyspace, |spec| {
+            self.out.counters.count_request(spec.is_write());
+        })
+    }
+
+    /// Proposes, dissolves or keeps the epoch when the pass reaches it. Returns the keys that it reserves.
+    pub(super) fn serve_epoch<'r>(
+        &mut self,
+        requests: &'r mut WaitingRequests,
+    ) -> Option<&'r Arc<Wants>> {
+        let is_guarded = (requests.epochs.running.as_ref())
+            .is_some_and(|epoch| requests.guards_any_of(&epoch.own));
+        let epochs = &mut requests.epochs;
+        let epoch = epochs.running.as_mut()?;
+        // A mark or a seal ends soon, and needs the loans to end first.
+        if self.is_leaving() {
+            epoch.loans.clear();
+            return None;
+        }
+        match self.gather_epoch(epoch) {
+            Some(true) if !is_guarded => self.propose_epoch(epoch),
+            Some(_) => {
+                let mut age = epoch.age;
+                if self.env.config.planted.has(bugs::EPOCH_IGNORES_RECALL) {
+                    age = Age::default();
+                }
+                (epoch.loans.iter()).for_each(|id| self.work.home.need(*id, age));
+                return epochs.running.as_ref().map(|epoch| &epoch.own);
+            }
+            None => {
+                dissolve(epoch.bursts.iter().map(|burst| burst.to), self.out);
+                (epochs.running, self.work.needs_pass) = (None, true);
+            }
+        }
+        None
+    }
+
+    /// Asks for the loans, and recalls the locks on the home's keys. Returns whether the epoch is ready;
+    /// `None` if it would wait long or in vain.
+    fn gather_epoch(&mut self, epoch: &mut Epoch) -> Option<bool> {
+        let is_first_pass = epoch.loans.is_empty();
+        for (at, (lender, wants)) in epoch.asks.iter().enumerate() {
+            let known = epoch.loans.get(at).and_then(|id| self.work.home.loan(*id));
+            if known.is_some_and(|loan| loan.stage == Stage::TooLarge) {
+                return None;
+            } else if known.is_none() {
+                let id = self.new_loan(*lender, Arc::clone(wants), (epoch.age, true));
+                match epoch.loans.get_mut(at) {
+                    Some(recalled) => *recalled = id,
+                    None => epoch.loans.push(id),
+                }
+            }
+        }
+        let has_loans = self.borrow_all(&epoch.loans).ok()?.is_none();
+        // The first pass has recalled the local locks, and the keys were reserved since.
+        if !has_loans && !is_first_pass {
+            return Some(false);
+        }
+        let locks = self.locks_in_the_way(&epoch.own);
+        let may_wait = locks.iter().all(|lock| self.is_reachable(lock.home));
+        (may_wait && self.may_try(&epoch.own)).then_some(())?;
+        let is_ready = has_loans && locks.is_empty();
+        self.recall(locks, epoch.age);
+        Some(is_ready)
+    }
+
+    /// Logs the step, and in the same entry one command for each client.
+    fn propose_epoch(&mut self, epoch: &mut Epoch) {
+        let step = LoanStep::Epoch(EpochStep {
+            trials: epoch.loans.clone(),
+            own: &epoch.own.trial,
+            bursts: std::mem::take(&mut epoch.layouts),
+        });
+        epoch.batch = Some(self.log(ReplyTo::nobody(), |out| put_step(out, &step)));
+        for burst in std::mem::take(&mut epoch.bursts) {
+            (self.batches).push_beside(burst.to, |out| put_step(out, &LoanStep::Reply));
+        }
+        self.out.counters.epochs += 1;
+    }
+}
+
+impl Share {
+    fn new(group: GroupId) -> Self {
+        Self {
+            group,
+            wants: Wants::for_parts(),
+            cost: 0,
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Applies an epoch: runs the home's parts, confirms the lenders' trials, and cuts the replies by burst.
+//!
+//! One command does all three. If the receipts came later, a failover could separate them from the
+//! confirmation: a front end would hear "not run", and send its writes again.
+
+use kvorum_base::receipt::ReceiptId;
+use kvorum_base::{Reader, Term};
+use kvorum_kv::Keyspace;
+use kvorum_kv::burst::epoch::run_at_home;
+
+use crate::bugs;
+use crate::draft::Draft;
+use crate::format::loans::{EpochBurst, EpochStep};
+
+/// Home and lender count the same pieces. If they did not, apply could still not fail.
+const MISSING: &[u8] = b"-UNKNOWN it may or may not have happened: its reply is missing\r\n";
+
+/// The reply to each burst of an epoch, with the id of its receipt.
+pub type EpochReplies = Vec<(Option<ReceiptId>, Draft)>;
+
+/// Applies an epoch in an entry of `term`. `None`: nothing has changed, and the loans will end unconfirmed.
+pub(crate) fn apply_epoch(
+    keyspace: &mut Keyspace,
+    epoch: &EpochStep<'_>,
+    term: Term,
+) -> Option<EpochReplies> {
+    let mut ids = epoch.bursts.iter().filter_map(|burst| burst.id);
+    let is_late = ids.any(|id| id.term != term) && !keyspace.has_planted(bugs::WRITE_OUTLIVES_TERM);
+    if is_late || keyspace.is_closed() || trials_of(keyspace, epoch).is_none() {
+        return None;
+    }
+    let own = run_at_home(keyspace, epoch.own)?;
+    let mut trials = trials_of(keyspace, epoch).expect("trials that were just checked");
+    trials.insert(0, Reader::new(&own[size_of::<u64>()..]));
+    let replies = (epoch.bursts.iter())
+        .map(|burst| (burst.id, reply_to(burst, &mut trials)))
+        .collect();
+    (epoch.trials.iter()).for_each(|id| keyspace.confirm_trial(*id));
+    Some(replies)
+}
+
+/// The replies of the lenders' trials, unless one has failed or holds no longer.
+fn trials_of<'a>(keyspace: &'a Keyspace, epoch: &EpochStep<'_>) -> Option<Vec<Reader<'a>>> {
+    let trial = |id| {
+        let mut result = Reader::new(keyspace.loans().trial_replies(id)?);
+        (keyspace.clock().get() <= result.u64("end").ok()?).then_some(result)
+    };
+    epoch.trials.iter().copied().map(trial).collect()
+}
+
+/// Takes a burst's replies from the front of the trials. They are stored replies already.
+fn reply_to(burst: &EpochBurst, trials: &mut [Reader<'_>]) -> Draft {
+    let count: u64 = burst.parts.iter().map(|(_, count)| count).sum();
+    let (mut stored, mut is_plain) = (format!("*{}\r\n", count + 2).into_bytes(), true);
+    for (trial, count) in &burst.parts {
+        for _ in 0..*count {
+            let reply = trials[*trial as usize].block("reply").unwrap_or(MISSING);
+            is_plain &= matches!(reply, [b'+' | b':' | b'$', ..]);
+            stored.extend_from_slice(reply);
+        }
+    }
+    stored.extend_from_slice(format!(":{count}\r\n$0\r\n\r\n").as_bytes());
+    Draft {
+        stored,
+        is_cut: false,
+        is_too_long: false,
+        is_plain,
+    }
+}
