@@ -36,6 +36,7 @@ kvorum-sim --ranges ...                                     either, with ordered
 kvorum-sim --documents ...                                  either, with documents and Bloom filters
 kvorum-sim --search ...                                     either, with searches that are compared with scans
 kvorum-sim --readers ...                                    either, with scripts that only read
+kvorum-sim --crowds ...                                     either, with shared reads and epochs
 kvorum-sim --failovers ...                                  either, with single faults and no error allowed
 kvorum-sim --caches ...                                     either, with client tracking and eviction
 kvorum-sim --local-reads ...                                either, with reads of bounded staleness
@@ -66,6 +67,7 @@ impl Args {
             (_, " --documents") => Options::draw(seed).about_documents(),
             (_, " --search") => Options::draw(seed).about_search(),
             (_, " --readers") => Options::draw(seed).about_readers(),
+            (_, " --crowds") => Options::draw(seed).about_crowds(),
             (_, " --ranges") => Options::draw(seed).about_ranges(),
             (_, " --failovers") => Options::draw(seed).about_drills(Drill::FAILOVERS),
             (_, " --caches") => Options::draw(seed).about_caches(),
@@ -119,6 +121,7 @@ fn parse() -> Result<Args, String> {
             " --documents",
             " --search",
             " --readers",
+            " --crowds",
             " --failovers",
             " --caches",
             " --local-reads",

@@ -31,6 +31,28 @@ const OF_SPECULATIONS: &[Bug] = &[
     bugs::LISTED_SLOTS_UNCHECKED,
 ];
 
+/// One bug for each rule of shared reads and of epochs. Tests stage the race of each.
+const STAGED: &[Bug] = &[
+    bugs::LATE_READER_JOINS,
+    bugs::SHARED_READ_PASSES_LOCK,
+    bugs::POINT_REFRESHED,
+    bugs::POINT_UNCOMMITTED,
+    bugs::POINT_OF_OTHER_GROUP,
+    bugs::POINT_OF_OTHER_TERM,
+    bugs::STAMPED_AT_LEND,
+    bugs::REMOVAL_UNSTAMPED,
+    bugs::EXPIRY_UNFLAGGED,
+    bugs::FLOOR_KEPT,
+    bugs::READS_PASS_FLAG,
+    bugs::EPOCH_ORDER_DIFFERS,
+    bugs::EPOCH_JOINED_LATE,
+    bugs::EPOCH_KEEPS_REFUSED,
+    bugs::EPOCH_RECEIPTS_LATE,
+    bugs::EPOCH_TRUSTS_SPLIT,
+    bugs::EPOCH_TRIES_WATCH,
+    bugs::EPOCH_IGNORES_RECALL,
+];
+
 /// The bugs that a whole node can have.
 fn all() -> impl Iterator<Item = Bug> {
     let lists = [
@@ -134,6 +156,7 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
             &["serializability"]
         }
         bugs::SPECULATION_IGNORES_DEADLINES => &["expiry"],
+        _ if STAGED.contains(&bug) => &["serializability", "pipeline-order"],
         _ if OF_SPECULATIONS.contains(&bug) => &["serializability", "pipeline-order"],
         bugs::RETURN_KEEPS_VERSION => &["transactions"],
         bugs::SCAN_PASSES_LOCKS => &["scan"],
@@ -246,6 +269,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
         | bugs::LENDS_AT_FIRST_LEVEL => &[Theme::Transfers],
         bugs::VIEWS_UNCOMPARED | bugs::SPECULATION_IGNORES_OWNER => &[Theme::Races],
         _ if OF_SPECULATIONS.contains(&bug) => &[Theme::Readers],
+        _ if STAGED.contains(&bug) => &[Theme::Crowds],
         bugs::RETURN_SHOWN_EARLY => &[Theme::Chains],
         bugs::MESSAGE_OVERTAKES => &[Theme::Messages],
         bugs::HAND_OVER_LEAVES_TRACE => &[Theme::Limits],
@@ -269,23 +293,24 @@ fn themes(bug: Bug) -> &'static [Theme] {
 /// others need rare moments of an upgrade, a restart, a repair, a round or a sick node, which tests stage.
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
-    !matches!(
-        *bug,
-        bugs::SNAPSHOT_NEWEST_MEMBERSHIP
-            | bugs::REMOTE_WRITE_UNSEEN
-            | bugs::TRIAL_OUTLIVES_KEY
-            | bugs::FIXED_CLOCK_REVIVES
-            | bugs::RETIRED_SHARD_KEPT
-            | bugs::LEVEL_REFUSAL_UNCONFIRMED
-            | bugs::LEVEL_IN_LOG_IGNORED
-            | bugs::ROOM_UNKNOWN_REFUSED
-            | bugs::ROUND_OUTLIVES_CHANGE
-            | bugs::STATE_ASKED_ONCE
-            | bugs::LEADS_WITHOUT_INDEXES
-            | bugs::LOWER_CLOCK_TRUSTED
-            | bugs::UNFITNESS_UNTOLD
-            | bugs::OLD_CATALOG_TRUSTED
-    )
+    !STAGED.contains(bug)
+        && !matches!(
+            *bug,
+            bugs::SNAPSHOT_NEWEST_MEMBERSHIP
+                | bugs::REMOTE_WRITE_UNSEEN
+                | bugs::TRIAL_OUTLIVES_KEY
+                | bugs::FIXED_CLOCK_REVIVES
+                | bugs::RETIRED_SHARD_KEPT
+                | bugs::LEVEL_REFUSAL_UNCONFIRMED
+                | bugs::LEVEL_IN_LOG_IGNORED
+                | bugs::ROOM_UNKNOWN_REFUSED
+                | bugs::ROUND_OUTLIVES_CHANGE
+                | bugs::STATE_ASKED_ONCE
+                | bugs::LEADS_WITHOUT_INDEXES
+                | bugs::LOWER_CLOCK_TRUSTED
+                | bugs::UNFITNESS_UNTOLD
+                | bugs::OLD_CATALOG_TRUSTED
+        )
 }
 
 /// The bug of this name.

@@ -130,6 +130,12 @@ impl Connection {
             .set(self.to_node.get().max(self.world.now() + time));
     }
 
+    /// What the node writes in this time arrives at its end.
+    pub(super) fn stall_answers(&self, time: Duration) {
+        self.to_client
+            .set(self.to_client.get().max(self.world.now() + time));
+    }
+
     /// Sends bytes, cut at random places.
     pub(super) fn send(self: &Rc<Self>, mut bytes: &[u8]) {
         while !bytes.is_empty() {

@@ -182,6 +182,10 @@ marks! {
     WaitedInVain = "deadlines passed waiting for keys",
     /// A step met a lock or lacked a key.
     TakenBack = "steps taken back",
+    /// A home joined the bursts of front ends.
+    Epochs = "epochs",
+    /// It refused a burst for one.
+    EpochRefusals = "bursts refused for epochs",
     /// A state left the event loop.
     LongSteps = "long steps",
     /// It did so for commands that are not long.

@@ -364,6 +364,8 @@ impl Cluster {
             (Mark::LongSteps, |of| of.long_steps),
             (Mark::ParallelSteps, |of| of.parallel_steps),
             (Mark::TakenBack, |of| of.taken_back),
+            (Mark::Epochs, |of| of.epochs),
+            (Mark::EpochRefusals, |of| of.epoch_refusals),
             (Mark::Carries, |of| of.carries),
             (Mark::StreamsBegunAnew, |of| of.streams_anew),
             (Mark::ReplicasMade, |of| of.replicas_made),

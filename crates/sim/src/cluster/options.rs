@@ -353,6 +353,18 @@ impl Options {
         }
     }
 
+    /// The same seed with a short storm in which crowds of clients share flights of reads, and epochs. Scripts
+    /// and transactions meet them in every second phase, and older programs take part as they were drawn.
+    #[must_use]
+    pub fn about_crowds(self) -> Self {
+        Self {
+            themes: &[Theme::Crowds, Theme::Appends],
+            upgrades: self.upgrades,
+            phase_activities: 10,
+            ..self.about_loans()
+        }
+    }
+
     /// The same seed with a short storm in which one client takes marks while the others transfer money.
     #[must_use]
     pub fn about_marks(self) -> Self {

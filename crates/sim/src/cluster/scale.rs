@@ -134,6 +134,41 @@ impl Ring {
         self.host(node).replace_program();
     }
 
+    /// Delays what is sent to a node on its present connections, which include the links of other front ends.
+    pub fn stall_requests(&self, node: u64, milliseconds: u64) {
+        (self.host(node).connections().iter()).for_each(|link| link.stall(ms(milliseconds)));
+    }
+
+    /// Delays what a node answers on its present connections.
+    pub fn stall_answers(&self, node: u64, milliseconds: u64) {
+        for link in self.host(node).connections() {
+            link.stall_answers(ms(milliseconds));
+        }
+    }
+
+    /// Loses all that a node answers on its present connections.
+    pub fn lose_answers(&self, node: u64) {
+        (self.host(node).connections().iter()).for_each(|link| link.is_deaf.set(true));
+    }
+
+    /// Breaks the present connections of a node.
+    pub fn break_connections(&self, node: u64) {
+        for link in self.host(node).connections() {
+            link.broken_by_server();
+            link.close();
+        }
+    }
+
+    /// Switches the frames from one node to another on or off.
+    pub fn enable(&self, from: u64, to: u64, is_enabled: bool) {
+        (self.cluster).enable(from as usize - 1, to as usize - 1, is_enabled);
+    }
+
+    /// Forgets what the checkers have found, after a recovery has dropped acknowledged writes on purpose.
+    pub fn accept_losses(&self) {
+        self.cluster.failure.take();
+    }
+
     /// Lets time pass. Returns the messages between nodes since the last call.
     pub async fn sent_within(&self, milliseconds: u64) -> Vec<Sent> {
         self.cluster.world.sleep(ms(milliseconds)).await;

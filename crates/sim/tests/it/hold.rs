@@ -31,7 +31,7 @@ fn options(seed: u64) -> Options {
 }
 
 /// Changes the row of the operator's order at the shard manager's primary.
-async fn order(ring: &Ring, before: &str, after: &str) {
+pub(crate) async fn order(ring: &Ring, before: &str, after: &str) {
     let words = ["KVORUM.CATALOG", "PUT", "bupgrade", before, after];
     for node in 1..=3 {
         let client = ring.connect_at(Port::Cluster(node));

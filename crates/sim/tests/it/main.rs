@@ -2,6 +2,8 @@
 
 mod balance;
 mod distance;
+mod epochs;
+mod flights;
 mod hold;
 mod indexes;
 mod lab_2a;
@@ -17,6 +19,7 @@ mod move_crashes;
 mod net;
 mod one_view;
 mod scale;
+mod scenes;
 mod sick;
 mod simulation;
 mod speculation;

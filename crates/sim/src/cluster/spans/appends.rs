@@ -85,7 +85,7 @@ impl Spanner {
         };
         let mut keys = self.shuffled(kind, 4);
         keys.truncate(2 + self.below(2) as usize);
-        match self.below(15) {
+        match self.below(16) {
             0..3 => self.write_then_read(&keys).await,
             3..5 => {
                 let step = self.step(keys.iter().map(|key| read(key)).collect());
@@ -95,6 +95,7 @@ impl Spanner {
             7..9 => self.direct_pipeline(&keys[0]).await,
             9..11 => self.watch_loop(&keys, |key| self.append(key)).await,
             11..14 => self.plain_pipeline(&keys).await,
+            14 => self.crowd().await,
             _ => self.once(&keys).await,
         }
     }

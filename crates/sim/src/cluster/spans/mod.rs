@@ -7,6 +7,7 @@
 //!
 //! - [`appends`]: lists of numbers, from which the order of all transactions follows;
 //! - [`readers`]: scripts and transactions that only read, among such appends; [`races`]: their rare moments;
+//! - [`crowds`]: pipelines that share flights and epochs, among such appends;
 //! - [`stocks`]: money, elements and values go from key to key, and none is made or lost;
 //! - [`marks`]: views of all shards are taken while money is transferred, and have all of it;
 //! - [`messages`]: a listener reads the writes that came before a message;
@@ -16,6 +17,7 @@
 //! - [`ranges`]: in some seeds the keys are in an ordered database, whose boundaries walk all the time.
 
 mod appends;
+mod crowds;
 mod documents;
 mod limits;
 mod marks;
@@ -72,6 +74,8 @@ pub enum Theme {
     Readers,
     /// One pauses nodes in the middle of such reads, and the others rest.
     Races,
+    /// Each has several further clients at one front end append and read in pipelines.
+    Crowds,
     /// They transfer money between accounts.
     Transfers,
     /// They rename values and move elements.
@@ -316,6 +320,7 @@ impl Spanner {
                     Theme::Readers => self.readers().await,
                     Theme::Races if self.direct.number == NUMBER_FIRST + 1 => self.race().await,
                     Theme::Races => break,
+                    Theme::Crowds => self.crowd().await,
                     Theme::Transfers => self.transfers().await,
                     Theme::Messages => self.announce().await,
                     Theme::Limits => self.draw_or_overrun().await,

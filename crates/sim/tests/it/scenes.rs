@@ -1,0 +1,84 @@
+//! What the staged races of flights and epochs share. In a ring of three, `b` lies in shard 1, `c` in shard 2
+//! and `a` in shard 3.
+
+use kvorum_base::slot::slot_of;
+use kvorum_base::{Bug, GroupId, Planted};
+use kvorum_cluster::{Command, ShardRef, SlotRuns};
+use kvorum_node::status::Counters;
+use kvorum_sim::cluster::options::Options;
+use kvorum_sim::cluster::reply::Reply;
+use kvorum_sim::cluster::scale::{Port, Ring, Session};
+
+pub(crate) fn options(nodes: usize) -> Options {
+    Options {
+        nodes,
+        shards: nodes as u64,
+        has_remote_keys: false,
+        ..Options::draw(1).about_ports()
+    }
+}
+
+/// Runs a scene, and runs it again with the bug that breaks its rule.
+#[track_caller]
+pub(crate) fn stage(
+    nodes: usize,
+    bug: Bug,
+    [right, wrong]: [&str; 2],
+    scene: impl AsyncFn(&Ring) -> String,
+) {
+    assert_eq!(Ring::run(options(nodes), &scene), right);
+    let planted = Planted::with(bug);
+    let with_bug = Options {
+        planted,
+        ..options(nodes)
+    };
+    assert_eq!(Ring::run(with_bug, &scene), wrong, "with {}", bug.name());
+}
+
+/// The words of all replies to commands that are separated by semicolons.
+pub(crate) async fn ask(client: &Session, lines: &str) -> String {
+    Reply::Array(client.ask(&Vec::from_iter(lines.split("; "))).await).words()
+}
+
+/// Runs commands as a new cluster client of a node, which no stalled connection holds up.
+pub(crate) async fn at_primary(ring: &Ring, node: u64, lines: &str) -> String {
+    let words = ask(&ring.connect_at(Port::Cluster(node)), lines).await;
+    assert!(!words.contains("MOVED"), "{lines}: {words}");
+    words
+}
+
+/// Sends commands that are separated by semicolons, and lets them arrive.
+pub(crate) async fn tell(ring: &Ring, client: &Session, lines: &str) {
+    client.tell(&Vec::from_iter(lines.split("; ")));
+    ring.sent_within(15).await;
+}
+
+/// The words of all replies that a client has got after some seconds.
+pub(crate) async fn outcome(ring: &Ring, client: &Session) -> String {
+    ring.sent_within(3_000).await;
+    Reply::Array(client.received().await).words()
+}
+
+/// Moves the slot of a key to the shard that this node leads, and waits until it is served there.
+pub(crate) async fn move_key(ring: &Ring, key: &str, node: u64) {
+    let assign = Command::Assign {
+        slots: SlotRuns::of_slots([slot_of(key.as_bytes())]),
+        shard: ShardRef::Group(GroupId(node)),
+    };
+    assert!(ring.manage(assign).await);
+    for _ in 0..200 {
+        let client = ring.connect_at(Port::Cluster(node));
+        if let [Reply::Int(_)] = client.ask(&[&format!("EXISTS {key}")]).await[..] {
+            return;
+        }
+        ring.sent_within(5).await;
+    }
+    panic!("{key} has not moved");
+}
+
+/// The sum of a counter over all nodes that run.
+pub(crate) fn counted(ring: &Ring, count: fn(&Counters) -> u64) -> u64 {
+    let hosts = ring.cluster.hosts();
+    let counts = (hosts.iter()).filter_map(|host| host.with_node(|node| count(node.counters())));
+    counts.sum()
+}
