@@ -23,8 +23,9 @@ const COMPACT_BYTES_MIN: usize = 4 * 1024;
 const FIRST_BYTES: usize = 128;
 
 /// A part of this length grows no further, in bytes. Each doubling leaves the old copy with the
-/// allocator for a while, so a long reply in one part would take more than twice its size.
-const PART_BYTES: usize = 4 << 20;
+/// allocator for a while, and no limit counts that. The buffers of many subscribers double at the same
+/// moment.
+const PART_BYTES: usize = 128 << 10;
 
 /// A chain of bytes to be written out.
 #[derive(Clone, Default, Debug)]
@@ -366,7 +367,7 @@ mod tests {
             model.extend(piece);
             assert!(out.tail.capacity() < 2 * PART_BYTES);
         }
-        assert!(out.parts().count() <= model.len().div_ceil(PART_BYTES) + 1);
+        assert!(out.parts().count() <= model.len().div_ceil(PART_BYTES - 10_000));
         assert!(out.to_vec() == model);
         out.cut_back(end);
         assert_eq!(out.to_vec(), b"kept");

@@ -82,7 +82,8 @@ impl<H: Host> Sockets<H> {
     /// Closes a client's connection once its output is written.
     pub(super) fn close_after_output(&mut self, keeper: &Rc<impl Keeper>, conn: ConnId) {
         let id = SocketId::Client(conn);
-        let Some(socket) = self.table.get(id) else {
+        // The core repeats its order in each turn that has a message for the client, and timers take memory.
+        let Some(socket) = self.table.get(id).filter(|socket| !socket.closing) else {
             return;
         };
         socket.closing = true;
