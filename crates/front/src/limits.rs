@@ -273,6 +273,10 @@ pub const SHARED_BURST_TICKS: u64 = 3;
 /// The bursts of one front end that may be on their way through epochs. Further clients gather for the next.
 pub(crate) const EPOCH_BURSTS_MAX: usize = 4;
 
+/// How often in a row a client's burst tries an epoch, a tick or more apart. That outlasts the seal of a
+/// move.
+pub(crate) const EPOCH_TRIES_MAX: u8 = 25;
+
 /// Ticks for which a front end keeps from epochs, or from sharing scripts, after such a burst was refused.
 pub(crate) const SHARING_PAUSE_TICKS: u64 = 100;
 
@@ -283,8 +287,8 @@ pub(crate) const EPOCH_PAUSE_TICKS_MAX: u64 = 1_000;
 /// count for bundles.
 pub(crate) const SHARED_KEYS_MAX: usize = 32;
 
-/// A link is far if its round trips take so many microseconds. Epochs do not overlap, so between distant nodes
-/// a front end's own homes answer sooner.
+/// A link is far if its round trips take so many microseconds. Epochs do not overlap, so between distant
+/// nodes a front end's own homes answer sooner.
 pub(crate) const FAR_LINK_US: u64 = 3_000;
 
 /// The slow probes after which a link counts as far. It is then probed so many times less often.

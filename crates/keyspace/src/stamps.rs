@@ -1,9 +1,9 @@
 //! Tells whether a key may have changed since a [`Point`], so that a read over shards needs only one round.
 //!
-//! A table maps the hash of each written key to the index of the entry that wrote it: its *stamp*. A cell knows
-//! its last key by a fingerprint, and has one stamp for all its other keys. So the answer may be a needless
-//! "yes" if two other keys of a cell have changed, but never a wrong "no". Changes of many keys at once drop
-//! the table instead. It is made again at the next read, and knows nothing below its *floor*.
+//! A table maps the hash of each written key to the index of the entry that wrote it: its *stamp*. A cell
+//! knows its last key by a fingerprint, and has one stamp for all its other keys. So the answer may be a
+//! needless "yes" if two other keys of a cell have changed, but never a wrong "no". Changes of many keys at
+//! once drop the table instead. It is made again at the next read, and knows nothing below its *floor*.
 //!
 //! Stamps are derived, and apply never reads them. A shard without such reads has no table.
 //!

@@ -1,8 +1,9 @@
 //! The front end's side of epochs: it splits a shared burst by shard, and sends it to the one home that all
 //! front ends agree on, the lowest shard with a primary.
 //!
-//! A front end uses its own homes instead while some node is far away, and for a while after a refusal. So a
-//! full shard or one client's huge reply cannot spoil every epoch.
+//! A front end uses its own homes instead while some node is far away, and for a while after a lasting
+//! refusal. So a full shard or one client's huge reply cannot spoil every epoch. During a move or a failover
+//! it tries again: at separate homes, bursts with hot keys would take seconds to get past each other.
 
 use kvorum_base::Slot;
 use kvorum_base::cursor::put_varint;
@@ -34,7 +35,7 @@ impl Epochs {
         cx.router.remote.slot_of_first_group().filter(|_| is_on)
     }
 
-    /// The home has refused a burst. The pause doubles for a front end whose clients are the likely cause.
+    /// The home keeps refusing a burst. The pause doubles for a front end whose clients are the likely cause.
     pub(super) fn pause(&mut self, env: &Env) {
         if env.now_tick >= self.paused_until_tick {
             self.pause_ticks = match std::mem::take(&mut self.has_failed_alone) {

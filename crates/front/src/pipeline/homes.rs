@@ -1,7 +1,7 @@
 //! The home of a burst over shards that joins no epoch.
 //!
-//! A key that the clients of one front end share is likely to be in the bursts of the others too. At a home of
-//! its own each burst would wait for the loans of all the others. So such bursts go to the home of epochs,
+//! A key that the clients of one front end share is likely to be in the bursts of the others too. At a home
+//! of its own each burst would wait for the loans of all the others. So such bursts go to the home of epochs,
 //! whose requests share their loans.
 
 use std::cmp::Reverse;

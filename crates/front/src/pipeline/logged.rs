@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
+use kvorum_kv::Rule;
 use kvorum_kv::burst::epoch::EPOCH;
 use kvorum_kv::burst::{Answers, Builder, LOGGED};
 use kvorum_resp::Version;
@@ -27,8 +28,10 @@ use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
 use crate::env::Env;
-use crate::limits::{EPOCH_BURSTS_MAX, FAR_BURST_US, SHARED_BURST_TICKS, SHARING_PAUSE_TICKS};
-use crate::outcome::{Outcome, Rejection};
+use crate::limits::{
+    EPOCH_BURSTS_MAX, EPOCH_TRIES_MAX, FAR_BURST_US, SHARED_BURST_TICKS, SHARING_PAUSE_TICKS,
+};
+use crate::outcome::{Outcome, Reason, Rejection};
 use crate::pacer::Pacer;
 use crate::request::Call;
 use crate::router::table::{Owner, SubRequest};
@@ -85,8 +88,9 @@ impl Bursts {
         self.windows.get(&route).is_none_or(Window::has_room)
     }
 
+    /// An older home that is full would fail the scripts of all clients.
     pub(super) fn shares_scripts(&self, env: &Env) -> bool {
-        env.now_tick >= self.scripts_alone_until_tick
+        env.now_tick >= self.scripts_alone_until_tick && Rule::Epochs.holds_at(env.level)
     }
 
     /// Has the next clients of a route wait for the bursts that it has sent. The home of an epoch gathers
@@ -127,7 +131,9 @@ impl Bursts {
         }
         match route.1 {
             _ if is_done => {}
-            Sharing::Epoch if sent.split.is_some() => self.epochs.pause(env),
+            Sharing::Epoch if sent.split.is_some() => {
+                self.ahead.insert(route, (number, env.now_tick + 1));
+            }
             Sharing::Epoch => self.epochs.note_own_failure(env),
             Sharing::Scripts => self.scripts_alone_until_tick = env.now_tick + SHARING_PAUSE_TICKS,
             Sharing::Commands => {}
@@ -266,10 +272,15 @@ impl Pipelines {
             Outcome::Done(_) => Some(REPLIES_LOST),
         };
         let doubt = doubt.filter(|_| !cx.env.config.planted.has(bugs::UNKNOWN_BURST_REPEATED));
+        let may_pass = outcome.reason() == Some(&Reason::Unavailable);
         for id in ids {
-            // After an epoch, a burst has another try at one of the front end's own homes.
+            let queue = &mut self.queues[id];
             if split.is_none() || doubt.is_some() {
-                self.queues[id].window = 0;
+                queue.window = 0;
+            } else if may_pass && queue.refusals < EPOCH_TRIES_MAX {
+                queue.refusals += 1;
+            } else {
+                self.bursts.epochs.pause(&cx.env);
             }
             if let Some(text) = doubt {
                 self.answer_in_doubt(cx, id, text);

@@ -81,6 +81,8 @@ pub(super) struct Queue {
     pub(super) window: usize,
     /// How many reads over shards in a row have met a write.
     pub(super) conflicts: u8,
+    /// How many epochs in a row have refused its burst.
+    pub(super) refusals: u8,
     /// Its next reads go without those of other clients, so that they can wait for a lock.
     pub(super) reads_alone: bool,
     /// Whether any member so far was a candidate for a speculation.
@@ -102,6 +104,7 @@ impl Queue {
             flight: Flight::None,
             window: BURST_MEMBERS_MAX,
             conflicts: 0,
+            refusals: 0,
             reads_alone: false,
             has_candidates: false,
             guests: 0,
@@ -150,7 +153,7 @@ impl Queue {
     /// After a burst that was cut short the next is not much longer than what ran: the rest is sent in vain.
     pub(super) fn progress(&mut self, until_tick: Option<u64>, cut: Option<usize>) {
         (self.until_tick, self.stalls) = (until_tick.unwrap_or(self.until_tick), 0);
-        self.reads_alone = false;
+        (self.reads_alone, self.refusals) = (false, 0);
         self.window = (cut.unwrap_or(self.window).max(1) * BURST_GROWTH).min(BURST_MEMBERS_MAX);
     }
 

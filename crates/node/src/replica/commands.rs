@@ -50,7 +50,7 @@ pub(super) struct Applying<'a> {
     /// Number of commands completed.
     pub(super) count: usize,
     pub(super) receipts: &'a mut Receipts,
-    pub(super) epoch_replies: &'a mut VecDeque<Draft>,
+    pub(super) epoch_replies: &'a mut VecDeque<Result<Draft, Rejection>>,
     pub(super) unfinished: &'a mut Vec<Unfinished>,
     pub(super) env: &'a Env,
     pub(super) peers: &'a Peers,
@@ -288,12 +288,14 @@ impl Applying<'_> {
             }
             (Executed::Epoch(replies), _) => self.end_epoch(keyspace, logged.bytes, replies),
             (Executed::EpochReply, _) => match (self.epoch_replies.pop_front(), to) {
-                (Some(draft), _) => drop(self.clients.send(draft, to)),
-                (None, Some(to)) => {
+                (Some(Ok(draft)), _) => drop(self.clients.send(draft, to)),
+                (refused, Some(to)) => {
                     self.out.counters.epoch_refusals += 1;
-                    (self.clients.front).refuse(to, Rejection::unavailable(DISSOLVED));
+                    let rejection = refused.and_then(Result::err);
+                    let rejection = rejection.unwrap_or(Rejection::unavailable(DISSOLVED));
+                    self.clients.front.refuse(to, rejection);
                 }
-                (None, None) => {}
+                (_, None) => {}
             },
             (Executed::LoanStep, _) => {}
             (Executed::Plain | Executed::Ran(_), None) | (Executed::Long, _) => {
@@ -305,13 +307,20 @@ impl Applying<'_> {
     /// Keeps the receipts of an epoch, and its replies for the commands that follow it.
     fn end_epoch(&mut self, keyspace: &Keyspace, logged: &[u8], replies: Option<EpochReplies>) {
         self.epoch_replies.clear();
-        let (Some(replies), LoanStep::Epoch(epoch)) = (replies, step_of(logged)) else {
+        let LoanStep::Epoch(epoch) = step_of(logged) else {
+            return;
+        };
+        let Some(replies) = replies else {
+            // Unless a key has just left, the members needed too much work or memory, and would again.
+            if (keys_of_trial(epoch.own).iter()).all(|name| keyspace.serves(name)) {
+                (self.epoch_replies).resize(epoch.bursts.len(), Err(Rejection::TOO_LARGE));
+            }
             return;
         };
         let has_clients = self.waiting.len() > self.count;
         for (id, draft) in replies {
             self.epoch_replies
-                .extend(has_clients.then(|| draft.clone()));
+                .extend(has_clients.then(|| Ok(draft.clone())));
             if let Some(id) = id
                 && (has_clients || !keyspace.has_planted(bugs::EPOCH_RECEIPTS_LATE))
             {

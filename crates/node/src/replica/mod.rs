@@ -281,7 +281,9 @@ impl Replica {
         self.run_reads(clients, env, shared);
         self.count_uses(true, env, shared);
         self.recall_awaited(&clients.front, env, shared);
-        if self.mover(env, shared).drive_moves() | self.loans.end_reads() {
+        // A deferred return may wake a blocked client.
+        let hurries = clients.front.has_waiters() && self.requests.batches.hurry();
+        if self.mover(env, shared).drive_moves() | self.loans.end_reads() | hurries {
             self.drive_raft(effects, env, shared);
         }
     }

@@ -237,11 +237,8 @@ impl Replica {
 
     /// Recalls the keys that blocked clients wait for: only the return wakes these clients.
     pub(crate) fn recall_awaited(&mut self, front: &Front, env: &Env, shared: &mut Shared) {
-        if !front.has_waiters() {
-            return;
-        }
-        self.requests.batches.hurry();
-        if env.now_tick.is_multiple_of(LOAN_LOOK_TICKS)
+        if front.has_waiters()
+            && env.now_tick.is_multiple_of(LOAN_LOOK_TICKS)
             && let Some(mut primary) = self.loan_primary(env, shared)
         {
             primary.recall_awaited(|name| front.is_awaited(name));

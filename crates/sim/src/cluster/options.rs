@@ -353,8 +353,9 @@ impl Options {
         }
     }
 
-    /// The same seed with a short storm in which crowds of clients share flights of reads, and epochs. Scripts
-    /// and transactions meet them in every second phase, and older programs take part as they were drawn.
+    /// The same seed with a short storm in which crowds of clients share flights of reads, and epochs.
+    /// Scripts and transactions meet them in every second phase, and older programs take part as they were
+    /// drawn.
     #[must_use]
     pub fn about_crowds(self) -> Self {
         Self {

@@ -4,7 +4,8 @@
 //! A batch is sealed at the end of a turn if no other batch of the group is unacknowledged, if batches
 //! [overlap](Pacer), if it is large enough, or if it has waited for a tick. So an idle group answers a lone
 //! write at once, a busy one makes few large entries, and a slow link is kept full. A small batch may wait
-//! one turn longer (`gathering.rs`), and one with only [deferred](Batches::push_deferred) commands for the tick.
+//! one turn longer (`gathering.rs`), and one with only [deferred](Batches::push_deferred) commands for the
+//! tick.
 //!
 //! A proposed batch stays pending when this replica is deposed. Only the log decides: if the entry is applied
 //! in its term the clients get their replies, if another entry is applied at its index the batch certainly
@@ -157,9 +158,9 @@ impl Batches {
         batch
     }
 
-    /// A client may wait for the deferred commands.
-    pub(crate) fn hurry(&mut self) {
-        self.open.is_urgent |= !self.open.is_empty();
+    /// Makes the deferred commands urgent. Returns whether there were any.
+    pub(crate) fn hurry(&mut self) -> bool {
+        !self.open.is_empty() && !std::mem::replace(&mut self.open.is_urgent, true)
     }
 
     /// Adds a short command to the batch of the one before it, even if that is full.

@@ -7,9 +7,7 @@ pub(crate) mod reads;
 pub(crate) mod receipts;
 mod recent;
 
-use std::collections::BTreeSet;
-
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use kvorum_front::{Outcome, Rejection, ReplyTo};
 use kvorum_raft::Entry;
@@ -43,7 +41,7 @@ pub(crate) struct Requests {
     pub(super) receipts: Receipts,
     pub(crate) refusals: Refusals,
     /// The replies of the last applied epoch that their clients have yet to get.
-    pub(super) epoch_replies: VecDeque<Draft>,
+    pub(super) epoch_replies: VecDeque<Result<Draft, Rejection>>,
     read_index: ReadIndexRequests,
     /// The keyspace's work before the local reads of this turn, if there were any.
     pub(super) units_before_local_reads: Option<u64>,

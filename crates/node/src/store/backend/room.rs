@@ -69,6 +69,13 @@ impl Store {
             (!group.requests.reads.has_room()).then_some(Admission::Later(READS_BEHIND, 0))
         } else if log_is_full(group, request.operation, &self.shared.log) {
             Some(Admission::error(DISK_FULL))
+        } else if way == Way::Gathering
+            && request.operation.is_burst()
+            && request.operation.finds_keys()
+            && self.cannot_grow(group)
+        {
+            // A script of another client may have no key here, and must not fail for this shard's room.
+            Some(Admission::Later(DISSOLVED, 0))
         } else if (self.env.disk_space.is_short()
             || (self.env).lacks_space_elsewhere(&group.raft, &self.shared.peers))
             && request.operation.needs_memory()
@@ -80,7 +87,7 @@ impl Store {
             Some(later(group, EVICTION_BEHIND))
         } else if self.memory_is_full(group)
             && group.evictor.room().is_none()
-            && let Some(admission) = self.without_memory(group, request.operation, way)
+            && let Some(admission) = self.without_memory(group, request.operation)
         {
             Some(admission)
         } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
@@ -91,16 +98,7 @@ impl Store {
     }
 
     /// Delays or refuses a write while a node is full and nothing is evicted. `None` if it may proceed.
-    fn without_memory(
-        &self,
-        group: &Replica,
-        operation: &Operation<'_>,
-        way: Way,
-    ) -> Option<Admission> {
-        // A script of another client may have no key here, and must not fail for this shard's memory.
-        if matches!(way, Way::Gathering) && operation.is_burst() && operation.finds_keys() {
-            return Some(Admission::Later(DISSOLVED, 0));
-        }
+    fn without_memory(&self, group: &Replica, operation: &Operation<'_>) -> Option<Admission> {
         let eviction = &self.shared.eviction;
         // A new primary may have a policy in entries that it has yet to apply, and measures its room only at
         // the end of a turn.
@@ -124,6 +122,12 @@ impl Store {
         for group in self.groups.iter_mut() {
             group.admits_held = overload(group, &self.env, &self.shared.log).is_none();
         }
+    }
+
+    /// Whether apply would refuse a script that adds data, for lack of disk or memory.
+    fn cannot_grow(&self, group: &Replica) -> bool {
+        self.env.must_not_grow(&group.raft, &self.shared.peers)
+            || self.memory_is_full(group) && group.evictor.room().is_none()
     }
 
     /// Whether any node of the group has reached its memory limit. That node must apply all proposals, and

@@ -20,7 +20,8 @@
 //! | A burst has one part for each shard | a pipeline's order is lost between two parts |
 //! | An epoch has an age, and yields to older requests | it deadlocks with a script |
 //!
-//! On any other trouble the epoch is dissolved, and its front ends use their own homes for a while.
+//! On any other trouble the epoch is dissolved. The refusal tells its front ends whether another try may
+//! succeed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -134,14 +135,18 @@ impl Epochs {
     }
 
     pub(super) fn refuse_overdue(&mut self, now_tick: u64, out: &mut Outbox) {
-        dissolve(self.take(|burst| burst.deadline_tick <= now_tick), out);
+        let overdue = self.take(|burst| burst.deadline_tick <= now_tick);
+        dissolve(overdue, &NOT_NOW, out);
     }
 }
 
-fn dissolve(bursts: impl IntoIterator<Item = ReplyTo>, out: &mut Outbox) {
+/// The refusal for trouble that passes, such as a move or a failover.
+const NOT_NOW: Rejection = Rejection::unavailable(DISSOLVED);
+
+fn dissolve(bursts: impl IntoIterator<Item = ReplyTo>, why: &Rejection, out: &mut Outbox) {
     for to in bursts {
         out.counters.epoch_refusals += 1;
-        out.refuse(to, Rejection::unavailable(DISSOLVED));
+        out.refuse(to, why.clone());
     }
 }
 
@@ -155,7 +160,7 @@ impl Primary<'_> {
         }
         let is_refused = |burst: &Burst| burst.id.is_some_and(|id| refusals.has(id));
         if epochs.running.is_none() || !self.env.config.planted.has(bugs::EPOCH_KEEPS_REFUSED) {
-            dissolve(epochs.take(is_refused), self.out);
+            dissolve(epochs.take(is_refused), &NOT_NOW, self.out);
         }
         if let Some(epoch) = epochs.running.take_if(|epoch| {
             self.env.config.planted.has(bugs::EPOCH_JOINED_LATE)
@@ -188,7 +193,7 @@ impl Primary<'_> {
         let (mut bursts, mut layouts) = (Vec::<Burst>::new(), Vec::new());
         while let Some(burst) = self.work.requests.epochs.waiting.pop_front() {
             let Some(parts) = self.parts_of(&burst) else {
-                dissolve([burst.to], self.out);
+                dissolve([burst.to], &NOT_NOW, self.out);
                 continue;
             };
             let cost_of = |count: usize, pieces: &[u8]| count * EPOCH_PIECE_COST + pieces.len();
@@ -225,7 +230,8 @@ impl Primary<'_> {
         let own = self.resolve_parts(&shares.remove(0).wants);
         let step_bytes = |own: &Wants| own.trial.len() + shares.len() * 2 * size_of::<LoanId>();
         let Some(own) = own.filter(|own| step_bytes(own) <= self.step_bytes_max()) else {
-            dissolve(bursts.iter().map(|burst| burst.to), self.out);
+            let receivers = bursts.iter().map(|burst| burst.to);
+            dissolve(receivers, &Rejection::TOO_LARGE, self.out);
             return None;
         };
         let asks = shares.into_iter();
@@ -280,8 +286,8 @@ impl Primary<'_> {
             return None;
         }
         match self.gather_epoch(epoch) {
-            Some(true) if !is_guarded => self.propose_epoch(epoch),
-            Some(_) => {
+            Ok(true) if !is_guarded => self.propose_epoch(epoch),
+            Ok(_) => {
                 let mut age = epoch.age;
                 if self.env.config.planted.has(bugs::EPOCH_IGNORES_RECALL) {
                     age = Age::default();
@@ -289,8 +295,8 @@ impl Primary<'_> {
                 (epoch.loans.iter()).for_each(|id| self.work.home.need(*id, age));
                 return epochs.running.as_ref().map(|epoch| &epoch.own);
             }
-            None => {
-                dissolve(epoch.bursts.iter().map(|burst| burst.to), self.out);
+            Err(why) => {
+                dissolve(epoch.bursts.iter().map(|burst| burst.to), &why, self.out);
                 (epochs.running, self.work.needs_pass) = (None, true);
             }
         }
@@ -298,13 +304,13 @@ impl Primary<'_> {
     }
 
     /// Asks for the loans, and recalls the locks on the home's keys. Returns whether the epoch is ready;
-    /// `None` if it would wait long or in vain.
-    fn gather_epoch(&mut self, epoch: &mut Epoch) -> Option<bool> {
+    /// `Err` if it would wait long or in vain.
+    fn gather_epoch(&mut self, epoch: &mut Epoch) -> Result<bool, Rejection> {
         let is_first_pass = epoch.loans.is_empty();
         for (at, (lender, wants)) in epoch.asks.iter().enumerate() {
             let known = epoch.loans.get(at).and_then(|id| self.work.home.loan(*id));
             if known.is_some_and(|loan| loan.stage == Stage::TooLarge) {
-                return None;
+                return Err(Rejection::TOO_LARGE);
             } else if known.is_none() {
                 let id = self.new_loan(*lender, Arc::clone(wants), (epoch.age, true));
                 match epoch.loans.get_mut(at) {
@@ -313,17 +319,19 @@ impl Primary<'_> {
                 }
             }
         }
-        let has_loans = self.borrow_all(&epoch.loans).ok()?.is_none();
+        let has_loans = self.borrow_all(&epoch.loans).or(Err(NOT_NOW))?.is_none();
         // The first pass has recalled the local locks, and the keys were reserved since.
         if !has_loans && !is_first_pass {
-            return Some(false);
+            return Ok(false);
         }
         let locks = self.locks_in_the_way(&epoch.own);
         let may_wait = locks.iter().all(|lock| self.is_reachable(lock.home));
-        (may_wait && self.may_try(&epoch.own)).then_some(())?;
+        if !may_wait || !self.may_try(&epoch.own) {
+            return Err(NOT_NOW);
+        }
         let is_ready = has_loans && locks.is_empty();
         self.recall(locks, epoch.age);
-        Some(is_ready)
+        Ok(is_ready)
     }
 
     /// Logs the step, and in the same entry one command for each client.
