@@ -8,7 +8,7 @@ use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Port, Ring, Session};
 use kvorum_sim::world::ms;
 
-use crate::scenes::{ask, at_primary, counted, move_key, options, outcome, stage, tell};
+use crate::scenes::{ask, at_primary, counted, move_key, options, outcome, recover, stage, tell};
 
 const COUNT: &str = "INCR a; INCR b; INCR c";
 const MOVE: &str = "EVAL redis.call('INCR',KEYS[1])return(redis.call('INCR',KEYS[2])) 2";
@@ -161,6 +161,39 @@ fn a_new_primary_has_the_receipts_of_an_epoch() {
 }
 
 #[test]
+fn an_epoch_runs_once_if_its_home_or_a_lender_dies_before_its_step() {
+    for node in 1..=3 {
+        Ring::run(options(3), async |ring| {
+            let client = ring.connect_router();
+            hold_epoch(ring, &client, COUNT).await;
+            assert_eq!((epochs(ring), counted(ring, |of| of.loans)), (0, 2));
+            ring.host(node).end(End::Killed);
+            assert_eq!(outcome(ring, &client).await, "1 1 1", "node {node}");
+            assert_eq!(ask(&client, "MGET a b c").await, "1 1 1", "node {node}");
+        });
+    }
+}
+
+/// In a ring of five, `b` lies in shard 2 and `d` in shard 4, which goes on with its replica on node 1.
+#[test]
+fn a_lender_gets_its_part_of_an_epoch_after_its_recovery() {
+    Ring::run(options(5), async |ring| {
+        let client = client_at(ring, Port::Redis(1)).await;
+        ring.enable(2, 1, false);
+        tell(ring, &client, "INCR f; INCR b; INCR d").await;
+        ring.sent_within(20).await;
+        [4, 5]
+            .into_iter()
+            .for_each(|node| ring.host(node).end(End::Killed));
+        ring.enable(2, 1, true);
+        assert_eq!(outcome(ring, &client).await, "1 1 1");
+        assert_eq!(epochs(ring), 1);
+        recover(ring, 4, 1).await;
+        assert_eq!(ask(&client, "MGET f b d").await, "1 1 1");
+    });
+}
+
+#[test]
 fn the_home_does_not_write_a_key_that_has_left() {
     stage(
         3,
@@ -197,8 +230,23 @@ fn two_parts_that_meet_at_one_shard_keep_their_order() {
         assert_eq!(outcome(ring, &client).await, "OK OK OK OK 2");
         assert_eq!(
             (epochs(ring), counted(ring, |of| of.epoch_refusals)),
-            (0, 1)
+            (1, 1)
         );
+    });
+}
+
+#[test]
+fn a_huge_reply_spoils_one_epoch_and_its_front_end_keeps_away_for_a_while() {
+    Ring::run(options(3), async |ring| {
+        let client = client_at(ring, Port::Redis(1)).await;
+        ask(&client, "SETRANGE c 1500000 x").await;
+        let replies = ask(&client, "INCR b; GET c; GET c; GET c; GET c; INCR a").await;
+        assert!(replies.starts_with("1 ") && replies.ends_with("x 1"));
+        assert_eq!(counted(ring, |of| of.epoch_refusals), 1);
+        let before = epochs(ring);
+        ring.sent_within(1_000).await;
+        assert_eq!(ask(&client, "INCR a; INCR b; INCR {c}n").await, "2 2 1");
+        assert_eq!(epochs(ring), before + 1);
     });
 }
 

@@ -3,13 +3,12 @@
 //! In most scenes a router reads `b` at once and `c` late, while `b` and then `c` go from 1 to 2. The reply
 //! must never have the old `b` with the new `c`.
 
-use kvorum_base::{GroupId, Term};
-use kvorum_cluster::Command;
 use kvorum_sim::bugs;
+use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Ring, Session};
 use kvorum_sim::world::ms;
 
-use crate::scenes::{ask, at_primary, counted, move_key, options, outcome, stage, tell};
+use crate::scenes::{ask, at_primary, counted, move_key, options, outcome, recover, stage, tell};
 
 /// A client of the router, which has a point of each shard with one of these keys. The keys hold 1.
 async fn reader(ring: &Ring, keys: &[&str]) -> Session {
@@ -41,7 +40,7 @@ async fn race(ring: &Ring, lines: &str, change: &str) -> String {
 fn clients_share_one_request_to_each_shard_and_no_entry() {
     Ring::run(options(5), async |ring| {
         reader(ring, &["f", "b", "c", "d", "a"]).await;
-        let clients = [(); 8].map(|()| ring.connect(1));
+        let clients = [(); 16].map(|()| ring.connect(1));
         ask(&clients[0], "MGET f b c d a").await;
         ring.sent_within(500).await;
         let sent = || {
@@ -50,7 +49,7 @@ fn clients_share_one_request_to_each_shard_and_no_entry() {
         };
         let (before, applied) = (sent(), counted(ring, |of| of.commands_applied));
         ring.host(1).pause();
-        let requests = ["MGET a b c no d f", "GET c; GET b; EXISTS a no b", "GET c"];
+        let requests = ["MGET a b c no d f", "GET c; GET b; EXISTS a no b", "MGET c"];
         for (client, lines) in clients.iter().zip(requests.iter().cycle()) {
             tell(ring, client, lines).await;
         }
@@ -61,23 +60,27 @@ fn clients_share_one_request_to_each_shard_and_no_entry() {
         {
             assert_eq!(outcome(ring, client).await, *expected);
         }
-        // Node 1 has no replica of the shards 2 and 3.
-        assert!(sent() <= before.map(|before| before + 2));
+        // Node 1 leads one of the five shards.
+        assert_eq!(sent(), before.map(|before| before + 4));
         assert_eq!(counted(ring, |of| of.commands_applied), applied);
     });
 }
 
 #[test]
 fn a_silent_shard_delays_only_the_clients_that_need_it() {
-    Ring::run(options(3), async |ring| {
-        let (late, other) = (reader(ring, &["a", "b", "c"]).await, ring.connect_router());
-        ring.stall_requests(2, 450);
+    // In a ring of five, node 1 has no replica of shard 3, which has `c`.
+    Ring::run(options(5), async |ring| {
+        reader(ring, &["f", "b", "c"]).await;
+        let (late, other) = (ring.connect(1), ring.connect(1));
+        ask(&late, "MGET f b c").await;
+        ring.stall_requests(3, 450);
+        ring.host(1).pause();
         tell(ring, &late, "MGET b c").await;
-        let began = ring.cluster.world.now();
-        for _ in 0..10 {
-            assert_eq!(ask(&other, "MGET a b").await, "1 1");
-        }
-        assert!(ring.cluster.world.now() < began + ms(300));
+        tell(ring, &other, "MGET f b").await;
+        ring.host(1).resume();
+        ring.sent_within(100).await;
+        assert_eq!(Reply::Array(other.received().await).words(), "1 1");
+        assert_eq!(late.received().await, []);
         assert_eq!(outcome(ring, &late).await, "1 1");
     });
 }
@@ -110,6 +113,18 @@ fn a_removal_is_a_change() {
 fn a_flush_is_a_change_of_every_key() {
     stage(3, bugs::FLOOR_KEPT, ["2 nil", "1 nil"], async |ring| {
         race(ring, "MGET b c", "FLUSHALL").await
+    });
+}
+
+#[test]
+fn a_slot_that_returns_has_changed() {
+    stage(3, bugs::FLOOR_KEPT, ["2 nil", "1 nil"], async |ring| {
+        let client = read_c_late(ring, "MGET b c", 700).await;
+        move_key(ring, "c", 3).await;
+        at_primary(ring, 1, "SET b 2").await;
+        at_primary(ring, 3, "DEL c").await;
+        move_key(ring, "c", 2).await;
+        outcome(ring, &client).await
     });
 }
 
@@ -217,21 +232,7 @@ fn a_point_does_not_fit_a_shard_after_its_recovery() {
         let client = reader(ring, &["b", "d"]).await;
         [2, 3].into_iter().for_each(cut);
         ring.sent_within(3_000).await;
-        let group = GroupId(4);
-        let replica = ring
-            .host(1)
-            .with_node(|node| node.inspect(group).map(|it| it.raft.id()));
-        let replica = replica.flatten().expect("a replica");
-        let term = Term(10);
-        assert!(
-            ring.manage(Command::Recover {
-                group,
-                replica,
-                term
-            })
-            .await
-        );
-        ring.sent_within(3_000).await;
+        recover(ring, 4, 1).await;
         ring.stall_requests(1, 200);
         tell(ring, &client, "MGET b d").await;
         at_primary(ring, 2, "SET b 2").await;

@@ -2,7 +2,7 @@
 //! and `a` in shard 3.
 
 use kvorum_base::slot::slot_of;
-use kvorum_base::{Bug, GroupId, Planted};
+use kvorum_base::{Bug, GroupId, Planted, Term};
 use kvorum_cluster::{Command, ShardRef, SlotRuns};
 use kvorum_node::status::Counters;
 use kvorum_sim::cluster::options::Options;
@@ -74,6 +74,20 @@ pub(crate) async fn move_key(ring: &Ring, key: &str, node: u64) {
         ring.sent_within(5).await;
     }
     panic!("{key} has not moved");
+}
+
+/// Has a shard go on with its replica on this node alone.
+pub(crate) async fn recover(ring: &Ring, shard: u64, node: u64) {
+    let (group, term) = (GroupId(shard), Term(10));
+    let replica = (ring.host(node)).with_node(|node| node.inspect(group).map(|it| it.raft.id()));
+    let replica = replica.flatten().expect("a replica");
+    let command = Command::Recover {
+        group,
+        replica,
+        term,
+    };
+    assert!(ring.manage(command).await);
+    ring.sent_within(3_000).await;
 }
 
 /// The sum of a counter over all nodes that run.

@@ -225,6 +225,19 @@ fn workers_get_their_jobs_in_order_through_failovers_and_moves() {
 
 #[test]
 #[ignore = "takes long"]
+fn crowds_share_flights_and_epochs_through_failovers_and_moves() {
+    let reports = [1, 2, 3, 4].map(|seed| run(Options::draw(seed).about_crowds(), false));
+    for report in &reports {
+        assert_eq!(report.failure, None);
+    }
+    for mark in [Mark::Epochs, Mark::MovesReceived] {
+        let is_reached = reports.iter().any(|report| report.coverage.count(mark) > 0);
+        assert!(is_reached, "{mark:?}");
+    }
+}
+
+#[test]
+#[ignore = "takes long"]
 fn a_job_wakes_one_worker_while_pops_run_as_long_steps() {
     let report = run(Options::draw(483_471).about_workers(), false);
     assert_eq!(report.failure, None);

@@ -167,6 +167,42 @@ fn count_subscribers(ports: &[u16]) {
     }
 }
 
+/// Clients of each port move money between shards and read it at the same time, so that they share flights
+/// and loans where all programs allow it.
+fn transfer_in_crowds(ports: &[u16]) {
+    const TRANSFER: &str = "redis.call('decr', KEYS[1]) return redis.call('incr', KEYS[2])";
+    const ROUNDS: i64 = 20;
+    let keys = ["{b}from", "{c}to"];
+    let sum_of = |reply: Reply| match &reply {
+        Reply::List(values) => match &values[..] {
+            [Reply::Bulk(Some(from)), Reply::Bulk(Some(to))] => {
+                from.parse::<i64>().expect("a number") + to.parse::<i64>().expect("a number")
+            }
+            _ => panic!("{reply:?}"),
+        },
+        _ => panic!("{reply:?}"),
+    };
+    let work = |port: u16| {
+        let mut client = Client::connect_patient(port, PATIENCE).expect("connected");
+        for _ in 0..ROUNDS {
+            let reply = client.ask(&["EVAL", TRANSFER, "2", keys[0], keys[1]]);
+            assert!(matches!(reply, Ok(Reply::Integer(_))), "{port}: {reply:?}");
+            let reply = client.ask(&["MGET", keys[0], keys[1]]).expect("a reply");
+            assert_eq!(sum_of(reply), 0, "{port}");
+        }
+    };
+    std::thread::scope(|scope| {
+        for port in ports.repeat(3) {
+            scope.spawn(move || work(port));
+        }
+    });
+    let transfers = 3 * ports.len() as i64 * ROUNDS;
+    assert_eq!(
+        eventually(ports[0], &["GET", keys[1]]),
+        bulk(&transfers.to_string())
+    );
+}
+
 /// Does something under load. No request may fail, and no replica diverge.
 fn under_load(
     nodes: &mut [Node],
@@ -300,6 +336,7 @@ fn upgrade_under_load(release: &str, order: &str) {
         wait_and_listen(&all_ports);
         count_where_promised();
         assert_keys_span_shards();
+        transfer_in_crowds(&all_ports);
         orders(nodes, &["shards", "move", "3290-3310", "shard-3"]);
         orders(nodes, &["shards", "move", "15490-15510", "shard-1"]);
         wait_until_settled(nodes);

@@ -249,7 +249,7 @@ fn keys_that_are_lent_to_a_shard_without_a_primary_are_named_and_come_back() {
             scope.spawn(|| {
                 let (mut client, begin) = (connect(port), Instant::now());
                 while !is_over.load(Relaxed) && begin.elapsed() < PATIENCE {
-                    say(&mut client, "MSET a 1 b 1");
+                    say(&mut client, "MSETNX a 1 b 1");
                 }
             });
         }
