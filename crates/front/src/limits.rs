@@ -277,6 +277,9 @@ pub(crate) const EPOCH_BURSTS_MAX: usize = 4;
 /// move.
 pub(crate) const EPOCH_TRIES_MAX: u8 = 25;
 
+/// Ticks after a slot has lost its primary, during which bursts that need it wait instead of going alone.
+pub(crate) const POSTPONED_TICKS_MAX: u64 = 100;
+
 /// Ticks for which a front end keeps from epochs, or from sharing scripts, after such a burst was refused.
 pub(crate) const SHARING_PAUSE_TICKS: u64 = 100;
 

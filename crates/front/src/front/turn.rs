@@ -234,7 +234,7 @@ impl Front {
         self.cx.clients.memory.passing_bytes = self.cx.router.remote.arriving_bytes();
         self.cx.clients.tick();
         self.cx.clients.pass_permits_on(&self.cx.env);
-        self.pipelines.tick(&self.cx.env);
+        self.pipelines.tick(&self.cx);
         self.cx.router.tick(&mut self.cx.env);
         self.settle();
         let env = &mut self.cx.env;

@@ -19,7 +19,7 @@ use kvorum_resp::Version;
 use super::Pipelines;
 use super::epochs::{Epochs, request_of};
 use super::homes::{Contention, own_home};
-use super::plan::Sharing;
+use super::plan::{Outlook, Sharing};
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
 use super::split::{Split, Spot};
@@ -29,7 +29,8 @@ use crate::bugs;
 use crate::context::Context;
 use crate::env::Env;
 use crate::limits::{
-    EPOCH_BURSTS_MAX, EPOCH_TRIES_MAX, FAR_BURST_US, SHARED_BURST_TICKS, SHARING_PAUSE_TICKS,
+    EPOCH_BURSTS_MAX, EPOCH_TRIES_MAX, FAR_BURST_US, POSTPONED_TICKS_MAX, SHARED_BURST_TICKS,
+    SHARING_PAUSE_TICKS,
 };
 use crate::outcome::{Outcome, Reason, Rejection};
 use crate::pacer::Pacer;
@@ -70,9 +71,14 @@ pub(super) struct Bursts {
     pacer: Pacer<FAR_BURST_US>,
     windows: BTreeMap<Route, Window>,
     epochs: Epochs,
+    /// In this tick. The next try waits for the next one.
+    was_epoch_refused: bool,
     contention: Contention,
     /// Until this tick scripts go alone: one of them may be too long for a burst.
     scripts_alone_until_tick: u64,
+    /// The clients that [plan again](Sharing::Later), and the tick from which none waits so.
+    postponed: Vec<QueueId>,
+    postpones_until_tick: u64,
 }
 
 impl Bursts {
@@ -80,6 +86,7 @@ impl Bursts {
         self.waiting
             .keys()
             .filter(|route| self.has_room(**route))
+            .filter(|(_, sharing)| !self.was_epoch_refused || *sharing != Sharing::Epoch)
             .find(|route| !self.ahead.contains_key(route) || self.pacer.may_overlap(now_us))
             .copied()
     }
@@ -88,9 +95,13 @@ impl Bursts {
         self.windows.get(&route).is_none_or(Window::has_room)
     }
 
-    /// An older home that is full would fail the scripts of all clients.
-    pub(super) fn shares_scripts(&self, env: &Env) -> bool {
-        env.now_tick >= self.scripts_alone_until_tick && Rule::Epochs.holds_at(env.level)
+    pub(super) fn outlook(&self, env: &Env) -> Outlook {
+        Outlook {
+            // An older home that is full would fail the scripts of all clients.
+            shares_scripts: env.now_tick >= self.scripts_alone_until_tick
+                && Rule::Epochs.holds_at(env.level),
+            was_all_led: env.now_tick < self.postpones_until_tick,
+        }
     }
 
     /// Has the next clients of a route wait for the bursts that it has sent. The home of an epoch gathers
@@ -131,24 +142,29 @@ impl Bursts {
         }
         match route.1 {
             _ if is_done => {}
-            Sharing::Epoch if sent.split.is_some() => {
-                self.ahead.insert(route, (number, env.now_tick + 1));
-            }
+            Sharing::Epoch if sent.split.is_some() => self.was_epoch_refused = true,
             Sharing::Epoch => self.epochs.note_own_failure(env),
             Sharing::Scripts => self.scripts_alone_until_tick = env.now_tick + SHARING_PAUSE_TICKS,
-            Sharing::Commands => {}
+            Sharing::Commands | Sharing::Later => {}
         }
         sent
-    }
-
-    pub(super) fn tick(&mut self, env: &Env) {
-        (self.windows).retain(|_, window| window.tick(|tick| env.has_passed(tick)));
-        self.ahead
-            .retain(|_, (_, until_tick)| env.now_tick < *until_tick);
     }
 }
 
 impl Pipelines {
+    pub(super) fn tick_bursts(&mut self, cx: &Context) {
+        let (bursts, env) = (&mut self.bursts, &cx.env);
+        (bursts.windows).retain(|_, window| window.tick(|tick| env.has_passed(tick)));
+        (bursts.ahead).retain(|_, (_, until_tick)| env.now_tick < *until_tick);
+        bursts.was_epoch_refused = false;
+        if cx.router.remote.are_all_slots_led() {
+            bursts.postpones_until_tick = env.now_tick + POSTPONED_TICKS_MAX;
+        }
+        for id in bursts.postponed.drain(..) {
+            self.queues.end_flight(id);
+        }
+    }
+
     /// Sends the first members of a queue, or has them wait for those of other clients.
     pub(super) fn log_burst(
         &mut self,
@@ -161,6 +177,7 @@ impl Pipelines {
         let queue = &mut self.queues[id];
         queue.flight = Flight::Burst(count);
         match sharing {
+            Some(Sharing::Later) => self.bursts.postponed.push(id),
             Some(sharing) => {
                 let waiting = self.bursts.waiting.entry((queue.version, sharing));
                 waiting.or_default().push(id);
@@ -196,7 +213,9 @@ impl Pipelines {
         let window = (self.bursts.windows.entry(route))
             .or_insert_with(|| Window::new(cx.env.deadline_tick()));
         for &id in &waiting {
-            if let Some(tick) = cx.clients.get(id.0).and(window.renewed_deadline()) {
+            if let Some(tick) = cx.clients.get(id.0).and(window.renewed_deadline())
+                && self.queues[id].refusals == 0
+            {
                 self.queues[id].extend_deadline(tick);
             }
         }
@@ -207,7 +226,7 @@ impl Pipelines {
     /// Gives the members that wait for a shared burst back to their queues.
     pub(super) fn recall_shared_bursts(&mut self) {
         let waiting = std::mem::take(&mut self.bursts.waiting).into_values();
-        for id in waiting.flatten() {
+        for id in waiting.flatten().chain(self.bursts.postponed.drain(..)) {
             self.queues.end_flight(id);
         }
     }
@@ -277,7 +296,10 @@ impl Pipelines {
             let queue = &mut self.queues[id];
             if split.is_none() || doubt.is_some() {
                 queue.window = 0;
-            } else if may_pass && queue.refusals < EPOCH_TRIES_MAX {
+            } else if may_pass
+                && queue.refusals < EPOCH_TRIES_MAX
+                && !cx.env.has_passed(queue.deadline_tick())
+            {
                 queue.refusals += 1;
             } else {
                 self.bursts.epochs.pause(&cx.env);

@@ -162,7 +162,7 @@ impl Pipelines {
                 must_borrow = own.members[0].must_borrow(cx, groups) && own.window > 0;
                 queue = own;
             }
-            match plan::next(queue, cx, groups, self.bursts.shares_scripts(&cx.env)) {
+            match plan::next(queue, cx, groups, self.bursts.outlook(&cx.env)) {
                 Plan::Alone(_) if must_borrow => self.log_burst(cx, id, 1, None, groups),
                 Plan::Reads(count, is_shared) => self.read(cx, id, count, is_shared, groups),
                 Plan::Logged(count, sharing) => self.log_burst(cx, id, count, sharing, groups),
@@ -299,8 +299,8 @@ impl Pipelines {
         }
     }
 
-    pub(crate) fn tick(&mut self, env: &Env) {
-        self.bursts.tick(env);
+    pub(crate) fn tick(&mut self, cx: &Context) {
+        self.tick_bursts(cx);
         self.speculations.retry_long_runs();
     }
 

@@ -31,6 +31,17 @@ pub(super) enum Sharing {
     Commands,
     /// Scripts that use only a few declared keys, and small transactions. Their values may travel.
     Scripts,
+    /// Members that need a slot which no shard serves just now. They plan again at the next tick.
+    Later,
+}
+
+/// What the recent past allows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Outlook {
+    /// The last shared burst of scripts was not refused.
+    pub(super) shares_scripts: bool,
+    /// All slots had a primary a moment ago, so one that has none is likely to get one soon.
+    pub(super) was_all_led: bool,
 }
 
 /// Some members at the front of a queue.
@@ -53,9 +64,8 @@ fn splits(member: &Member) -> bool {
     member.role == Some(Role::Transaction { splits: true }) || merge_of(member.spec).is_some()
 }
 
-/// `shares_scripts`: the last shared burst of scripts was not refused.
-pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, shares_scripts: bool) -> Plan {
-    let first = &queue.members[0];
+pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Outlook) -> Plan {
+    let (first, shares_scripts) = (&queue.members[0], outlook.shares_scripts);
     let alone = || Plan::Alone(shard_of(cx, first.first_key(), groups));
     let borrows = matches!(first.role, Some(Role::Finding | Role::Transaction { .. }));
     let may_share = || splits(first) || shares_scripts && borrows && first.keys().nth(1).is_some();
@@ -76,23 +86,29 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, shares_scri
     if may_read(prefix) && !is_lone {
         return Plan::Reads(prefix.len, !prefix.has_long_reads && !queue.reads_alone);
     }
-    let sharing = (spans.then(|| sharing_of(queue, prefix, cx)).flatten())
-        .filter(|sharing| shares_scripts || *sharing != Sharing::Scripts);
+    let sharing = (spans
+        .then(|| sharing_of(queue, prefix, cx, outlook))
+        .flatten())
+    .filter(|sharing| shares_scripts || *sharing != Sharing::Scripts);
     match prefix.len {
-        1 if !spans || is_lone && sharing != Some(Sharing::Scripts) => alone(),
+        1 if !spans || is_lone && !matches!(sharing, Some(Sharing::Scripts | Sharing::Later)) => {
+            alone()
+        }
         len => Plan::Logged(len, sharing),
     }
 }
 
 /// Which other clients may share the loans of a burst over shards.
-fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context) -> Option<Sharing> {
+fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> Option<Sharing> {
     let members = || (queue.members.range(..prefix.len)).filter(|member| member.role.is_some());
     let keys = || members().flat_map(Member::keys);
     let (remote, ranges) = (&cx.router.remote, &cx.env.ranges);
-    // The other clients would wait for a shard that they do not need.
+    // The other clients would wait for a shard that they do not need. But if all clients of a hot key went
+    // alone while its slot moves, they would need seconds to get past each other.
     let is_led = |name| remote.group_of(ranges.slot_of(name)).is_some();
     if !remote.are_all_slots_led() && !keys().all(is_led) {
-        return None;
+        let may_wait = outlook.was_all_led && !cx.env.has_passed(queue.deadline_tick());
+        return may_wait.then_some(Sharing::Later);
     }
     let is_small_transaction =
         prefix.len == 1 && queue.members[0].role == Some(Role::Transaction { splits: false });

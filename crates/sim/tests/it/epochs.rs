@@ -236,6 +236,35 @@ fn two_parts_that_meet_at_one_shard_keep_their_order() {
 }
 
 #[test]
+fn the_clients_of_a_hot_key_stay_in_epochs_while_its_slot_moves() {
+    Ring::run(options(3), async |ring| {
+        let clients = Vec::from_iter(
+            ring.ports()
+                .repeat(5)
+                .into_iter()
+                .map(|port| ring.connect_at(port)),
+        );
+        ring.sent_within(200).await;
+        let writers = Vec::from_iter(clients.into_iter().map(|client| {
+            ring.cluster.world.spawn(async move {
+                for _ in 0..100 {
+                    assert_eq!(ask(&client, "MSET a 1 b 1 c 1 {c}other 1 f 1").await, "OK");
+                }
+            })
+        }));
+        move_key(ring, "f", 3).await;
+        assert!(writers.iter().all(|writer| !writer.is_over()));
+        for writer in writers {
+            writer.await;
+        }
+        // An epoch has two loans. Each client that goes alone has as many.
+        let tries = epochs(ring) + counted(ring, |of| of.epoch_refusals);
+        let loans = counted(ring, |of| of.loans);
+        assert!(loans <= 2 * tries, "{loans} loans in {tries} tries");
+    });
+}
+
+#[test]
 fn a_huge_reply_spoils_one_epoch_and_its_front_end_keeps_away_for_a_while() {
     Ring::run(options(3), async |ring| {
         let client = client_at(ring, Port::Redis(1)).await;
