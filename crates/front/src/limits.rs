@@ -303,8 +303,11 @@ pub(crate) const PROBE_TICKS: u64 = 5;
 /// The keys of a burst of scripts are contended if those that repeat exceed their number divided by this.
 pub(crate) const CONTENDED_SHARE_DIVISOR: usize = 16;
 
+/// The number of keys among which repeats are counted, over several bursts if those are small.
+pub(crate) const CONTENDED_KEYS_SEEN: usize = 64;
+
 /// Ticks after such a burst for which the next ones go to the common home too.
-pub(crate) const CONTENDED_TICKS: u64 = 50;
+pub(crate) const CONTENDED_TICKS: u64 = 200;
 
 /// A slot decides the home of a burst if it has more than the members divided by this.
 pub const HOT_SHARE_DIVISOR: usize = 8;

@@ -6,42 +6,53 @@
 
 use std::cmp::Reverse;
 
-use kvorum_kv::Rule;
+use kvorum_base::crc::crc32c;
 
 use super::queue::Member;
 use super::queues::QueueId;
 use crate::backend::local::Groups;
 use crate::context::Context;
-use crate::limits::{CONTENDED_SHARE_DIVISOR, CONTENDED_TICKS, HOT_SHARE_DIVISOR};
+use crate::limits::{
+    CONTENDED_KEYS_SEEN, CONTENDED_SHARE_DIVISOR, CONTENDED_TICKS, HOT_SHARE_DIVISOR,
+};
 
 #[derive(Default, Debug)]
 pub(super) struct Contention {
+    /// The checksums of the last keys, with their clients. Slow bursts are small, so one alone shows nothing.
+    recent: Vec<(u32, QueueId)>,
     until_tick: u64,
+    /// The last key that was seen in the common home. It also takes bursts there that have none of its keys.
+    home: Option<Vec<u8>>,
 }
 
 impl Contention {
-    /// Notes how many keys of a shared burst several clients use. While many are such, returns one that is in
-    /// the common home.
+    /// Notes the keys of a shared burst. While several clients use many of them, returns a key that is in the
+    /// common home.
     pub(super) fn common_home<'a>(
         &mut self,
-        mut keys: Vec<(&'a [u8], QueueId)>,
+        mut keys: impl Iterator<Item = (&'a [u8], QueueId)> + Clone,
         cx: &Context,
-    ) -> Option<&'a [u8]> {
-        keys.sort_unstable();
-        keys.dedup();
-        let repeats = keys.windows(2).filter(|two| two[0].0 == two[1].0).count();
-        if repeats * CONTENDED_SHARE_DIVISOR > keys.len() {
+    ) -> Option<&[u8]> {
+        let (recent, remote) = (&mut self.recent, &cx.router.remote);
+        if recent.len() >= CONTENDED_KEYS_SEEN {
+            recent.clear();
+        }
+        recent.extend(keys.clone().map(|(name, id)| (crc32c(name), id)));
+        recent.sort_unstable();
+        recent.dedup();
+        let repeats = recent.windows(2).filter(|two| two[0].0 == two[1].0).count();
+        if repeats * CONTENDED_SHARE_DIVISOR > recent.len() {
             self.until_tick = cx.env.now_tick + CONTENDED_TICKS;
         }
-        let remote = &cx.router.remote;
-        let is_near = Rule::Epochs.holds_at(cx.env.level) && !remote.has_far_node();
-        if cx.env.now_tick >= self.until_tick || !is_near {
+        if cx.env.now_tick >= self.until_tick || remote.has_far_node() {
             return None;
         }
         let common = remote.group_of(remote.slot_of_first_group()?);
-        keys.into_iter()
-            .map(|(name, _)| name)
-            .find(|name| remote.group_of(cx.env.ranges.slot_of(name)) == common)
+        let is_there = |name: &&[u8]| remote.group_of(cx.env.ranges.slot_of(name)) == common;
+        if let Some((name, _)) = keys.find(|(name, _)| is_there(name)) {
+            self.home = Some(name.to_vec());
+        }
+        self.home.as_deref().filter(is_there)
     }
 }
 

@@ -244,10 +244,10 @@ impl Pipelines {
             let (words, split) = request_of(members, slot, cx, groups);
             (&EPOCH, words, slot, Some(split))
         } else {
-            let has_scripts = matches!(shared, Some(((_, Sharing::Scripts), _))) && ids.len() > 1;
+            let has_scripts = matches!(shared, Some(((_, Sharing::Scripts), _)));
             let keys_of =
                 |&id| (self.queues[id].burst().flat_map(Member::keys)).map(move |name| (name, id));
-            let keys = has_scripts.then(|| ids.iter().flat_map(keys_of).collect());
+            let keys = has_scripts.then(|| ids.iter().flat_map(keys_of));
             let home = (keys.and_then(|keys| self.bursts.contention.common_home(keys, cx)))
                 .unwrap_or_else(|| own_home(members.clone(), cx, groups));
             let mut builder = Builder::new(&LOGGED, home);
@@ -346,7 +346,7 @@ impl Pipelines {
             self.answer_burst(cx, *id, |cx, member| {
                 let own = (numbers.next()?, member.spec);
                 (cx.clients).reply(member.asked, |replies| {
-                    split.write_reply(own, reply_to, replies)
+                    split.write_reply(own, reply_to, replies);
                 });
                 Some(())
             });

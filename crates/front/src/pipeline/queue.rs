@@ -35,7 +35,7 @@ pub(super) fn cost_of(spec: &Spec, args: Args<'_>) -> usize {
 }
 
 impl Member {
-    pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> + Clone {
         keys_of(self.spec, self.args.as_args())
     }
 
