@@ -303,3 +303,9 @@ pub(crate) const SCAN_UNITS_AT_ONCE: u64 = 40_000;
 
 /// An HNSW graph counts as built with at most this many unlinked vectors. Each search compares them all.
 pub(crate) const UNLINKED_VECTORS_FEW: usize = 2000;
+
+/// The number of HyperLogLogs whose estimates a replica keeps. Others are counted again.
+pub(crate) const KEPT_ESTIMATES: usize = 32;
+
+/// The longest of them. PFADD makes none that is longer.
+pub(crate) const KEPT_ESTIMATE_BYTES_MAX: usize = 16 << 10;

@@ -1,10 +1,12 @@
 //! The keyspace with the data that this crate derives from it. No log, hash or snapshot has that data.
 //!
+//! - `estimates`: the last results of PFCOUNT;
 //! - `indexes`: the search indexes of one replica, which follow its catalog and its writes;
 //! - `prefixes`: which of them cover a key;
 //! - `graphs`: when their graphs of vectors are saved and loaded;
 //! - [`rows`]: their definitions and aliases in the catalog.
 
+mod estimates;
 pub(crate) mod graphs;
 pub(crate) mod indexes;
 mod prefixes;
@@ -16,6 +18,7 @@ use std::fmt;
 
 use kvorum_lua::{Machine, Script};
 
+use estimates::Estimates;
 use indexes::Indexes;
 
 /// The state of one shard, with its search indexes and its script interpreter.
@@ -29,6 +32,7 @@ pub struct Derived {
     /// Costly to make, and it depends on the keyspace's secret.
     interpreter: Cell<Option<Box<Interpreter>>>,
     is_in_script: Cell<bool>,
+    pub(crate) estimates: Estimates,
 }
 
 #[derive(Default, Debug)]

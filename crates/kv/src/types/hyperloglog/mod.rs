@@ -3,7 +3,7 @@
 //! An element's hash chooses one of 16384 registers and a count; a register keeps the largest count. Together
 //! the registers give the cardinality to about a percent (Flajolet and others 2007; the estimator is Ertl's
 //! of 2017). They are stored as a string in Redis's format, so GET and SET can copy them from Redis. One
-//! thing differs: PFCOUNT in Redis caches its estimate in the string, and here it changes nothing.
+//! thing differs: PFCOUNT in Redis caches its estimate in the string, and here [beside it](crate::state).
 //!
 //! ```text
 //! in the log: key | for each element that can raise a register: register, 2 LE | count 1 |
@@ -16,6 +16,7 @@ use crate::encode::Encoder;
 use crate::limits::BITOP_BYTES_MAX;
 use crate::refusal::{Done, Refusal, fixed, refusing};
 use crate::spec::{ALL_KEYS, Clock, Event, Flags, Group, ONE_KEY, Spec};
+use crate::state::Keyspace;
 use crate::types::strings::text;
 use registers::{Corrupt, Counter, REGISTERS, Registers, estimate};
 
@@ -39,7 +40,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(Group::Hyperloglog, "2.8.9")
         .summary("Lets a counter of different elements see some.")
         .complexity("O(N) in the number of elements"),
-    Spec::read(PFCOUNT, "pfcount", -2, refusing!(pfcount))
+    Spec::shard_read(PFCOUNT, "pfcount", -2, refusing!(pfcount))
         .keys(ALL_KEYS, &["RW", "access"])
         .access_notes(
             "RW because it may change the internal representation of the key, and propagate to replicas",
@@ -162,7 +163,7 @@ fn merged<'a>(
     Ok((highest, is_dense))
 }
 
-fn pfcount(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn pfcount(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     replies.integer(match args.len() {
         2 => counted(keyspace, args.get(1))?,
         _ => estimate(&merged(keyspace, args.iter().skip(1))?.0),
@@ -170,7 +171,7 @@ fn pfcount(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> D
     Ok(())
 }
 
-fn counted(keyspace: &KeyAccess, key: &[u8]) -> Result<i64, Refusal> {
+fn counted(keyspace: &Keyspace, key: &[u8]) -> Result<i64, Refusal> {
     let Some(text) = text(keyspace.get(key))? else {
         return Ok(0);
     };
@@ -178,10 +179,13 @@ fn counted(keyspace: &KeyAccess, key: &[u8]) -> Result<i64, Refusal> {
     if let Some(count) = registers.known_estimate() {
         return Ok(count);
     }
-    let mut highest = vec![0; REGISTERS];
+    // Every replica counts the same work, whatever it has kept.
     keyspace.meter().add(2 * REGISTERS as u64);
-    registers.raise_all(&mut highest)?;
-    Ok(estimate(&highest))
+    keyspace.derived().estimates.of(key, registers.text(), || {
+        let mut highest = vec![0; REGISTERS];
+        registers.raise_all(&mut highest)?;
+        Ok(estimate(&highest))
+    })
 }
 
 fn apply_pfmerge(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
@@ -196,11 +200,7 @@ fn apply_pfmerge(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     if is_dense {
         counter.lengthen()?;
     }
-    for (register, count) in highest.into_iter().enumerate() {
-        if count > 0 {
-            counter.raise(register, count)?;
-        }
-    }
+    counter.raise_to(&highest)?;
     keyspace.meter().add(counter.units());
     let lifetime = match old {
         Some(_) => Lifetime::AsBefore,

@@ -118,6 +118,28 @@ fn set_dense(registers: &mut [u8], register: usize, value: u8) {
     }
 }
 
+/// The bytes of eight dense registers.
+const OCTET_BYTES: usize = REGISTER_BITS;
+
+/// Gives each of eight dense registers a byte.
+fn unpack(octet: [u8; OCTET_BYTES]) -> [u8; 8] {
+    let mut bytes = [0; 8];
+    bytes[..OCTET_BYTES].copy_from_slice(&octet);
+    let all = u64::from_le_bytes(bytes);
+    let fours = all & 0xff_ffff | (all >> 24) << 32;
+    let twos = fours & 0x0000_0fff_0000_0fff | (fours & 0x00ff_f000_00ff_f000) << 4;
+    (twos & 0x003f_003f_003f_003f | (twos & 0x0fc0_0fc0_0fc0_0fc0) << 2).to_le_bytes()
+}
+
+/// Sets all dense registers.
+fn pack_all(values: &[u8], registers: &mut [u8]) {
+    let octets = registers.as_chunks_mut::<OCTET_BYTES>().0;
+    for (octet, values) in octets.iter_mut().zip(values.as_chunks::<8>().0) {
+        let add = |all: u64, value: &u8| all << REGISTER_BITS | u64::from(*value);
+        octet.copy_from_slice(&values.iter().rev().fold(0, add).to_le_bytes()[..OCTET_BYTES]);
+    }
+}
+
 impl<'a> Registers<'a> {
     /// Interprets a string as a counter, checking only its header and length.
     pub(super) fn of(text: &'a [u8]) -> Option<Self> {
@@ -127,6 +149,10 @@ impl<'a> Registers<'a> {
             form => form == 1,
         };
         (is_counter && is_of_form()).then_some(Self { text })
+    }
+
+    pub(super) fn text(self) -> &'a [u8] {
+        self.text
     }
 
     pub(super) fn is_dense(self) -> bool {
@@ -151,8 +177,10 @@ impl<'a> Registers<'a> {
     pub(super) fn raise_all(self, highest: &mut [u8]) -> Result<(), Corrupt> {
         let mut rest = &self.text[HEADER_BYTES..];
         if self.is_dense() {
-            for (register, value) in highest.iter_mut().enumerate() {
-                *value = dense_value(rest, register).max(*value);
+            // In two passes the processor compares many registers at once.
+            let values = Vec::from_iter(rest.as_chunks().0.iter().copied().map(unpack));
+            for (highest, value) in highest.iter_mut().zip(values.as_flattened()) {
+                *highest = *value.max(highest);
             }
             return Ok(());
         }
@@ -233,6 +261,18 @@ impl Counter {
         Ok(is_lower)
     }
 
+    /// Raises all registers to `highest`, which are at least as high as they are.
+    pub(super) fn raise_to(&mut self, highest: &[u8]) -> Result<(), Corrupt> {
+        for (register, count) in highest.iter().enumerate().filter(|(_, count)| **count > 0) {
+            if self.text[FORM] == 0 {
+                pack_all(highest, &mut self.text[HEADER_BYTES..]);
+                break;
+            }
+            self.raise(register, *count)?;
+        }
+        Ok(())
+    }
+
     /// Raises a register in the sparse form; `None`, and nothing done, if that form would get too long.
     fn raise_sparse(&mut self, register: usize, count: u8) -> Result<Option<bool>, Corrupt> {
         let (mut before, mut at, mut first) = (HEADER_BYTES, HEADER_BYTES, 0);
@@ -295,10 +335,7 @@ impl Counter {
         self.text.truncate(HEADER_BYTES);
         self.text[FORM] = 0;
         self.text.resize(DENSE_BYTES, 0);
-        let registers = &mut self.text[HEADER_BYTES..];
-        for (register, value) in highest.into_iter().enumerate() {
-            set_dense(registers, register, value);
-        }
+        pack_all(&highest, &mut self.text[HEADER_BYTES..]);
         Ok(())
     }
 }
@@ -311,12 +348,15 @@ pub(super) fn estimate(registers: &[u8]) -> i64 {
     const COUNT_MAX: usize = 51;
     /// 1 / (2 ln 2).
     const ALPHA: f64 = 0.721_347_520_444_481_7;
-    let mut numbers = [0u32; 64];
-    for value in registers {
-        numbers[usize::from(value & 0x3f)] += 1;
+    // Neighbours are often equal, and in one table each would wait for the other's addition.
+    let mut tables = [[0u32; 64]; 8];
+    for values in registers.as_chunks::<8>().0 {
+        for (numbers, value) in tables.iter_mut().zip(values) {
+            numbers[usize::from(value & 0x3f)] += 1;
+        }
     }
     let all = REGISTERS as f64;
-    let number = |count: usize| f64::from(numbers[count]);
+    let number = |count: usize| f64::from(tables.iter().map(|numbers| numbers[count]).sum::<u32>());
     let mut sum = all * tau((all - number(COUNT_MAX)) / all);
     for count in (1..COUNT_MAX).rev() {
         sum = (sum + number(count)) * 0.5;
@@ -375,6 +415,26 @@ mod tests {
         let mut values = vec![0; REGISTERS];
         registers.raise_all(&mut values)?;
         Ok(values)
+    }
+
+    #[test]
+    fn raising_all_registers_at_once_gives_the_same_string() {
+        let mut prng = Prng::new(4);
+        for (share, count_max) in [(100, 5), (3, 20), (1, 63)] {
+            let draw = |_| match prng.below(share) {
+                0 => prng.below(count_max + 1) as u8,
+                _ => 0,
+            };
+            let highest = Vec::from_iter((0..REGISTERS).map(draw));
+            let (mut at_once, mut singly) = (Counter::new(0), Counter::new(0));
+            at_once.raise_to(&highest).expect("a counter");
+            for (register, count) in highest.iter().enumerate().filter(|(_, count)| **count > 0) {
+                singly.raise(register, *count).expect("a counter");
+            }
+            assert_eq!(at_once.units(), singly.units());
+            assert!(at_once.text == singly.text);
+            assert_eq!(values(&at_once), Ok(highest));
+        }
     }
 
     #[test]
