@@ -29,6 +29,10 @@ impl Spanner {
             let pipelines: Vec<Vec<Step>> = (0..ROUNDS).map(pipeline).collect();
             cluster.world.spawn(async move {
                 for steps in pipelines {
+                    // After a failure a client may have gone to a cluster port.
+                    if !other.direct.is_routed() {
+                        other.direct.go_to(place, PortMode::Redis);
+                    }
                     other.pipeline(&other.direct, &steps).await;
                 }
                 other.direct.disconnect();
