@@ -292,7 +292,7 @@ pub(crate) const SHARED_KEYS_MAX: usize = 32;
 
 /// A link is far if its round trips take so many microseconds. Epochs do not overlap, so between distant
 /// nodes a front end's own homes answer sooner.
-pub(crate) const FAR_LINK_US: u64 = 3_000;
+pub(crate) const FAR_LINK_US: u64 = 1_500;
 
 /// The slow probes after which a link counts as far. It is then probed so many times less often.
 pub(crate) const FAR_PROBES: u32 = 20;

@@ -360,6 +360,8 @@ impl Options {
     pub fn about_crowds(self) -> Self {
         Self {
             themes: &[Theme::Crowds, Theme::Appends],
+            // Distant nodes have no epochs.
+            latency: self.latency / 4,
             upgrades: self.upgrades,
             phase_activities: 10,
             ..self.about_loans()

@@ -8,7 +8,9 @@ use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Port, Ring, Session};
 use kvorum_sim::world::ms;
 
-use crate::scenes::{ask, at_primary, counted, move_key, options, outcome, recover, stage, tell};
+use crate::scenes::{
+    NEAR, ask, at_primary, counted, move_key, options, outcome, recover, stage, tell,
+};
 
 const COUNT: &str = "INCR a; INCR b; INCR c";
 const MOVE: &str = "EVAL redis.call('INCR',KEYS[1])return(redis.call('INCR',KEYS[2])) 2";
@@ -356,6 +358,7 @@ fn pipelines_go_on_beside_a_shard_that_is_down() {
 fn a_held_upgrade_has_no_epochs_until_it_is_finished() {
     let options = Options {
         upgrades: true,
+        latency: NEAR,
         ..Options::draw(25).about_ports()
     };
     Ring::run(options, async |ring| {

@@ -1,6 +1,8 @@
 //! What the staged races of flights and epochs share. In a ring of three, `b` lies in shard 1, `c` in shard 2
 //! and `a` in shard 3.
 
+use std::time::Duration;
+
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, GroupId, Planted, Term};
 use kvorum_cluster::{Command, ShardRef, SlotRuns};
@@ -9,11 +11,15 @@ use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Port, Ring, Session};
 
+/// The delay between nodes that are near enough for epochs.
+pub(crate) const NEAR: Duration = Duration::from_micros(400);
+
 pub(crate) fn options(nodes: usize) -> Options {
     Options {
         nodes,
         shards: nodes as u64,
         has_remote_keys: false,
+        latency: NEAR,
         ..Options::draw(1).about_ports()
     }
 }
