@@ -38,7 +38,7 @@ pub(crate) fn stage(
         planted,
         ..options(nodes)
     };
-    assert_eq!(Ring::run(with_bug, &scene), wrong, "with {}", bug.name());
+    assert_eq!(Ring::run(with_bug, scene), wrong, "with {}", bug.name());
 }
 
 /// The words of all replies to commands that are separated by semicolons.
