@@ -65,6 +65,8 @@ const TIGHT_PERCENT: u64 = 75;
 const EXHAUSTED_PERCENT: u64 = 88;
 /// No process grows faster than this.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
+/// A process may take so much before the thread gets a busy core.
+const OUTRUN_BYTES: u64 = 250 * GROWTH_BYTES_PER_MS;
 
 /// The event loop's last report.
 #[derive(Clone, Copy, Default, Debug)]
@@ -185,6 +187,14 @@ pub(crate) fn choose_page_size(nodes_here: u32) {
         && std::env::var_os("MIMALLOC_ALLOW_THP").is_none()
     {
         allow_huge_pages(false);
+    }
+}
+
+/// Gives freed memory back before a step that may take all the headroom at once. Its large blocks cannot
+/// reuse that memory, and in a small process they grow faster than the allocator's thread looks.
+pub(crate) fn prepare_for_long_step(available: u64) {
+    if available.saturating_sub(usage::now().memory_bytes) < OUTRUN_BYTES {
+        collect(true);
     }
 }
 

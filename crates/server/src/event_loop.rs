@@ -64,6 +64,8 @@ pub struct Parts {
     pub mailbox: Mailbox,
     /// Told by the mailbox that there is mail.
     pub mail_wake: Arc<Notify>,
+    /// The memory that the process may have.
+    pub available_bytes: u64,
     /// Counters.
     pub metrics: Arc<Metrics>,
     /// For clients.
@@ -155,7 +157,7 @@ impl EventLoop {
     /// Starts listening, dialling and ticking.
     fn start(parts: Parts) -> io::Result<Rc<Self>> {
         let (node, effects) = (parts.started.node, parts.started.effects);
-        let steps = StepThreads::new(parts.sockets.threads, parts.mailbox);
+        let steps = StepThreads::new(parts.sockets.threads, parts.available_bytes, parts.mailbox);
         let sockets = Sockets::new(node, effects, parts.sockets, parts.metrics.sockets.clone())?;
         let wakeup = sockets.wakeup.clone();
 

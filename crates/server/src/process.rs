@@ -345,6 +345,7 @@ fn run_event_loop(
         mail,
         mailbox,
         mail_wake,
+        available_bytes: crate::memory::of_process(settings.nodes_here),
         metrics: shared.metrics.clone(),
         clients: ports.clients,
         replicas: ports.replicas,

@@ -11,6 +11,7 @@ use std::thread::Builder;
 
 use kvorum_node::LongStep;
 
+use crate::allocator::prepare_for_long_step;
 use crate::mail::{Mail, Mailbox};
 
 /// The threads of one node. Each starts when it is first needed.
@@ -22,16 +23,19 @@ pub(crate) struct StepThreads {
     /// At most one for each shard.
     waiting: VecDeque<Box<LongStep>>,
     mailbox: Mailbox,
+    /// The memory that the process may have.
+    available_bytes: u64,
 }
 
 impl StepThreads {
-    pub(crate) fn new(cores: u16, mailbox: Mailbox) -> Self {
+    pub(crate) fn new(cores: u16, available_bytes: u64, mailbox: Mailbox) -> Self {
         Self {
             threads: Vec::new(),
             threads_max: cores.into(),
             idle: Vec::new(),
             waiting: VecDeque::new(),
             mailbox,
+            available_bytes,
         }
     }
 
@@ -89,9 +93,12 @@ impl StepThreads {
         thread: Option<usize>,
         steps: impl IntoIterator<Item = Box<LongStep>> + Send + 'static,
     ) -> io::Result<()> {
-        let mailbox = self.mailbox.clone();
+        let (mailbox, available_bytes) = (self.mailbox.clone(), self.available_bytes);
         let run = move || {
             for mut step in steps {
+                if !step.is_parallel() {
+                    prepare_for_long_step(available_bytes);
+                }
                 step.run();
                 mailbox.send(Mail::LongStep(step, thread));
             }

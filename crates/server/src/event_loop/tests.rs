@@ -88,6 +88,7 @@ fn rig_in(dir: TempDir, (max_clients, threads): (u32, u16), segment_bytes: u32) 
         mail,
         mailbox,
         mail_wake,
+        available_bytes: u64::MAX,
         metrics,
         clients,
         replicas: any(),
