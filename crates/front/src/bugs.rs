@@ -29,6 +29,8 @@ kvorum_base::bugs! {
     CURRENT_SHARDS_UNCONFIRMED = "current-shards-unconfirmed",
     /// A long speculation does not compare the views from before its round.
     VIEWS_UNCOMPARED = "views-uncompared",
+    /// A link's poll that has found something is logged without its id.
+    POLL_LOSES_ID = "poll-loses-id",
     /// A pop over shards trusts its look, and does not prove the earlier queues empty.
     POP_SKIPS_QUEUES = "pop-skips-queues",
     /// A woken client that leaves its element does not pass the wake on.

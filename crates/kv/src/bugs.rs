@@ -23,6 +23,10 @@ kvorum_base::bugs! {
     WATCH_UNCONFIRMED = "watch-unconfirmed",
     /// A speculation does not confirm the slots whose keys it has listed or counted.
     LISTED_SLOTS_UNCHECKED = "listed-slots-unchecked",
+    /// A speculation does not confirm that the source of a poll is still missing.
+    POLLED_KEY_UNNOTED = "polled-key-unnoted",
+    /// A primary takes the source of a poll for missing although its slot has left.
+    POLL_IGNORES_OWNER = "poll-ignores-owner",
     /// A shared read uses a key that is lent.
     SHARED_READ_PASSES_LOCK = "shared-read-passes-lock",
     /// The home of an epoch runs its own parts although it does not serve their keys, or has lent them.

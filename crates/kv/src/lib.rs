@@ -67,6 +67,7 @@ pub use command::keys::object::{NO_LFU, asks_for_frequency, asks_for_usage};
 pub use command::keys::scan::{cursor_in, scan_within};
 pub use command::naming::named;
 pub use command::operation::Operation;
+pub use command::polls::Poll;
 pub use command::reach::{REFUSAL, finds_keys, is_about_all, meets_all_locks, names_all_keys};
 pub use command::rights::carried::without_rights;
 pub use command::scripting::script::{REDIS_VERSION, check_script, digest};

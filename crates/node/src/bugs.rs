@@ -29,6 +29,10 @@ kvorum_base::bugs! {
     DEPOSED_REDIRECTS = "deposed-redirects",
     /// A read overtakes a write that the same connection sent before.
     READ_OVERTAKES_WRITE = "read-overtakes-write",
+    /// A primary does not look again at the source of a poll after its round.
+    POLL_UNCONFIRMED = "poll-unconfirmed",
+    /// A read overtakes an earlier poll of its connection that has found something.
+    READ_OVERTAKES_POLL = "read-overtakes-poll",
     /// What is staged for a move is left out of snapshots.
     STAGING_NOT_IN_SNAPSHOT = "staging-not-in-snapshot",
     /// A follower answers a read from its state as it is.

@@ -120,9 +120,14 @@ pub trait Groups {
         None
     }
 
-    /// Whether a replica here, which may lag, serves this key and does not have it.
-    fn lacks(&self, _name: &[u8]) -> bool {
+    /// Whether a replica here, which may lag, has this key.
+    fn has(&self, _name: &[u8]) -> bool {
         false
+    }
+
+    /// Whether all shards here have the memory and the disk space for more data.
+    fn may_grow(&self) -> bool {
+        true
     }
 
     /// The median of the nodes' wall clocks, if a majority of them is known.

@@ -68,7 +68,7 @@ pub(crate) struct Client {
     pub(crate) orders_by_key: Option<bool>,
     /// Of a link: what the members of its unanswered bursts are counted as.
     pub(crate) bursts: BTreeMap<u32, Vec<Stamp>>,
-    /// Of a link: the ids of its waiters' unanswered tries, which a group may give back.
+    /// Of a link: the ids of its unanswered polls and tries of waiters, which a group may give back.
     pub(crate) tries: BTreeMap<u32, ReceiptId>,
     /// The names of the keys that it watches, with the version that each had.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,

@@ -9,8 +9,8 @@ use kvorum_base::name::name_of;
 use kvorum_base::slot::slot_of;
 use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::{
-    CrossSlot, Keys, ListenCommand, NodeCommand, Operation, Run, SearchCommand, Spec, keys_of,
-    slot_of_keys,
+    CrossSlot, Keys, ListenCommand, NodeCommand, Operation, Poll, Run, SearchCommand, Spec,
+    keys_of, slot_of_keys,
 };
 use kvorum_resp::{Args, SHARED_BYTES_MIN};
 
@@ -223,6 +223,13 @@ impl Front {
     pub(super) fn submit(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let origin = self.cx.clients[call.asked.conn].origin;
         let to = ReplyTo::new(call.asked, origin);
+        // The groups give a poll back if it finds something after its round.
+        if let Some(id) = call.receipt
+            && Poll::at_primary(call.spec, call.args).is_some()
+            && !self.cx.env.config.planted.has(bugs::POLL_LOSES_ID)
+        {
+            self.cx.clients[to.conn].tries.insert(to.seq, id);
+        }
         match self.cx.router.admit(&mut self.cx.clients, to, call, groups) {
             Admission::Taken => {}
             Admission::Answered(reply) => self

@@ -12,7 +12,7 @@
 //! - [`queue`], [`queues`]: the state; [`plan`]: what a queue sends next;
 //! - [`logged`]: bursts that go through a log; [`window`]: how many at a time; [`epochs`], [`homes`]: where;
 //! - [`reads`]: bursts of reads; [`versions`]: during an upgrade; [`split`]: the parts of a burst by shard;
-//! - [`speculation`]: scripts and transactions that may only read.
+//! - [`speculation`]: scripts, transactions and polls that may only read, and reads that combine shards.
 //!
 //! A cluster client's commands form no bursts. They share commits in the batch anyway, each needs its own
 //! redirect, and a burst would cost them about a tenth of their rate.
@@ -106,7 +106,7 @@ impl Pipelines {
             spec,
             args: args.into(),
             role,
-            prospect: Prospect::of(spec, args, role),
+            prospect: Prospect::of(call, role),
             learnt: None,
             has_messages,
             deadline_tick,
@@ -155,7 +155,7 @@ impl Pipelines {
             };
             let mut must_borrow = false;
             if queue.has_candidates {
-                if self.maybe_speculate(cx, id) {
+                if self.maybe_speculate(cx, id, groups) {
                     continue;
                 }
                 let own = &mut self.queues[id];

@@ -1,6 +1,6 @@
 //! What a queue sends next. Any plan keeps the order; a good one needs few commits.
 
-use kvorum_kv::burst::{Role, epoch, only_removes};
+use kvorum_kv::burst::{Role, epoch};
 use kvorum_kv::{may_be_long, names_all_keys};
 
 use super::queue::{Member, Queue};
@@ -164,16 +164,8 @@ fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix
                 + usize::from(spans) * STRETCHES_MAX;
             all.needs_values |= spans && !splits(member);
         }
-        let removes_nothing = || {
-            only_removes(member.spec)
-                && queue.conflicts == 0
-                && member.keys().all(|name| groups.lacks(name))
-        };
         all.len = at + 1;
-        all.needs_log = all.needs_log
-            || passes_message
-            || all.needs_values
-            || role != Role::Read && !removes_nothing();
+        all.needs_log = all.needs_log || passes_message || all.needs_values || role != Role::Read;
         all.finds_keys |= role == Role::Finding;
         all.has_long_reads |= role == Role::Read && may_be_long(member.spec, member.args.as_args());
         if all.stretches == 1 {

@@ -80,7 +80,7 @@ impl Queues {
             self.due.push_back(id);
             Box::new(Queue::new(version))
         });
-        queue.has_candidates |= matches!(member.prospect, Prospect::Candidate(_));
+        queue.has_candidates |= !matches!(member.prospect, Prospect::None | Prospect::Read);
         queue.members.push_back(member);
     }
 

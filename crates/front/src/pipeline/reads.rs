@@ -17,16 +17,12 @@
 //! The members before the first flagged one are answered, and the others are read again. That member is
 //! answered too if one shard has all of it, since it shows a later moment. After some conflicts in a row the
 //! reads go through the log.
-//!
-//! Caches often delete keys that are not there. If a node's replicas lack all keys of a DEL, the shards only
-//! count them. The reply 0 is then that of the DEL, and any other counts as a conflict.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use kvorum_kv::burst::{Answers, Builder, Flag, READS, Wish};
 use kvorum_kv::{Point, Rule, keys_of};
-use kvorum_resp::answer::Elements;
 use kvorum_resp::{ArgsBuf, Version};
 
 use super::queue::{Flight, Member};
@@ -407,12 +403,9 @@ impl Pipelines {
             .enumerate()
             .try_for_each(|(at, number)| {
                 let spots = reading.split.spots(number..number + 1);
-                let (removes, mut has_changed) = (members[0].spec.is_write(), false);
+                let mut has_changed = false;
                 for spot in spots {
-                    let (reply, flag) = reading.piece(*spot, at)?;
-                    if removes && Elements::new(reply).integer() != Some(0) {
-                        return Err(Halt::Conflict);
-                    }
+                    let (_, flag) = reading.piece(*spot, at)?;
                     has_changed |= is_checked && flag == Flag::Changed;
                 }
                 if has_changed && !is_whole(spots) {

@@ -15,6 +15,7 @@ mod events;
 pub(crate) mod keys;
 pub(crate) mod naming;
 pub(crate) mod operation;
+pub(crate) mod polls;
 pub(crate) mod reach;
 pub mod refused;
 pub mod rights;

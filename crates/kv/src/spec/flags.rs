@@ -142,6 +142,8 @@ bits! {
         NO_TOUCH,
         /// The command only removes its keys, and replies how many existed.
         ONLY_REMOVES,
+        /// The command changes nothing if its keys are missing, whatever a destination holds.
+        POLLS,
         /// The command may write a key of another database, whose full name is not among its arguments.
         HIDES_TARGET,
         /// A pure command that scripts may call: replicas of different releases reply alike.

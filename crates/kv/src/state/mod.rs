@@ -33,6 +33,8 @@ pub struct Derived {
     interpreter: Cell<Option<Box<Interpreter>>>,
     is_in_script: Cell<bool>,
     pub(crate) estimates: Estimates,
+    /// The keyspace in which polls that find nothing get their replies.
+    pub(crate) blank: Cell<Option<Box<Keyspace>>>,
 }
 
 #[derive(Default, Debug)]

@@ -2,11 +2,11 @@
 
 use kvorum_base::name::database_of;
 use kvorum_base::{Index, UnixMillis};
-use kvorum_front::{Front, LocalRead, Rejection, ReplyTo, put_slots};
+use kvorum_front::{Front, LocalRead, Origin, Rejection, ReplyTo, put_slots};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::{
-    Blocked, Headroom, Keyspace, LOOK, REFUSAL, Run, Spec, asks_for_usage, keys_of, pace_of,
+    Blocked, Headroom, Keyspace, LOOK, Poll, REFUSAL, Run, Spec, asks_for_usage, keys_of, pace_of,
 };
 use kvorum_raft::Raft;
 use kvorum_resp::Args;
@@ -149,9 +149,12 @@ impl Replica {
             state,
         };
         let (mut has_more, mut counted) = (false, clients.worked(keyspace));
-        let time = (env.now_tick, env.deadline_ticks());
+        let (time, mut returning) = ((env.now_tick, env.deadline_ticks()), Vec::new());
         let run = |(to, since_tick), spec: &'static Spec, args: Args<'_>, size: &mut Size| {
-            let (mut waits_since, is_served) = (None, state.slot_not_served(spec, args).is_none());
+            // A poll looks for itself whether its sources are served.
+            let is_served = state.slot_not_served(spec, args).is_none()
+                || spec.is_write() && spec.waits.is_none();
+            let mut waits_since = None;
             let is_early = is_clock_late
                 && spec.is_read()
                 && shows_ended(keyspace, (spec, args), now, since_tick, env);
@@ -179,7 +182,8 @@ impl Replica {
             } else if is_refusal || !is_served {
                 clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
-                answer_try(keyspace, (to, since_tick), (spec, args), clients);
+                waits_since = answer_write(keyspace, (to, since_tick), (spec, args), clients);
+                returning.extend(waits_since.map(|tick| (to.conn, tick)));
             } else if is_early {
                 waits_since = Some(since_tick);
             } else if asks_for_usage(spec) {
@@ -201,6 +205,11 @@ impl Replica {
         let is_left = (self.requests.reads).run_ready(state.applied(), keyspace, run);
         let spent = clients.spent(keyspace) - spent_before;
         shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
+        for (conn, since_tick) in returning {
+            let give_back =
+                |to, spec, args: Args<'_>| clients.front.give_back(to, spec, args, since_tick);
+            self.requests.reads.take_of(conn, give_back);
+        }
         // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
         shared.out.more_to_do |= is_left && has_more;
     }
@@ -229,21 +238,29 @@ impl Reading<'_> {
     }
 }
 
-/// Answers a blocking write that still finds nothing. If data has arrived, the write goes back to admission,
-/// since it must go through the log.
-fn answer_try(
+/// Answers a poll or a blocking write that still finds nothing. If data has arrived, the write goes back to
+/// admission, since it must go through the log. That of a cluster client stays instead, which is returned as
+/// for a read that waits: it must go back together with the later reads of its connection.
+fn answer_write(
     keyspace: &Keyspace,
     (to, since_tick): (ReplyTo, u64),
     (spec, args): (&'static Spec, Args<'_>),
     clients: &mut Clients,
-) {
-    let blocked = Blocked { spec, args };
-    if blocked.finds_nothing(keyspace) {
-        blocked.note_poll(keyspace);
-        clients.front.answer(to, |replies| replies.null_array());
-    } else {
-        clients.front.give_back(to, spec, args, since_tick);
+) -> Option<u64> {
+    let (front, blocked) = (&mut clients.front, Blocked { spec, args });
+    match Poll::at_primary(spec, args) {
+        Some(poll)
+            if poll.finds_nothing(keyspace) || keyspace.has_planted(bugs::POLL_UNCONFIRMED) =>
+        {
+            front.answer(to, |replies| poll.reply(keyspace, replies));
+        }
+        None if blocked.finds_nothing(keyspace) => front.answer(to, |replies| replies.null_array()),
+        _ if to.origin == Origin::Client && !keyspace.has_planted(bugs::READ_OVERTAKES_POLL) => {
+            return Some(since_tick);
+        }
+        _ => front.give_back(to, spec, args, since_tick),
     }
+    None
 }
 
 /// Whether something has expired that the logged clock is late to show.

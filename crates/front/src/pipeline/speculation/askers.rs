@@ -16,8 +16,8 @@ use kvorum_base::{Reader, Slot};
 use kvorum_kv::burst::{self, Answers, Role};
 use kvorum_kv::command::table;
 use kvorum_kv::speculation::{CONFIRM, Replica, Requests, is_candidate, is_plain_read};
-use kvorum_kv::{Spec, keys_of, slot_of_keys};
-use kvorum_resp::{Args, ArgsBuf};
+use kvorum_kv::{Poll, Spec, keys_of, slot_of_keys};
+use kvorum_resp::ArgsBuf;
 
 use super::long::LongSpeculation;
 use super::writers::{Fingerprint, fingerprint};
@@ -26,6 +26,7 @@ use crate::backend::local::Groups;
 use crate::context::Context;
 use crate::event::PortMode;
 use crate::limits::BURST_COST_MAX;
+use crate::merge::merge_of;
 use crate::outcome::Outcome;
 use crate::pipeline::queue::{Flight, Member};
 use crate::pipeline::queues::QueueId;
@@ -51,6 +52,10 @@ pub(crate) enum Prospect {
     None,
     /// It is a plain read, which may go along.
     Read,
+    /// It is a plain read that does not split by key. If its keys lie in several shards, it is a candidate.
+    Combining,
+    /// It is a candidate, unless a replica here has one of its sources.
+    Poll,
     Candidate(Fingerprint),
 }
 
@@ -64,11 +69,15 @@ pub(super) struct GivenUp {
 
 impl Prospect {
     #[inline]
-    pub(crate) fn of(spec: &Spec, args: Args<'_>, role: Option<Role>) -> Self {
+    pub(crate) fn of(call: &Call<'_>, role: Option<Role>) -> Self {
+        let Call { spec, args, .. } = *call;
+        let combines = || merge_of(spec).is_none() && keys_of(spec, args).nth(1).is_some();
         match role {
+            Some(Role::Write) if Poll::of(spec, args).is_some() => Self::Poll,
             Some(Role::Write) => Self::None,
+            _ if args.len() > 2 && is_plain_read(spec) && combines() => Self::Combining,
             Some(Role::Read) if is_plain_read(spec) => Self::Read,
-            _ if is_candidate(spec, args) => Self::Candidate(fingerprint(spec, args)),
+            _ if is_candidate(spec, args) => Self::Candidate(fingerprint(call)),
             _ => Self::None,
         }
     }
@@ -105,18 +114,25 @@ pub(super) fn read_ending(Answers { replies, versions }: Answers<'_>) -> Ending 
 
 impl Pipelines {
     /// Makes a speculation the next flight of a queue, if that is worth a try. Returns whether it did.
-    pub(in super::super) fn maybe_speculate(&mut self, cx: &Context, id: QueueId) -> bool {
-        let queue = &self.queues[id];
+    pub(in super::super) fn maybe_speculate(
+        &mut self,
+        cx: &Context,
+        id: QueueId,
+        groups: &dyn Groups,
+    ) -> bool {
+        let queue = &mut self.queues[id];
         if cx.env.is_upgrading {
             return false;
         }
         let (mut count, mut cost, mut admitted) = (0, 0, Vec::new());
-        for member in queue.members.iter().take(queue.window) {
+        let (is_lone, leads_apart) = (queue.members.len() == 1, queue.members[0].role.is_none());
+        for member in queue.members.iter_mut().take(queue.window) {
             cost += member.cost();
-            let is_apart = member.role.is_none() || queue.members[0].role.is_none();
+            let is_apart = member.role.is_none() || leads_apart;
+            member.settle_prospect(is_lone, cx, groups);
             let may_join = match member.prospect {
                 _ if count > 0 && (cost > BURST_COST_MAX || is_apart) => break,
-                Prospect::None => false,
+                Prospect::None | Prospect::Poll | Prospect::Combining => false,
                 Prospect::Read => true,
                 Prospect::Candidate(script) if admitted.contains(&script) => true,
                 Prospect::Candidate(script) => {
@@ -139,7 +155,7 @@ impl Pipelines {
             has_one_shard: false,
             may_move: true,
             seed: self.speculations.next_seed(cx),
-            reply_room: None,
+            ..Requests::default()
         };
         let flight = (queue.members[0].asked, self.flight_deadline(cx, id));
         self.speculations.begin(Asker::Queue(id), flight, requests);
@@ -160,7 +176,7 @@ impl Pipelines {
             has_one_shard: false,
             may_move: false,
             seed: self.speculations.next_seed(cx),
-            reply_room: None,
+            ..Requests::default()
         };
         let flight = (call.asked, call.deadline_tick);
         self.speculations
@@ -182,7 +198,7 @@ impl Pipelines {
         {
             return false;
         }
-        let script = fingerprint(spec, args);
+        let script = fingerprint(call);
         if !self.speculations.writers.admits(script) || cx.clients.go_alone(call).is_err() {
             return false;
         }
@@ -194,7 +210,7 @@ impl Pipelines {
             has_one_shard: true,
             may_move: false,
             seed: self.speculations.next_seed(cx),
-            reply_room: None,
+            ..Requests::default()
         };
         let flight = (call.asked, call.deadline_tick);
         (self.speculations).begin(Asker::ClusterClient(script), flight, requests);
@@ -341,6 +357,31 @@ impl Pipelines {
 }
 
 impl Member {
+    /// Decides on a prospect that depends on where the keys are. A lone poll of one shard is left to its
+    /// primary, which knows without a try whether it finds something.
+    fn settle_prospect(&mut self, is_lone: bool, cx: &Context, groups: &dyn Groups) {
+        let spans = |names: &mut dyn Iterator<Item = &[u8]>| {
+            let mut shards = names.map(|name| shard_of(cx, name, groups));
+            let first = shards.next();
+            shards.any(|shard| Some(shard) != first)
+        };
+        let is_worth_a_try = |poll: Poll<'_>| {
+            (!is_lone || spans(&mut poll.sources())) && !poll.sources().any(|name| groups.has(name))
+        };
+        let candidate = || Prospect::Candidate(fingerprint(&self.call()));
+        self.prospect = match self.prospect {
+            Prospect::Combining if spans(&mut self.keys()) => candidate(),
+            Prospect::Combining if self.role.is_some() => Prospect::Read,
+            Prospect::Poll
+                if Poll::of(self.spec, self.args.as_args()).is_some_and(is_worth_a_try) =>
+            {
+                candidate()
+            }
+            Prospect::Combining | Prospect::Poll => Prospect::None,
+            settled => settled,
+        };
+    }
+
     /// Forgets the learnt keys if the shard of the first key has them all. Returns whether any are left.
     pub(crate) fn must_borrow(&mut self, cx: &Context, groups: &dyn Groups) -> bool {
         let Some(learnt) = self.learnt.take() else {

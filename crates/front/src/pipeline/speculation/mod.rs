@@ -1,4 +1,5 @@
-//! Scripts, functions and transactions that turn out to only read: no entry, and no lock.
+//! Scripts, functions, transactions and [polls](kvorum_kv::Poll) that turn out to only read, and reads that
+//! combine the keys of several shards: no entry, and no lock.
 //!
 //! A node *speculates* that such a request writes nothing:
 //!
@@ -191,7 +192,7 @@ impl Speculations {
             self.shared.is_closed(),
             "a run could join a round that has begun"
         );
-        let patience = groups.prepare_speculations();
+        let (patience, may_grow) = (groups.prepare_speculations(), groups.may_grow());
         while self.has_work()
             && let Some(number) = self.due.pop_front()
         {
@@ -199,6 +200,7 @@ impl Speculations {
                 continue;
             };
             one.requests.reply_room = Some(cx.clients.reply_room());
+            one.requests.may_grow = may_grow;
             let room = GATHERED_BYTES_MAX.min(cx.clients.room_for_large_reads());
             if self.bytes >= room || cx.env.has_passed(one.deadline_tick) {
                 self.end(number, Err(GivenUp::default()));

@@ -6,18 +6,18 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::crc::crc32c;
+use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_kv::command::table;
-use kvorum_kv::{Keys, Spec, Transaction, keys_of, without_rights};
-use kvorum_resp::Args;
+use kvorum_kv::{Keys, Transaction, keys_of, without_rights};
 
 use crate::limits::{WRITER_SKIPS_MAX, WRITERS_MAX};
+use crate::request::Call;
 
 /// The number of strikes from which on a script is skipped.
 const STRIKES_TO_SKIP: u8 = 3;
 
-/// Stands for a script or a function; for a transaction without one, for its first key. Two may have the
-/// same, which costs only time.
+/// Stands for a script or a function. Without one it stands for a connection's kind of poll, whose keys may
+/// never repeat, or else for the first key. Two may have the same, which costs only time.
 pub(super) type Fingerprint = u32;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -32,19 +32,23 @@ pub(super) struct Writers {
     records: BTreeMap<Fingerprint, Record>,
 }
 
-pub(super) fn fingerprint(spec: &Spec, args: Args<'_>) -> Fingerprint {
-    let is_script =
-        |words: &Args<'_>| table::of_request(*words).is_some_and(|one| one.script.is_some());
-    let script = match spec.keys {
-        Keys::Transaction => {
-            (Transaction::parse(args).ok()).and_then(|all| all.commands().find(is_script))
-        }
-        _ => Some(args),
+pub(super) fn fingerprint(call: &Call<'_>) -> Fingerprint {
+    let Call { spec, args, .. } = *call;
+    let commands: Vec<_> = match spec.keys {
+        Keys::Transaction => (Transaction::parse(args)
+            .iter()
+            .flat_map(Transaction::commands))
+        .filter_map(|words| Some((table::of_request(words)?, words)))
+        .collect(),
+        _ => vec![(spec, args)],
     };
-    crc32c(match script {
-        Some(words) => without_rights(words.get(1)),
-        None => keys_of(spec, args).next().unwrap_or_default(),
-    })
+    if let Some((_, words)) = commands.iter().find(|(spec, _)| spec.script.is_some()) {
+        return crc32c(without_rights(words.get(1)));
+    }
+    match commands.iter().find(|(spec, _)| spec.is_write()) {
+        Some((poll, _)) => crc32c_from(call.asked.conn.index, poll.name.as_bytes()),
+        None => crc32c(keys_of(spec, args).next().unwrap_or_default()),
+    }
 }
 
 impl Record {

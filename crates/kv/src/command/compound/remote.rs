@@ -68,7 +68,7 @@ fn encoded(spec: &Spec, args: Args<'_>) -> Vec<u8> {
 }
 
 /// Each key of a command, with the arguments of the same command for that key alone.
-fn by_key<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = (&'a [u8], ArgsBuf)> {
+pub(super) fn by_key<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = (&'a [u8], ArgsBuf)> {
     let keys = keys_of_applied(spec, args);
     let count = keys.clone().count();
     let is_counted = matches!(spec.keys, Keys::Counted { .. });

@@ -41,6 +41,7 @@ pub(super) const SPECS: &[Spec] = &[
         .split(Split::Each(Merge::Sum))
         .traits(Traits::ONLY_DEL_EVENT)
         .traits(Traits::ONLY_REMOVES)
+        .traits(Traits::POLLS)
         .docs(Group::Generic, "1.0.0")
         .summary("Removes keys.")
         .complexity("O(N) in the number of keys"),
@@ -51,6 +52,7 @@ pub(super) const SPECS: &[Spec] = &[
         .tips(SUM)
         .split(Split::Each(Merge::Sum))
         .traits(Traits::ONLY_REMOVES)
+        .traits(Traits::POLLS)
         .docs(Group::Generic, "4.0.0")
         .summary("Removes keys, as DEL does.")
         .complexity("O(N) in the number of keys"),

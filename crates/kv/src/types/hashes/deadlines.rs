@@ -12,7 +12,7 @@ use super::request::{Change, Expire, only_fields};
 use super::{GROWS, PER_FIELD, RANDOM, TELLS};
 use crate::encode::{Encoder, Ends, as_it_is};
 use crate::refusal::Refusal;
-use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec};
+use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec, Traits};
 use crate::types::collections::{find_member, look, settle};
 use crate::types::deadlines::{ABSENT, ENDLESS, Unit, conditions};
 use crate::types::strings::{READ_WRITE, lifetime};
@@ -79,6 +79,7 @@ pub(super) const SPECS: &[Spec] = &[
     .docs(Group::Hash, "8.0.0")
     .summary("Gives fields their values and says when they end."),
     on_fields(Spec::verbatim::<HGETDEL>("hgetdel", -5, apply_hgetdel))
+        .traits(Traits::POLLS)
         .keys(ONE_KEY, &["RW", "access", "delete"])
         .clock(Clock::Unused)
         .event(Event::Own)

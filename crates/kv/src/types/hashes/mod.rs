@@ -13,7 +13,7 @@ use kvorum_resp::{Args, Replies};
 use crate::decimal::Decimal;
 use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{NAN_OR_INFINITY, NOT_A_FLOAT, OVERFLOW, Refusal, fixed, wrong_arity};
-use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec};
+use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec, Traits};
 use crate::types::collections::{find_member, integer, look, scan, settle, take_out, tell_random};
 use crate::types::strings::READ_WRITE;
 
@@ -72,6 +72,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::Hash, "2.0.0")
         .summary("Gives a field of a hash its value if it has none."),
     Spec::verbatim::<HDEL>("hdel", -3, apply_hdel)
+        .traits(Traits::POLLS)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)

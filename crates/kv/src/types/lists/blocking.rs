@@ -11,7 +11,7 @@ use super::moving::{self, encode_move, is_tail, resolve_lmpop};
 use super::{TAIL, TAKES, pop};
 use crate::encode::Encoder;
 use crate::refusal::Refusal;
-use crate::spec::{Apply, Clock, Event, Flags, Group, Keys, Spec, Split, TWO_KEYS};
+use crate::spec::{Apply, Clock, Event, Flags, Group, Keys, Spec, Split, TWO_KEYS, Traits};
 use crate::types::collections::settle;
 use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout, resolve_pop};
 
@@ -35,6 +35,7 @@ pub(super) const SPECS: &[Spec] = &[
         .event(Event::Named("rpop"))
         .summary("Takes the last element out of the first list that has any, or waits for one."),
     Spec::write(0, "blmove", 6, resolve_blmove, moving::apply_lmove)
+        .traits(Traits::POLLS)
         .waits(TIMEOUT_LAST)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
@@ -43,6 +44,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::List, "6.2.0")
         .summary("Moves an element from an end of a list to that of another, or waits for one."),
     Spec::write(0, "brpoplpush", 4, resolve_brpoplpush, moving::apply_lmove)
+        .traits(Traits::POLLS)
         .waits(TIMEOUT_LAST)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
@@ -52,6 +54,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::List, "2.2.0")
         .summary("Moves the last element of a list to the front of another, or waits for one."),
     Spec::write(0, "blmpop", -5, resolve_blmpop, moving::apply_lmpop)
+        .traits(Traits::POLLS)
         .waits(TIMEOUT_FIRST)
         .flags(Flags::MOVABLEKEYS)
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
@@ -62,6 +65,7 @@ pub(super) const SPECS: &[Spec] = &[
 
 const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
     Spec::write(OPERATION, name, -3, resolve_pop::<OPERATION>, apply)
+        .traits(Traits::POLLS)
         .waits(TIMEOUT_LAST)
         .keys(KEYS_AND_TIME, TAKES)
         .clock(Clock::Unused)

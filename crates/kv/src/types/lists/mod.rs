@@ -9,7 +9,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
-use crate::spec::{Apply, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{Apply, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec, Traits};
 use crate::types::collections::{amount, as_most, at_least, integer, look, settle, signed};
 
 pub(super) use description::TYPE;
@@ -73,6 +73,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::List, "2.2.0")
         .summary("Puts elements behind the last of a list that is there."),
     Spec::write(LPOP, "lpop", -2, resolve_lpop, apply_pop::<false>)
+        .traits(Traits::POLLS)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
         .clock(Clock::Unused)
@@ -81,6 +82,7 @@ const SPECS: &[Spec] = &[
         .summary("Takes the first elements out of a list and tells them.")
         .complexity("O(N) in the number of elements told"),
     Spec::write(RPOP, "rpop", -2, resolve_rpop, apply_pop::<TAIL>)
+        .traits(Traits::POLLS)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
         .clock(Clock::Unused)
@@ -96,12 +98,14 @@ const SPECS: &[Spec] = &[
         .summary("Puts another element in the place of one.")
         .complexity("O(log N) in the length of the list"),
     Spec::write(LTRIM, "ltrim", 4, resolve_ltrim, apply_ltrim)
+        .traits(Traits::POLLS)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
         .summary("Leaves only a part of a list.")
         .complexity("O(log N) in the length of the list; memory is freed later"),
     Spec::write(LREM, "lrem", 4, resolve_lrem, apply_lrem)
+        .traits(Traits::POLLS)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
         .cost(|_| Cost::Search)

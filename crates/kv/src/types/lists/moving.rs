@@ -19,6 +19,7 @@ const COUNT: Refusal = fixed("ERR count should be greater than 0");
 
 pub(super) const SPECS: &[Spec] = &[
     Spec::write(LMOVE, "lmove", 5, resolve_lmove, apply_lmove)
+        .traits(Traits::POLLS)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
@@ -29,6 +30,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::List, "6.2.0")
         .summary("Moves an element from an end of a list to that of another."),
     Spec::write(0, "rpoplpush", 3, resolve_rpoplpush, apply_lmove)
+        .traits(Traits::POLLS)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
@@ -36,6 +38,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::List, "1.2.0")
         .summary("Moves the last element of a list to the front of another."),
     Spec::write(LMPOP, "lmpop", -4, resolve_lmpop, apply_lmpop)
+        .traits(Traits::POLLS)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TAKES)
         .clock(Clock::Unused)

@@ -68,6 +68,7 @@ const SPECS: &[Spec] = &[
         .summary("Puts members into a set.")
         .complexity(PER_MEMBER),
     Spec::verbatim::<SREM>("srem", -3, apply_srem)
+        .traits(Traits::POLLS)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
@@ -75,6 +76,7 @@ const SPECS: &[Spec] = &[
         .summary("Takes members out of a set.")
         .complexity(PER_MEMBER),
     Spec::write(SPOP, "spop", -2, resolve_counted_pop::<SPOP>, apply_spop)
+        .traits(Traits::POLLS)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "delete"])
         .tips(RANDOM)
@@ -84,6 +86,7 @@ const SPECS: &[Spec] = &[
         .summary("Takes random members out of a set and tells them.")
         .complexity("O(N) in the number of members told"),
     Spec::verbatim::<SMOVE>("smove", 4, apply_smove)
+        .traits(Traits::POLLS)
         .flags(Flags::FAST)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(&["RW", "access", "delete"])

@@ -8,7 +8,7 @@ use kvorum_resp::{Args, Replies};
 use super::{MAX, TAKES, apply_zmpop, pop, resolve_zmpop};
 use crate::encode::Encoder;
 use crate::refusal::Refusal;
-use crate::spec::{Apply, Clock, Event, Flags, Group, Spec, Split};
+use crate::spec::{Apply, Clock, Event, Flags, Group, Spec, Split, Traits};
 use crate::types::collections::settle;
 use crate::types::lists::{KEYS_AND_TIME, TIME_AND_COUNTED_KEYS};
 use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout, resolve_pop};
@@ -30,6 +30,7 @@ pub(super) const SPECS: &[Spec] = &[
              waits for one.",
         ),
     Spec::write(0, "bzmpop", -5, resolve_bzmpop, apply_zmpop)
+        .traits(Traits::POLLS)
         .waits(TIMEOUT_FIRST)
         .flags(Flags::MOVABLEKEYS)
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
@@ -43,6 +44,7 @@ pub(super) const SPECS: &[Spec] = &[
 
 const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
     Spec::write(OPERATION, name, -3, resolve_pop::<OPERATION>, apply)
+        .traits(Traits::POLLS)
         .waits(TIMEOUT_LAST)
         .flags(Flags::FAST)
         .keys(KEYS_AND_TIME, TAKES)

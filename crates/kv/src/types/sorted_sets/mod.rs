@@ -7,7 +7,9 @@ use kvorum_resp::{Args, Keyword, Replies};
 
 use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed, wrong_arity};
-use crate::spec::{Apply, COUNTED_KEYS, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec, Split};
+use crate::spec::{
+    Apply, COUNTED_KEYS, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec, Split, Traits,
+};
 use crate::types::collections::{
     TOO_MUCH_REMOVED, amount, look, may_take_out, pops_from, resolve_counted_pop, scan, settle,
     take_out, tell_random,
@@ -68,6 +70,7 @@ const SPECS: &[Spec] = &[
         .summary("Adds to the score of a member.")
         .complexity(LOGARITHMIC),
     Spec::verbatim::<ZREM>("zrem", -3, apply_zrem)
+        .traits(Traits::POLLS)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
@@ -79,6 +82,7 @@ const SPECS: &[Spec] = &[
     popping::<ZPOPMAX>("zpopmax", apply_pop::<MAX>)
         .summary("Takes out the members of the highest scores and tells them."),
     Spec::write(ZMPOP, "zmpop", -4, resolve_zmpop, apply_zmpop)
+        .traits(Traits::POLLS)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TAKES)
         .clock(Clock::Unused)
@@ -141,6 +145,7 @@ const SPECS: &[Spec] = &[
 
 const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
     Spec::write(OPERATION, name, -2, resolve_counted_pop::<OPERATION>, apply)
+        .traits(Traits::POLLS)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
         .clock(Clock::Unused)

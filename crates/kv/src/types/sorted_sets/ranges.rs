@@ -129,6 +129,7 @@ const fn range_read(operation: u16, name: &'static str, read: Read) -> Spec {
 const fn removal<const OPERATION: u16, const BY: u8>(name: &'static str) -> Spec {
     let apply = apply_removal::<BY>;
     Spec::write(OPERATION, name, 4, resolve::<OPERATION, BY>, apply)
+        .traits(Traits::POLLS)
         .keys(ONE_KEY, &["RW", "delete"])
         .complexity(REMOVED)
         .clock(Clock::Unused)

@@ -103,6 +103,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::String, "6.2.0")
         .summary("Tells a key's string and changes when the key ends."),
     Spec::verbatim::<GETDEL>("getdel", 2, apply_getdel)
+        .traits(Traits::POLLS)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "delete"])
         .clock(Clock::Unused)

@@ -11,7 +11,7 @@ use kvorum_front::{
 };
 use kvorum_kv::burst::epoch;
 use kvorum_kv::ranges::NOT_IN_RANGES;
-use kvorum_kv::{Blocked, Keys, Operation, asks_for_usage, burst, keys_of, standby};
+use kvorum_kv::{Blocked, Keys, Operation, Poll, asks_for_usage, burst, keys_of, standby};
 
 use super::large::CommandLimits;
 use super::questions::{log_question, refusal_of_id};
@@ -37,6 +37,23 @@ pub(super) const NO_PRIMARY_YET: Admission = Admission::Later(
 pub(super) fn last_write(order: Option<&Order>, group: GroupId) -> BatchNumber {
     let found = order.and_then(|order| order.writes.iter().find(|(to, _)| *to == group));
     found.map_or(0, |(_, batch)| *batch)
+}
+
+/// Whether a write would find nothing now. A majority confirms that as for a read, so it needs no entry. A poll
+/// that was held may have been given back for finding something, and does not look again.
+#[inline]
+fn finds_nothing(group: &Replica, request: &Request<'_>, way: Way) -> bool {
+    let Operation { spec, args, .. } = *request.operation;
+    if request.waits {
+        let keys = group.keys().filter(|_| way != Way::Gathering);
+        return keys.is_some_and(|keys| Blocked { spec, args }.finds_nothing(keys));
+    }
+    Poll::at_primary(spec, args).is_some_and(|poll| {
+        request.operation.session.is_none()
+            && request.home.is_none()
+            && !request.was_held
+            && group.keys().is_some_and(|keys| poll.finds_nothing(keys))
+    })
 }
 
 impl Store {
@@ -272,11 +289,9 @@ impl Store {
             self.shared.out.counters.count_request(is_write);
         }
         let group = &self.groups[at];
-        // Many blocking commands find nothing. A majority confirms that as for a read, so they need no entry.
-        let waits_in = group.keys().filter(|_| request.waits && is_write);
-        let only_looks = waits_in.is_some_and(|keys| Blocked { spec, args }.finds_nothing(keys));
+        let only_looks = is_write && finds_nothing(group, request, way);
         let to = ReplyTo { slot, ..request.to };
-        if way == Way::Gathering {
+        if way == Way::Gathering && !only_looks {
             let mut command = Vec::with_capacity(2 * args.len() + args.payload_bytes());
             let limits = CommandLimits {
                 bytes_max: self.command_bytes_max,

@@ -56,11 +56,13 @@ impl Groups for Store {
         kvorum_kv::burst::versions(self.groups.by_slot(slot)?.keys()?, names)
     }
 
-    fn lacks(&self, name: &[u8]) -> bool {
+    fn has(&self, name: &[u8]) -> bool {
         let group = self.groups.by_slot(self.slot_of_key(name));
-        group.and_then(Replica::keys).is_some_and(|keyspace| {
-            keyspace.serves(name) && keyspace.found(keyspace.locate(name)).is_none()
-        })
+        (group.and_then(Replica::keys)).is_some_and(|keyspace| keyspace.is_stored(name))
+    }
+
+    fn may_grow(&self) -> bool {
+        !self.groups.iter().any(|group| self.cannot_grow(group))
     }
 
     fn cluster_time(&self) -> Option<UnixMillis> {

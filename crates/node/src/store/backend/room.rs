@@ -125,7 +125,7 @@ impl Store {
     }
 
     /// Whether apply would refuse a script that adds data, for lack of disk or memory.
-    fn cannot_grow(&self, group: &Replica) -> bool {
+    pub(super) fn cannot_grow(&self, group: &Replica) -> bool {
         self.env.must_not_grow(&group.raft, &self.shared.peers)
             || self.memory_is_full(group) && group.evictor.room().is_none()
     }

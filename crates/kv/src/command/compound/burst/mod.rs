@@ -270,9 +270,9 @@ pub fn has_text(spec: &Spec) -> bool {
     spec.script == Some(Script::Text)
 }
 
-/// Whether a command only removes its keys. In a burst of reads it counts them instead.
-#[must_use]
-pub fn only_removes(spec: &Spec) -> bool {
+/// Whether a command only removes its keys. Front ends before 0.6.0 put it into bursts of reads, where it
+/// counts them instead.
+fn only_removes(spec: &Spec) -> bool {
     spec.has(Traits::ONLY_REMOVES)
 }
 

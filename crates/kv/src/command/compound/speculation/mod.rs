@@ -1,4 +1,4 @@
-//! Runs scripts, functions and transactions over several shards without the log, as long as they only read.
+//! Runs requests over several shards without the log, as long as they only read.
 //!
 //! The request runs in a [blank](Keyspace::blank) keyspace, which has its interpreter and its guard. Each
 //! command goes to the [`Replica`] in this process that serves its keys, or gets a reply that was
@@ -6,11 +6,13 @@
 //! has read, and the front end confirms that (`crates/front/src/pipeline/speculation/mod.rs`).
 //!
 //! - [`reader`]: where each command runs; [`all_keys`]: SCAN, KEYS, DBSIZE and RANDOMKEY;
+//! - [`spanning`]: commands with keys of several shards;
 //! - [`read_set`]: what a run has read, and whether that still holds.
 
 mod all_keys;
 mod read_set;
 mod reader;
+mod spanning;
 
 use std::collections::BTreeSet;
 
@@ -21,15 +23,15 @@ use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version, replay};
 
 use crate::command::compound::transaction::{Part, Transaction};
 use crate::command::keys::object::asks_for_usage;
+use crate::command::keys_of;
 use crate::command::operation::Operation;
 use crate::command::reach::finds_keys;
 use crate::command::scripting::{functions, scripts};
-use crate::command::{keys_of, table};
 use crate::limits::{
     BURST_REPLY_BYTES, LEARNT_BYTES_MAX, SPECULATED_REPLY_COPIES, TRANSACTION_COMMANDS_MAX,
     WORK_UNITS_PER_TURN,
 };
-use crate::spec::{Flags, Group, Keys, NodeCommand, Script, Spec};
+use crate::spec::{Flags, Group, Keys, NodeCommand, Script, Spec, Traits};
 use crate::state::Keyspace;
 
 pub(crate) use read_set::Times;
@@ -81,6 +83,8 @@ pub struct Requests {
     pub seed: u64,
     /// The free memory for replies, if it is limited.
     pub reply_room: Option<usize>,
+    /// No shard here refuses commands that add data.
+    pub may_grow: bool,
 }
 
 /// Why a run has no reply to a request.
@@ -113,7 +117,9 @@ pub struct Run {
 pub fn is_candidate(spec: &Spec, args: Args<'_>) -> bool {
     match spec.keys {
         Keys::Transaction => Transaction::parse(args).is_ok_and(|one| may_only_read(&one)),
-        _ => matches!(spec.script, Some(Script::Text | Script::Function)),
+        _ => {
+            matches!(spec.script, Some(Script::Text | Script::Function)) || spec.has(Traits::POLLS)
+        }
     }
 }
 
@@ -267,11 +273,9 @@ impl Reader<'_> {
     }
 
     fn answer_transaction(&self, transaction: &Transaction<'_>, replies: &mut Replies<'_>) {
-        let spec = table::lookup(b"kvorum.versions").expect("a command of the table");
         let mut is_untouched = true;
         for (name, version) in &transaction.versions {
-            let words: ArgsBuf = [spec.name.as_bytes(), name].iter().collect();
-            let reply = self.reply_to(spec, words.as_args(), Version::Resp2);
+            let reply = self.ask(&[b"kvorum.versions", name]);
             let mut elements = Elements::new(&reply);
             is_untouched &= elements.array().and_then(|_| elements.integer()) == Some(*version);
         }

@@ -8,18 +8,19 @@ use std::cell::{Cell, RefCell};
 
 use kvorum_base::{Slot, UnixMillis};
 use kvorum_keyspace::{Limit, Pace, TakenBack, Terms};
-use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version};
 
 use super::read_set::is_locked;
 use super::{Fetch, Fetched, ReadSet, Replica, Replicas, Requests, Stop, Times, all_keys};
 use crate::bugs;
 use crate::command::compound::burst::Role;
+use crate::command::polls::Poll;
 use crate::command::reach::finds_keys;
-use crate::command::{cost, keys_of, read_contained};
+use crate::command::{cost, keys_of, read_contained, table};
 use crate::limits::{FETCHED_BYTES_MAX, PLACE_UNITS, READ_SET_BYTES_MAX, UNITS_AFTER_MISS_MAX};
-use crate::spec::{Group, Keys, Merge, Script, Spec, Split};
+use crate::spec::{Flags, Group, Keys, Script, Spec, Split};
 use crate::state::Keyspace;
+use crate::types::streams;
 
 /// What a noted key or a word of a fetch counts for beside its bytes.
 const NOTED_WORD_BYTES: usize = 32;
@@ -149,6 +150,12 @@ impl<'a> Reader<'a> {
                 _ => self.give_up(replies),
             };
         };
+        if let Some(poll) = Poll::of(spec, args)
+            && self.may_poll(spec, args)
+            && poll.sources().all(|name| self.lacks(spec, name))
+        {
+            return poll.reply(self.blank, replies);
+        }
         if spec.is_write() {
             self.reads.borrow_mut().written = keys_of(spec, args).collect();
         }
@@ -182,6 +189,13 @@ impl<'a> Reader<'a> {
             _ if keys_of(spec, args).all(|name| self.replica_for(spec, name).is_some()) => {
                 self.read_copies(spec, args, replies);
             }
+            _ if !self.has_one_shard() && self.has_many_slots(spec, args) => match spec.split {
+                Some(Split::Streams) if streams::reads_apart(args.skip(1)) => {
+                    self.read_streams((spec, args), version, replies);
+                }
+                Some(Split::Streams) => self.give_up(replies),
+                _ => self.read_copies(spec, args, replies),
+            },
             _ if spec.tells_time() && self.is_better_at_primary(first) => {
                 self.stop(Stop::NeedsPrimary);
                 cost::void(replies);
@@ -194,6 +208,33 @@ impl<'a> Reader<'a> {
                 read_contained(spec, args, self.blank, replies);
             }
         }
+    }
+
+    /// Whether the log would let a poll run: it may refuse one for memory, or for a cluster client's
+    /// destination in another shard.
+    fn may_poll(&self, spec: &Spec, args: Args<'_>) -> bool {
+        let is_here = |name| self.replica_for(spec, name).is_some();
+        (self.requests.may_grow || !spec.flags.has(Flags::DENYOOM))
+            && (!self.has_one_shard() || keys_of(spec, args).all(is_here))
+    }
+
+    /// Whether the source of a poll is missing. The run then rests on that. A write counts no miss.
+    fn lacks(&self, spec: &Spec, name: &[u8]) -> bool {
+        let here = self.replica_for(spec, name);
+        let Some(at @ (Replica { keyspace, .. }, _)) = here.filter(|_| self.fetched.is_empty())
+        else {
+            return self.ask(&[b"EXISTS", name]) == b":0\r\n";
+        };
+        if !self.blank.has_planted(bugs::POLLED_KEY_UNNOTED) {
+            self.note_keys(at, [name].into_iter());
+        }
+        keyspace.found(keyspace.locate(name)).is_none()
+    }
+
+    fn has_many_slots(&self, spec: &Spec, args: Args<'_>) -> bool {
+        let mut slots = keys_of(spec, args).map(|name| self.replicas.slot_of(name));
+        let first = slots.next();
+        slots.any(|slot| Some(slot) != first)
     }
 
     /// Each run draws the same members: one may name a remote key, whose reply the next run must use.
@@ -228,6 +269,13 @@ impl<'a> Reader<'a> {
         out.to_vec()
     }
 
+    /// The reply to a read that the run needs for itself.
+    pub(super) fn ask(&self, words: &[&[u8]]) -> Vec<u8> {
+        let words: ArgsBuf = words.iter().collect();
+        let spec = table::of_request(words.as_args()).expect("a command of the table");
+        self.reply_to(spec, words.as_args(), Version::Resp2)
+    }
+
     /// The replica here that serves a slot, if the requests may use it.
     pub(super) fn replica_at(&self, slot: Slot) -> Option<Replica<'a>> {
         self.replicas.at(slot).filter(|replica| {
@@ -241,7 +289,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The replica here that can answer a command about a key now, and the key's slot.
-    fn replica_for(&self, spec: &Spec, name: &[u8]) -> Option<(Replica<'a>, Slot)> {
+    pub(super) fn replica_for(&self, spec: &Spec, name: &[u8]) -> Option<(Replica<'a>, Slot)> {
         let slot = self.replicas.slot_of(name);
         let replica = self.replica_at(slot).filter(|replica| {
             !replica.is_away
@@ -314,7 +362,11 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn note_keys<'n>(&self, at: (Replica<'_>, Slot), names: impl Iterator<Item = &'n [u8]>) {
+    pub(super) fn note_keys<'n>(
+        &self,
+        at: (Replica<'_>, Slot),
+        names: impl Iterator<Item = &'n [u8]>,
+    ) {
         for name in names {
             self.reads.borrow_mut().note_key(at, name, self.blank);
             (self.noted_bytes).update(|sum| sum + name.len() + NOTED_WORD_BYTES);
@@ -372,52 +424,6 @@ impl<'a> Reader<'a> {
             Err(_) => self.stop(Stop::Long),
         }
         self.blank.meter().add(keyspace.meter().certain() - before);
-    }
-
-    /// MGET or EXISTS over several shards, key by key.
-    fn read_each(
-        &self,
-        merge: Merge,
-        (spec, args): (&'static Spec, Args<'_>),
-        version: Version,
-        replies: &mut Replies<'_>,
-    ) {
-        let parts = keys_of(spec, args).map(|name| {
-            let words: ArgsBuf = [args.get(0), name].iter().collect();
-            self.reply_to(spec, words.as_args(), version)
-        });
-        if merge == Merge::Sum {
-            return replies.integer(
-                parts
-                    .filter_map(|part| Elements::new(&part).integer())
-                    .sum(),
-            );
-        }
-        replies.array(keys_of(spec, args).count());
-        for part in parts {
-            match part.strip_prefix(b"*1\r\n") {
-                Some(value) => replies.encoded(value),
-                None => replies.null(),
-            }
-            self.blank.check_reply(replies);
-        }
-    }
-
-    /// A command that combines keys of several replicas, such as SINTER, runs on copies of them.
-    fn read_copies(&self, spec: &'static Spec, args: Args<'_>, replies: &mut Replies<'_>) {
-        let mut copies = self.blank.blank();
-        for name in keys_of(spec, args) {
-            if let Some(at) = self.replica_for(spec, name) {
-                self.note_keys(at, [name].into_iter());
-                self.run_at(at, |keyspace| {
-                    keyspace.meter().on_places(1);
-                    copies.copy_key_of(keyspace, name);
-                });
-            }
-        }
-        self.run_in(&copies, |copies| {
-            read_contained(spec, args, copies, replies);
-        });
     }
 }
 

@@ -1,0 +1,119 @@
+//! Commands of a run whose keys lie in several shards. They split by key, or run on copies of their keys.
+
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{Args, ArgsBuf, Replies, Version};
+
+use super::Reader;
+use crate::command::compound::remote::by_key;
+use crate::command::{apply, find, keys_of, read_contained, resolve_at};
+use crate::limits::{COPIED_BYTE_UNITS, COPIED_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::spec::{Merge, Spec};
+use crate::state::Keyspace;
+
+impl Reader<'_> {
+    /// MGET or EXISTS over several shards, key by key.
+    pub(super) fn read_each(
+        &self,
+        merge: Merge,
+        (spec, args): (&'static Spec, Args<'_>),
+        version: Version,
+        replies: &mut Replies<'_>,
+    ) {
+        let parts = keys_of(spec, args).map(|name| {
+            let words: ArgsBuf = [args.get(0), name].iter().collect();
+            self.reply_to(spec, words.as_args(), version)
+        });
+        if merge == Merge::Sum {
+            return replies.integer(
+                parts
+                    .filter_map(|part| Elements::new(&part).integer())
+                    .sum(),
+            );
+        }
+        replies.array(keys_of(spec, args).count());
+        for part in parts {
+            match part.strip_prefix(b"*1\r\n") {
+                Some(value) => replies.encoded(value),
+                None => replies.null(),
+            }
+            self.blank().check_reply(replies);
+        }
+    }
+
+    /// XREAD, stream by stream. A stream with entries gives a table of one row.
+    pub(super) fn read_streams(
+        &self,
+        (spec, args): (&'static Spec, Args<'_>),
+        version: Version,
+        replies: &mut Replies<'_>,
+    ) {
+        let (mut rows, mut count, mut kind) = (Vec::new(), 0, b'*');
+        for (_, part) in by_key(spec, args) {
+            match &self.reply_to(spec, part.as_args(), version)[..] {
+                error @ [b'-', ..] => return replies.encoded(error),
+                [first, b'1', b'\r', b'\n', row @ ..] => {
+                    rows.extend_from_slice(row);
+                    (count, kind) = (count + 1, *first);
+                }
+                _ => {}
+            }
+            // As in one shard, the other entries wait for the next request.
+            if rows.len() >= VALUE_BYTES_MAX {
+                break;
+            }
+        }
+        match count {
+            0 => replies.null_array(),
+            _ => replies.encoded(&[&[kind], format!("{count}\r\n").as_bytes(), &rows].concat()),
+        }
+        self.blank().check_reply(replies);
+    }
+
+    /// A command that combines its keys, such as SINTER.
+    pub(super) fn read_copies(
+        &self,
+        spec: &'static Spec,
+        args: Args<'_>,
+        replies: &mut Replies<'_>,
+    ) {
+        let mut copies = self.blank().blank();
+        for name in keys_of(spec, args) {
+            match self.replica_for(spec, name) {
+                _ if copies.is_stored(name) => {}
+                Some(at) => {
+                    self.note_keys(at, [name].into_iter());
+                    self.run_at(at, |keyspace| {
+                        keyspace.meter().on_places(1);
+                        copies.copy_key_of(keyspace, name);
+                    });
+                }
+                None if self.fetch_copy(name, &mut copies).is_some() => {}
+                None => return self.give_up(replies),
+            }
+        }
+        self.run_in(&copies, |copies| {
+            read_contained(spec, args, copies, replies);
+        });
+    }
+
+    /// Copies a key of another node; `None` if it is too large. Its size comes first, in a round of its own:
+    /// a large key would else be dumped in vain.
+    fn fetch_copy(&self, name: &[u8], copies: &mut Keyspace) -> Option<()> {
+        let size = self.ask(&[b"MEMORY", b"USAGE", name]);
+        let Some(bytes) = Elements::new(&size).integer() else {
+            return (!size.starts_with(b"-")).then_some(());
+        };
+        (bytes.unsigned_abs() <= COPIED_BYTES_MAX).then_some(())?;
+        let dumped = self.ask(&[b"DUMP", name]);
+        let Some(payload) = Elements::new(&dumped).text() else {
+            return (!dumped.starts_with(b"-")).then_some(());
+        };
+        let units = payload.len() as u64 * COPIED_BYTE_UNITS;
+        self.blank().has_time_for(units).then_some(())?;
+        let words: ArgsBuf = [b"RESTORE", name, b"0", payload].iter().collect();
+        let spec = find(words.as_args()).ok()?;
+        let logged = resolve_at(copies.level(), spec, words.as_args()).ok()?;
+        apply(copies, &logged, &mut Replies::nobody());
+        copies.is_stored(name).then_some(())
+    }
+}

@@ -1,0 +1,86 @@
+//! Polls: writes that only take something out of their keys, and so change nothing if those are missing.
+//!
+//! Idle workers send them all the time. Such a write is then a read, and needs no entry. A primary answers a
+//! lone poll that way, and a [speculation](super::compound::speculation) those of pipelines, transactions and
+//! scripts.
+
+use kvorum_resp::{Args, Replies};
+
+use crate::command::{apply, keys_of, resolve_at};
+use crate::spec::{Group, Spec, Split, Traits};
+use crate::state::Keyspace;
+use crate::types::blocked::Blocked;
+
+/// A request that changes nothing if it finds nothing.
+#[derive(Clone, Copy, Debug)]
+pub struct Poll<'a> {
+    spec: &'static Spec,
+    args: Args<'a>,
+}
+
+impl<'a> Poll<'a> {
+    /// `None` unless missing keys make the request a read. A blocking command counts as one that cannot wait.
+    #[must_use]
+    #[inline]
+    pub fn of(spec: &'static Spec, args: Args<'a>) -> Option<Self> {
+        spec.has(Traits::POLLS).then_some(Self { spec, args })
+    }
+
+    /// The same for a request that reaches a primary alone, and does not wait. That may be XREADGROUP too,
+    /// since a primary keeps the times at which consumers have asked.
+    #[must_use]
+    #[inline]
+    pub fn at_primary(spec: &'static Spec, args: Args<'a>) -> Option<Self> {
+        match spec.waits {
+            None => Self::of(spec, args),
+            Some(waits) => (spec.reads_as_group() && (waits.for_ms)(args).is_ok())
+                .then_some(Self { spec, args }),
+        }
+    }
+
+    /// Its keys, without a destination.
+    pub fn sources(self) -> impl Iterator<Item = &'a [u8]> + Clone {
+        let count = match self.spec.split {
+            Some(Split::ListMove | Split::SetMove) => 1,
+            _ => usize::MAX,
+        };
+        keys_of(self.spec, self.args).take(count)
+    }
+
+    /// Whether a shard serves all its sources, and it would find nothing in them.
+    #[must_use]
+    pub fn finds_nothing(self, keyspace: &Keyspace) -> bool {
+        let Self { spec, args } = self;
+        let is_served =
+            |name| keyspace.serves(name) || keyspace.has_planted(crate::bugs::POLL_IGNORES_OWNER);
+        match spec.group {
+            Group::Stream => {
+                self.sources().all(is_served) && Blocked { spec, args }.finds_nothing(keyspace)
+            }
+            _ => (self.sources())
+                .all(|name| keyspace.found(keyspace.locate(name)).is_none() && is_served(name)),
+        }
+    }
+
+    /// Writes the reply of a poll that finds nothing. The command itself makes it, in a keyspace without keys.
+    pub fn reply(self, keyspace: &Keyspace, replies: &mut Replies<'_>) {
+        let Self { spec, args } = self;
+        if spec.group == Group::Stream {
+            Blocked { spec, args }.note_poll(keyspace);
+            return replies.null_array();
+        }
+        let logged = match resolve_at(keyspace.level(), spec, args) {
+            Ok(logged) => logged,
+            Err(refusal) => return refusal.reply(replies),
+        };
+        let kept = &keyspace.derived().blank;
+        let mut blank = kept.take().unwrap_or_else(|| Box::new(keyspace.blank()));
+        blank.take_rules_of(keyspace);
+        // The ceiling is that of the last entry. Admission knows better whether memory is still full.
+        blank.set_ceiling(None);
+        apply(&mut blank, &logged, replies);
+        assert!(blank.is_empty(), "'{}' has made a key", spec.name);
+        blank.effects_mut().take_side_effects();
+        kept.set(Some(blank));
+    }
+}
