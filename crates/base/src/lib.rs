@@ -11,6 +11,7 @@
 //! - [`size`]: numbers of bytes as operators write them;
 //! - [`slot`]: key to slot, as every Redis Cluster client computes it;
 //! - [`slots`]: sets of slots;
+//! - [`texts`]: long texts that a log or a link carries only once;
 //! - [`words`]: counts in messages for people;
 //! - [`script`]: scenarios as readable text files with their expected traces (for tests).
 
@@ -26,6 +27,7 @@ pub mod script;
 pub mod size;
 pub mod slot;
 pub mod slots;
+pub mod texts;
 pub mod words;
 
 pub use cursor::{Malformed, Reader};

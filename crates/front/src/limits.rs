@@ -215,6 +215,9 @@ pub(crate) const FETCH_ROUNDS_MAX: u8 = 64;
 /// The speculations that have a thread and views of all replicas. The others wait.
 pub(crate) const LONG_SPECULATIONS_MAX: usize = 2;
 
+/// The texts of scripts that a link leaves out of its unanswered requests, if those are all alike.
+pub(crate) const LINK_SAVED_BYTES_MAX: usize = 8 << 20;
+
 /// The scripts that are remembered to write. A further one replaces any other.
 pub(crate) const WRITERS_MAX: usize = 4096;
 

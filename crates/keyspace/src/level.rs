@@ -90,6 +90,8 @@ pub enum Rule {
     Points,
     /// A home runs the bursts of all front ends as one step. A trial may have known replies.
     Epochs,
+    /// Entries and links carry the text of a script once, and then its number.
+    TextsOnce,
 }
 
 impl Rule {
@@ -127,7 +129,7 @@ impl Rule {
             | Self::DataInKeys
             | Self::LargeValues
             | Self::IndexFilters => 5,
-            Self::Headroom | Self::Points | Self::Epochs => 6,
+            Self::Headroom | Self::Points | Self::Epochs | Self::TextsOnce => 6,
         };
         level >= since
     }

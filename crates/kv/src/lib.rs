@@ -71,6 +71,7 @@ pub use command::polls::Poll;
 pub use command::reach::{REFUSAL, finds_keys, is_about_all, meets_all_locks, names_all_keys};
 pub use command::rights::carried::without_rights;
 pub use command::scripting::script::{REDIS_VERSION, check_script, digest};
+pub use command::scripting::texts::{texts_of_logged, texts_of_request};
 pub use command::search;
 pub use command::{
     Command, CrossSlot, apply, begin, find, keys_of, keys_of_encoded, read, resolve, rights,

@@ -33,6 +33,10 @@ kvorum_base::bugs! {
     POLL_UNCONFIRMED = "poll-unconfirmed",
     /// A read overtakes an earlier poll of its connection that has found something.
     READ_OVERTAKES_POLL = "read-overtakes-poll",
+    /// The texts of scripts are left out of snapshots.
+    TEXTS_NOT_IN_SNAPSHOT = "texts-not-in-snapshot",
+    /// A primary counts on the texts that it has logged in an earlier term.
+    TEXTS_OUTLIVE_TERM = "texts-outlive-term",
     /// What is staged for a move is left out of snapshots.
     STAGING_NOT_IN_SNAPSHOT = "staging-not-in-snapshot",
     /// A follower answers a read from its state as it is.

@@ -20,6 +20,7 @@ use kvorum_raft::Entry;
 use crate::format::entry::{self, Content};
 use crate::format::loans::{LoanStep, command_in, is_step};
 use crate::format::moves::MoveEntry;
+use crate::format::short::outline;
 use crate::steps::step_of;
 
 /// One command in a log. Places of one group are ordered as they are applied.
@@ -194,7 +195,7 @@ impl Description {
 /// Whether applying an entry may bring keys of another shard.
 #[must_use]
 pub fn may_borrow(entry: &Entry) -> bool {
-    match entry::content(entry) {
+    match entry::content(&outline(entry)) {
         Content::Part(part) => part.has_steps,
         Content::Commands(commands) => commands
             .map(|logged| ReceiptId::split(logged).1)
@@ -207,7 +208,7 @@ pub fn may_borrow(entry: &Entry) -> bool {
 /// any key does that only if its shard `has_borrowed` some.
 #[must_use]
 pub fn concerns_other_shards(entry: &Entry, from: Place, has_borrowed: bool) -> bool {
-    match entry::content(entry) {
+    match entry::content(&outline(entry)) {
         Content::Move(step) => !matches!(step, MoveEntry::Stage(_)),
         Content::Part(part) => part.has_steps,
         Content::Commands(mut commands) => {

@@ -31,7 +31,7 @@ const OF_SPECULATIONS: &[Bug] = &[
     bugs::LISTED_SLOTS_UNCHECKED,
 ];
 
-/// One bug for each rule of shared reads and of epochs. Tests stage the race of each.
+/// One bug for each rule of shared reads, of epochs and of polls. Tests stage the race of each.
 const STAGED: &[Bug] = &[
     bugs::LATE_READER_JOINS,
     bugs::SHARED_READ_PASSES_LOCK,
@@ -51,6 +51,11 @@ const STAGED: &[Bug] = &[
     bugs::EPOCH_TRUSTS_SPLIT,
     bugs::EPOCH_TRIES_WATCH,
     bugs::EPOCH_IGNORES_RECALL,
+    bugs::POLL_UNCONFIRMED,
+    bugs::POLL_IGNORES_OWNER,
+    bugs::POLL_LOSES_ID,
+    bugs::POLLED_KEY_UNNOTED,
+    bugs::READ_OVERTAKES_POLL,
 ];
 
 /// The bugs that a whole node can have.
@@ -121,7 +126,9 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
         bugs::SNAPSHOT_NEWEST_MEMBERSHIP => &["replica-equality"],
         bugs::WRITE_AFTER_SEALED => &["linearizability", "durability", "snapshot-transfer"],
         bugs::RECEIVED_UNCHECKED => &["linearizability", "durability", "exactly-once", "versions"],
-        bugs::STAGING_NOT_IN_SNAPSHOT => &["replica-equality", "assertion"],
+        bugs::STAGING_NOT_IN_SNAPSHOT | bugs::TEXTS_NOT_IN_SNAPSHOT | bugs::TEXTS_OUTLIVE_TERM => {
+            &["replica-equality", "assertion"]
+        }
         bugs::CLOCK_STEPS_BACK => &["one-owner", "time", "linearizability"],
         bugs::SEALED_CANCELLED => &["one-owner"],
         bugs::STALE_ORDER_EXECUTED | bugs::PROMOTED_TOO_EARLY => &["members"],
@@ -270,7 +277,9 @@ fn themes(bug: Bug) -> &'static [Theme] {
         bugs::VIEWS_UNCOMPARED | bugs::SPECULATION_IGNORES_OWNER => &[Theme::Races],
         _ if OF_SPECULATIONS.contains(&bug) => &[Theme::Readers],
         _ if STAGED.contains(&bug) => &[Theme::Crowds],
-        bugs::RETURN_SHOWN_EARLY => &[Theme::Chains],
+        bugs::RETURN_SHOWN_EARLY | bugs::TEXTS_NOT_IN_SNAPSHOT | bugs::TEXTS_OUTLIVE_TERM => {
+            &[Theme::Chains]
+        }
         bugs::MESSAGE_OVERTAKES => &[Theme::Messages],
         bugs::HAND_OVER_LEAVES_TRACE => &[Theme::Limits],
         bugs::MARK_SURVIVES_WRITES | bugs::MARK_PASSES_LOCKS => &[Theme::Marks],

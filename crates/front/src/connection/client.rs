@@ -7,6 +7,7 @@ use core::net::SocketAddr;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use kvorum_base::texts::KeptTexts;
 use kvorum_kv::catalog::{RESTORER, STANDBY_WRITER};
 use kvorum_kv::{NodeCommand, Run, Spec};
 use kvorum_resp::{Args, ArgsBuf, Connection, OutBuf};
@@ -70,6 +71,8 @@ pub(crate) struct Client {
     pub(crate) bursts: BTreeMap<u32, Vec<Stamp>>,
     /// Of a link: the ids of its unanswered polls and tries of waiters, which a group may give back.
     pub(crate) tries: BTreeMap<u32, ReceiptId>,
+    /// Of a link: the scripts that it has carried.
+    pub(crate) texts: Option<Box<KeptTexts>>,
     /// The names of the keys that it watches, with the version that each had.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
     /// The database of the last SELECT in its open transaction.

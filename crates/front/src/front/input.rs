@@ -8,6 +8,7 @@ use kvorum_resp::{ArgsBuf, Request, is_before};
 
 use super::Front;
 use crate::backend::local::Groups;
+use crate::backend::remote::texts::{self, SHORT};
 use crate::connection::held::Held;
 use crate::connection::permission::{is_http, proves_secret};
 use crate::event::PortMode;
@@ -78,6 +79,8 @@ impl Front {
             {
                 let sentinel = self.sentinel.as_ref().expect("opened before its port");
                 client.answer_as_sentinel(sentinel, self.acl.users(), &request);
+            } else if client.is_link() && args.len() == 2 && args.get(0) == SHORT {
+                self.expand(conn, &request, groups);
             } else {
                 self.permit(conn, &request, groups);
             }
@@ -93,6 +96,18 @@ impl Front {
             self.expect_large(conn, bytes);
         }
         data
+    }
+
+    /// Runs a link's request that lacks the texts of its scripts.
+    fn expand(&mut self, conn: ConnId, request: &Request<'_>, groups: &mut dyn Groups) {
+        let (client, seq) = (&mut self.cx.clients[conn], request.seq);
+        match texts::expand(request.args.get(1), client.texts.get_or_insert_default()) {
+            Ok(words) => {
+                let args = words.as_args();
+                self.permit(conn, &Request { seq, args }, groups);
+            }
+            Err(_) => client.connection.close_before(seq),
+        }
     }
 
     /// Prepares for a request of which so many bytes have come.

@@ -248,7 +248,11 @@ impl Router {
             let (words, id) = (words.as_args(), &self.id_bytes[..]);
             let places = usize::from(id.is_empty())..words.len() + 1;
             let words = places.map(|at| at.checked_sub(1).map_or(id, |at| words.get(at)));
-            link.put(words, Awaited::Request(ticket, request.spec), env.now_tick);
+            let awaited = Awaited::Request(ticket, request.spec);
+            match request.open_question() {
+                Some(_) => link.put(words, awaited, env.now_tick),
+                None => link.put_short(words, (request.spec, args), (awaited, env)),
+            }
             env.counters.sent += 1;
         }
     }

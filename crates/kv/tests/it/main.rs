@@ -29,6 +29,7 @@ mod noted_calls;
 mod order;
 #[cfg(any(debug_assertions, feature = "planted"))]
 mod planted;
+mod polls;
 mod ranges;
 mod released;
 mod remote;

@@ -6,15 +6,18 @@
 //! behind it.
 
 use kvorum_base::Index;
+use kvorum_base::texts::SentTexts;
 use kvorum_front::Front;
 use kvorum_kv::Rule;
 use kvorum_raft::ProposeRefused;
 use kvorum_shard::Summary;
+use kvorum_shard::format::short::seal_short;
 
 use super::Replica;
 use super::leader::loans::primary::Primary;
 use super::leader::moves::Mover;
 use super::requests::batch::OpenBatch;
+use crate::bugs;
 use crate::clients::OrElse;
 use crate::config::{batch_bytes, command_bytes_max};
 use crate::env::Env;
@@ -63,7 +66,7 @@ impl Replica {
                     .summary()
                     .is_some_and(|state| state.follows(Rule::LargeValues));
             let proposed = if !is_long {
-                self.propose(batch.builder, env, shared)
+                self.propose_commands(batch.builder, env, shared)
             } else if let Some(proposed) = self.propose_parts(&mut batch, env, shared).transpose() {
                 proposed
             } else {
@@ -74,10 +77,16 @@ impl Replica {
                 Ok(index) => {
                     shared.out.batches.commands.note(commands as u64, 1);
                     shared.out.batches.bytes.note(bytes as u64, 1);
-                    let term = self.raft.term();
-                    self.requests
-                        .batches
-                        .proposed(number, index, term, batch.replies, env.now());
+                    let logged = self.raft.entry(index).filter(|_| !is_long);
+                    let saved = logged.map_or(0, |entry| bytes.saturating_sub(entry.data.len()));
+                    let place = (self.raft.term(), index);
+                    (self.requests.batches).proposed(
+                        number,
+                        place,
+                        saved,
+                        batch.replies,
+                        env.now(),
+                    );
                 }
                 Err(_) => {
                     self.raft
@@ -97,6 +106,33 @@ impl Replica {
         let ceiling = self.ceiling(builder.bytes() as u64, env, shared);
         let seal = |term, index, clock| builder.seal(term, index, clock, ceiling);
         self.raft.propose_entry(seal, &self.executor, env)
+    }
+
+    /// Proposes a batch without the texts of scripts that this term's earlier entries have.
+    fn propose_commands(
+        &mut self,
+        builder: EntryBuilder,
+        env: &Env,
+        shared: &Shared,
+    ) -> Result<Index, ProposeRefused> {
+        let bytes = builder.bytes();
+        if bytes + bytes / 4 > batch_bytes(&env.config) + command_bytes_max(&env.config)
+            || !self
+                .summary()
+                .is_some_and(|state| state.follows(Rule::TextsOnce))
+        {
+            return self.propose(builder, env, shared);
+        }
+        let ceiling = self.ceiling(bytes as u64, env, shared);
+        let (term, mut sent) = std::mem::take(&mut self.requests.batches.texts);
+        if term != self.raft.term() && !env.config.planted.has(bugs::TEXTS_OUTLIVE_TERM) {
+            sent = SentTexts::default();
+        }
+        let seal =
+            |term, index, clock| seal_short(builder, &mut sent, (term, index, clock), ceiling);
+        let index = self.raft.propose_entry(seal, &self.executor, env)?;
+        self.requests.batches.texts = (self.raft.term(), sent);
+        Ok(index)
     }
 
     /// Proposes the next parts of a long batch. Returns the index of the last one, once that is proposed.
@@ -155,7 +191,9 @@ impl Replica {
 
     #[inline]
     pub(crate) fn coming_bytes(&self) -> u64 {
-        let unapplied = self.requests.batches.unproposed_bytes() + self.raft.uncommitted_bytes();
+        let batches = &self.requests.batches;
+        let unapplied =
+            batches.unproposed_bytes() + batches.saved_bytes() + self.raft.uncommitted_bytes();
         (unapplied + self.loans.requests.bytes() + self.raft.unapplied_bytes()) as u64
     }
 

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use kvorum_base::texts::KeptTexts;
 use kvorum_base::{GroupId, Index, NodeId, Prng, ReplicaId, SessionId, SlotSet, Term};
 use kvorum_cluster::MANAGER;
 use kvorum_kv::Keyspace;
@@ -208,6 +209,7 @@ pub(crate) fn empty_state(
         moves: Arc::default(),
         manager,
         parts: Rope::default(),
+        texts: KeptTexts::default(),
     };
     Shard::new(header, keyspace, config.planted)
 }

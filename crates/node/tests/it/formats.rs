@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_base::texts::SentTexts;
 use kvorum_base::{GroupId, Index, NodeId, Prng, Reader, ReplicaId, Slot, Term, UnixMillis};
 use kvorum_cluster::{
     Command, ConfigNumber, HotSlot, NodeLoad, OrderNumber, Reason, Reply, Request, ShardLoad, Work,
@@ -13,6 +14,7 @@ use kvorum_node::format::entry::{self, Content, EntryBuilder};
 use kvorum_node::format::manager::{Answer, Led, ManagerMessage, Report};
 use kvorum_node::format::membership::{membership_len, put_membership, read_membership};
 use kvorum_node::format::peer::{self, Ask, PeerHeader, PeerMessage, Wish};
+use kvorum_node::format::short::{outline, seal_short};
 use kvorum_node::format::wal::{self, Checkpoint, Record, SnapshotRef};
 use kvorum_raft::{
     AppendOutcome, Body, Chunk, Entry, HardState, Membership, Message, Payload, SnapshotId,
@@ -211,6 +213,44 @@ fn a_headroom_follows_the_commands_or_the_flags_of_a_part() {
     assert_eq!(entry::commands(&entry).headroom(), headroom);
     assert_eq!(Vec::from_iter(entry::commands(&entry)), [b"c"]);
     [part, whole].iter().for_each(|bytes| entry::fuzz(bytes));
+}
+
+#[test]
+fn a_short_entry_has_these_bytes_and_the_outline_of_its_commands() {
+    let (text, mut sent) = ([b'x'; 64], SentTexts::default());
+    let eval = |text: &[u8]| [b"\xe5\x01\x02\x40", text, b"\x010"].concat();
+    let [first, second] = [2, 3].map(|index| {
+        let mut builder = EntryBuilder::new();
+        builder.headroom = Some(Default::default());
+        let pushed = builder.push_command(|out| {
+            out.extend(eval(&text));
+            Ok::<(), ()>(())
+        });
+        assert_eq!(pushed, Ok(()));
+        seal_short(
+            builder,
+            &mut sent,
+            (Term(1), Index(index), UnixMillis(3)),
+            Some(8192),
+        )
+    });
+    let (before, after) = (
+        b"\x09\x02\0\0\0\x46\xe5\x01\x02\x40\0\x40",
+        b"\x0a\x010\xff\xff\xff\xff\xff\xff\xff\xff",
+    );
+    assert_eq!(
+        first[entry::HEADER_BYTES - 1..],
+        [&b"\x0c\0"[..], before, &text, after].concat()
+    );
+    assert_eq!(
+        second[entry::HEADER_BYTES - 1..],
+        [&b"\x0c\x01"[..], before, after].concat()
+    );
+    assert_eq!(
+        Vec::from_iter(entry::commands(&outline(&decoded(&second)))),
+        [eval(&[0; 64])]
+    );
+    [first, second].iter().for_each(|bytes| entry::fuzz(bytes));
 }
 
 #[test]

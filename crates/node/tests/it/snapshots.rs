@@ -31,6 +31,7 @@ fn header() -> SnapshotHeader {
         moves: Arc::default(),
         manager: None,
         parts: Default::default(),
+        texts: Default::default(),
     }
 }
 

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | 1 | header | group 8, index 8, term 8, membership, order 8, refused 1, moves as in `moves`, block: the
 //! | | | shard manager as in the `cluster` crate, empty in all groups but its own; then, only if |
-//! | | | a long entry is unfinished, block: the bytes of its parts |
+//! | | | any is there: block: the parts of an unfinished long entry; a block for each script's text |
 //! | 2 | meta | clock 8, level 4, next session, count (varints), per end: end 8, count varint; count |
 //! | | | (varint) of runs of served slots, per run: first 2, last 2; pinned views and fences as in `jobs`; |
 //! | | | loans to the end, as in the `keyspace` crate |
@@ -42,6 +42,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::texts::KeptTexts;
 use kvorum_base::{GroupId, Index, Malformed, Reader, SessionId, Slot, Term, UnixMillis};
 use kvorum_kv::value::Text;
 use kvorum_kv::{
@@ -80,6 +81,8 @@ pub struct SnapshotHeader {
     pub manager: Option<Arc<kvorum_cluster::State>>,
     /// The applied parts of a long entry whose last part is still to come.
     pub parts: Rope,
+    /// The scripts that [`short`](super::short) entries name by number.
+    pub texts: KeptTexts,
 }
 
 /// Encodes the items of a snapshot, one at a time. The view is released as the writer advances.
@@ -199,6 +202,7 @@ fn put_header(out: &mut Vec<u8>, header: &SnapshotHeader) {
         moves,
         manager,
         parts,
+        texts,
     } = header;
     out.push(1);
     for number in [group.0, index.0, term.0] {
@@ -209,9 +213,10 @@ fn put_header(out: &mut Vec<u8>, header: &SnapshotHeader) {
     put_moves(out, moves);
     let manager = manager.as_ref().map(|manager| manager.encode());
     put_block(out, &manager.unwrap_or_default());
-    if !parts.is_empty() {
+    if !parts.is_empty() || !texts.is_empty() {
         parts.put_block(out);
     }
+    texts.iter().for_each(|text| put_block(out, text));
 }
 
 /// Appends an item. Every item and every field is destructured by name, so that a new one cannot be forgotten
@@ -537,7 +542,18 @@ fn read_header(reader: &mut Reader<'_>) -> Result<SnapshotHeader, Malformed> {
             true => Rope::default(),
             false => Rope::of(reader.block("parts of an entry")?),
         },
+        texts: read_texts(reader)?,
     })
+}
+
+fn read_texts(reader: &mut Reader<'_>) -> Result<KeptTexts, Malformed> {
+    let mut texts = KeptTexts::default();
+    while !reader.is_empty() {
+        if !texts.push(reader.block("text of a script")?) {
+            return Err(reader.malformed("text of a script"));
+        }
+    }
+    Ok(texts)
 }
 
 pub(super) fn read_slot(reader: &mut Reader<'_>) -> Result<SlotItem, Malformed> {

@@ -27,6 +27,7 @@
 //! | 9 | level: what later entries mean is decided by this level | 2 bytes, from 2 on |
 //! | 10 | part of a long entry, from level 5 on | ceiling 4, offset 4, flags 1, maybe headroom 8, bytes |
 //! | 11 | commands with a headroom, from level 6 on | as 2, then headroom 8 |
+//! | 12 | the same with each script's text once, from level 6 on | as in [`short`](super::short) |
 //!
 //! A part's flags are 1 if it is the last, 2 if its entry has steps, and 4 if it has a headroom.
 //!
@@ -52,6 +53,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_base::receipt::ReceiptId;
+use kvorum_base::texts::ShortForm;
 use kvorum_base::{Index, Malformed, Reader, Term, UnixMillis};
 use kvorum_cluster::{OrderNumber, Request};
 use kvorum_kv::{Headroom, LEVEL_FIRST, LEVEL_MAX};
@@ -76,7 +78,7 @@ const HEADROOM_BYTES: usize = 2 * CEILING_BYTES;
 const CHECKSUM_AT: usize = 4;
 const TERM_AT: usize = 8;
 const CLOCK_AT: usize = 24;
-const KIND_AT: usize = 32;
+pub(super) const KIND_AT: usize = 32;
 
 const EMPTY: u8 = 1;
 const COMMANDS: u8 = 2;
@@ -87,7 +89,8 @@ const MANAGER: u8 = 7;
 const ORDER: u8 = 8;
 const LEVEL: u8 = 9;
 const PART: u8 = 10;
-const COMMANDS_WITH_HEADROOM: u8 = 11;
+pub(super) const COMMANDS_WITH_HEADROOM: u8 = 11;
+pub(super) const SHORT: u8 = 12;
 
 /// The bytes of an entry of commands before the first one.
 const COMMANDS_AT: usize = HEADER_BYTES + CEILING_BYTES;
@@ -180,16 +183,16 @@ impl EntryBuilder {
 
     /// Fills in the header and the ceiling, rounded down to whole pages, and returns the encoded entry.
     #[must_use]
-    pub fn seal(
-        mut self,
-        term: Term,
-        index: Index,
-        clock: UnixMillis,
-        ceiling: Option<u64>,
-    ) -> Bytes {
+    pub fn seal(self, term: Term, index: Index, clock: UnixMillis, ceiling: Option<u64>) -> Bytes {
+        let (bytes, kind) = self.finish(ceiling);
+        seal(bytes, term, index, clock, kind)
+    }
+
+    /// The entry with an open header, and its kind.
+    pub(super) fn finish(mut self, ceiling: Option<u64>) -> (Vec<u8>, u8) {
         self.bytes[HEADER_BYTES..COMMANDS_AT].copy_from_slice(&pages_of(ceiling).to_le_bytes());
         let kind = end_commands(&mut self.bytes, self.headroom);
-        seal(self.bytes, term, index, clock, kind)
+        (self.bytes, kind)
     }
 
     /// The size of the commands, which [`Self::part`] cuts.
@@ -417,7 +420,13 @@ pub fn encode_raft(term: Term, index: Index, payload: &Payload) -> Bytes {
     seal(bytes, term, index, UnixMillis::ZERO, kind)
 }
 
-fn seal(mut bytes: Vec<u8>, term: Term, index: Index, clock: UnixMillis, kind: u8) -> Bytes {
+pub(super) fn seal(
+    mut bytes: Vec<u8>,
+    term: Term,
+    index: Index,
+    clock: UnixMillis,
+    kind: u8,
+) -> Bytes {
     assert!(index > Index::ZERO, "an entry at index 0");
     let len = u32::try_from(bytes.len())
         .unwrap_or_else(|_| panic!("an entry of {} bytes", bytes.len()))
@@ -480,11 +489,13 @@ pub fn decode(data: Bytes) -> Result<Entry, Malformed> {
     let payload = match kind {
         EMPTY => Payload::Empty,
         COMMANDS | COMMANDS_WITH_HEADROOM => {
-            let payload = reader.take(reader.remaining(), "commands")?;
-            let mut commands = Commands::read(kind, payload)?.reader;
-            while !commands.is_empty() {
-                commands.block("command")?;
-            }
+            Commands::check(kind, reader.take(reader.remaining(), "commands")?)?;
+            Payload::Command
+        }
+        SHORT => {
+            let mut outline = Vec::new();
+            ShortForm::read(reader.take(reader.remaining(), "commands")?)?.outline(&mut outline);
+            Commands::check(COMMANDS_WITH_HEADROOM, &outline)?;
             Payload::Command
         }
         MEMBERSHIP => Payload::Membership(Arc::new(read_membership(&mut reader)?)),
@@ -527,6 +538,8 @@ pub enum Content<'a> {
     Empty,
     /// Commands, in order; maybe none.
     Commands(Commands<'a>),
+    /// Commands that lack the texts of their scripts.
+    Short(ShortForm<'a>),
     /// A part of commands that are too long for one entry.
     Part(Part<'a>),
     /// A membership, which consensus has already taken note of.
@@ -555,6 +568,7 @@ pub fn content(entry: &Entry) -> Content<'_> {
         kind @ (COMMANDS | COMMANDS_WITH_HEADROOM) => {
             Content::Commands(Commands::read(kind, payload).expect("read when it was decoded"))
         }
+        SHORT => Content::Short(ShortForm::read(payload).expect("read when it was decoded")),
         PART => {
             let part = Part::read(&mut Reader::new(payload));
             Content::Part(part.expect("a part was read when it was decoded"))
@@ -618,7 +632,7 @@ pub fn commands(entry: &Entry) -> Commands<'_> {
 /// Whether applying this entry may run a step of a loan.
 #[must_use]
 pub fn has_steps(entry: &Entry) -> bool {
-    match content(entry) {
+    match content(&super::short::outline(entry)) {
         Content::Commands(mut commands) => commands.any(is_step),
         Content::Part(part) => part.has_steps,
         _ => false,
@@ -634,7 +648,7 @@ pub struct Commands<'a> {
 }
 
 impl<'a> Commands<'a> {
-    fn read(kind: u8, mut payload: &'a [u8]) -> Result<Self, Malformed> {
+    pub(super) fn read(kind: u8, mut payload: &'a [u8]) -> Result<Self, Malformed> {
         let mut headroom = None;
         if kind == COMMANDS_WITH_HEADROOM {
             let end;
@@ -648,6 +662,14 @@ impl<'a> Commands<'a> {
             headroom,
             reader,
         })
+    }
+
+    fn check(kind: u8, payload: &'a [u8]) -> Result<(), Malformed> {
+        let mut commands = Self::read(kind, payload)?.reader;
+        while !commands.is_empty() {
+            commands.block("command")?;
+        }
+        Ok(())
     }
 
     /// The free memory for each of these commands.
@@ -732,6 +754,10 @@ pub fn fuzz(bytes: &[u8]) {
                 assert_eq!(pushed, Ok(()));
             }
             builder.seal(term, index, clock, ceiling)
+        }
+        Content::Short(short) => {
+            let bytes = [&[0; HEADER_BYTES], short.encoded()].concat();
+            seal(bytes, term, index, clock, SHORT)
         }
         Content::Part(part) => part.seal(term, index, clock),
         Content::Checkpoint => encode_checkpoint(term, index, clock),

@@ -26,6 +26,7 @@ pub mod membership;
 pub mod moves;
 pub mod patch;
 pub mod pieces;
+pub mod short;
 
 use kvorum_base::cursor::put_varint;
 use kvorum_base::slot::SLOT_COUNT;

@@ -29,6 +29,7 @@ use crate::executed::Executed;
 use crate::execution::{Runner, each_logged};
 use crate::format::entry::{self, Commands, Content, Part};
 use crate::format::moves::MoveEntry;
+use crate::format::short;
 use crate::limits::{
     ENTRY_BYTES_PER_EXPIRED, ENTRY_BYTES_TARGET, ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_FIRST,
     EXPIRED_PER_ENTRY, EXPIRED_UNITS, RECORDING_UNITS,
@@ -107,9 +108,15 @@ impl Shard {
         let mut content = entry::content(entry);
         if self.begun == 0 {
             self.collect_part(entry, &content);
+            if let Content::Short(form) = content {
+                self.joined = Some(short::expand(entry, form, &mut self.state.header.texts));
+            }
         }
-        let joined = self.joined.clone();
+        let (joined, mut bytes) = (self.joined.clone(), entry.data.len());
         if let Some(joined) = &joined {
+            if matches!(content, Content::Short(_)) {
+                bytes = joined.data.len();
+            }
             content = entry::content(joined);
         }
         if let Content::Commands(commands) = &mut content {
@@ -137,7 +144,7 @@ impl Shard {
         let decision = self.decide(content, &entry.payload, host);
         self.remove_expired(EXPIRED_PER_ENTRY, budget, host);
         self.state.keyspace.end_entry(self.state.header.point());
-        let units = ENTRY_UNITS + entry.data.len() as u64 * ENTRY_UNITS_PER_BYTE;
+        let units = ENTRY_UNITS + bytes as u64 * ENTRY_UNITS_PER_BYTE;
         *budget = budget.saturating_sub(units);
         Some(decision)
     }
@@ -152,7 +159,7 @@ impl Shard {
         let is_given_up = entry.term != header.term
             || matches!(
                 content,
-                Content::Commands(_) | Content::Part(Part { offset: 0, .. })
+                Content::Commands(_) | Content::Short(_) | Content::Part(Part { offset: 0, .. })
             );
         if is_given_up && !header.parts.is_empty() {
             header.parts = Rope::default();
@@ -229,7 +236,7 @@ impl Shard {
         match (content, payload) {
             (Content::Membership, Payload::Membership(members)) => self.apply_members(members),
             (Content::Empty | Content::Membership, _) => Decision::Nothing,
-            (Content::Commands(_) | Content::Part(_), _) => Decision::Changed,
+            (Content::Commands(_) | Content::Short(_) | Content::Part(_), _) => Decision::Changed,
             (Content::Checkpoint, _) => Decision::Checkpoint(Whole(self).hash()),
             (Content::Level(level), _) => {
                 keyspace.raise_level(u32::from(level));

@@ -28,7 +28,7 @@ pub struct Shard {
     begun: usize,
     /// The logical bytes before the commands of the entry that is being applied.
     bytes_before: u64,
-    /// If that entry is the last part of a long one: the whole of it.
+    /// If that entry is short, or the last part of a long one: the whole of it.
     joined: Option<Entry>,
     planted: Planted,
 }
@@ -135,5 +135,6 @@ impl<'a> Whole<'a> {
         keys.wrapping_add(moves)
             .wrapping_add(manager)
             .wrapping_add(parts)
+            .wrapping_add(header.texts.hash().into())
     }
 }

@@ -11,6 +11,7 @@ use kvorum_base::{Index, Malformed, ReplicaId, Term};
 use kvorum_cluster::Request;
 use kvorum_kv::Command;
 use kvorum_node::format::entry::{self, Commands, Content};
+use kvorum_node::format::short::outline;
 use kvorum_raft::{Entry, Membership, Payload, Raft};
 
 use super::log_matching::print_of;
@@ -140,7 +141,7 @@ impl StateMachine {
     }
 
     fn note_content(&mut self, entry: &Entry) {
-        match entry::content(entry) {
+        match entry::content(&outline(entry)) {
             Content::Commands(commands) => self.note_sessions(commands),
             Content::Request(request) => self.requests.push((entry.index, entry.term, *request)),
             _ => {}

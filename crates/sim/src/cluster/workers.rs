@@ -1,11 +1,13 @@
-//! Workers that wait for jobs in queues of all shards, with each kind of blocking command.
+//! Workers that wait for jobs in queues of all shards, with each kind of blocking command, or poll them.
 //!
 //! At first the nodes' counters show what waiting costs. Then slots move and [drills](super::drills)
 //! strike. Most workers ask once and without a timeout, so no later request makes up for a lost wake.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use kvorum_base::{GroupId, Prng};
 use kvorum_front::PortMode;
@@ -27,6 +29,12 @@ pub(crate) const COST: &str = "waiting-cost";
 pub(crate) const WAKES: &str = "lost-wake";
 /// A worker has passed over a queue with a job.
 pub(crate) const ORDER: &str = "queue-order";
+
+/// A poll has found nothing beside a job, or a job is lost.
+pub(crate) const POLLS: &str = "polls";
+
+const POLLING_SCRIPT: &str = "for _, queue in ipairs(KEYS) do \
+    local job = redis.call('RPOPLPUSH', queue, 'done') if job then return job end end";
 
 const QUEUES: usize = 8;
 const WORKERS: usize = 6;
@@ -112,7 +120,10 @@ pub(super) async fn play(cluster: &Rc<Cluster>) {
     for drill in drills.flat_map(|drill| [None, None, Some(*drill)]) {
         if cluster.failure().is_none() {
             let kind = KINDS[prng.index(KINDS.len())];
-            Exercise::new(cluster, kind).await.deliver(drill).await;
+            match prng.chance(1, 3) {
+                true => Exercise::new(cluster, Kind::Lists).await.poll(drill).await,
+                false => Exercise::new(cluster, kind).await.deliver(drill).await,
+            }
         }
     }
 }
@@ -141,6 +152,12 @@ fn jobs_in(reply: &Reply) -> Vec<String> {
             vec![String::from_utf8_lossy(text).into_owned()]
         }
         _ => Vec::new(),
+    }
+}
+
+fn note_taken(cluster: &Cluster, taken: &RefCell<BTreeSet<String>>, job: String) {
+    if let Some(job) = taken.borrow_mut().replace(job) {
+        cluster.fail("exactly-once", format!("two workers got {job}"));
     }
 }
 
@@ -175,13 +192,19 @@ impl Exercise {
         }
     }
 
-    /// Has each worker ask once, at the router or at a node.
+    /// A client of the router or of a node.
+    fn new_client(&mut self, number: usize) -> Client {
+        let (client, node) = (Client::new(&self.cluster, 2 * number), self.prng.index(3));
+        if node != self.victim {
+            client.go_to(node, PortMode::Redis);
+        }
+        client
+    }
+
+    /// Has each worker ask once.
     fn start_workers(&mut self, timeout_ms: u64, is_shuffled: bool) {
         for number in 0..WORKERS {
-            let (client, node) = (Client::new(&self.cluster, 2 * number), self.prng.index(3));
-            if node != self.victim {
-                client.go_to(node, PortMode::Redis);
-            }
+            let client = self.new_client(number);
             let (mut queues, taken) = (self.queues.clone(), Rc::clone(&self.taken));
             if is_shuffled {
                 self.prng.shuffle(&mut queues);
@@ -189,11 +212,7 @@ impl Exercise {
             let take = self.kind.take(&queues, number, timeout_ms);
             self.workers.push(self.cluster.world.spawn(async move {
                 for job in ask(&client, &[take]).await.iter().flat_map(jobs_in) {
-                    if let Some(job) = taken.borrow_mut().replace(job) {
-                        client
-                            .cluster
-                            .fail("exactly-once", format!("two workers got {job}"));
-                    }
+                    note_taken(&client.cluster, &taken, job);
                 }
             }));
         }
@@ -296,20 +315,87 @@ impl Exercise {
         }
     }
 
-    async fn deliver(&mut self, drill: Option<Drill>) {
+    fn strike_soon(&mut self, drill: Option<Drill>) -> Joining<()> {
         let (cluster, victim) = (Rc::clone(&self.cluster), self.victim);
-        let is_ordered = self.kind != Kind::Groups && self.prng.chance(1, 2);
-        let [strike_ms, push_ms] = [600, 900].map(|most| self.prng.below(most));
-        self.start_workers(0, !is_ordered);
-        let striking = self.cluster.world.spawn(async move {
+        let strike_ms = self.prng.below(600);
+        self.cluster.world.spawn(async move {
             if let Some(drill) = drill {
                 cluster.world.sleep(ms(strike_ms)).await;
                 cluster.trace(|| format!("drill: {drill:?}"));
                 strike(&cluster, drill, &cluster.hosts()[victim]).await;
                 cluster.world.sleep(ms(3_000)).await;
             }
-        });
-        self.cluster.world.sleep(ms(push_ms)).await;
+        })
+    }
+
+    /// Some queues, and requests that take a job from one of them if there is any.
+    fn draw_poll(&mut self) -> (Range<usize>, Vec<Request>) {
+        let first = self.prng.index(QUEUES);
+        let places = first..QUEUES.min(first + 1 + self.prng.index(4));
+        let (count, queues) = (places.len().to_string(), &self.queues[places.clone()]);
+        let each = |command: &str, rest: &str| {
+            Vec::from_iter(
+                queues
+                    .iter()
+                    .map(|queue| words(&format!("{command} {queue} {rest}"))),
+            )
+        };
+        let requests = match self.prng.below(5) {
+            0 => each("RPOP", ""),
+            1 => each("RPOPLPUSH", "done"),
+            2 => [vec![words("MULTI")], each("LPOP", "2"), vec![words("EXEC")]].concat(),
+            3 => vec![words(&format!("LMPOP {count} {} RIGHT", queues.join(" ")))],
+            _ => {
+                let head = ["EVAL", POLLING_SCRIPT, &count].into_iter();
+                vec![request(&Vec::from_iter(
+                    head.chain(queues.iter().map(String::as_str)),
+                ))]
+            }
+        };
+        (places, requests)
+    }
+
+    /// One poll at a time races with a push. It must find a job if one was there before.
+    async fn poll(&mut self, drill: Option<Drill>) {
+        let (striking, world) = (self.strike_soon(drill), self.cluster.world.clone());
+        for round in 0.. {
+            let left = &self.pushed - &self.taken.borrow();
+            if round >= 40 && left.is_empty() || self.cluster.failure().is_some() {
+                break;
+            }
+            let ((places, requests), client) = (self.draw_poll(), self.new_client(0));
+            let delay = Duration::from_micros(self.prng.below(4_000));
+            let polling = world.spawn(async move {
+                client.cluster.world.sleep(delay).await;
+                Vec::from_iter(ask(&client, &requests).await.iter().flat_map(jobs_in))
+            });
+            if round < 40 && self.prng.chance(1, 3) {
+                self.push(1).await;
+            }
+            let jobs = polling.await.unwrap_or_default();
+            let has_job = |place| {
+                left.iter()
+                    .any(|job| job.starts_with(&format!("job-{place}")))
+            };
+            if jobs.is_empty() && places.clone().any(has_job) {
+                let text = format!("a poll of the queues {places:?} has found none of {left:?}");
+                self.cluster.fail(POLLS, text);
+            }
+            for job in jobs {
+                note_taken(&self.cluster, &self.taken, job);
+            }
+            world
+                .sleep(ms(self.prng.below(3) * self.prng.below(20)))
+                .await;
+        }
+        striking.await;
+    }
+
+    async fn deliver(&mut self, drill: Option<Drill>) {
+        let is_ordered = self.kind != Kind::Groups && self.prng.chance(1, 2);
+        self.start_workers(0, !is_ordered);
+        let striking = self.strike_soon(drill);
+        self.cluster.world.sleep(ms(self.prng.below(900))).await;
         if is_ordered {
             self.push(2 * WORKERS).await;
             let (pushed, taken) = (&self.pushed, self.taken.borrow());

@@ -2,15 +2,18 @@
 
 use std::collections::VecDeque;
 
+use kvorum_base::texts::SentTexts;
 use kvorum_kv::search::is_shard_search;
-use kvorum_kv::{Keys, Run, Spec};
+use kvorum_kv::{Keys, Rule, Run, Spec};
 use kvorum_resp::request::put_request;
-use kvorum_resp::{OutBuf, Version};
+use kvorum_resp::{Args, OutBuf, Version};
 
 use super::distance::Distance;
 use super::map::NodeAt;
+use super::texts::{SHORT, shorten};
 use super::wire::{ReplyReader, Tag};
 use crate::backend::{Numbered, Ticket};
+use crate::env::Env;
 use crate::event::LinkId;
 use crate::limits::{DIAL_TICKS_MAX, LINK_BYTES_MAX, LINK_DOUBT_TICKS, LINK_REQUESTS_MAX};
 use crate::receipt::Led;
@@ -108,6 +111,8 @@ pub(crate) struct Link {
     /// On a tagged link, the tag of the next answer.
     pub(super) tag: Option<Tag>,
     pub(crate) reader: ReplyReader,
+    /// The scripts that it has carried.
+    pub(super) texts: SentTexts,
     /// When it last said something, or began to owe it.
     pub(crate) heard_tick: u64,
     /// How often in a row it could not be made, why not, and when it may be dialled again.
@@ -175,6 +180,28 @@ impl Link {
         }
         self.say(words);
         self.sent.push((awaited, self.put_bytes));
+    }
+
+    /// Puts on the link some words that end with a request, without the scripts that its node has got.
+    pub(crate) fn put_short<'a>(
+        &mut self,
+        words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+        request: (&Spec, Args<'_>),
+        (awaited, env): (Awaited, &Env),
+    ) {
+        let level = if env.is_router() {
+            self.level
+        } else {
+            env.level
+        };
+        let table = (&mut self.texts, self.sent.len);
+        let short = Rule::TextsOnce
+            .holds_at(level)
+            .then(|| shorten(words.clone(), request, table));
+        match short.flatten() {
+            Some(short) => self.put([SHORT, &short].into_iter(), awaited, env.now_tick),
+            None => self.put(words, awaited, env.now_tick),
+        }
     }
 
     pub(crate) fn put_text(&mut self, words: &[&str], awaited: Awaited, now_tick: u64) {

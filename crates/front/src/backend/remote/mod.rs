@@ -19,6 +19,7 @@ mod leaders;
 pub(crate) mod life;
 pub(crate) mod link;
 pub(crate) mod map;
+pub(crate) mod texts;
 mod time;
 pub(crate) mod wire;
 

@@ -15,6 +15,7 @@
 //! KVORUM.LINK TIME                             -> the median of the nodes' clocks in milliseconds, or null
 //! KVORUM.LINK HEADROOM [bytes]                 -> OK; the other end's memory for replies, if it is little
 //! id command ...                               -> the command, with a receipt: see `crate::receipt`
+//! KVORUM.SHORT words                           -> any request with scripts: see `texts.rs`
 //! KVORUM.LINK RECEIPT question                 -> the verdict
 //! KVORUM.LINK COPIES slot group index          -> how many disks have a shard's log: see `fanout/copies.rs`
 //! KVORUM.LINK FEED slot                        -> a position; pushes of changed keys: see `crate::feeds`

@@ -318,7 +318,7 @@ pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> 
 }
 
 /// The commands of a logged transaction.
-pub(super) fn commands_of(args: Args<'_>) -> Args<'_> {
+pub(crate) fn commands_of(args: Args<'_>) -> Args<'_> {
     args.skip(1 + 2 * number(args.get(0)) as usize)
 }
 

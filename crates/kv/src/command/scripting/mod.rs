@@ -4,3 +4,4 @@ pub(crate) mod data;
 pub(super) mod functions;
 pub(crate) mod script;
 pub(super) mod scripts;
+pub(crate) mod texts;

@@ -14,6 +14,7 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 
+use kvorum_base::texts::SentTexts;
 use kvorum_base::{Index, Term};
 use kvorum_front::{Pacer, ReplyTo};
 use kvorum_raft::Entry;
@@ -50,6 +51,8 @@ pub(crate) struct PendingBatch {
     pub(crate) replies: Vec<ReplyTo>,
     number: BatchNumber,
     proposed_tick: u64,
+    /// By how much the entry is shorter than its commands.
+    saved_bytes: usize,
 }
 
 impl PendingBatch {
@@ -81,6 +84,8 @@ pub(crate) struct Batches {
     pacer: Pacer<FAR_COMMIT_US>,
     /// Emptied reply lists, to be used again.
     spare: Vec<Vec<ReplyTo>>,
+    /// The texts of scripts in the entries that this replica has proposed, and their term.
+    pub(crate) texts: (Term, SentTexts),
 }
 
 impl OpenBatch {
@@ -112,6 +117,7 @@ impl Batches {
             gathering: Gathering::default(),
             pacer: Pacer::default(),
             spare: Vec::new(),
+            texts: Default::default(),
         }
     }
 
@@ -233,6 +239,11 @@ impl Batches {
         closed + self.open.builder.bytes()
     }
 
+    /// Bytes of pending commands that their entries leave out.
+    pub(crate) fn saved_bytes(&self) -> usize {
+        self.pending.iter().map(|batch| batch.saved_bytes).sum()
+    }
+
     /// The next batch to propose at the end of a turn, by the sealing rule. A committed batch counts as
     /// acknowledged even before it is applied, unless the replica `is_applying` a backlog.
     pub(crate) fn take_due(
@@ -280,8 +291,8 @@ impl Batches {
     pub(crate) fn proposed(
         &mut self,
         number: BatchNumber,
-        index: Index,
-        term: Term,
+        (term, index): (Term, Index),
+        saved_bytes: usize,
         replies: Vec<ReplyTo>,
         now: Now,
     ) {
@@ -295,6 +306,7 @@ impl Batches {
             replies,
             number,
             proposed_tick: now.tick,
+            saved_bytes,
         });
     }
 

@@ -167,6 +167,9 @@ impl Snapshots {
         if env.config.planted.has(bugs::STAGING_NOT_IN_SNAPSHOT) {
             Arc::make_mut(&mut header.moves).incoming.clear();
         }
+        if env.config.planted.has(bugs::TEXTS_NOT_IN_SNAPSHOT) {
+            header.texts = Default::default();
+        }
         if env.config.planted.has(bugs::MANAGER_NOT_IN_SNAPSHOT) {
             header.manager = None;
         }

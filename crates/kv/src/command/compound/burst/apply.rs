@@ -83,7 +83,7 @@ pub(super) fn resolve(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refus
     Ok(())
 }
 
-pub(super) fn logged_members(args: Args<'_>) -> impl ExactSizeIterator<Item = &[u8]> {
+pub(crate) fn logged_members(args: Args<'_>) -> impl ExactSizeIterator<Item = &[u8]> {
     args.iter().take(args.len() - 1)
 }
 

@@ -45,7 +45,7 @@ use crate::limits::{BURST_REPLY_BYTES, BURST_UNITS, SCRIPT_TEXT_BYTES_MAX};
 use crate::spec::{Clock, Cost, Group, Keys, Run, Script, Spec, Traits};
 use crate::state::Keyspace;
 
-pub(crate) use apply::{each_logged, keys_of_logged, run_trial};
+pub(crate) use apply::{each_logged, keys_of_logged, logged_members, run_trial};
 pub use plan::Plan;
 pub(crate) use reads::has_long_reads;
 pub use reads::{Flag, Wish, is_shared, may_tell_time, runs_members, versions};
@@ -391,10 +391,14 @@ pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     keys
 }
 
-pub(crate) fn names_all_keys(args: Args<'_>) -> bool {
+/// The scripts of a burst, in a request or in the log.
+pub(crate) fn scripts(args: Args<'_>) -> impl Iterator<Item = &[u8]> {
     let mut scripts = Reader::new(args.get(args.len() - 1));
-    let mut texts = std::iter::from_fn(|| scripts.block("script").ok());
-    texts.all(|text| calls_only_named_keys(without_rights(text)))
+    std::iter::from_fn(move || scripts.block("script").ok())
+}
+
+pub(crate) fn names_all_keys(args: Args<'_>) -> bool {
+    scripts(args).all(|text| calls_only_named_keys(without_rights(text)))
         && members(args).all(|member| {
             has_text(member.spec) || reach::names_all_keys(member.spec, member.args())
         })

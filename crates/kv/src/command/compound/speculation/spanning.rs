@@ -110,6 +110,7 @@ impl Reader<'_> {
         };
         let units = payload.len() as u64 * COPIED_BYTE_UNITS;
         self.blank().has_time_for(units).then_some(())?;
+        self.blank().meter().add(units);
         let words: ArgsBuf = [b"RESTORE", name, b"0", payload].iter().collect();
         let spec = find(words.as_args()).ok()?;
         let logged = resolve_at(copies.level(), spec, words.as_args()).ok()?;

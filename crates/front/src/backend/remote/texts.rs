@@ -1,0 +1,80 @@
+//! Requests on a link that have [each script's text once](kvorum_base::texts).
+//!
+//! Such a request has two words: [`SHORT`], and the short form of its true words, each as a block. Both tables
+//! end with the connection.
+
+use std::ops::Range;
+
+use kvorum_base::cursor::put_block;
+use kvorum_base::texts::{KeptTexts, MESSAGE_BYTES_MAX, SentTexts, ShortForm, range_in};
+use kvorum_base::{Malformed, Reader};
+use kvorum_kv::{Spec, texts_of_request};
+use kvorum_resp::Args;
+
+use crate::limits::{LINK_SAVED_BYTES_MAX, WORD_COST};
+
+/// The first word.
+pub(crate) const SHORT: &[u8] = b"KVORUM.SHORT";
+
+/// The true words of a request.
+#[derive(Default)]
+pub(crate) struct Words {
+    blocks: Vec<u8>,
+    ranges: Vec<Range<u32>>,
+}
+
+impl Words {
+    pub(crate) fn as_args(&self) -> Args<'_> {
+        Args::new(&self.blocks, &self.ranges)
+    }
+
+    fn push(&mut self, word: &[u8]) {
+        put_block(&mut self.blocks, word);
+        let end = self.blocks.len() as u32;
+        self.ranges.push(end - word.len() as u32..end);
+    }
+}
+
+/// The second word for `words`, which end with a request; `None` if they are to be sent as they are.
+///
+/// The receiver expands all that it reads at once. So behind many `unanswered` requests the texts stay, and
+/// the socket slows the sender down.
+pub(crate) fn shorten<'a>(
+    words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+    (spec, request): (&Spec, Args<'_>),
+    (sent, unanswered): (&mut SentTexts, usize),
+) -> Option<Vec<u8>> {
+    let mut text_bytes = 0;
+    texts_of_request(spec, request, &mut |text| text_bytes += text.len());
+    if text_bytes == 0 || text_bytes * unanswered > LINK_SAVED_BYTES_MAX {
+        return None;
+    }
+    let bytes = words.clone().map(|word| word.len() + WORD_COST).sum();
+    if bytes > MESSAGE_BYTES_MAX {
+        return None;
+    }
+    let (mut all, mut texts, mut short) = (Words::default(), Vec::new(), Vec::new());
+    all.blocks.reserve(bytes);
+    words.for_each(|word| all.push(word));
+    let request = all.as_args().skip(all.ranges.len() - request.len());
+    texts_of_request(spec, request, &mut |text| {
+        texts.push(range_in(&all.blocks, text))
+    });
+    sent.shorten(&all.blocks, &texts, &mut short);
+    Some(short)
+}
+
+/// The true words for a second word. There is at least one.
+pub(crate) fn expand(short: &[u8], kept: &mut KeptTexts) -> Result<Words, Malformed> {
+    let Words {
+        mut blocks,
+        mut ranges,
+    } = Words::default();
+    kept.expand(ShortForm::read(short)?, &mut blocks)?;
+    let mut reader = Reader::new(&blocks);
+    while !reader.is_empty() || ranges.is_empty() {
+        let Range { start, end } = range_in(&blocks, reader.block("word")?);
+        ranges.push(start as u32..end as u32);
+    }
+    Ok(Words { blocks, ranges })
+}

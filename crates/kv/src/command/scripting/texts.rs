@@ -1,0 +1,88 @@
+//! Finds the texts of scripts in requests and in logged commands, so that links and logs can
+//! [carry each once](kvorum_base::texts). The rights in front of a text are no part of it.
+
+use kvorum_base::texts::TEXT_BYTES_MIN;
+use kvorum_resp::Args;
+
+use crate::command::compound::transaction::{self, Transaction};
+use crate::command::compound::{burst, session};
+use crate::command::rights::carried::without_rights;
+use crate::command::table;
+use crate::encode::Decoded;
+use crate::spec::{Keys, Spec};
+
+/// Takes a text, which is a slice of the words that were searched.
+type Each<'a> = &'a mut dyn FnMut(&[u8]);
+
+/// Calls `each` with the long texts in a request, in their order.
+pub fn texts_of_request(spec: &Spec, args: Args<'_>, each: Each<'_>) {
+    match spec.keys {
+        Keys::Wrapped { at } if args.len() > at => texts_of_inner(args.skip(at), each),
+        Keys::Transaction => {
+            for words in Transaction::parse(args)
+                .iter()
+                .flat_map(Transaction::commands)
+            {
+                texts_of_inner(words, each);
+            }
+        }
+        Keys::Burst if !std::ptr::eq(spec, &raw const burst::READS) => {
+            if burst::specs(args).any(|spec| spec.keys == Keys::Transaction) {
+                for member in burst::members(args) {
+                    texts_of_request(member.spec, member.args(), each);
+                }
+            }
+            burst::scripts(args).for_each(|word| note(word, each));
+        }
+        _ if burst::has_text(spec) && args.len() > 1 => note(args.get(1), each),
+        _ => {}
+    }
+}
+
+/// The same for the command in a session or a transaction, which is not checked yet.
+fn texts_of_inner(words: Args<'_>, each: Each<'_>) {
+    if let Some(spec) = table::of_request(words).filter(|spec| burst::has_text(spec)) {
+        texts_of_request(spec, words, each);
+    }
+}
+
+/// Calls `each` with the long texts in an encoded command, in their order.
+#[inline]
+pub fn texts_of_logged(command: &[u8], each: Each<'_>) {
+    let may_have_texts = |spec: &&Spec| {
+        burst::has_text(spec)
+            || matches!(
+                spec.keys,
+                Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst
+            )
+    };
+    if command.len() > TEXT_BYTES_MIN
+        && let Some(spec) =
+            table::by_operation(u16::from_le_bytes([command[0], command[1]])).filter(may_have_texts)
+        && let Ok(decoded) = Decoded::new(command)
+    {
+        texts_of_decoded(spec, decoded.args(), each);
+    }
+}
+
+fn texts_of_decoded(spec: &Spec, args: Args<'_>, each: Each<'_>) {
+    match spec.keys {
+        Keys::Wrapped { .. } => texts_of_decoded(session::wrapped(args).1, args.skip(1), each),
+        Keys::Transaction => {
+            (transaction::commands_of(args).iter()).for_each(|one| texts_of_logged(one, each));
+        }
+        Keys::Burst => {
+            burst::logged_members(args).for_each(|member| texts_of_logged(member, each));
+            burst::scripts(args).for_each(|word| note(word, each));
+        }
+        _ if burst::has_text(spec) => note(args.get(usize::from(spec.is_read())), each),
+        _ => {}
+    }
+}
+
+fn note(word: &[u8], each: Each<'_>) {
+    let text = without_rights(word);
+    if text.len() >= TEXT_BYTES_MIN {
+        each(text);
+    }
+}

@@ -1,0 +1,80 @@
+//! Entries that have the text of each script once in a term.
+//!
+//! The payload is the [short form](kvorum_base::texts) of the payload of commands with a headroom. The
+//! receiver's table is a part of the shard's state, and so of each snapshot. Apply expands the entry before it
+//! runs or skips any command, so commands know nothing of this.
+//!
+//! A primary starts each term with an empty table. Whoever applies one of its entries has applied all earlier
+//! ones of that term, so the two tables agree without a look at the state.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use kvorum_base::receipt::ReceiptId;
+use kvorum_base::texts::{KeptTexts, MESSAGE_BYTES_MAX, SentTexts, ShortForm, range_in};
+use kvorum_base::{Index, Term, UnixMillis};
+use kvorum_kv::texts_of_logged;
+use kvorum_raft::Entry;
+
+use super::entry::{
+    COMMANDS_WITH_HEADROOM, Commands, Content, EntryBuilder, HEADER_BYTES, KIND_AT, SHORT, content,
+    seal,
+};
+use super::loans::command_in;
+
+/// Like [`EntryBuilder::seal`], but leaves out the texts that the shard will have by then. Unless the entry
+/// enters the log, `sent` must be dropped. A short form with new texts is up to a quarter longer.
+#[must_use]
+pub fn seal_short(
+    builder: EntryBuilder,
+    sent: &mut SentTexts,
+    (term, index, clock): (Term, Index, UnixMillis),
+    ceiling: Option<u64>,
+) -> Bytes {
+    let (bytes, kind) = builder.finish(ceiling);
+    let (payload, mut texts) = (&bytes[HEADER_BYTES..], Vec::new());
+    if kind == COMMANDS_WITH_HEADROOM && payload.len() <= MESSAGE_BYTES_MAX {
+        let commands = Commands::read(kind, payload).expect("commands that were built");
+        for command in commands.filter_map(|logged| command_in(ReceiptId::split(logged).1)) {
+            texts_of_logged(command, &mut |text| texts.push(range_in(payload, text)));
+        }
+    }
+    if texts.is_empty() {
+        return seal(bytes, term, index, clock, kind);
+    }
+    let mut short = vec![0; HEADER_BYTES];
+    sent.shorten(payload, &texts, &mut short);
+    seal(short, term, index, clock, SHORT)
+}
+
+/// The entry of commands that a short one stands for. It is only for apply, and has neither its length nor its
+/// checksum.
+///
+/// # Panics
+/// If the state lacks a text. To go on would change the order of a pipeline.
+pub(crate) fn expand(entry: &Entry, short: ShortForm<'_>, kept: &mut KeptTexts) -> Entry {
+    with_payload(entry, |out| {
+        if let Err(error) = kept.expand(short, out) {
+            panic!("the texts of entry {}: {error}", entry.index);
+        }
+    })
+}
+
+/// An entry for a reader without the state. A short one becomes commands with zeros in place of known texts.
+#[must_use]
+pub fn outline(entry: &Entry) -> Cow<'_, Entry> {
+    match content(entry) {
+        Content::Short(short) => Cow::Owned(with_payload(entry, |out| short.outline(out))),
+        _ => Cow::Borrowed(entry),
+    }
+}
+
+fn with_payload(entry: &Entry, put: impl FnOnce(&mut Vec<u8>)) -> Entry {
+    let mut bytes = entry.data[..HEADER_BYTES].to_vec();
+    bytes[KIND_AT] = COMMANDS_WITH_HEADROOM;
+    put(&mut bytes);
+    Entry {
+        data: bytes.into(),
+        ..entry.clone()
+    }
+}
