@@ -64,9 +64,9 @@ pub(crate) const READ_SET_BYTES_MAX: usize = 128 << 20;
 /// The same for the commands that it sends to other nodes in one round: some ten thousand.
 pub(crate) const FETCHED_BYTES_MAX: usize = 2 << 20;
 
-/// The memory of a key that a speculation copies from another node, to combine it with others. A command with
-/// a larger one goes through the log.
-pub(crate) const COPIED_BYTES_MAX: u64 = 1 << 20;
+/// The memory of the keys that one run of a speculation copies from other nodes, to combine them. A request
+/// that needs more goes through the log.
+pub(crate) const COPIED_BYTES_MAX: u64 = 2 << 20;
 
 /// The work of restoring a byte of such a copy.
 pub(crate) const COPIED_BYTE_UNITS: u64 = 20;

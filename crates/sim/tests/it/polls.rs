@@ -167,6 +167,23 @@ fn a_busy_queue_pays_for_no_try() {
 }
 
 #[test]
+fn a_busy_queue_behind_an_empty_one_is_seldom_tried() {
+    Ring::run(options(3), async |ring| {
+        let jobs = Vec::from_iter((0..200).map(|job| job.to_string())).join(" ");
+        ask(&ring.connect(1), &format!("RPUSH c {jobs}")).await;
+        let client = ring.connect_at(Port::Router(0));
+        for job in 0..200 {
+            assert_eq!(ask(&client, "RPOP b; LPOP c").await, format!("nil {job}"));
+        }
+        let tries: u64 = (ring.cluster.hosts().iter())
+            .filter_map(|host| host.with_node(kvorum_node::Node::status))
+            .map(|status| status.front.counters.speculated_reads)
+            .sum();
+        assert!((1..15).contains(&tries), "{tries} tries");
+    });
+}
+
+#[test]
 fn a_poll_stays_a_write_for_sessions_pauses_and_replicas() {
     Ring::run(options(3), async |ring| {
         let client = ring.connect(1);

@@ -73,7 +73,7 @@ impl Prospect {
         let Call { spec, args, .. } = *call;
         let combines = || merge_of(spec).is_none() && keys_of(spec, args).nth(1).is_some();
         match role {
-            Some(Role::Write) if Poll::of(spec, args).is_some() => Self::Poll,
+            _ if Poll::of(spec, args).is_some() => Self::Poll,
             Some(Role::Write) => Self::None,
             _ if args.len() > 2 && is_plain_read(spec) && combines() => Self::Combining,
             Some(Role::Read) if is_plain_read(spec) => Self::Read,
@@ -323,14 +323,20 @@ impl Pipelines {
 
     fn answer_flight(&mut self, cx: &mut Context, id: QueueId, replies: &[Vec<u8>]) {
         let count = self.queues[id].in_flight();
+        let cut = Some(replies.len()).filter(|ran| *ran < count);
+        // A poll that has found something ends the tries, or a worker would pay for one in each pipeline.
+        let busy = cut.and_then(|ran| self.queues[id].members[ran].give_up_poll());
+        if let Some(poll) = busy {
+            self.speculations.writers.note_strike(poll);
+        }
         for reply in replies.iter().take(count) {
             let member = self.queues[id].members.pop_front().expect("a member");
-            if let Prospect::Candidate(script) = member.prospect {
+            if let (Prospect::Candidate(script), None) = (member.prospect, busy) {
                 self.speculations.writers.note_reply(script);
             }
             self.answer_member(cx, &member, |replies| Outcome::Done(reply).tell(replies));
         }
-        self.note_progress(cx, id, Some(replies.len()).filter(|ran| *ran < count));
+        self.note_progress(cx, id, cut.filter(|_| busy.is_none()));
         self.queues.end_flight(id);
     }
 
@@ -380,6 +386,13 @@ impl Member {
             Prospect::Combining | Prospect::Poll => Prospect::None,
             settled => settled,
         };
+    }
+
+    /// Leaves a poll to the log, and returns its fingerprint. `None` for other members.
+    fn give_up_poll(&mut self) -> Option<Fingerprint> {
+        Poll::of(self.spec, self.args.as_args())?;
+        self.prospect = Prospect::None;
+        Some(fingerprint(&self.call()))
     }
 
     /// Forgets the learnt keys if the shard of the first key has them all. Returns whether any are left.

@@ -59,7 +59,7 @@ use kvorum_kv::{Keyspace, Pace, Spec};
 use kvorum_resp::{ArgsBuf, Version};
 
 use super::queue::cost_of;
-use super::shard_of;
+use super::{shard_of, shard_of_slot};
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
@@ -131,7 +131,7 @@ pub(super) struct Speculations {
 }
 
 /// The replicas of this process, as they are now.
-struct Live<'a>(&'a dyn Groups);
+struct Live<'a>(&'a dyn Groups, &'a Context);
 
 impl Replicas for Live<'_> {
     fn slot_of(&self, name: &[u8]) -> Slot {
@@ -140,6 +140,10 @@ impl Replicas for Live<'_> {
 
     fn at(&self, slot: Slot) -> Option<Replica<'_>> {
         self.0.readable_replica(slot)
+    }
+
+    fn share_shard(&self, one: Slot, other: Slot) -> bool {
+        shard_of_slot(self.1, one, self.0) == shard_of_slot(self.1, other, self.0)
     }
 }
 
@@ -207,7 +211,7 @@ impl Speculations {
             } else if one.is_long {
                 self.freeze(cx, number, groups);
             } else {
-                let sources = (&Live(groups) as &dyn Replicas, &one.fetched);
+                let sources = (&Live(groups, cx) as &dyn Replicas, &one.fetched);
                 let run = (one.requests).run(&mut self.blank, sources, Pace::Inline(patience));
                 self.units += run.units;
                 one.count_work(&run, groups);

@@ -52,6 +52,7 @@ fn finds_nothing(group: &Replica, request: &Request<'_>, way: Way) -> bool {
         request.operation.session.is_none()
             && request.home.is_none()
             && !request.was_held
+            && group.requests.reads.has_room()
             && group.keys().is_some_and(|keys| poll.finds_nothing(keys))
     })
 }

@@ -40,6 +40,13 @@ impl Waits {
             Ok(numbers) => numbers,
             Err(text) => return Admission::error(text),
         };
+        // A poll that waits among the reads may still find something, and write.
+        let is_polling = |group: &Replica| {
+            (group.requests.reads).any_of(request.to.conn, |spec, _| spec.is_write())
+        };
+        if order.is_some() && !request.is_alone && groups.shards().any(is_polling) {
+            return Admission::Alone;
+        }
         let led = groups.shards().filter(|group| group.leading());
         let mut open = Vec::from_iter(led.map(|group| (last_write(order, group.id), group.id)));
         // Keep the groups that the connection wrote to. If there are none, count the followers of one group.

@@ -66,6 +66,11 @@ pub trait Replicas {
 
     /// The replica that serves a slot.
     fn at(&self, slot: Slot) -> Option<Replica<'_>>;
+
+    /// Whether two slots are known to lie in one shard.
+    fn share_shard(&self, one: Slot, other: Slot) -> bool {
+        one == other
+    }
 }
 
 /// The requests of one client that run together.
@@ -192,6 +197,8 @@ impl Requests {
             });
             stop = match (reader.take_stop(), result) {
                 (None, Ok(())) => (is_cut || out.len() > room).then_some(Stop::NeedsLog),
+                // The log's way makes no copies, so it may stay within the limit.
+                (None, Err(TakenBack::Limit(_))) if reader.has_copied() => Some(Stop::NeedsLog),
                 (None, Err(TakenBack::Limit(limit))) => {
                     out = OutBuf::new();
                     let text = limit.text(blank.catalog().limits());

@@ -373,6 +373,10 @@ impl Fetched {
         self.replies.is_empty()
     }
 
+    pub(super) fn has(&self, fetch: &Fetch) -> bool {
+        self.replies.contains_key(fetch)
+    }
+
     /// Whether all keys of this round had the same versions in an earlier one.
     #[must_use]
     pub fn agrees_with(&self, earlier: &Self) -> bool {

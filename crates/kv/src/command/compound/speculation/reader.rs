@@ -44,6 +44,8 @@ pub(crate) struct Reader<'a> {
     draws: Cell<u64>,
     noted_bytes: Cell<usize>,
     fetched_bytes: Cell<usize>,
+    /// The size of the copies of remote keys that the run has made.
+    pub(super) copied_bytes: Cell<u64>,
 }
 
 impl<'a> Reader<'a> {
@@ -69,6 +71,7 @@ impl<'a> Reader<'a> {
             draws: Cell::default(),
             noted_bytes: Cell::default(),
             fetched_bytes: Cell::default(),
+            copied_bytes: Cell::default(),
         }
     }
 
@@ -189,7 +192,7 @@ impl<'a> Reader<'a> {
             _ if keys_of(spec, args).all(|name| self.replica_for(spec, name).is_some()) => {
                 self.read_copies(spec, args, replies);
             }
-            _ if !self.has_one_shard() && self.has_many_slots(spec, args) => match spec.split {
+            _ if !self.has_one_shard() && self.has_many_shards(spec, args) => match spec.split {
                 Some(Split::Streams) if streams::reads_apart(args.skip(1)) => {
                     self.read_streams((spec, args), version, replies);
                 }
@@ -220,10 +223,12 @@ impl<'a> Reader<'a> {
 
     /// Whether the source of a poll is missing. The run then rests on that. A write counts no miss.
     fn lacks(&self, spec: &Spec, name: &[u8]) -> bool {
-        let here = self.replica_for(spec, name);
-        let Some(at @ (Replica { keyspace, .. }, _)) = here.filter(|_| self.fetched.is_empty())
-        else {
-            return self.ask(&[b"EXISTS", name]) == b":0\r\n";
+        let words = [b"EXISTS", name];
+        // A fetched reply comes first, as for a read.
+        let is_fetched = || !self.fetched.is_empty() && self.fetched.has(&fetch_of(&words));
+        let here = self.replica_for(spec, name).filter(|_| !is_fetched());
+        let Some(at @ (Replica { keyspace, .. }, _)) = here else {
+            return self.ask(&words) == b":0\r\n";
         };
         if !self.blank.has_planted(bugs::POLLED_KEY_UNNOTED) {
             self.note_keys(at, [name].into_iter());
@@ -231,10 +236,10 @@ impl<'a> Reader<'a> {
         keyspace.found(keyspace.locate(name)).is_none()
     }
 
-    fn has_many_slots(&self, spec: &Spec, args: Args<'_>) -> bool {
+    fn has_many_shards(&self, spec: &Spec, args: Args<'_>) -> bool {
         let mut slots = keys_of(spec, args).map(|name| self.replicas.slot_of(name));
         let first = slots.next();
-        slots.any(|slot| Some(slot) != first)
+        first.is_some_and(|first| slots.any(|slot| !self.replicas.share_shard(first, slot)))
     }
 
     /// Each run draws the same members: one may name a remote key, whose reply the next run must use.
@@ -271,9 +276,8 @@ impl<'a> Reader<'a> {
 
     /// The reply to a read that the run needs for itself.
     pub(super) fn ask(&self, words: &[&[u8]]) -> Vec<u8> {
-        let words: ArgsBuf = words.iter().collect();
-        let spec = table::of_request(words.as_args()).expect("a command of the table");
-        self.reply_to(spec, words.as_args(), Version::Resp2)
+        let own = fetch_of(words);
+        self.reply_to(own.spec, own.words.as_args(), own.version)
     }
 
     /// The replica here that serves a slot, if the requests may use it.
@@ -425,6 +429,12 @@ impl<'a> Reader<'a> {
         }
         self.blank.meter().add(keyspace.meter().certain() - before);
     }
+}
+
+fn fetch_of(words: &[&[u8]]) -> Fetch {
+    let words: ArgsBuf = words.iter().collect();
+    let spec = table::of_request(words.as_args()).expect("a command of the table");
+    Fetch::new(Version::Resp2, spec, words.as_args())
 }
 
 fn draws_members(spec: &Spec) -> bool {

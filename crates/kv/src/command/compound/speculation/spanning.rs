@@ -96,14 +96,19 @@ impl Reader<'_> {
         });
     }
 
-    /// Copies a key of another node; `None` if it is too large. Its size comes first, in a round of its own:
-    /// a large key would else be dumped in vain.
+    pub(super) fn has_copied(&self) -> bool {
+        self.copied_bytes.get() > 0
+    }
+
+    /// Copies a key of another node; `None` if the run has no room for it. Its size comes first, in a round
+    /// of its own: a large key would else be dumped in vain.
     fn fetch_copy(&self, name: &[u8], copies: &mut Keyspace) -> Option<()> {
         let size = self.ask(&[b"MEMORY", b"USAGE", name]);
         let Some(bytes) = Elements::new(&size).integer() else {
             return (!size.starts_with(b"-")).then_some(());
         };
-        (bytes.unsigned_abs() <= COPIED_BYTES_MAX).then_some(())?;
+        self.copied_bytes.update(|sum| sum + bytes.unsigned_abs());
+        (self.copied_bytes.get() <= COPIED_BYTES_MAX).then_some(())?;
         let dumped = self.ask(&[b"DUMP", name]);
         let Some(payload) = Elements::new(&dumped).text() else {
             return (!dumped.starts_with(b"-")).then_some(());
