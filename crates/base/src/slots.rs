@@ -54,6 +54,11 @@ impl SlotSet {
     pub fn insert_run(&mut self, first: u16, last: u16) {
         let (mut at, end) = (usize::from(first), usize::from(last) + 1);
         while at < end {
+            if at % WORD_BITS == 0 && end - at >= WORD_BITS {
+                self.words[at / WORD_BITS..end / WORD_BITS].fill(u64::MAX);
+                at = end - end % WORD_BITS;
+                continue;
+            }
             let bits = (WORD_BITS - at % WORD_BITS).min(end - at);
             self.words[at / WORD_BITS] |= u64::MAX >> (WORD_BITS - bits) << (at % WORD_BITS);
             at += bits;
@@ -119,7 +124,7 @@ impl SlotSet {
     /// Whether it has none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.words.iter().all(|word| *word == 0)
+        self.next_from(0).is_none()
     }
 
     /// The first slot in it from one on.
@@ -188,6 +193,12 @@ fn next_from(words: &[u64; WORDS], from: u16, inverted: bool) -> Option<u16> {
     let mut word = look(*words.get(at)?) >> shift << shift;
     while word == 0 {
         at += 1;
+        // Runs are long, and eight words take about as long as one.
+        while let Some(eight) = words[at..].first_chunk::<8>()
+            && eight.iter().fold(0, |bits, word| bits | look(*word)) == 0
+        {
+            at += 8;
+        }
         word = look(*words.get(at)?);
     }
     Some((at * WORD_BITS) as u16 + word.trailing_zeros() as u16)

@@ -92,6 +92,8 @@ pub enum Rule {
     Epochs,
     /// Entries and links carry the text of a script once, and then its number.
     TextsOnce,
+    /// XREADGROUP claims from an index of the pending entries by idle time, and so finds all of them.
+    IdleIndex,
 }
 
 impl Rule {
@@ -129,7 +131,7 @@ impl Rule {
             | Self::DataInKeys
             | Self::LargeValues
             | Self::IndexFilters => 5,
-            Self::Headroom | Self::Points | Self::Epochs | Self::TextsOnce => 6,
+            Self::Headroom | Self::Points | Self::Epochs | Self::TextsOnce | Self::IdleIndex => 6,
         };
         level >= since
     }

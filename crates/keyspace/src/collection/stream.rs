@@ -13,6 +13,7 @@
 //! | consumer's name | 3, group, 2, consumer | name |
 //! | pending entry of a consumer | 3, group, 2, consumer, id | - |
 //! | released entry | 3, group, 3, number of the release | id, how often it was delivered |
+//! | [idle entry](idle) | 3, group, 4, when it was delivered, release, id | - |
 //!
 //! A released entry (XNACK) is pending with a consumer that does not exist, and has the number of its release
 //! in place of a time. The kinds from 4 on are those of the stream's [`Extension`].
@@ -30,6 +31,7 @@
 mod assembly;
 mod edit;
 mod extension;
+mod idle;
 pub(super) mod packing;
 
 use std::collections::BTreeSet;
@@ -57,6 +59,7 @@ const CONSUMER: u8 = 0;
 const PENDING: u8 = 1;
 const HELD: u8 = 2;
 const RELEASED: u8 = 3;
+const IDLE: u8 = 4;
 
 /// The consumer of a released entry. Real ones stay far below it.
 const NOBODY: u64 = u64::MAX;
@@ -379,6 +382,9 @@ pub(super) fn is_element(record: Record<'_>) -> bool {
             Some((_, [RELEASED, release @ ..])) => {
                 numbers::<1>(release).is_some() && numbers::<3>(value).is_some()
             }
+            Some((_, [IDLE, rank @ ..])) => {
+                (rank.is_empty() || numbers::<4>(rank).is_some()) && value.is_empty()
+            }
             _ => false,
         },
         _ => extension::is_element(record),
@@ -611,7 +617,7 @@ impl<'a> StreamRef<'a> {
         }
         let of_groups: Option<u64> = numbers
             .into_iter()
-            .map(|group| self.count_of_group(group))
+            .flat_map(|group| [self.count_of_group(group), self.count_of_idle_index(group)])
             .chain([self.count_of_extension()])
             .sum();
         let counted = of_groups.map(|counted| counted + self.len() + 1 + self.groups_len());

@@ -5,7 +5,9 @@ use kvorum_base::{Prng, SlotSet, UnixMillis};
 use kvorum_kv::{Delta, Keyspace, OUT_OF_MEMORY};
 use kvorum_resp::ArgsBuf;
 
-use crate::support::{collection_words, keyspace_at, request, run, send, target, view_and_load};
+use crate::support::{
+    collection_words, keyspace_at, keyspace_of_level, request, run, send, target, view_and_load,
+};
 
 const LARGE: u64 = 100_000;
 const KEY: &str = "{tag}x";
@@ -369,4 +371,77 @@ fn the_memory_of_requests_is_counted_bounded_and_freed() {
     assert!(of_many > full + 10_000, "{of_many}");
     let rest = add(&mut std::iter::repeat_n(String::new(), 2100), 101_000);
     assert!(rest < plain + 50, "{rest}");
+}
+
+/// A stream of 120,000 entries, which a consumer got at the time 0.
+fn with_many_pending(level: u32) -> Keyspace {
+    let mut keyspace = keyspace_of_level(level, 0);
+    for number in 1..=120_000 {
+        run(&mut keyspace, &format!("XADD {KEY} {number} field value"));
+    }
+    run(&mut keyspace, &format!("XGROUP CREATE {KEY} g 0"));
+    while told(&run(
+        &mut keyspace,
+        &format!("XREADGROUP GROUP g c STREAMS {KEY} >"),
+    )) > 0
+    {}
+    keyspace
+}
+
+fn claim_ten(keyspace: &mut Keyspace) -> String {
+    run(
+        keyspace,
+        &format!("XREADGROUP GROUP g d COUNT 10 CLAIM 100 STREAMS {KEY} >"),
+    )
+}
+
+#[test]
+fn a_claim_finds_the_idle_entries_behind_any_number_of_trimmed_ones() {
+    for (level, expected) in [(5, 0), (6, 10)] {
+        let mut keyspace = with_many_pending(level);
+        run(&mut keyspace, &format!("XTRIM {KEY} MAXLEN 1000"));
+        keyspace.advance_clock(UnixMillis(100));
+        assert_eq!(
+            told(&claim_ten(&mut keyspace)),
+            expected,
+            "at level {level}"
+        );
+        assert!(run(&mut keyspace, &format!("XPENDING {KEY} g")).starts_with("*4\r\n:120000\r\n"));
+        keyspace.check();
+    }
+}
+
+#[test]
+fn a_claim_costs_what_it_takes_and_begins_with_the_longest_idle() {
+    let mut keyspace = with_many_pending(6);
+    keyspace.advance_clock(UnixMillis(50));
+    assert_eq!(told(&claim_ten(&mut keyspace)), 0);
+    let before = keyspace.spent();
+    assert_eq!(told(&claim_ten(&mut keyspace)), 0);
+    assert!(
+        keyspace.spent() - before < 10_000,
+        "{}",
+        keyspace.spent() - before
+    );
+
+    for first in (1..110_000).step_by(10_000) {
+        run(
+            &mut keyspace,
+            &format!("XAUTOCLAIM {KEY} g e 0 {first} COUNT 10000 JUSTID"),
+        );
+    }
+    for line in ["XNACK # g FAIL IDS 1 7", "XACK # g 110001", "XDEL # 110002"] {
+        run(&mut keyspace, &line.replace('#', KEY));
+    }
+    keyspace.advance_clock(UnixMillis(120));
+    let reply = claim_ten(&mut keyspace);
+    let ids = Vec::from_iter(
+        reply
+            .lines()
+            .filter_map(|line| line.strip_suffix("-0")?.parse::<u64>().ok()),
+    );
+    assert_eq!(ids, Vec::from_iter([7].into_iter().chain(110_003..110_012)));
+    run(&mut keyspace, &format!("XGROUP DELCONSUMER {KEY} g c"));
+    assert_eq!(told(&claim_ten(&mut keyspace)), 0);
+    view_and_load(&keyspace).check();
 }

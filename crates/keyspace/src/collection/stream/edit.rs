@@ -13,7 +13,7 @@ use crate::collection::{Edit, Element, Rank, Word};
 /// A stream that a command is changing.
 #[derive(Debug)]
 pub struct StreamEdit<'e, 'l> {
-    edit: &'e mut Edit<'l>,
+    pub(super) edit: &'e mut Edit<'l>,
     made_consumer: bool,
 }
 
@@ -156,11 +156,13 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
             .held(group, consumer, Id::MIN, Id::MAX)
             .collect();
         self.count_places(held.len() as u64);
-        let row = self.view().row;
-        let key_of = |id| with_id(of_group(group, PENDING), id);
-        let place_of = |id| row.search(Rank::None, &key_of(id)).ok();
-        let places: Vec<u64> = held.into_iter().filter_map(place_of).collect();
-        self.edit.take_places(places.into_iter().rev());
+        self.reindexing(group, &held, |stream| {
+            let row = stream.view().row;
+            let key_of = |id| with_id(of_group(group, PENDING), id);
+            let place_of = |id: &Id| row.search(Rank::None, &key_of(*id)).ok();
+            let places: Vec<u64> = held.iter().filter_map(place_of).collect();
+            stream.edit.take_places(places.into_iter().rev());
+        });
         self.take_all(of_consumer(group, consumer));
         self.take(&[&of_group(group, CONSUMER)[..], name].concat());
     }
@@ -184,10 +186,12 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
             put(&mut fresh, &with_id(of_all.clone(), *id), &value);
             put(&mut held, &with_id(of_one.clone(), *id), b"");
         }
-        for (prefix, fresh) in [(of_all, fresh), (of_one, held)] {
-            let place = place_of(self.view().row, &with_id(prefix, *first));
-            self.edit.splice(place, 0, &fresh);
-        }
+        self.reindexing(group, ids, |stream| {
+            for (prefix, fresh) in [(of_all, fresh), (of_one, held)] {
+                let place = place_of(stream.view().row, &with_id(prefix, *first));
+                stream.edit.splice(place, 0, &fresh);
+            }
+        });
     }
 
     /// Makes an entry pending, or updates its consumer and delivery time.
@@ -196,23 +200,28 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         if old.is_some_and(|old| old.consumer != pending.consumer) {
             self.unlist(group, id);
         }
-        self.put(&with_id(of_group(group, PENDING), id), &pending.value());
+        self.reindexing(group, &[id], |stream| {
+            stream.put(&with_id(of_group(group, PENDING), id), &pending.value());
+        });
         self.put(&with_id(of_consumer(group, pending.consumer), id), b"");
     }
 
     /// Removes an entry from the pending list. Returns whether it was pending.
     pub fn take_pending(&mut self, group: u64, id: Id) -> bool {
         self.count_places(1);
-        self.unlist(group, id) && self.take(&with_id(of_group(group, PENDING), id))
+        let key = with_id(of_group(group, PENDING), id);
+        self.unlist(group, id) && self.reindexing(group, &[id], |stream| stream.take(&key))
     }
 
     /// Makes an entry pending without a consumer, behind the other released ones.
     pub fn release(&mut self, group: u64, id: Id, times: u64) {
         self.unlist(group, id);
         let release = self.change_extension(|all| all.releases += 1).releases;
-        for (key, value) in released_elements(group, release, id, times) {
-            self.put(&key, &value);
-        }
+        self.reindexing(group, &[id], |stream| {
+            for (key, value) in released_elements(group, release, id, times) {
+                stream.put(&key, &value);
+            }
+        });
     }
 
     /// Takes an entry from its consumer, or from the released ones. Returns whether it is pending.

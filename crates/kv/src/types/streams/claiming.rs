@@ -1,9 +1,6 @@
 //! The commands on pending entries: XACK, XPENDING, XCLAIM and XAUTOCLAIM.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-
-use kvorum_keyspace::collection::stream::{Entry, Group, Id, Pending, StreamEdit, StreamRef};
+use kvorum_keyspace::collection::stream::{Group, Id, Pending, StreamEdit, StreamRef};
 use kvorum_keyspace::{KeyAccess, LEVEL_MAX, Rule};
 use kvorum_resp::{Args, Replies};
 
@@ -11,7 +8,7 @@ use super::ids::{parse_end, parse_id, parse_ids, parse_start};
 use super::ranges::{tell_entry, tell_id};
 use super::{ANY_OUTPUT, PER_ID, Room, TELLS, edit, look, no_group, settle, stream_of};
 use crate::encode::{Encoder, as_it_is};
-use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
+use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::{Done, NOT_AN_INTEGER, Refusal, SYNTAX, fixed, refusing, shown};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
 use crate::types::collections::integer;
@@ -29,7 +26,7 @@ const NO_TIMES: Refusal = fixed("ERR Invalid RETRYCOUNT option argument for XCLA
 const NO_COUNT: Refusal = fixed("ERR COUNT must be > 0");
 
 /// The entries that XAUTOCLAIM examines for each one that it may claim.
-const LOOKS_EACH: u64 = 10;
+pub(super) const LOOKS_EACH: u64 = 10;
 /// Redis refuses a COUNT whose ids' size in bytes would overflow.
 const COUNT_MAX: i64 = i64::MAX / 16;
 /// The number of deliveries that XNACK FATAL sets: the largest that a reply can hold.
@@ -274,48 +271,6 @@ fn find_of_consumer(
         .filter(|(_, pending)| pending.is_idle_for(range.idle_ms, now_ms))
         .take(range.count)
         .collect()
-}
-
-/// The entries that XREADGROUP claims: pending, idle for the minimum time, and still in the stream. Released
-/// ones come first, and then the longest idle.
-///
-/// Pending entries are in id order, so only the first ones are examined: as many as by one XAUTOCLAIM, shared
-/// among the `streams` of the request. The lowest ids were usually delivered first.
-pub(super) fn longest_idle<'a>(
-    keyspace: &'a KeyAccess,
-    stream: StreamRef<'a>,
-    group_name: &[u8],
-    idle_ms: u64,
-    streams: usize,
-) -> impl Iterator<Item = (Entry<'a>, Pending)> + use<'a> {
-    let group = stream
-        .group(group_name)
-        .expect("the caller has found it")
-        .number;
-    let looks = (STREAM_ENTRIES_AT_ONCE * LOOKS_EACH).div_ceil(streams as u64);
-    // Each is read, and finds its place in the heap.
-    keyspace
-        .meter()
-        .on_elements(2 * looks.min(stream.pending_len(group)));
-    let now_ms = keyspace.clock().get();
-    let mut idle: BinaryHeap<_> = (stream.pending(group, Id::MIN, Id::MAX))
-        .take(looks as usize)
-        .filter(|(_, pending)| !pending.is_released() && pending.is_idle_for(idle_ms, now_ms))
-        .map(|(id, pending)| Reverse((pending.delivered_ms, id)))
-        .collect();
-    // A client that was woken for one of the last released entries must find it.
-    let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
-    let first = stream.released(group, 0).take(looks.min(older) as usize);
-    let released = first.chain(stream.released(group, older));
-    let idle = std::iter::from_fn(move || idle.pop()).map(|Reverse((_, id))| id);
-    released
-        .map(|(id, _)| id)
-        .chain(idle)
-        .filter_map(move |id| {
-            keyspace.meter().on_places(3);
-            let entry = stream.entry(stream.place(id)?)?;
-            Some((entry, stream.pending_at(group, id)?))
-        })
 }
 
 /// The arguments of XCLAIM behind the consumer.

@@ -30,6 +30,7 @@ mod claiming;
 mod deleting;
 mod description;
 mod groups;
+mod idle;
 mod ids;
 mod info;
 mod producers;

@@ -11,7 +11,8 @@ use kvorum_keyspace::collection::stream::{Consumer, Group, Id, Pending, StreamEd
 use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{Args, Replies, Words};
 
-use super::claiming::{delivered_again, longest_idle};
+use super::claiming::delivered_again;
+use super::idle::find_claimed;
 use super::ids::parse_id;
 use super::progress::Progress;
 use super::ranges::{tell_entries, tell_entry, tell_id_and_fields};
@@ -291,18 +292,8 @@ fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
     let mut shares = Vec::new();
     for (key, wanted) in wanted {
         let (now, level) = (keyspace.clock().get(), keyspace.level());
-        let idle_ms = request.idle_ms.filter(|_| matches!(wanted, Wanted::New));
-        let claimed = idle_ms.map(|idle_ms| {
-            let (stream, streams) = (stream_of(keyspace, key), request.keys.len());
-            let idle = longest_idle(keyspace, stream, reader.0, idle_ms, streams);
-            let count = usize::try_from(request.count).unwrap_or(usize::MAX);
-            let fitting = idle
-                .take(count)
-                .take_while(|(entry, _)| room.take(entry.bytes()));
-            fitting
-                .map(|(entry, old)| (entry.id, old))
-                .collect::<Vec<_>>()
-        });
+        let claims = request.idle_ms.is_some() && matches!(wanted, Wanted::New);
+        let claimed = claims.then(|| find_claimed(keyspace, key, &request, &mut room));
         let taken = claimed.as_deref().unwrap_or_default();
         let rest = Request {
             count: request.count - taken.len() as u64,

@@ -10,6 +10,7 @@ use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Consumer, Id, StreamRef};
 use kvorum_resp::{Args, ArgsBuf};
 
+use super::idle::may_claim;
 use super::ids::parse_id;
 use super::reading::{PINNING, Request};
 use crate::limits::{POLL_UNLOGGED_MS_MAX, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
@@ -114,7 +115,7 @@ pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &KeyAccess) -> Preview {
                 let group = stream.group(group_name)?;
                 let consumer = stream.consumer(group.number, name);
                 preview.must_run |= consumer.is_none_or(|consumer| consumer.seen_ms < recent_ms)
-                    || request.idle_ms.is_some() && stream.pending_len(group.number) > 0;
+                    || (request.idle_ms).is_some_and(|ms| may_claim(keyspace, stream, group.number, ms));
                 Some(match request.idle_ms {
                     Some(_) => claimable(keyspace, key, group_name),
                     None => unread(keyspace, key, group_name),

@@ -1,0 +1,113 @@
+//! The index of a group's pending entries by idle time, from which `XREADGROUP ... CLAIM` takes them.
+//!
+//! Few programs claim that way, so a group gets the index at its first such request. An element with the
+//! bare prefix marks that it exists. The others have these numbers in their key:
+//!
+//! | pending entry | key |
+//! |---|---|
+//! | released | 0, number of the release, id |
+//! | held by a consumer | time of delivery and one, 0, id |
+//!
+//! An entry that was trimmed or deleted stays pending, and cannot be claimed. It leaves the index when a
+//! request comes across it, so it slows down only that request.
+
+use super::{
+    IDLE, Id, NOBODY, PENDING, StreamEdit, StreamRef, joined, numbers, of_group, place_of,
+    places_of, with_id, within_group,
+};
+use crate::collection::encoding::put;
+
+/// The numbers in the key of an entry's element, from the stored value of its pending element.
+fn rank_of(id: Id, pending: &[u8]) -> Option<[u64; 4]> {
+    Some(match numbers(pending)? {
+        [NOBODY, release, _] => [0, release, id.ms, id.sequence],
+        [_, delivered_ms, _] => [delivered_ms.saturating_add(1), 0, id.ms, id.sequence],
+    })
+}
+
+impl StreamRef<'_> {
+    /// Whether a group has the index.
+    pub fn has_idle_index(self, group: u64) -> bool {
+        self.find(&of_group(group, IDLE)).is_some()
+    }
+
+    /// The entries of the index that are released, or have been idle for `idle_ms`. Longest idle first.
+    pub fn idle(self, group: u64, idle_ms: u64, now_ms: u64) -> impl Iterator<Item = Id> {
+        let ranks = self.idle_ranks(group);
+        let is_idle = move |[time, ..]: &[u64; 4]| {
+            (time.checked_sub(1)).is_none_or(|ms| now_ms.saturating_sub(ms) >= idle_ms)
+        };
+        (ranks.take_while(is_idle)).map(|[.., ms, sequence]| Id { ms, sequence })
+    }
+
+    fn idle_ranks(self, group: u64) -> impl Iterator<Item = [u64; 4]> {
+        self.elements(places_of(self.row, of_group(group, IDLE)))
+            .filter_map(|element| numbers(within_group(element.key)?))
+    }
+
+    fn idle_rank(self, group: u64, id: Id) -> Option<[u64; 4]> {
+        rank_of(id, self.find(&with_id(of_group(group, PENDING), id))?.value)
+    }
+
+    /// The number of the index's elements; `None` unless each agrees with a pending entry.
+    pub(super) fn count_of_idle_index(self, group: u64) -> Option<u64> {
+        let mut count = u64::from(self.has_idle_index(group));
+        for rank @ [.., ms, sequence] in self.idle_ranks(group) {
+            let agrees = self.idle_rank(group, Id { ms, sequence }) == Some(rank);
+            count += (agrees && count > 0).then_some(1)?;
+        }
+        Some(count)
+    }
+}
+
+impl StreamEdit<'_, '_> {
+    /// Gives a group the index, unless it has it.
+    pub fn make_idle_index(&mut self, group: u64) {
+        let (stream, prefix) = (self.view(), of_group(group, IDLE));
+        if stream.has_idle_index(group) {
+            return;
+        }
+        let pending = stream.elements(stream.pending_places(group));
+        let mut ranks = Vec::from_iter(pending.filter_map(|element| {
+            rank_of(Id::of(numbers(within_group(element.key)?)?), element.value)
+        }));
+        ranks.sort_unstable();
+        let (place, mut fresh) = (place_of(stream.row, &prefix), Vec::new());
+        put(&mut fresh, &prefix, b"");
+        for rank in &ranks {
+            put(&mut fresh, &joined(prefix.clone(), *rank), b"");
+        }
+        self.count_places(ranks.len() as u64);
+        self.edit.splice(place, 0, &fresh);
+    }
+
+    /// Takes entries out of the index, by their rising positions in [`StreamRef::idle`].
+    pub fn forget_idle(&mut self, group: u64, positions: &[u64]) {
+        let first = place_of(self.view().row, &of_group(group, IDLE)) + 1;
+        (self.edit).take_places(positions.iter().rev().map(|position| first + position));
+    }
+
+    /// Changes the deliveries of some entries, and keeps the index right.
+    pub(super) fn reindexing<R>(
+        &mut self,
+        group: u64,
+        ids: &[Id],
+        change: impl FnOnce(&mut Self) -> R,
+    ) -> R {
+        if !self.view().has_idle_index(group) {
+            return change(self);
+        }
+        let keys_in = |stream: StreamRef<'_>| {
+            let ranks = ids.iter().filter_map(|id| stream.idle_rank(group, *id));
+            Vec::from_iter(ranks.map(|rank| joined(of_group(group, IDLE), rank)))
+        };
+        for key in keys_in(self.view()) {
+            self.take(&key);
+        }
+        let result = change(self);
+        for key in keys_in(self.view()) {
+            self.put(&key, b"");
+        }
+        result
+    }
+}

@@ -1,0 +1,107 @@
+//! Finds the entries that `XREADGROUP ... CLAIM` takes: pending, idle for long enough, and still in the stream.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use kvorum_keyspace::collection::stream::{Entry, Id, Pending, StreamRef};
+use kvorum_keyspace::{KeyAccess, Rule};
+
+use super::claiming::LOOKS_EACH;
+use super::reading::Request;
+use super::{Room, edit, stream_of};
+use crate::limits::{PLACE_UNITS, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
+
+/// The entries that a request claims in one stream, in their old state. Released ones come first, and then
+/// the longest idle.
+pub(super) fn find_claimed(
+    keyspace: &mut KeyAccess,
+    key: &[u8],
+    request: &Request<'_>,
+    room: &mut Room,
+) -> Vec<(Id, Pending)> {
+    let (Some((group, _)), Some(idle_ms)) = (request.reader, request.idle_ms) else {
+        return Vec::new();
+    };
+    let stream = stream_of(keyspace, key);
+    let group = stream.group(group).expect("the caller has found it").number;
+    let count = usize::try_from(request.count).unwrap_or(usize::MAX);
+    if !keyspace.follows(Rule::IdleIndex) {
+        let idle = among_lowest_ids(keyspace, stream, group, idle_ms, request.keys.len());
+        let fitting = idle.take(count).take_while(|(entry, _)| room.take(entry.bytes()));
+        return fitting.map(|(entry, old)| (entry.id, old)).collect();
+    }
+    let at = keyspace.locate(key);
+    if !stream.has_idle_index(group) {
+        if !keyspace.has_time_for(2 * stream.pending_len(group) * PLACE_UNITS) {
+            return Vec::new();
+        }
+        edit(keyspace, at, |stream| stream.make_idle_index(group));
+    }
+    let (stream, mut claimed, mut gone) = (stream_of(keyspace, key), Vec::new(), Vec::new());
+    let first = stream.first_id();
+    for (position, id) in (0..).zip(stream.idle(group, idle_ms, keyspace.clock().get())) {
+        if claimed.len() == count || !keyspace.has_time_for(0) {
+            break;
+        }
+        keyspace.meter().on_elements(1);
+        let place = (id >= first).then(|| {
+            keyspace.meter().on_places(3);
+            stream.place(id)
+        });
+        match place.flatten().and_then(|place| stream.entry(place)) {
+            None => gone.push(position),
+            Some(entry) if room.take(entry.bytes()) => {
+                claimed.extend(stream.pending_at(group, id).map(|old| (id, old)));
+            }
+            Some(_) => break,
+        }
+    }
+    if !gone.is_empty() {
+        edit(keyspace, at, |stream| stream.forget_idle(group, &gone));
+    }
+    claimed
+}
+
+/// Whether a request might claim something now, or has yet to make the index that tells.
+pub(super) fn may_claim(keyspace: &KeyAccess, stream: StreamRef<'_>, group: u64, idle_ms: u64) -> bool {
+    let now_ms = keyspace.reading_clock().get();
+    match stream.has_idle_index(group) {
+        true => stream.idle(group, idle_ms, now_ms).next().is_some(),
+        false => stream.pending_len(group) > 0,
+    }
+}
+
+/// Without the index only the lowest pending ids are examined: as many as by one XAUTOCLAIM, shared among the
+/// `streams` of the request.
+fn among_lowest_ids<'a>(
+    keyspace: &'a KeyAccess,
+    stream: StreamRef<'a>,
+    group: u64,
+    idle_ms: u64,
+    streams: usize,
+) -> impl Iterator<Item = (Entry<'a>, Pending)> + use<'a> {
+    let looks = (STREAM_ENTRIES_AT_ONCE * LOOKS_EACH).div_ceil(streams as u64);
+    // Each is read, and finds its place in the heap.
+    keyspace
+        .meter()
+        .on_elements(2 * looks.min(stream.pending_len(group)));
+    let now_ms = keyspace.clock().get();
+    let mut idle: BinaryHeap<_> = (stream.pending(group, Id::MIN, Id::MAX))
+        .take(looks as usize)
+        .filter(|(_, pending)| !pending.is_released() && pending.is_idle_for(idle_ms, now_ms))
+        .map(|(id, pending)| Reverse((pending.delivered_ms, id)))
+        .collect();
+    // A client that was woken for one of the last released entries must find it.
+    let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
+    let first = stream.released(group, 0).take(looks.min(older) as usize);
+    let released = first.chain(stream.released(group, older));
+    let idle = std::iter::from_fn(move || idle.pop()).map(|Reverse((_, id))| id);
+    released
+        .map(|(id, _)| id)
+        .chain(idle)
+        .filter_map(move |id| {
+            keyspace.meter().on_places(3);
+            let entry = stream.entry(stream.place(id)?)?;
+            Some((entry, stream.pending_at(group, id)?))
+        })
+}
