@@ -98,13 +98,6 @@ impl<'a> Shared<'a> {
     }
 }
 
-/// Whether the first of some packed elements has a lower rank than this.
-#[inline(always)]
-pub(crate) fn is_lower(shared: Shared<'_>, mut packed: &[u8], rank: Rank) -> bool {
-    let text = Word::unpack(&mut packed).text();
-    text[0] != OTHER && (rank == Rank::None || shared.unpack_element(text).rank < rank)
-}
-
 /// The packed names and values of an entry that is being made.
 #[derive(Default, Debug)]
 pub(super) struct PackedFields {

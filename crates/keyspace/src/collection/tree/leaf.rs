@@ -15,7 +15,7 @@ use triomphe::Arc;
 
 use super::Form;
 use crate::collection::element::{Element, Rank};
-use crate::collection::stream::packing::{self, Shared};
+use crate::collection::stream::packing::Shared;
 use crate::collection::word::Word;
 use crate::compaction::Compaction;
 use crate::limits::allocation_size;
@@ -157,7 +157,10 @@ impl<'a> Elements<'a> {
 
     /// The index and the element of a sort key, or its insertion point. The elements must be sorted.
     pub(super) fn search(mut self, rank: Rank, name: &[u8]) -> Result<(u64, Element<'a>), u64> {
-        let mut place = self.pass_lower(rank);
+        let mut place = match self.form {
+            Form::Stream => self.leap(rank, name),
+            _ => self.pass_lower(rank),
+        };
         for element in self {
             match element.compare(rank, name) {
                 Ordering::Less => place += 1,
@@ -173,11 +176,7 @@ impl<'a> Elements<'a> {
         let (mut passed, mut rest) = (0, self.rest);
         by_form!(self.form, form => {
             while !rest.is_empty() {
-                let is_lower = match form {
-                    Form::Stream => packing::is_lower(self.shared, rest, rank),
-                    _ => form.unpack_rank(&mut &*rest) < rank,
-                };
-                if !is_lower {
+                if form.unpack_rank(&mut &*rest) >= rank {
                     break;
                 }
                 (passed, rest) = (passed + 1, &rest[form.len_of_first(rest)..]);
@@ -185,6 +184,19 @@ impl<'a> Elements<'a> {
         });
         self.rest = rest;
         passed
+    }
+
+    /// Skips lower elements eight at a time, and returns their number. Those of a stream are cheap to skip,
+    /// and costly to compare.
+    fn leap(&mut self, rank: Rank, name: &[u8]) -> u64 {
+        let mut passed = 0;
+        loop {
+            let mut ahead = self.clone().pass(7);
+            if (ahead.next()).is_none_or(|eighth| eighth.compare(rank, name) != Ordering::Less) {
+                return passed;
+            }
+            (*self, passed) = (ahead, passed + 8);
+        }
     }
 
     /// The index and the element of a member or field; without one, the number of elements.

@@ -266,8 +266,14 @@ impl<'a> Request<'a> {
     }
 
     /// The members with their scores, in the order of a sorted set.
-    fn combined(mut self, locator: &Locator, operation: u16) -> Vec<(WordBytes<'a>, f64)> {
-        let mut found: Vec<(WordBytes<'_>, f64)> = match operation {
+    fn combined(self, locator: &Locator, operation: u16) -> Vec<(WordBytes<'a>, f64)> {
+        let mut found = self.members(locator, operation);
+        found.sort_unstable_by_key(|(member, score)| (score::rank(*score), *member));
+        found
+    }
+
+    fn members(mut self, locator: &Locator, operation: u16) -> Vec<(WordBytes<'a>, f64)> {
+        match operation {
             ZUNION | ZUNIONSTORE => {
                 self.sources.sort_by_key(|source| source.set.len());
                 let mut all = BTreeMap::new();
@@ -291,9 +297,7 @@ impl<'a> Request<'a> {
                 });
                 common.take(as_most(self.limit)).collect()
             }
-        };
-        found.sort_unstable_by_key(|(member, score)| (score::rank(*score), *member));
-        found
+        }
     }
 }
 
@@ -316,7 +320,7 @@ fn tell<const OPERATION: u16>(
 
 fn zintercard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let request = Request::parse(keyspace, args.skip(1), ZINTERCARD)?;
-    replies.integer(request.combined(keyspace.locator(), ZINTERCARD).len() as i64);
+    replies.integer(request.members(keyspace.locator(), ZINTERCARD).len() as i64);
     Ok(())
 }
 
