@@ -1,8 +1,8 @@
 //! The scripts that clients have sent, and by whose hash they call them.
 //!
-//! Shards know nothing of hashes: a script is in the log with its text. So the front end keeps
-//! the texts, and spells out each EVALSHA as the EVAL that it stands for. A text may be forgotten at any
-//! time; clients are told so (`NOSCRIPT`) and send it again.
+//! Shards know nothing of hashes. So the front end keeps the texts, and spells out each EVALSHA as the EVAL
+//! that it stands for; links and logs then carry each text only [once](kvorum_base::texts). The front end may
+//! forget a text at any time: the client gets `NOSCRIPT`, and sends it again.
 //!
 //! For a one-Redis client the front end first asks all nodes for a text that it lacks
 //! (`fanout/broadcast.rs`).

@@ -126,9 +126,7 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
         bugs::SNAPSHOT_NEWEST_MEMBERSHIP => &["replica-equality"],
         bugs::WRITE_AFTER_SEALED => &["linearizability", "durability", "snapshot-transfer"],
         bugs::RECEIVED_UNCHECKED => &["linearizability", "durability", "exactly-once", "versions"],
-        bugs::STAGING_NOT_IN_SNAPSHOT | bugs::TEXTS_NOT_IN_SNAPSHOT | bugs::TEXTS_OUTLIVE_TERM => {
-            &["replica-equality", "assertion"]
-        }
+        bugs::STAGING_NOT_IN_SNAPSHOT => &["replica-equality", "assertion"],
         bugs::CLOCK_STEPS_BACK => &["one-owner", "time", "linearizability"],
         bugs::SEALED_CANCELLED => &["one-owner"],
         bugs::STALE_ORDER_EXECUTED | bugs::PROMOTED_TOO_EARLY => &["members"],
@@ -163,6 +161,9 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
             &["serializability"]
         }
         bugs::SPECULATION_IGNORES_DEADLINES => &["expiry"],
+        bugs::TEXTS_NOT_IN_SNAPSHOT | bugs::TEXTS_OUTLIVE_TERM => {
+            &["replica-equality", "assertion"]
+        }
         _ if STAGED.contains(&bug) => &["serializability", "pipeline-order"],
         _ if OF_SPECULATIONS.contains(&bug) => &["serializability", "pipeline-order"],
         bugs::RETURN_KEEPS_VERSION => &["transactions"],

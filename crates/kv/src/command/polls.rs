@@ -62,7 +62,8 @@ impl<'a> Poll<'a> {
         }
     }
 
-    /// Writes the reply of a poll that finds nothing. The command itself makes it, in a keyspace without keys.
+    /// Writes the reply of a poll that finds nothing. The command itself makes it, in a keyspace without
+    /// keys.
     pub fn reply(self, keyspace: &Keyspace, replies: &mut Replies<'_>) {
         let Self { spec, args } = self;
         if spec.group == Group::Stream {

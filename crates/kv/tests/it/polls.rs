@@ -12,10 +12,10 @@ use crate::support::{keyspace_at, request, run};
 /// `q` and `r` are missing, and `text` holds a string.
 const POLLS: &str = "DEL q r; UNLINK q; GETDEL q; HDEL q f; HGETDEL q FIELDS 2 f g; HGETDEL q FIELDS 3 f g; \
     LPOP q; RPOP q 2; RPOP q -1; LTRIM q 0 1; LREM q 0 x; LMOVE q text LEFT LEFT; RPOPLPUSH q r; \
-    LMPOP 2 q r LEFT; BLPOP q r 0; BRPOP q 0; BLMOVE q text LEFT LEFT 0; BRPOPLPUSH q r 0; BLMPOP 0 1 q LEFT; \
-    SREM q m; SPOP q; SPOP q 2; SMOVE q text m; ZREM q m; ZPOPMIN q; ZPOPMAX q 2; ZMPOP 2 q r MIN; \
-    BZPOPMIN q 0; BZPOPMAX q r 0; BZMPOP 0 1 q MAX; ZREMRANGEBYRANK q 0 1; ZREMRANGEBYSCORE q 0 x; \
-    ZREMRANGEBYLEX q - +";
+    LMPOP 2 q r LEFT; BLPOP q r 0; BRPOP q 0; BLMOVE q text LEFT LEFT 0; BRPOPLPUSH q r 0; \
+    BLMPOP 0 1 q LEFT; SREM q m; SPOP q; SPOP q 2; SMOVE q text m; ZREM q m; ZPOPMIN q; ZPOPMAX q 2; \
+    ZMPOP 2 q r MIN; BZPOPMIN q 0; BZPOPMAX q r 0; BZMPOP 0 1 q MAX; ZREMRANGEBYRANK q 0 1; \
+    ZREMRANGEBYSCORE q 0 x; ZREMRANGEBYLEX q - +";
 
 #[test]
 fn each_poll_replies_as_in_the_log_and_changes_nothing() {

@@ -221,7 +221,7 @@ fn applied_work_makes_a_snapshot_due() {
     bench.tick(300);
     let primary = primary(&mut bench);
     for (script, snapshots) in [("return 1", 0), ("return ('x'):rep(1e15)", 1)] {
-        let request = format!("EVAL \"redis.call('DEL', 'n') {script}\" 1 n");
+        let request = format!("EVAL \"redis.call('INCR', 'n') {script}\" 1 n");
         bench.send("c", primary, &[request]);
         bench.tick(30);
         assert_eq!(NODES.map(|id| bench.snapshots_of(id)), [snapshots; 3]);

@@ -1,8 +1,8 @@
 //! Entries that have the text of each script once in a term.
 //!
 //! The payload is the [short form](kvorum_base::texts) of the payload of commands with a headroom. The
-//! receiver's table is a part of the shard's state, and so of each snapshot. Apply expands the entry before it
-//! runs or skips any command, so commands know nothing of this.
+//! receiver's table is a part of the shard's state, and so of each snapshot. Apply expands the entry before
+//! it runs or skips any command, so commands know nothing of this.
 //!
 //! A primary starts each term with an empty table. Whoever applies one of its entries has applied all earlier
 //! ones of that term, so the two tables agree without a look at the state.
@@ -47,8 +47,8 @@ pub fn seal_short(
     seal(short, term, index, clock, SHORT)
 }
 
-/// The entry of commands that a short one stands for. It is only for apply, and has neither its length nor its
-/// checksum.
+/// The entry of commands that a short one stands for. It is only for apply, and has neither its length nor
+/// its checksum.
 ///
 /// # Panics
 /// If the state lacks a text. To go on would change the order of a pipeline.

@@ -108,15 +108,13 @@ impl Shard {
         let mut content = entry::content(entry);
         if self.begun == 0 {
             self.collect_part(entry, &content);
-            if let Content::Short(form) = content {
-                self.joined = Some(short::expand(entry, form, &mut self.state.header.texts));
-            }
         }
-        let (joined, mut bytes) = (self.joined.clone(), entry.data.len());
+        let joined = self.joined.clone();
+        let expanded = joined
+            .as_ref()
+            .filter(|_| matches!(content, Content::Short(_)));
+        let bytes = expanded.unwrap_or(entry).data.len();
         if let Some(joined) = &joined {
-            if matches!(content, Content::Short(_)) {
-                bytes = joined.data.len();
-            }
             content = entry::content(joined);
         }
         if let Content::Commands(commands) = &mut content {
@@ -150,6 +148,7 @@ impl Shard {
     }
 
     /// Keeps a part of a long entry, and joins all of them at the last one.
+    /// A short entry is joined with its texts.
     ///
     /// A primary proposes the parts in order, within its term, and no commands between them. So another term,
     /// other commands or another first part mean that it has given up, and the write has not happened.
@@ -175,6 +174,8 @@ impl Shard {
             if part.is_last {
                 self.joined = Some(entry::join(&std::mem::take(&mut header.parts), entry, part));
             }
+        } else if let Content::Short(form) = content {
+            self.joined = Some(short::expand(entry, *form, &mut header.texts));
         }
     }
 

@@ -18,6 +18,7 @@ const POLLS: &[(&str, &str)] = &[
     ("UNLINK a b c d e f", "0"),
     ("LPOP a x", "ERR value is out of range, must be positive"),
     ("XREADGROUP GROUP g me STREAMS jobs >", ""),
+    ("XREADGROUP GROUP g me CLAIM 3600000 STREAMS jobs >", ""),
     ("LPOP a; GET text; SPOP c; HDEL d f", "nil t nil 0"),
     (
         "MULTI; LRANGE b 0 9; LTRIM b 10 -1; GETDEL c; EXEC",
@@ -55,7 +56,7 @@ async fn fill(ring: &Ring) {
     let client = ring.connect(1);
     ask(
         &client,
-        "SET text t; XGROUP CREATE jobs g $ MKSTREAM; XREADGROUP GROUP g me STREAMS jobs >; \
+        "SET text t; XADD jobs 1 f v; XGROUP CREATE jobs g 0; XREADGROUP GROUP g me CLAIM 9 STREAMS jobs >; \
          SADD {a}s x y; SADD {b}s y; SADD {c}s y z; SADD {d}s y; ZADD {a}z 1 m; ZADD {b}z 2 m; \
          PFADD {a}h 1 2; PFADD {b}h 2; PFADD {c}h 3",
     )

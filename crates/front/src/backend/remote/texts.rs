@@ -1,7 +1,7 @@
 //! Requests on a link that have [each script's text once](kvorum_base::texts).
 //!
-//! Such a request has two words: [`SHORT`], and the short form of its true words, each as a block. Both tables
-//! end with the connection.
+//! Such a request has two words: [`SHORT`], and the short form of its true words, each as a block. Both
+//! tables end with the connection.
 
 use std::ops::Range;
 

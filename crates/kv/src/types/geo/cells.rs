@@ -235,7 +235,11 @@ impl Shape {
     pub(super) fn meters_within(self, middle: Coordinates, place: Coordinates) -> Option<f64> {
         match self {
             // The cheap bound has a margin for rounding.
-            Self::Circle { radius } if meters_north(place.latitude, middle.latitude) > radius * 1.01 + 1.0 => None,
+            Self::Circle { radius }
+                if meters_north(place.latitude, middle.latitude) > radius * 1.01 + 1.0 =>
+            {
+                None
+            }
             Self::Circle { radius } => {
                 let meters = meters(middle, place);
                 (meters <= radius).then_some(meters)

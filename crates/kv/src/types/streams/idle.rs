@@ -1,4 +1,5 @@
-//! Finds the entries that `XREADGROUP ... CLAIM` takes: pending, idle for long enough, and still in the stream.
+//! Finds the entries that `XREADGROUP ... CLAIM` takes: pending, idle for long enough, and still in the
+//! stream.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -27,7 +28,9 @@ pub(super) fn find_claimed(
     let count = usize::try_from(request.count).unwrap_or(usize::MAX);
     if !keyspace.follows(Rule::IdleIndex) {
         let idle = among_lowest_ids(keyspace, stream, group, idle_ms, request.keys.len());
-        let fitting = idle.take(count).take_while(|(entry, _)| room.take(entry.bytes()));
+        let fitting = idle
+            .take(count)
+            .take_while(|(entry, _)| room.take(entry.bytes()));
         return fitting.map(|(entry, old)| (entry.id, old)).collect();
     }
     let at = keyspace.locate(key);
@@ -63,7 +66,12 @@ pub(super) fn find_claimed(
 }
 
 /// Whether a request might claim something now, or has yet to make the index that tells.
-pub(super) fn may_claim(keyspace: &KeyAccess, stream: StreamRef<'_>, group: u64, idle_ms: u64) -> bool {
+pub(super) fn may_claim(
+    keyspace: &KeyAccess,
+    stream: StreamRef<'_>,
+    group: u64,
+    idle_ms: u64,
+) -> bool {
     let now_ms = keyspace.reading_clock().get();
     match stream.has_idle_index(group) {
         true => stream.idle(group, idle_ms, now_ms).next().is_some(),

@@ -115,7 +115,8 @@ pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &KeyAccess) -> Preview {
                 let group = stream.group(group_name)?;
                 let consumer = stream.consumer(group.number, name);
                 preview.must_run |= consumer.is_none_or(|consumer| consumer.seen_ms < recent_ms)
-                    || (request.idle_ms).is_some_and(|ms| may_claim(keyspace, stream, group.number, ms));
+                    || (request.idle_ms)
+                        .is_some_and(|ms| may_claim(keyspace, stream, group.number, ms));
                 Some(match request.idle_ms {
                     Some(_) => claimable(keyspace, key, group_name),
                     None => unread(keyspace, key, group_name),

@@ -39,8 +39,8 @@ pub(super) fn last_write(order: Option<&Order>, group: GroupId) -> BatchNumber {
     found.map_or(0, |(_, batch)| *batch)
 }
 
-/// Whether a write would find nothing now. A majority confirms that as for a read, so it needs no entry. A poll
-/// that was held may have been given back for finding something, and does not look again.
+/// Whether a write would find nothing now. A majority confirms that as for a read, so it needs no entry. A
+/// poll that was held may have been given back for finding something, and does not look again.
 #[inline]
 fn finds_nothing(group: &Replica, request: &Request<'_>, way: Way) -> bool {
     let Operation { spec, args, .. } = *request.operation;

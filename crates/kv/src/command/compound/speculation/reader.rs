@@ -142,8 +142,7 @@ impl<'a> Reader<'a> {
         if !self.may_begin(args) {
             return cost::void(replies);
         }
-        let mut names = keys_of(spec, args);
-        let Some(first) = names.next() else {
+        let Some(first) = keys_of(spec, args).next() else {
             return match spec.all_keys {
                 Some(job) if spec.is_read() => all_keys::read(self, job, (spec, args), replies),
                 // Wrong arguments can leave a read without keys.
@@ -166,12 +165,23 @@ impl<'a> Reader<'a> {
         if spec.is_write() || finds_keys(spec) || is_internal {
             return self.give_up(replies);
         }
+        self.read_keys(first, (spec, args), version, replies);
+    }
+
+    /// Answers a plain read where its keys are.
+    fn read_keys(
+        &self,
+        first: &[u8],
+        (spec, args): (&'static Spec, Args<'_>),
+        version: Version,
+        replies: &mut Replies<'_>,
+    ) {
         let here = self.replica_for(spec, first);
         let is_beside = |name| match (here, self.replica_for(spec, name)) {
             (Some((one, _)), Some((other, _))) => one.group == other.group,
             _ => name == first,
         };
-        let is_whole = names.all(is_beside);
+        let is_whole = keys_of(spec, args).skip(1).all(is_beside);
         if !is_whole && let Some(Split::Each(merge)) = spec.split {
             return self.read_each(merge, (spec, args), version, replies);
         }
