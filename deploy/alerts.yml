@@ -53,6 +53,13 @@ groups:
         annotations:
           summary: A disk lost data that its node had acknowledged.
           description: Replace the node.
+      - alert: KvorumFilesMissing
+        expr: max by (job) (kvorum_fault{fault="files_missing"}) == 1
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: Files of a running node were deleted, replaced or cut.
+          description: Take a backup now. Then replace the node, and do not restart it.
       - alert: KvorumCertificateExpired
         expr: max by (job) (kvorum_fault{fault="certificate_expired"}) == 1
         for: 0s

@@ -103,4 +103,14 @@ kvorum_base::bugs! {
     EPOCH_RECEIPTS_LATE = "epoch-receipts-late",
     /// An epoch keeps its loans although an older request waits for them.
     EPOCH_IGNORES_RECALL = "epoch-ignores-recall",
+    /// A node goes on although it lacks a batch that it has reported as synced.
+    EVIDENCE_IGNORED = "evidence-ignored",
+    /// A node reports a batch that is not synced yet.
+    REPORT_BEFORE_SYNC = "report-before-sync",
+    /// A restart forgets what the nodes have reported.
+    EVIDENCE_NOT_KEPT = "evidence-not-kept",
+    /// An old copy clears itself by writing as many batches as it lacks.
+    EVIDENCE_OF_ANY_LIFE = "evidence-of-any-life",
+    /// A suspended node does not tell where it has voted.
+    WRONG_VOTE_UNTOLD = "wrong-vote-untold",
 }

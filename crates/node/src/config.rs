@@ -41,6 +41,8 @@ pub struct Config {
     pub founding: Option<Arc<kvorum_cluster::Plan>>,
     /// The shard manager's state that this node knew in its last life. As good as told late.
     pub known: Option<Arc<kvorum_cluster::State>>,
+    /// What it has kept about the disks of all nodes.
+    pub evidence: crate::format::evidence::Evidence,
     /// Addresses that replace those of the shard manager's state, each until that state has them.
     pub moved: BTreeMap<NodeId, Addresses>,
     /// How long a node may be silent before its replicas are put elsewhere.

@@ -33,6 +33,8 @@ pub enum Effect {
     /// What is written from here on cannot be read by programs that know only lower levels: note it in the
     /// directory, durably, before the next `Effect::Append` is written.
     RaiseLevel(u32),
+    /// Replace the file of [evidence](crate::format::evidence), durably and soon. Nothing waits for it.
+    KeepEvidence(Bytes),
     /// Make the file of this segment, new or recycled, and answer with `Event::SegmentReady`.
     PrepareSegment { segment: SegmentId },
     /// Nothing in this segment is needed any more: recycle or remove its file. Always the oldest.

@@ -115,6 +115,8 @@ pub enum Control {
         /// The highest term that was seen at any of its replicas.
         term: Term,
     },
+    /// End a suspension, so that replicas here can be recovered.
+    Pardon,
     /// The shard manager's state at some entry. An older one than is known is ignored.
     Cluster(Arc<kvorum_cluster::State>),
     /// Take a snapshot of this group now.

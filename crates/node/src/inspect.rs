@@ -108,4 +108,10 @@ impl Node {
     pub fn lost(&self) -> Option<&str> {
         self.store.lost.as_deref()
     }
+
+    /// Why it takes part in nothing although its log is sound, if so.
+    #[must_use]
+    pub fn suspension(&self) -> Option<&str> {
+        self.store.shared.peers.witness.suspension()
+    }
 }

@@ -329,6 +329,7 @@ impl Node {
         self.hand_over_notices();
         self.clients.front.give_up_all();
         self.flush(effects);
+        effects.extend((self.store.shared.peers.witness.take_file()).map(Effect::KeepEvidence));
         effects.push(Effect::Stop(Box::new(StopReason::Shutdown)));
     }
 

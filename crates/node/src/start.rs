@@ -13,6 +13,7 @@ use crate::env::Env;
 use crate::format::chunk::Loaded;
 use crate::log::{Log, Recovered, RecoveredGroup};
 use crate::node::Node;
+use crate::peers::witness::Witness;
 use crate::replica::start::{Hosted, start_group};
 use crate::shared::Shared;
 use crate::store::Store;
@@ -43,12 +44,14 @@ impl Node {
             Some(found) => (std::mem::take(&mut found.groups), found.orders),
             None => Default::default(),
         };
+        let found = recovered.as_ref().map(Recovered::last_batch);
         let log = match recovered {
             Some(recovered) => Log::restart(config.log.clone(), recovered),
             None => Log::create(config.log.clone()),
         };
         let mut env = Env::new(config);
         let mut shared = Shared::new(log, &mut env);
+        shared.peers.witness = Witness::new(&env.config, found.unwrap_or_default(), seed);
         let mut hosted: Vec<Hosted<'_>> = groups
             .iter()
             .map(|(group, recovered)| Hosted::found(*group, recovered, &env.config))
@@ -61,6 +64,7 @@ impl Node {
         });
         let started = started.collect();
         let mut store = Store::new(env, shared, started, over, seed);
+        store.follow_witness();
         store.retain_logs();
         store.shared.out.take_notes(effects);
         Self::new(store)

@@ -37,6 +37,12 @@ impl Raft {
         self.finish();
     }
 
+    /// Ends its present role, and forgets its leader.
+    pub fn stand_aside(&mut self) {
+        self.become_follower(self.hard_state.term, None);
+        self.finish();
+    }
+
     /// The link to a replica was reset: its process is gone or comes back. A leader sends to it anew
     /// from what is certain. A follower of it need not wait for its timeout: it asks for pre-votes
     /// soon, in the order of ids, so that two followers seldom stand at once. Nobody's vote is given

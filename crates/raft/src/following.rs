@@ -9,6 +9,39 @@ use crate::raft::Raft;
 use crate::types::Entry;
 
 impl Raft {
+    /// Whether a leader's message shows that it lacks an entry that is committed here. That cannot happen
+    /// while all voters keep their promises (leader completeness, section 5.4.3).
+    #[must_use]
+    pub fn is_contradicted_by(&self, from: ReplicaId, message: &Message) -> bool {
+        let (log, commit) = (&self.log, self.log.commit());
+        let differs = |index: Index, term: Term| {
+            let is_newer = || Some(term) > log.term_at(commit);
+            index <= commit && log.term_at(index).map_or_else(is_newer, |own| own != term)
+        };
+        // A voter that has lost its vote may elect a second leader in one term.
+        let is_other = |entry: &Entry| {
+            let own = log.entry(entry.index).filter(|own| !own.data.is_empty());
+            differs(entry.index, entry.term) || own.is_some_and(|own| own.data != entry.data)
+        };
+        let contradicts = match &message.body {
+            Body::Append {
+                prev_index,
+                prev_term,
+                entries,
+                ..
+            } => {
+                let mut committed = entries.iter().take_while(|entry| entry.index <= commit);
+                differs(*prev_index, *prev_term) || committed.any(is_other)
+            }
+            Body::Chunk(chunk) => differs(chunk.snapshot.index, chunk.snapshot.term),
+            _ => false,
+        };
+        contradicts
+            && message.term >= self.hard_state.term
+            && message.is_plausible()
+            && !self.history.newest().has_let_go(from)
+    }
+
     pub(crate) fn on_append(
         &mut self,
         from: ReplicaId,

@@ -489,6 +489,7 @@ impl Core {
         match effect {
             Effect::Append { .. } => unreachable!("appends are carried out by the caller"),
             Effect::RaiseLevel(level) => self.disk.raise_level(level),
+            Effect::KeepEvidence(bytes) => self.disk.evidence.keep(bytes),
             Effect::PrepareSegment { segment } => self.disk.prepare(segment),
             Effect::FreeSegment { segment } => self.disk.free(segment),
             Effect::Send { to, link, frame } => self.send(event_loop, to, link, frame),
@@ -524,6 +525,7 @@ impl Core {
             Effect::Managed { token, answer } => (self.managed)(token, *answer),
             Effect::Note(note) => log_note(&note),
             Effect::Stop(reason) => {
+                self.disk.evidence.finish();
                 self.end = Some(match *reason {
                     StopReason::Shutdown => End::Shutdown,
                     StopReason::Broken(text) => End::Broken(text),

@@ -35,6 +35,7 @@ use crate::crashes::notes;
 use crate::credentials;
 use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
+use crate::disk::presence::Presence;
 use crate::disk::segments::SegmentFiles;
 use crate::disk::{Disk, DiskOptions, startup};
 use crate::event_loop::{End, Parts, run};
@@ -336,7 +337,7 @@ fn run_event_loop(
             .front()
             .open_sentinel(sentinel_config(shared, manifest, &port.name, bound)?);
     }
-    let to_node = mailbox.clone();
+    let (to_node, presence) = (mailbox.clone(), Arc::clone(&disk.presence));
     let allocator = Allocator::start(settings.nodes_here, move |mail| to_node.send(mail))
         .map_err(|error| format!("cannot start a thread: {error}"))?;
     let parts = Parts {
@@ -367,7 +368,7 @@ fn run_event_loop(
         publish: Box::new(move |node: &Node| {
             let status = node.status();
             allocator.follow(&status, node.compactions());
-            publish(node, NodeStatus::from(&status), &publish_to);
+            publish(node, NodeStatus::from(&status), &presence, &publish_to);
         }),
         managed: Box::new(move |token, answer| answer_to.managed(token, answer)),
     };
@@ -375,12 +376,13 @@ fn run_event_loop(
 }
 
 /// Publishes the event loop's status, with the sections that come from the catalog and from other threads.
-fn publish(node: &Node, status: NodeStatus, shared: &Shared) {
+fn publish(node: &Node, status: NodeStatus, presence: &Presence, shared: &Shared) {
     standby::observe(node.catalog(), shared);
     let status = NodeStatus {
         backups: Backups::of(node.catalog(), shared),
         journal: Journal::of(node.catalog(), shared),
         standby: Standby::of(node.catalog(), shared),
+        missing_file: presence.exchange(node.wal().snapshot_files()),
         closed: standby::closed_row(node.catalog()),
         ..status
     };

@@ -90,6 +90,7 @@ struct Content {
 type Inode = u64;
 
 /// One node's disk.
+#[derive(Clone)]
 pub struct Disk {
     prng: Prng,
     conduct: Conduct,

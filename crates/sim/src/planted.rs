@@ -31,7 +31,7 @@ const OF_SPECULATIONS: &[Bug] = &[
     bugs::LISTED_SLOTS_UNCHECKED,
 ];
 
-/// One bug for each rule of shared reads, of epochs and of polls. Tests stage the race of each.
+/// One bug for each rule of shared reads, epochs, polls and old directories. Tests stage each.
 const STAGED: &[Bug] = &[
     bugs::LATE_READER_JOINS,
     bugs::SHARED_READ_PASSES_LOCK,
@@ -56,6 +56,11 @@ const STAGED: &[Bug] = &[
     bugs::POLL_LOSES_ID,
     bugs::POLLED_KEY_UNNOTED,
     bugs::READ_OVERTAKES_POLL,
+    bugs::EVIDENCE_IGNORED,
+    bugs::REPORT_BEFORE_SYNC,
+    bugs::EVIDENCE_NOT_KEPT,
+    bugs::EVIDENCE_OF_ANY_LIFE,
+    bugs::WRONG_VOTE_UNTOLD,
 ];
 
 /// The bugs that a whole node can have.

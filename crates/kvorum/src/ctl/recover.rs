@@ -12,7 +12,7 @@ use clap::Args;
 use kvorum_base::words::counted;
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
-use kvorum_server::control::cluster::recover::{PATH, RecoverManager};
+use kvorum_server::control::cluster::recover::{PARDON_PATH, PATH, Pardon, RecoverManager};
 use kvorum_server::control::cluster::{Carried, ClusterLayout, Given, Order};
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
 use serde::Serialize;
@@ -56,6 +56,8 @@ struct Left {
     node: u64,
     http: String,
     replica: GroupStatus,
+    /// What the node needs first, if it is out of service.
+    pardon: Option<Pardon>,
 }
 
 impl Left {
@@ -88,7 +90,7 @@ impl Group {
             let answering = replica
                 .voters
                 .iter()
-                .filter(|node| self.on(**node).is_some());
+                .filter(|node| self.on(**node).is_some_and(|left| left.pardon.is_none()));
             replica.role == "leader" && 2 * answering.count() > replica.voters.len()
         })
     }
@@ -277,9 +279,10 @@ fn look(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
     for status in survey.running().cloned() {
         let http = status.addresses.http;
         let status = status.status.unwrap_or_default();
-        if status.lost.is_some() {
-            continue;
-        }
+        let pardon = status.lost.is_some().then_some(Pardon {
+            node: status.node,
+            incarnation: status.incarnation,
+        });
         for replica in status.manager.iter().chain(&status.groups) {
             let mut meant = groups.iter_mut();
             if let Some(group) = meant.find(|group| group.number == replica.group) {
@@ -287,6 +290,7 @@ fn look(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
                     node: status.node,
                     http: http.clone(),
                     replica: replica.clone(),
+                    pardon: pardon.clone(),
                 });
             }
         }
@@ -306,8 +310,9 @@ fn print(group: &Group) {
             (true, true) => "  <- has most",
             (true, false) => "",
         };
+        let damage = left.pardon.as_ref().map_or("", |_| "  DAMAGED");
         println!(
-            "  node {}  last {} of term {}  commit {}  keys {}  hash {}  voters on nodes {}{remark}",
+            "  node {}  last {} of term {}  commit {}  keys {}  hash {}  voters on nodes {}{damage}{remark}",
             left.node,
             left.replica.last,
             left.replica.last_term,
@@ -386,7 +391,12 @@ fn carry_out(
     options: &Options,
 ) -> Result<Vec<Recovered>, String> {
     let secret = options.access.secret()?;
-    let mut recovered = Vec::new();
+    let (mut recovered, (_, first)) = (Vec::new(), chosen[0]);
+    if let Some(pardon) = &first.pardon {
+        let pardoned: Result<Carried, _> =
+            client::post(&first.http, PARDON_PATH, pardon, secret.as_ref());
+        pardoned.map_err(|error| format!("nothing was done: {}", String::from(error)))?;
+    }
     // Group 0 stands first: it has the lowest number.
     for (group, left) in chosen {
         let now = recover(nodes, group, left, secret.as_ref())
@@ -528,6 +538,7 @@ mod tests {
         };
         let http = String::new();
         Left {
+            pardon: None,
             node,
             http,
             replica,

@@ -41,6 +41,8 @@
 //! | 22, 23 | should not lead, may lead again | - |
 //! | 24 | the receiver's client port is unreachable | - |
 //! | 25 | the sender's wall clock is wrong | - |
+//! | 26 | report, only as the first message | as in `evidence` |
+//! | 27 | the sender has voted with an old state | group |
 //!
 //! | body kind | | |
 //! |---|---|---|
@@ -73,6 +75,7 @@ use kvorum_front::listeners::Message as Published;
 use kvorum_raft::{AppendOutcome, Body, Chunk, Entry, Message, SnapshotId};
 
 use super::eviction::Hint;
+use super::evidence::SyncReport;
 use super::loans::{self, LoanMessage};
 use super::manager::{self, ManagerMessage};
 use super::membership::{membership_len, put_membership, read_membership};
@@ -81,6 +84,7 @@ use super::{entry, put_numbers};
 
 const VERSION: u8 = 1;
 const OLDEST: u8 = 1;
+const REPORT: u8 = 26;
 
 /// The bytes of the length prefix.
 pub const PREFIX_BYTES: usize = 4;
@@ -102,6 +106,8 @@ pub struct PeerHeader {
     pub memory_used: u64,
     /// Which life of the sender this is: tells a restart from a link that was cut.
     pub incarnation: u64,
+    /// From level 6 on.
+    pub report: Option<SyncReport>,
 }
 
 /// Whether a node holds an upgrade (`store/hold.rs`).
@@ -185,6 +191,8 @@ pub enum PeerMessage {
     RangeRead(GroupId, Bytes),
     /// The sender leads this group, and keeps no entries up to this index for any member. From level 4 on.
     LogFloor(GroupId, Index),
+    /// The sender had voted in this group when it learned that its state is old. From level 6 on.
+    VotedInError(GroupId),
 }
 
 /// Names what a replica asked, in the question and in the answer.
@@ -259,6 +267,10 @@ pub fn encode(header: &PeerHeader, messages: &[PeerMessage]) -> Vec<Bytes> {
     for number in [header.wall.get(), limit, used, header.incarnation] {
         head.extend_from_slice(&number.to_le_bytes());
     }
+    if let Some(report) = &header.report {
+        head.push(REPORT);
+        report.put(&mut head);
+    }
     for message in messages {
         put_message(&mut head, &mut pieces, message);
     }
@@ -317,6 +329,7 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
         PeerMessage::Fitness(is_fit) => head.push(22 + u8::from(*is_fit)),
         PeerMessage::PortUnreachable => head.push(24),
         PeerMessage::ClockWrong => head.push(25),
+        PeerMessage::VotedInError(group) => put_kind(head, 27, &[group.0]),
         PeerMessage::Hint(hint) => {
             head.push(17);
             hint.put(head);
@@ -483,6 +496,13 @@ pub fn decode(frame: &Bytes) -> Result<(PeerHeader, Vec<PeerMessage>), Malformed
         memory_limit: head.u64("memory limit")?,
         memory_used: head.u64("memory used")?,
         incarnation: head.u64("incarnation")?,
+        report: match head.rest().first() {
+            Some(&REPORT) => Some(
+                head.u8("message kind")
+                    .and_then(|_| SyncReport::read(&mut head))?,
+            ),
+            _ => None,
+        },
     };
     super::bounded(header.wall.get(), &head, "wall clock")?;
     let mut messages = Vec::new();
@@ -556,6 +576,7 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
         15 => PeerMessage::Storing(group(head)?),
         21 => PeerMessage::LogFloor(group(head)?, Index(head.varint("index")?)),
         16 => PeerMessage::ShortOfDisk,
+        27 => PeerMessage::VotedInError(group(head)?),
         22 => PeerMessage::Fitness(false),
         23 => PeerMessage::Fitness(true),
         24 => PeerMessage::PortUnreachable,

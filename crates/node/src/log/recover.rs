@@ -185,6 +185,11 @@ impl Recovered {
         }
     }
 
+    /// The last batch that was found. No earlier process has synced a later one.
+    pub(crate) fn last_batch(&self) -> BatchSeq {
+        BatchSeq(self.resume.end.0 - 1)
+    }
+
     /// About how many bytes of entries follow a group's snapshot.
     pub(crate) fn bytes_since_snapshot(&self, group: GroupId) -> u64 {
         let mirror = self.resume.mirror.groups.get(&group);

@@ -251,6 +251,13 @@ impl Log {
         self.incarnation
     }
 
+    /// The number of the snapshot file that each group needs for a start.
+    pub fn snapshot_files(&self) -> impl Iterator<Item = (GroupId, u64)> {
+        let numbers =
+            (self.recorded.iter()).map(|(group, recorded)| (*group, recorded.snapshot.number));
+        numbers.filter(|(_, number)| *number > 0)
+    }
+
     /// Whether promises may be made: [`Durable::Started`] was reported.
     #[must_use]
     pub fn is_started(&self) -> bool {

@@ -5,6 +5,7 @@
 //! come too late, and a healthy primary would be voted out.
 
 mod published;
+pub(crate) mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +16,14 @@ use crate::config::{Config, LEVEL_FIRST};
 use crate::effect::{Effect, Link};
 use crate::format::entry;
 use crate::format::eviction::Hint;
+use crate::format::evidence::SyncReport;
 use crate::format::loans::LoanMessage;
 use crate::format::manager::ManagerMessage;
 use crate::format::moves::MoveNote;
 use crate::format::peer::{self, Ask, Hold, PeerHeader, PeerMessage};
 use crate::limits::FRAME_BYTES_TARGET;
 use crate::status::PeerStatus;
+use witness::Witness;
 
 /// The level from which nodes filter messages, take the changes of the shard manager's state, and feed
 /// followers from their disks.
@@ -28,6 +31,9 @@ pub(crate) const LEVEL_SCALED: u32 = LEVEL_FIRST + 3;
 
 /// The level from which nodes report their load, and the shard manager remembers its balancing.
 pub(crate) const LEVEL_BALANCING: u32 = LEVEL_FIRST + 4;
+
+/// The level from which frames report what their senders have synced.
+pub(crate) const LEVEL_WITNESSING: u32 = LEVEL_FIRST + 5;
 
 #[derive(Debug, Default)]
 struct Peer {
@@ -54,6 +60,18 @@ struct Peer {
     is_greeted: bool,
 }
 
+impl Peer {
+    /// Once the level is in use no older program can return, so the first frame of a link has a report too.
+    fn reads_reports(&self, own_level: u16, level_in_use: u32) -> bool {
+        let knows = |level: u16| u32::from(level) >= LEVEL_WITNESSING;
+        let is_certain = level_in_use >= LEVEL_WITNESSING;
+        knows(own_level)
+            && self.level.map_or(is_certain, |level| {
+                knows(level) && (is_certain || !self.is_reset)
+            })
+    }
+}
+
 /// All other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
@@ -64,6 +82,7 @@ pub(crate) struct Peers {
     was_any_full: bool,
     /// This node has lost promises. It says only that, and passes on its clients' messages.
     pub(crate) is_silenced: bool,
+    pub(crate) witness: Witness,
     /// Messages of pub/sub that may be dropped, with their receivers.
     published: Vec<(Vec<NodeId>, Vec<PeerMessage>)>,
     /// What one group here says to another one here about loans.
@@ -183,6 +202,8 @@ impl Peers {
         let own = self.own;
         self.peers
             .retain(|node, _| nodes.clone().any(|known| known == *node));
+        self.witness
+            .retain(|node| nodes.clone().any(|known| known == node));
         for node in nodes.filter(|node| *node != own) {
             self.peers.entry(node).or_insert_with(|| Peer {
                 known_tick: now_tick,
@@ -209,8 +230,12 @@ impl Peers {
     /// One frame for each peer and link that has messages.
     pub(crate) fn flush(&mut self, wall: UnixMillis, effects: &mut Vec<Effect>) {
         self.header.wall = wall;
+        if self.witness.is_suspended() {
+            self.keep_silence();
+        }
         self.flush_published(effects);
         for (node, peer) in &mut self.peers {
+            let is_read = peer.reads_reports(self.header.level, self.level_in_use);
             let links = [
                 (Link::Urgent, &mut peer.urgent),
                 (Link::Bulk, &mut peer.bulk),
@@ -224,7 +249,14 @@ impl Peers {
                 peer.is_spoken_to |= !rest.is_empty();
                 while std::mem::take(&mut peer.is_greeted) || !rest.is_empty() {
                     let (frame, behind) = rest.split_at(frame_count(rest));
-                    let frame = peer::encode(&self.header, frame);
+                    let report = is_read.then(|| self.witness.report_to(*node));
+                    let frame = peer::encode(
+                        &PeerHeader {
+                            report,
+                            ..self.header
+                        },
+                        frame,
+                    );
                     self.frames_sent += 1;
                     effects.push(Effect::Send {
                         to: *node,
@@ -235,6 +267,26 @@ impl Peers {
                 }
                 messages.clear();
             }
+        }
+    }
+
+    /// A suspended node only greets the nodes that read why, and tells them where it has voted.
+    fn keep_silence(&mut self) {
+        self.published.clear();
+        for peer in self.peers.values_mut() {
+            peer.urgent.clear();
+            peer.bulk.clear();
+            peer.is_greeted &= peer.reads_reports(self.header.level, self.level_in_use);
+            if peer.is_greeted {
+                (peer.urgent).extend(self.witness.voted_in_error().map(PeerMessage::VotedInError));
+            }
+        }
+    }
+
+    /// Passes a member's report to the witness.
+    pub(crate) fn hear_report(&mut self, node: NodeId, report: &SyncReport) {
+        if self.peers.contains_key(&node) {
+            self.witness.hear(node, report);
         }
     }
 
@@ -510,6 +562,7 @@ pub(crate) fn level_of(message: &PeerMessage) -> u32 {
             Some(LEVEL_FIRST + 4)
         }
         PeerMessage::Hint(Hint::Headroom(_)) => Some(LEVEL_FIRST + 5),
+        PeerMessage::VotedInError(_) => Some(LEVEL_WITNESSING),
         PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
             Some(LEVEL_FIRST + 2)
         }

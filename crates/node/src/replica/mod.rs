@@ -316,10 +316,14 @@ impl Replica {
     ) {
         match effect {
             raft::Effect::Persist { seq, what } => {
+                if matches!(what, raft::Persist::HardState(state) if state.vote.is_some()) {
+                    shared.peers.witness.note_vote(self.id);
+                }
                 effects.extend(self.persist(seq, what, shared));
             }
             raft::Effect::Send { to, message } => {
                 if let Some(node) = self.raft.node_of(to)
+                    && !self.raft.candidacy.is_barred()
                     && self.raft.is_understood(node, &message, &shared.peers)
                 {
                     shared.peers.send(node, self.id, self.replica, to, message);

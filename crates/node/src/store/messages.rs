@@ -12,7 +12,7 @@ use crate::effect::Link;
 use crate::format::loans::LoanMessage;
 use crate::format::moves::MoveMessage;
 use crate::format::peer::{self, Ask, PeerMessage};
-use crate::peers::{is_heartbeat, level_of, message_entries};
+use crate::peers::{LEVEL_WITNESSING, is_heartbeat, level_of, message_entries};
 
 impl Store {
     /// Decodes and dispatches one frame from a peer.
@@ -24,9 +24,14 @@ impl Store {
         };
         let level_max = self.env.config.level_max;
         let is_too_new = |message| level_of(message) > level_max.into();
-        if level_max < LEVEL_MAX && messages.iter().any(is_too_new) {
+        let reads_report = header.report.is_none() || u32::from(level_max) >= LEVEL_WITNESSING;
+        if !reads_report || level_max < LEVEL_MAX && messages.iter().any(is_too_new) {
             // This node emulates an older program, which could not have read the frame.
             self.shared.out.counters.frames_malformed += 1;
+            return;
+        }
+        let report = header.report.filter(|_| self.lost.is_none());
+        if report.is_some_and(|report| !self.hear_report(from, &report, &messages)) {
             return;
         }
         let now_tick = self.env.now_tick;
@@ -41,11 +46,10 @@ impl Store {
             }
             return;
         }
-        if !self.shared.log.is_started() {
-            return;
-        }
         for message in messages {
-            self.peer_message(from, message, front);
+            if self.shared.log.is_started() && !self.shared.peers.witness.is_suspended() {
+                self.peer_message(from, message, front);
+            }
         }
     }
 
@@ -72,7 +76,7 @@ impl Store {
             }
             PeerMessage::LogFloor(group, floor) => self.hear_log_floor(group, floor),
             // Ignored: the log defines the members, and only orders create or delete replicas.
-            PeerMessage::Gone { .. } => {}
+            PeerMessage::Gone { .. } | PeerMessage::VotedInError(_) => {}
             PeerMessage::Hash {
                 group,
                 replica,
@@ -138,8 +142,11 @@ impl Store {
             self.shared.peers.push(from, Link::Bulk, gone);
             return;
         };
-        if !group.raft.hears_from(replica, from) {
+        if group.raft.candidacy.is_barred() || !group.raft.hears_from(replica, from) {
             return;
+        }
+        if group.raft.is_contradicted_by(replica, &message) {
+            return self.keep_entries_of(id);
         }
         self.shared.out.counters.heartbeats_received += u64::from(is_heartbeat(&message));
         let entry_bytes_max = self.env.config.log.entry_bytes_max as usize;

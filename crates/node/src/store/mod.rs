@@ -13,7 +13,8 @@
 //! | [`backend::wait_command`] | pending `WAIT` commands |
 //!
 //! The store's own methods take an input and call the parts in order: ticks and the operator's commands here,
-//! the disk's results in [`storage`], frames in [`messages`], and clients' requests in [`backend`].
+//! the disk's results in [`storage`], frames in [`messages`] and [`suspension`], and clients' requests in
+//! [`backend`].
 
 pub(crate) mod backend;
 mod disk_watch;
@@ -28,6 +29,7 @@ mod ranges;
 mod replicas;
 mod status;
 mod storage;
+mod suspension;
 
 use std::sync::Arc;
 
@@ -215,10 +217,12 @@ impl Store {
         if env.is_at_full_second() {
             self.retain_logs();
             self.free_log(effects);
+            effects.extend((self.shared.peers.witness.take_file()).map(Effect::KeepEvidence));
             for group in self.groups.leaders() {
                 group.raft.announce(&mut self.shared.peers);
             }
         }
+        self.bar_replicas();
         let is_serving = self.serving();
         let (groups, env, shared) = (&mut self.groups, &mut self.env, &mut self.shared);
         let has_bad_disk = self.disk_watch.tick(groups, env, shared);
@@ -292,6 +296,7 @@ impl Store {
                 let reply = recovered.map_or_else(Reply::Refused, |()| Reply::Done);
                 self.manager.asks.answer_operator(*token, reply);
             }
+            Control::Pardon => self.pardon(),
             Control::Cluster(cluster) => shared.learn(cluster, env),
             Control::Snapshot { group } => {
                 if let Some(group) = groups.by_id_mut(*group) {

@@ -42,7 +42,7 @@ impl Store {
             port: front.port,
             front,
             uptime_ms: self.env.now_tick * config.tick_ms,
-            lost: self.lost.clone(),
+            lost: self.lost.clone().or_else(|| self.why_suspended()),
             stopping: self.stopping.is_some(),
             disk_full: self.is_disk_full(),
             disk_free_bytes: self.env.disk_space.free_bytes,
@@ -96,7 +96,11 @@ impl Store {
         // Nodes at the first level send no frames while idle, so their silence proves nothing.
         let health = if heard.len() < down.len() && shared.peers.level_in_use > LEVEL_FIRST {
             Health::CutOff
-        } else if !self.serving() || self.stopping.is_some() || own.is_none_or(|own| own.draining) {
+        } else if !self.serving()
+            || shared.peers.witness.is_suspended()
+            || self.stopping.is_some()
+            || own.is_none_or(|own| own.draining)
+        {
             Health::Leaving
         } else {
             Health::Healthy

@@ -3,6 +3,7 @@
 use kvorum_base::GroupId;
 
 use super::Store;
+use crate::bugs;
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::chunk::Loaded;
 use crate::log::{BatchSeq, Durable, LogRead};
@@ -19,7 +20,10 @@ impl Store {
             self.disk_watch.awaits_segment(now_tick);
         }
         for effect in &effects[before..] {
-            if let Effect::Append { frame, .. } = effect {
+            if let Effect::Append { frame, upto, .. } = effect {
+                if self.env.config.planted.has(bugs::REPORT_BEFORE_SYNC) {
+                    self.shared.peers.witness.note_synced(*upto);
+                }
                 self.shared.out.counters.log_batches += 1;
                 self.shared.out.counters.log_bytes += frame.len() as u64;
                 self.disk_watch.appended(now_tick);
@@ -31,6 +35,9 @@ impl Store {
         let (log, out) = (&mut self.shared.log, &mut self.shared.out);
         self.disk_watch.synced(&mut self.groups, &mut self.env, out);
         log.synced(upto, &mut self.durable, effects);
+        if log.is_started() {
+            self.shared.peers.witness.note_synced(upto);
+        }
         for done in self.durable.drain(..) {
             match done {
                 Durable::Started => {

@@ -11,6 +11,7 @@ use kvorum_cluster::{
     Command, ConfigNumber, HotSlot, NodeLoad, OrderNumber, Reason, Reply, Request, ShardLoad, Work,
 };
 use kvorum_node::format::entry::{self, Content, EntryBuilder};
+use kvorum_node::format::evidence::{SyncReport, Watermark};
 use kvorum_node::format::manager::{Answer, Led, ManagerMessage, Report};
 use kvorum_node::format::membership::{membership_len, put_membership, read_membership};
 use kvorum_node::format::peer::{self, Ask, PeerHeader, PeerMessage, Wish};
@@ -720,7 +721,26 @@ const HEADER: PeerHeader = PeerHeader {
     memory_limit: 4,
     memory_used: 6,
     incarnation: 5,
+    report: None,
 };
+
+#[test]
+fn a_report_comes_before_the_messages() {
+    let watermark = |life, position| Watermark { life, position };
+    let report = Some(SyncReport {
+        own: watermark(1, 9),
+        found: 7,
+        of_receiver: watermark(2, 8),
+        is_suspended: true,
+    });
+    let (header, messages) = (
+        PeerHeader { report, ..HEADER },
+        vec![PeerMessage::VotedInError(GroupId(3))],
+    );
+    let frame = Bytes::from(peer::encode(&header, &messages).concat());
+    assert_golden("report", &frame[48..], "1a 01 09 07 02 08 01 1b 03");
+    assert_eq!(peer::decode(&frame.slice(4..)), Ok((header, messages)));
+}
 
 #[test]
 fn a_peer_frame_is_golden() {

@@ -177,6 +177,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         always_patches: false,
         holds_upgrade: false,
         builds_indexes: true,
+        evidence: Default::default(),
         precautions: Arc::default(),
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
@@ -482,6 +483,7 @@ impl Bench {
                 Effect::Front(_)
                 | Effect::GraphFiles(_)
                 | Effect::Peers(_)
+                | Effect::KeepEvidence(_)
                 | Effect::RaiseLevel(_) => {}
             }
         }

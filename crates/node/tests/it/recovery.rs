@@ -139,6 +139,7 @@ fn a_replica_goes_on_alone_and_the_manager_hears_of_it() {
 fn nobody_goes_on_alone_while_a_majority_is_heard() {
     let (mut manager, mut fixture, group) = alone();
     let header = PeerHeader {
+        report: None,
         level: 1,
         hold: peer::Hold::Off,
         wall: UnixMillis(1_000_000),

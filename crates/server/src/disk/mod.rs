@@ -10,6 +10,8 @@
 //! - The **graphs thread** keeps the cache files of search indexes (`graphs`).
 //! - The **unlink thread** removes the names of old snapshot files.
 //! - The **removal thread** frees the blocks of removed files, slowly too (`removal`).
+//! - The **evidence thread** writes what nodes have synced (`evidence`), and the **files thread** looks
+//!   whether the files are still there (`presence`).
 //!
 //! A write that finds no room is repeated until there is some (`writer`). Any other failed write of the log,
 //! and every failed sync of it, is the last thing these threads do: [`DiskReport::Failed`] goes to the event
@@ -17,12 +19,14 @@
 
 pub mod bulk;
 mod direct;
+mod evidence;
 pub mod faults;
 mod graphs;
 pub mod late;
 mod log_reader;
 mod pace;
 mod pages;
+pub(crate) mod presence;
 mod removal;
 pub mod segments;
 mod space;
@@ -87,6 +91,8 @@ pub struct Disk {
     segments: Sender<SegmentJob>,
     /// Stores and removes snapshot files.
     pub(crate) bulk: bulk::Bulk,
+    pub(crate) evidence: evidence::Keeper,
+    pub(crate) presence: Arc<presence::Presence>,
     reads: Sender<Box<LogRead>>,
     graphs: Sender<GraphFiles>,
     discards: Sender<Discarded>,
@@ -155,6 +161,8 @@ impl Disk {
             appends,
             segments,
             bulk,
+            evidence: evidence::Keeper::start(above(snapshots))?,
+            presence: presence::Presence::start(files.clone(), snapshots)?,
             reads,
             graphs: graphs::start(above(snapshots), mailbox.clone())?,
             discards,

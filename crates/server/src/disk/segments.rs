@@ -159,6 +159,7 @@ impl SegmentFiles {
             self.faults.give_room(self.segment_bytes);
         }
         let reused = self.lock().free.pop();
+        let reused = reused.filter(|old| self.path("free", *old).exists());
         let path = self.path("wal", segment);
         match reused {
             Some(old) => std::fs::rename(self.path("free", old), &path)
@@ -177,6 +178,7 @@ impl SegmentFiles {
         self.faults.take_room(self.segment_bytes)?;
         let temporary = self.path("new", segment);
         let made = (|| {
+            make_dir(&self.dir)?;
             let file = Arc::new(private_file().truncate(true).open(&temporary)?);
             let bytes = self.segment_bytes;
             let reserved = retry_on_intr(|| fallocate(&file, FallocateFlags::empty(), 0, bytes));
@@ -197,6 +199,10 @@ impl SegmentFiles {
     /// Takes a segment's file back, for another use or for good. Waits where even that needs room.
     pub fn free(&self, segment: SegmentId) -> io::Result<()> {
         while let Err(error) = self.keep_or_remove(segment) {
+            // Somebody has deleted it. The node must live to give a backup.
+            if error.kind() == io::ErrorKind::NotFound {
+                return Ok(());
+            }
             if !is_full(&error) {
                 return Err(error);
             }

@@ -312,6 +312,7 @@ fn node_config(
         groups,
         founding: Some(Arc::new(founding)),
         known: recall(&settings.dir, manifest.cluster()),
+        evidence: super::evidence::load(&settings.dir),
         moved: Moved::load(&settings.dir)?.addresses().collect(),
         level_max: kvorum_node::LEVEL_MAX,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use kvorum_base::{Epoch, GroupId, NodeId, Prng};
 use kvorum_front::PortMode;
 use kvorum_node::format::chunk::Loaded;
+use kvorum_node::format::evidence::Evidence;
 use kvorum_node::log::Recovery;
 use kvorum_node::replay::kept_bytes;
 use kvorum_node::start::Snapshots;
@@ -38,6 +39,7 @@ use super::upgrades;
 use crate::bugs;
 use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
+pub use damage::Directory;
 pub use processor::Processor;
 use processor::Usage;
 
@@ -118,6 +120,12 @@ struct State {
     is_port_blocked: bool,
     /// What its directory says of the cluster: the newest state of the shard manager that was written down.
     remembered: Option<Arc<kvorum_cluster::State>>,
+    /// What its directory says of all nodes' disks.
+    evidence: Evidence,
+    /// Whether synced data was taken from this machine.
+    is_put_back: bool,
+    /// Its process has said that it takes part in nothing.
+    is_suspended: bool,
     /// What happens around the next sync.
     ambush: Option<End>,
     /// The highest level of its data, as its directory says: an older program must not start there.
@@ -171,6 +179,9 @@ impl Host {
                 suspended_us: 0,
                 is_port_blocked: false,
                 remembered: None,
+                evidence: Evidence::default(),
+                is_put_back: false,
+                is_suspended: false,
                 ambush: None,
                 level: LEVEL_FIRST,
             }),
@@ -283,6 +294,7 @@ impl Host {
         let program =
             program.unwrap_or_else(|| upgrades::program(&cluster, level, &mut state.prng));
         config.level_max = program;
+        config.evidence = state.evidence.clone();
         if cluster.options.seats() {
             config.known.clone_from(&state.remembered);
         }
@@ -425,6 +437,7 @@ impl Host {
         state.synced.clear();
         state.is_begun = false;
         state.remembered = None;
+        state.evidence = Evidence::default();
         state.level = LEVEL_FIRST;
         (state.is_wiped, state.is_lost) = (true, true);
     }

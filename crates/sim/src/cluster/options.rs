@@ -646,6 +646,7 @@ impl Options {
             },
             holds_upgrade: false,
             builds_indexes: true,
+            evidence: kvorum_node::format::evidence::Evidence::default(),
             precautions: Arc::default(),
             always_patches: self.plays_large && !self.seed.is_multiple_of(3),
             append_bytes_max: self.append_bytes,

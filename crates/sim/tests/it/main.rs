@@ -17,6 +17,7 @@ mod lab_5;
 mod linearizable;
 mod move_crashes;
 mod net;
+mod old_directories;
 mod one_view;
 mod polls;
 mod scale;

@@ -6,6 +6,7 @@ mod damage;
 mod disks;
 pub(crate) mod failovers;
 mod kills;
+mod old_state;
 mod panics;
 mod partitions;
 mod pauses;

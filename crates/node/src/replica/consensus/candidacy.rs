@@ -31,6 +31,8 @@ pub(crate) struct Candidacy {
     /// The number of other voters on unfit nodes, as of the last tick at which this leader wanted to go.
     unfit_voters: usize,
     is_ending: bool,
+    /// This replica must take no part in its group (`peers/witness.rs`).
+    is_barred: bool,
     /// This replica was the leader when the node began to shut down.
     owes_successor: bool,
 }
@@ -43,6 +45,10 @@ impl Candidacy {
             disk_fit: true,
             ..Self::default()
         }
+    }
+
+    fn is_willing(&self) -> bool {
+        self.is_wanted && !self.is_ending && !self.is_barred
     }
 
     fn is_leaderless_for(&self, ticks: u64, now_tick: u64) -> bool {
@@ -60,6 +66,11 @@ impl Candidacy {
         self.is_wanted = is_wanted;
     }
 
+    #[inline]
+    pub(crate) fn is_barred(&self) -> bool {
+        self.is_barred
+    }
+
     pub(crate) fn set_disk_fit(&mut self, fit: bool) {
         self.disk_fit = fit;
     }
@@ -74,6 +85,15 @@ impl Consensus {
         self.update_can_campaign(executor);
         // Refused if this replica does not lead or has no successor. Later ticks retry.
         let _ = self.raft.transfer(None);
+    }
+
+    pub(crate) fn set_barred(&mut self, is_barred: bool, executor: &Executor) {
+        if std::mem::replace(&mut self.candidacy.is_barred, is_barred) != is_barred {
+            self.update_can_campaign(executor);
+            if is_barred {
+                self.raft.stand_aside();
+            }
+        }
     }
 
     /// Whether this replica gave up the leadership and knows no successor yet. The election may need its
@@ -99,7 +119,7 @@ impl Consensus {
 
     /// Whether this replica can lead at all.
     fn may_lead(&self, executor: &Executor) -> bool {
-        executor.has_state() && !self.candidacy.is_ending && self.candidacy.is_wanted
+        executor.has_state() && self.candidacy.is_willing()
     }
 
     /// Call this when the state comes or goes. The next tick also looks at disk and clock.
@@ -200,8 +220,7 @@ impl Consensus {
 
     /// Whether a loading replica should campaign, only to replicate its log and then hand over.
     pub(crate) fn campaigns_to_pass_on(&self, executor: &Executor) -> bool {
-        let is_able =
-            self.candidacy.disk_fit && self.candidacy.is_wanted && !self.candidacy.is_ending;
+        let is_able = self.candidacy.disk_fit && self.candidacy.is_willing();
         executor.is_loading() && self.raft.leader().is_none() && is_able
     }
 
@@ -219,7 +238,7 @@ impl Consensus {
         let now = env.now_tick;
         let is_long = self.candidacy.is_leaderless_for(patience, now);
         let members = self.raft.membership();
-        let is_voter = members.is_voter(self.raft.id());
+        let is_voter = members.is_voter(self.raft.id()) && !self.candidacy.is_barred;
         if !is_long || !is_voter || now < self.next_lost_note_tick {
             return;
         }
@@ -260,7 +279,7 @@ fn is_heard(node: NodeId, env: &Env, peers: &Peers) -> bool {
 pub(crate) fn hears_majority(members: &Membership, env: &Env, peers: &Peers) -> bool {
     let heard = |replica: &&ReplicaId| {
         let node = members.nodes.get(*replica);
-        node.is_some_and(|node| is_heard(*node, env, peers))
+        node.is_some_and(|node| is_heard(*node, env, peers)) && !peers.witness.bars(**replica)
     };
     let sets = [&members.voters, &members.outgoing];
     let mut sets = sets.iter().filter(|set| !set.is_empty());

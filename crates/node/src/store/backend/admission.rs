@@ -60,7 +60,7 @@ fn finds_nothing(group: &Replica, request: &Request<'_>, way: Way) -> bool {
 impl Store {
     #[inline]
     pub(super) fn admit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
-        if let Some(reason) = &self.lost {
+        if let Some(reason) = (self.lost.as_deref()).or(self.shared.peers.witness.suspension()) {
             return Admission::Refused(Rejection::new(
                 Reason::Unavailable,
                 format!("CLUSTERDOWN this node is out of service: {reason}"),

@@ -55,7 +55,8 @@ pub(super) fn recover_group(
 ) -> Result<(), Refusal> {
     let cannot = Refusal::CannotRecover(id);
     let is_sane = (term.get() | floor.get()) >> NUMBER_BITS == 0;
-    let is_able = shared.log.is_started() && shared.log.writable();
+    let is_able =
+        shared.log.is_started() && shared.log.writable() && !shared.peers.witness.is_suspended();
     let group = groups.by_id_mut(id);
     let group = group.filter(|group| group.executor.has_state() && is_sane && is_able);
     let group = group.ok_or(cannot)?;
@@ -64,6 +65,8 @@ pub(super) fn recover_group(
     }
     match group.raft.recover(term, floor) {
         Ok(at) => {
+            shared.peers.witness.note_recovery(group.replica);
+            group.raft.set_barred(false, &group.executor);
             let text = format!(
                 "continues with replica {} alone from entry {at}, as an operator ordered: \
                  writes that only the other replicas had are lost",

@@ -1,7 +1,8 @@
-//! Recovery of the shard manager: the one order that cannot go through its log.
+//! The orders of a recovery that cannot go through the shard manager's log: its own recovery, and the pardon
+//! of a suspended node.
 //!
-//! The request names the node of the surviving replica, so that no other node executes it. It also names the
-//! observed term, so that a replay is refused once the replica has moved on.
+//! Each request names the node of the surviving replica, so that no other node executes it. It also names the
+//! observed term or start, so that a replay is refused once the replica has moved on.
 
 use kvorum_base::Term;
 use kvorum_cluster::Reply;
@@ -23,7 +24,35 @@ pub struct RecoverManager {
     pub term: u64,
 }
 
+/// The HTTP path of [`Pardon`].
+pub const PARDON_PATH: &str = "/api/v1/admin/pardon";
+
+/// A request to let a suspended node speak again, so that its replicas can be recovered.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Pardon {
+    /// The node.
+    pub node: u64,
+    /// The count of its starts.
+    pub incarnation: u64,
+}
+
 impl Shared {
+    /// Ends this node's suspension, if it has one.
+    ///
+    /// # Errors
+    /// If the request is meant for another process.
+    pub async fn pardon(&self, asked: &Pardon) -> Result<Carried, Failure> {
+        let status = self.status_now().await;
+        let own = status.map(|(_, status)| (status.node, status.incarnation));
+        if own != Some((asked.node, asked.incarnation)) || !self.ask(Control::Pardon) {
+            let text = format!("this is not node {}, or it has restarted", asked.node);
+            return Err(Failure::Refused(text));
+        }
+        Ok(Carried {
+            text: "the replicas of this node can be recovered".to_owned(),
+        })
+    }
+
     /// Recovers the shard manager from the local replica. Recovery is complete once that replica leads.
     ///
     /// # Errors

@@ -55,6 +55,7 @@ kinds! {
     DiskFull, "disk_full", Critical, FREE_SPACE;
     MemoryFull, "memory_full", Critical, MAKE_ROOM;
     NodeDamaged, "node_damaged", Critical, "Replace the node.";
+    FilesMissing, "files_missing", Critical, "Take a backup now, and then replace the node.";
     CertificateExpired, "certificate_expired", Critical, RENEW;
     NodeDown, "node_down", Warning, "Start or replace the node.";
     DiskLow, "disk_low", Warning, FREE_SPACE;

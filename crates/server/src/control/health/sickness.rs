@@ -3,8 +3,12 @@
 use super::{Facts, Fault, Kind, group_name, named};
 
 impl Facts<'_> {
-    pub(super) fn sickness(&self) -> [Option<Fault>; 5] {
+    pub(super) fn sickness(&self) -> [Option<Fault>; 6] {
         [
+            self.of_nodes(Kind::FilesMissing, "MISSING FILES", |node| {
+                let path = self.status(node)?.missing_file.as_ref()?;
+                Some(format!("{path} was deleted, replaced or cut"))
+            }),
             self.of_nodes(Kind::ReplicaPaused, "PAUSED AT A COMMAND", |node| {
                 let mut replicas = self.status(node)?.replicas();
                 let (group, entry) = replicas.find_map(|one| Some((one.group, one.paused_at?)))?;

@@ -68,6 +68,7 @@ impl Facts<'_> {
         let is_unheard = follower.is_some_and(|follower| follower.silent_ms >= SILENT_MS);
         let flaws = [
             (status.lost.is_some(), "is damaged"),
+            (status.missing_file.is_some(), "has lost files"),
             (status.stopping, "is stopping"),
             (status.disk_full, "is out of disk space"),
             (self.running_twice.contains(&node), "runs twice"),

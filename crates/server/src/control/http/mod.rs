@@ -27,7 +27,7 @@ use super::cluster::{ClusterLayout, ConfigInfo, ConfigQuery, Failure, Given};
 use super::status::{Member, ProcessStatus};
 use super::{Asked, Phase, Shared, data, health, lock};
 use crate::config::Advertised;
-use crate::control::cluster::recover::{self, RecoverManager};
+use crate::control::cluster::recover::{self, Pardon, RecoverManager};
 use crate::control::cluster::{paused, secret};
 use crate::control::discovery::ports::STATUS_PATH;
 use crate::control::membership::announce::{self, Announcement};
@@ -80,6 +80,7 @@ fn router(shared: Arc<Shared>) -> Router {
         .route("/api/v1/admin/issuer", post(issuer))
         .route("/api/v1/admin/join", post(join))
         .route(recover::PATH, post(recover_manager))
+        .route(recover::PARDON_PATH, post(pardon))
         .route(paused::PATH, post(decide_paused))
         .route(announce::PATH, post(announce))
         .route(secret::PATH, post(change_secret))
@@ -294,6 +295,10 @@ async fn recover_manager(
     Admitted { what, .. }: Admitted<RecoverManager>,
 ) -> Response {
     answer(shared.recover_manager(&what).await)
+}
+
+async fn pardon(State(shared): App, Admitted { what, .. }: Admitted<Pardon>) -> Response {
+    answer(shared.pardon(&what).await)
 }
 
 async fn decide_paused(

@@ -144,7 +144,8 @@ pub(crate) fn check_not_stale(
             replica.replica.get() == follower.replica && replica.last < follower.matched
         })
     });
-    match own.lost.is_none() && (lacks_start || lacks_entries) {
+    let has_log = own.lost.is_none() || own.manager.is_some() || !own.groups.is_empty();
+    match has_log && (lacks_start || lacks_entries) {
         false => Ok(()),
         true => Err(format!(
             "this directory is an old copy: node {} has run on since it was made. Start the node from its \

@@ -40,7 +40,7 @@ pub struct NodeStatus {
     pub incarnation: u64,
     /// Milliseconds since its start.
     pub uptime_ms: u64,
-    /// Why it is out of service for good, if it is.
+    /// Why it is out of service, if it is. If it still has replicas, they can be recovered.
     pub lost: Option<String>,
     /// Whether it is handing over in order to end.
     pub stopping: bool,
@@ -83,6 +83,9 @@ pub struct NodeStatus {
     pub unreachable_from: Vec<u64>,
     /// The place in the source of the first panic that its process has survived.
     pub contained_panic: Option<String>,
+    /// A file of its directory that was deleted, replaced or cut while it runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_file: Option<String>,
     /// Open client connections.
     pub connections: u64,
     /// Routers with links here: the address of each one's HTTP interface, and how many links.

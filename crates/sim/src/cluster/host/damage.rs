@@ -1,7 +1,13 @@
-//! Bits that flip while no process runs, where the next start must notice.
+//! What happens to a directory while no process runs, and must be noticed: bits flip, the log is cut, or an
+//! old copy is put back.
+
+use std::sync::Arc;
+
+use kvorum_node::format::evidence::Evidence;
 
 use super::{Host, State};
-use crate::disk::{FileName, SECTOR};
+use crate::cluster::options::node_id;
+use crate::disk::{Disk, FileName, SECTOR};
 
 /// The bytes of a sector's stamp and of a batch's header in the log, to aim at what counts.
 const STAMP_BYTES: usize = 8;
@@ -9,7 +15,88 @@ const BATCH_HEADER_BYTES: usize = 40;
 /// Where in a batch's content the length of its records stands.
 const RECORDS_LEN_AT: usize = 32;
 
+/// A copy of a node's directory.
+#[derive(Clone)]
+pub struct Directory {
+    disk: Disk,
+    evidence: Evidence,
+    remembered: Option<Arc<kvorum_cluster::State>>,
+}
+
 impl Host {
+    /// Copies the directory as a power cut would leave it.
+    #[must_use]
+    pub fn copy_directory(&self) -> Directory {
+        let state = self.state.borrow();
+        let mut disk = state.disk.clone();
+        disk.power_cut();
+        Directory {
+            disk,
+            evidence: state.evidence.clone(),
+            remembered: state.remembered.clone(),
+        }
+    }
+
+    /// Replaces the directory by a copy. The process must not run.
+    pub fn put_back(&self, copy: Directory) {
+        let state = &mut *self.state.borrow_mut();
+        assert!(
+            state.process.is_none(),
+            "a directory is replaced between two lives"
+        );
+        (state.disk, state.evidence, state.remembered) =
+            (copy.disk, copy.evidence, copy.remembered);
+        state.synced.clear();
+        state.is_put_back = true;
+    }
+
+    /// Cuts the last synced batches off the log, as an interrupted copy does. The process must not run.
+    pub fn cut_log(&self, batches: usize) {
+        let state = &mut *self.state.borrow_mut();
+        assert!(state.process.is_none(), "a log is cut between two lives");
+        let last = state.synced.back().expect("a synced batch").segment;
+        let of_last = state
+            .synced
+            .drain(..)
+            .rev()
+            .take_while(|frame| frame.segment == last);
+        let from = of_last.take(batches).last().expect("a batch to cut").offset;
+        let len = state
+            .disk
+            .read(&FileName::Segment(last.0))
+            .map_or(0, <[u8]>::len);
+        state.disk.write_segment(last.0, from, &vec![0; len - from]);
+        state.disk.sync_segments().expect("a disk that works");
+        state.is_put_back = true;
+    }
+
+    /// Whether its process takes part in nothing, although its log is sound.
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        self.with_node(|node| node.suspension().is_some()) == Some(true)
+    }
+
+    /// No node is suspended while all disks keep what was synced.
+    pub(super) fn check_suspension(&self, state: &mut State) {
+        let reason = state
+            .process
+            .as_ref()
+            .and_then(|process| process.node.suspension());
+        state.is_suspended = reason.is_some();
+        let cluster = self.cluster();
+        let is_cause =
+            |host: &std::rc::Rc<Self>| host.index != self.index && host.state.borrow().is_put_back;
+        if let Some(reason) =
+            reason.filter(|_| !state.is_put_back && !cluster.hosts().iter().any(is_cause))
+        {
+            let text = format!(
+                "node {} is suspended without a cause: {reason}",
+                node_id(self.index)
+            );
+            cluster.fail("intact-log", text);
+        }
+    }
+
     /// Flips a bit of the synced log, in a byte that is covered by a checksum. The process must not
     /// run. False if there is nothing to flip.
     pub fn flip_log(&self) -> bool {

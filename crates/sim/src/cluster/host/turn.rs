@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, NodeId, UnixMillis};
+use kvorum_node::format::evidence::Evidence;
 use kvorum_node::format::peer::{self, PeerMessage};
 use kvorum_node::{Effect, Event, SegmentId, StopReason};
 
@@ -98,6 +99,7 @@ impl Host {
             // Between the old log and the new one.
             state.ambush = Some(End::Killed);
         }
+        self.check_suspension(&mut state);
         let is_over = self.carry_out(&mut state, effects, &cluster);
         drop(state);
         if is_over {
@@ -166,6 +168,9 @@ impl Host {
                     upto,
                     frame,
                 } => self.append(state, upto, (segment, offset as usize), &frame),
+                Effect::KeepEvidence(bytes) => {
+                    state.evidence = Evidence::decode(&bytes).expect("a node's own file");
+                }
                 Effect::PrepareSegment { segment } => self.prepare_later(state, segment),
                 Effect::FreeSegment { segment } => {
                     cluster.hit(Mark::Recycled);
@@ -291,6 +296,14 @@ impl Host {
         let (_, messages) = peer::decode(&frame.slice(peer::PREFIX_BYTES..))
             .expect("a node's own frame can be read");
         cluster.judge.borrow_mut().said(&messages);
+        let is_raft = |message: &PeerMessage| matches!(message, PeerMessage::Raft { .. });
+        if state.is_suspended && messages.iter().any(is_raft) {
+            let text = format!(
+                "node {} is suspended, and says {messages:?}",
+                node_id(self.index)
+            );
+            cluster.fail("promises", text);
+        }
         if state.is_lost {
             self.check_silence(&messages);
         }

@@ -1,0 +1,210 @@
+//! Notices a node that has less than it promised: its log was cut, or its directory is an old copy.
+//!
+//! Such a log looks sound. But each frame tells the last batch that its sender has synced, and the peers keep
+//! that *watermark* on their disks. Each frame also tells its receiver's watermark, before any message. So a
+//! node that lacks that batch learns of it before it can answer a peer that knows. It is then *suspended*: it
+//! takes part in nothing, also after a restart. A node keeps its own watermark too, which shows a cut log at
+//! once.
+//!
+//! Only a sync makes a watermark, and a start finds each synced batch under its number. So no crash or power
+//! failure accuses a node, and neither does a restore of all directories. The end of a Raft log would: a
+//! leader sends entries before its sync, and tails are truncated.
+//!
+//! # Lives
+//!
+//! An old copy may run for a while among peers that do not know, and write past its watermark. So a watermark
+//! names the process that reported it. One of an earlier process is compared with what this process *found*
+//! at its start, and a peer replaces no watermark that speaks against its sender.
+//!
+//! The copy may have voted meanwhile, and elected a leader without committed entries. Terms need not show
+//! that:
+//!
+//! 1. B is down. C leads in term 2, and commits entries with A.
+//! 2. C stops, and A is put back to term 1. It elects B in term 2, which writes other entries.
+//! 3. C returns. Its entries match B's by index and term, until a checkpoint makes C drop its state.
+//!
+//! So A names the groups in which it has voted, and a member whose watermark convicts A is suspended too. It
+//! keeps its entries until an operator chooses a side.
+//!
+//! # Pardon
+//!
+//! `ctl recover` may choose a suspended node. That node then moves its positions above all watermarks, and
+//! speaks again. Each of its replicas stays *barred* from its group until it is recovered.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use kvorum_base::{GroupId, NodeId, Planted, ReplicaId};
+
+use crate::bugs;
+use crate::config::Config;
+use crate::format::evidence::{Evidence, SyncReport, Watermark};
+use crate::log::BatchSeq;
+
+/// A pardon raises the offset to a multiple of this. No log has so many batches.
+const PARDON_STEP: u64 = 1 << 48;
+
+#[derive(Default, Debug)]
+pub(crate) struct Witness {
+    own: NodeId,
+    life: u64,
+    /// The last batch that this process found in the log, and the last one that it has synced.
+    found: BatchSeq,
+    synced: BatchSeq,
+    evidence: Evidence,
+    /// Whether the evidence differs from its file.
+    has_changed: bool,
+    /// The groups in which this process has voted.
+    voted_in: BTreeSet<GroupId>,
+    /// Whether this process has learned that its state is old.
+    is_convicted: bool,
+    planted: Planted,
+}
+
+impl Witness {
+    pub(crate) fn new(config: &Config, found: BatchSeq, seed: u64) -> Self {
+        let mut witness = Self {
+            own: config.node,
+            life: seed & u64::from(u32::MAX),
+            found,
+            evidence: config.evidence.clone(),
+            planted: config.planted,
+            ..Self::default()
+        };
+        witness.judge(witness.own, witness.watermark_of(witness.own));
+        witness
+    }
+
+    fn watermark_of(&self, node: NodeId) -> Watermark {
+        self.evidence
+            .watermarks
+            .get(&node)
+            .copied()
+            .unwrap_or_default()
+    }
+
+    fn raise_watermark(&mut self, node: NodeId, watermark: Watermark) {
+        if watermark.position > self.watermark_of(node).position {
+            self.evidence.watermarks.insert(node, watermark);
+            self.has_changed = true;
+        }
+    }
+
+    fn own_watermark(&self) -> Watermark {
+        Watermark {
+            life: self.life,
+            position: self.evidence.offset + self.synced.0,
+        }
+    }
+
+    pub(crate) fn note_synced(&mut self, batch: BatchSeq) {
+        self.synced = self.synced.max(batch);
+        self.raise_watermark(self.own, self.own_watermark());
+    }
+
+    pub(crate) fn note_vote(&mut self, group: GroupId) {
+        self.voted_in.insert(group);
+    }
+
+    pub(super) fn report_to(&self, node: NodeId) -> SyncReport {
+        SyncReport {
+            own: self.own_watermark(),
+            found: self.evidence.offset + self.found.0,
+            of_receiver: self.watermark_of(node),
+            is_suspended: self.is_suspended(),
+        }
+    }
+
+    pub(super) fn hear(&mut self, from: NodeId, report: &SyncReport) {
+        if !report.is_suspended && !self.convicts(from, report) {
+            self.raise_watermark(from, report.own);
+        }
+        self.judge(from, report.of_receiver);
+    }
+
+    /// Whether a node's watermark speaks against its report. So it does if the frame is a late one of an
+    /// earlier process. That is why only the node itself judges.
+    pub(crate) fn convicts(&self, node: NodeId, report: &SyncReport) -> bool {
+        let known = self.watermark_of(node);
+        known.position
+            > match known.life == report.own.life {
+                true => report.own.position.max(report.found),
+                false if self.planted.has(bugs::EVIDENCE_OF_ANY_LIFE) => report.own.position,
+                false => report.found,
+            }
+    }
+
+    /// Suspends this node if it lacks the batch that `witness` knows it to have synced.
+    fn judge(&mut self, witness: NodeId, watermark: Watermark) {
+        let last = match watermark.life == self.life || self.planted.has(bugs::EVIDENCE_OF_ANY_LIFE)
+        {
+            true => self.synced.max(self.found),
+            false => self.found,
+        };
+        if watermark.position <= self.evidence.offset + last.0
+            || self.planted.has(bugs::EVIDENCE_IGNORED)
+        {
+            return;
+        }
+        self.is_convicted = true;
+        self.raise_watermark(self.own, watermark);
+        self.suspend(|| {
+            format!(
+                "its directory is an old copy, or its log was cut: node {witness} knows of writes and \
+                 votes that it lacks. Start the node from its current directory, or replace it"
+            )
+        });
+    }
+
+    pub(crate) fn suspend(&mut self, reason: impl FnOnce() -> String) {
+        self.has_changed |= !self.is_suspended();
+        self.evidence.suspension.get_or_insert_with(reason);
+    }
+
+    #[inline]
+    pub(crate) fn suspension(&self) -> Option<&str> {
+        self.evidence.suspension.as_deref()
+    }
+
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.evidence.suspension.is_some()
+    }
+
+    /// The groups in which this process has voted with an old state.
+    pub(super) fn voted_in_error(&self) -> impl Iterator<Item = GroupId> {
+        let is_told = self.is_convicted && !self.planted.has(bugs::WRONG_VOTE_UNTOLD);
+        self.voted_in.iter().copied().filter(move |_| is_told)
+    }
+
+    /// Whether a replica of this node must stay out of its group.
+    pub(crate) fn bars(&self, replica: ReplicaId) -> bool {
+        self.is_suspended() || self.evidence.barred.contains(&replica)
+    }
+
+    /// Ends a suspension, and bars the replicas that are here.
+    pub(crate) fn pardon(&mut self, replicas: impl Iterator<Item = ReplicaId>) {
+        if self.evidence.suspension.take().is_some() {
+            let highest = (self.watermark_of(self.own).position).max(self.evidence.offset);
+            self.evidence.offset = (highest + 1).next_multiple_of(PARDON_STEP);
+            self.evidence.barred = replicas.collect();
+            (self.is_convicted, self.has_changed) = (false, true);
+            self.voted_in.clear();
+        }
+    }
+
+    pub(crate) fn note_recovery(&mut self, replica: ReplicaId) {
+        self.has_changed |= self.evidence.barred.remove(&replica);
+    }
+
+    /// Forgets the watermarks of nodes that have left the cluster.
+    pub(super) fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
+        (self.evidence.watermarks).retain(|node, _| *node == self.own || is_member(*node));
+    }
+
+    /// The new bytes of the file, if it is out of date.
+    pub(crate) fn take_file(&mut self) -> Option<Bytes> {
+        let is_due =
+            std::mem::take(&mut self.has_changed) && !self.planted.has(bugs::EVIDENCE_NOT_KEPT);
+        is_due.then(|| self.evidence.encode().into())
+    }
+}

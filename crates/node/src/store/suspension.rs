@@ -1,0 +1,87 @@
+//! Carries out what the [witness](crate::peers::witness) finds: replicas stand still, and the operator is
+//! told.
+
+use kvorum_base::{GroupId, NodeId};
+
+use super::Store;
+use crate::effect::{Effect, Level};
+use crate::format::evidence::SyncReport;
+use crate::format::peer::PeerMessage;
+
+impl Store {
+    /// Takes the report of a frame. Returns whether the frame's messages count.
+    pub(super) fn hear_report(
+        &mut self,
+        from: NodeId,
+        report: &SyncReport,
+        messages: &[PeerMessage],
+    ) -> bool {
+        let was_suspended = self.shared.peers.witness.is_suspended();
+        self.shared.peers.hear_report(from, report);
+        if !was_suspended && self.shared.peers.witness.is_suspended() {
+            self.follow_witness();
+        }
+        if report.is_suspended && self.shared.peers.witness.convicts(from, report) {
+            for message in messages {
+                if let PeerMessage::VotedInError(id) = message
+                    && let Some(group) = self.groups.by_id(*id)
+                    && group.raft.has_replica_on(from)
+                    && !group.raft.candidacy.is_barred()
+                {
+                    self.keep_entries_of(*id);
+                }
+            }
+        }
+        !report.is_suspended
+    }
+
+    /// Suspends this node, since a group may have gone on without committed entries of its replica here.
+    pub(super) fn keep_entries_of(&mut self, id: GroupId) {
+        if !self.shared.peers.witness.is_suspended() {
+            self.shared.peers.witness.suspend(|| {
+                format!(
+                    "it may have acknowledged writes of group {id} that the other replicas lack, since a \
+                     node with an old directory has voted. Choose a side with `kvorum ctl recover`"
+                )
+            });
+            self.follow_witness();
+        }
+    }
+
+    pub(super) fn pardon(&mut self) {
+        let replicas = self.groups.iter().map(|group| group.replica);
+        self.shared.peers.witness.pardon(replicas);
+        self.follow_witness();
+    }
+
+    /// Acts on a change of the suspension, at once.
+    pub(crate) fn follow_witness(&mut self) {
+        self.bar_replicas();
+        if let Some(reason) = self.why_suspended() {
+            let text = format!("this node is out of service: {reason}");
+            self.shared.out.note(Level::Error, None, text);
+        }
+        if let Some(file) = self.shared.peers.witness.take_file() {
+            self.shared.out.later(Effect::KeepEvidence(file));
+        }
+    }
+
+    pub(super) fn bar_replicas(&mut self) {
+        for group in self.groups.iter_mut() {
+            let is_barred = self.shared.peers.witness.bars(group.replica);
+            group.raft.set_barred(is_barred, &group.executor);
+        }
+    }
+
+    /// Why some or all replicas here take no part in their groups.
+    pub(crate) fn why_suspended(&self) -> Option<String> {
+        let witness = &self.shared.peers.witness;
+        let barred = self.groups.iter().find(|group| witness.bars(group.replica));
+        witness.suspension().map(str::to_owned).or_else(|| {
+            Some(format!(
+                "its replica of group {} may lack writes or votes, and was not recovered. Drain the node",
+                barred?.id
+            ))
+        })
+    }
+}
