@@ -49,6 +49,8 @@ pub fn rows_of(rows: &Rows, kind: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
 pub const LAST_BACKUP_ROW: &[u8] = b"bstate";
 /// The row that a restore leaves: sessions are counted from this number on, and earlier ones are refused.
 pub const FIRST_SESSION_ROW: &[u8] = b"bfirst-session";
+/// The row that says where the cluster's data comes from.
+pub const HISTORY_ROW: &[u8] = b"bhistory";
 /// While this row exists, the shards refuse their clients.
 pub const CLOSED_ROW: &[u8] = b"bclosed";
 /// While this row exists, the cluster copies another one, and no key expires or is evicted.

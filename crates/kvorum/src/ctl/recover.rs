@@ -200,7 +200,7 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
          - Run `kvorum ctl nodes remove N` only for nodes whose directories are destroyed. A \
          removed node would not learn of the recovery.\n\
          - A standby of this cluster pauses, since it may have writes that were lost here: see \
-         docs/operate/standby.md#after-a-recovery-of-the-source",
+         docs/operate/standby.md#when-the-source-has-less",
         chosen[0].1.node
     );
     for warning in warnings {

@@ -12,7 +12,7 @@ use kvorum_server::control::health::Facts;
 use kvorum_server::control::journal::Journal;
 use kvorum_server::control::standby::Standby;
 use kvorum_transfer::backup::time_of;
-use kvorum_transfer::standby::{self, Options, Ordered, Promoted, RECOVERED};
+use kvorum_transfer::standby::{self, Options, Ordered, Promoted};
 use serde_json::json;
 
 use super::headline::facts;
@@ -39,6 +39,9 @@ pub(super) enum Command {
         /// With --replace: accept a journal that gets no new marks, since its source is stopped or lost
         #[arg(long, requires = "replace")]
         even_if_stopped: bool,
+        /// With --replace: accept a journal that is older than this cluster's keys, or empty
+        #[arg(long, requires = "replace")]
+        i_accept_loss: bool,
         /// Return only when the standby has all that the journal has now
         #[arg(long)]
         wait: bool,
@@ -57,7 +60,7 @@ pub(super) enum Command {
     Pause(LoginFlags),
     /// Let a paused standby follow again
     Resume {
-        /// After a recovery of the source: give up the writes that only the standby has
+        /// If the standby has paused by itself: give up the keys and writes that only it has
         #[arg(long)]
         i_accept_loss: bool,
         #[command(flatten)]
@@ -87,6 +90,7 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
             of_cluster,
             replace,
             even_if_stopped,
+            i_accept_loss,
             wait,
             login,
         } => {
@@ -95,6 +99,7 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
                 of_cluster: of_cluster.as_deref(),
                 replaces: *replace,
                 allows_stopped: *even_if_stopped,
+                accepts_loss: *i_accept_loss,
             };
             let ordered = standby::follow(&connector_of(cluster, login), &options)?;
             await_follower(cluster, &ordered, *wait)?;
@@ -162,13 +167,17 @@ fn await_follower(
     ordered: &Ordered,
     is_copy_needed: bool,
 ) -> Result<(), String> {
+    if let Some(why) = &ordered.pause {
+        println!("PAUSED: {}", printable(why));
+        return Ok(());
+    }
     let (mut sound_at, mut told) = (Instant::now(), Instant::now());
     loop {
         sleep(5 * POLL);
         let standby = look(cluster, |facts| facts.standby().cloned()).unwrap_or_default();
         let (follower, obeys) = (&standby.follower, standby.follower.order == ordered.order);
-        if obeys && follower.is_source_recovered {
-            return Err(format!("the standby has paused: {RECOVERED}"));
+        if let Some(why) = follower.why_paused().filter(|_| obeys) {
+            return Err(format!("the standby has paused: {}", printable(why)));
         } else if obeys && follower.is_paused {
             return Err("the standby is paused: run 'kvorum ctl standby resume'".to_owned());
         } else if obeys
@@ -254,8 +263,11 @@ fn status(cluster: &[String], as_json: bool) -> Result<(), String> {
     {
         println!("FAILED: {}", printable(why));
     }
-    if follower.is_some_and(|follower| follower.is_source_recovered) {
-        println!("PAUSED: {RECOVERED}");
+    if let Some(why) = follower.and_then(standby::Status::why_paused) {
+        println!("PAUSED: {}", printable(why));
+    }
+    if let Some(why) = follower.and_then(|follower| follower.silence.as_ref()) {
+        println!("LATE: {}", printable(why));
     }
     for warning in warnings {
         println!("WARNING: {}", printable(warning));

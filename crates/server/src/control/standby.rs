@@ -119,9 +119,9 @@ pub fn observe(catalog: &Catalog, shared: &Shared) {
     let mut seen = lock(&shared.observed);
     if let Some(follower) = follower.filter(|follower| follower.is_paused != seen.is_paused) {
         seen.is_paused = follower.is_paused;
-        match (follower.is_paused, follower.is_source_recovered) {
-            (true, true) => tracing::error!("the standby has paused: {}", standby::RECOVERED),
-            (true, false) => tracing::warn!("the standby is paused"),
+        match (follower.is_paused, follower.why_paused()) {
+            (true, Some(why)) => tracing::error!("the standby has paused: {why}"),
+            (true, None) => tracing::warn!("the standby is paused"),
             (false, _) => tracing::info!("the standby is no longer paused"),
         }
     }

@@ -34,6 +34,7 @@ use crate::file::matches;
 use crate::import::Import;
 use crate::indexes::restore_missing;
 use crate::journal::batch::databases_in;
+use crate::journal::history::{History, note_takeover};
 use crate::journal::replay::drops::DropFinder;
 use crate::journal::replay::{Changes, Replayed, check_age};
 use crate::libraries::Libraries;
@@ -216,6 +217,7 @@ impl Restore<'_> {
         let mut import = Import::new(target, true, Report::default(), None);
         import.compares_first = goes_on;
         end_sessions(nodes, backup.moment_ms)?;
+        note_takeover(nodes, backup.cluster.as_deref(), &History::default())?;
         let deadlines = claim.holding(nodes, |may_write| {
             load(
                 &mut import,
@@ -366,7 +368,7 @@ pub(crate) fn has_keys(nodes: &mut Nodes<'_>) -> Result<bool> {
     Ok(count_keys(nodes)? > 0)
 }
 
-fn count_keys(nodes: &mut Nodes<'_>) -> Result<u64> {
+pub(crate) fn count_keys(nodes: &mut Nodes<'_>) -> Result<u64> {
     let shards = nodes.cover(&[b"KVORUM.SLOTS", b"COUNT"])?;
     shards.iter().map(|shard| number(&shard.result)).sum()
 }

@@ -14,6 +14,7 @@ use kvorum_kv::ranges::is_among;
 use serde::{Deserialize, Serialize};
 
 use super::frames::{pack, unpack};
+use super::history::History;
 use crate::error::{Error, Result, failed};
 use crate::file::open::Opened;
 use crate::libraries::Libraries;
@@ -52,6 +53,9 @@ pub(crate) struct Header {
     /// A checksum of the cluster's last forced recovery, or 0 without one. Version 0.4.0 writes none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recovery: Option<u32>,
+    /// The cluster's last [stamp](super::history), or 0. Versions before 0.6.0 write none.
+    #[serde(default)]
+    pub(crate) stamp_ms: u64,
     /// Present if they have changed, and in the batch of a base.
     pub(crate) definitions: Option<Definitions>,
     /// The next producer continues from these views.
@@ -74,6 +78,9 @@ pub(crate) struct Definitions {
     /// standby uses it. Version 0.4.0 writes none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password_hash: Option<String>,
+    /// Versions before 0.6.0 write none.
+    #[serde(default)]
+    pub(crate) history: History,
 }
 
 /// A batch whose header is checked.
@@ -85,6 +92,13 @@ pub(crate) struct Batch {
 }
 
 impl Header {
+    /// The cluster's history, if this is the batch of a base.
+    pub(crate) fn history(&self) -> History {
+        (self.definitions.as_ref())
+            .map(|all| all.history.clone())
+            .unwrap_or_default()
+    }
+
     /// The file without the frames of commands.
     pub(super) fn encode(&self) -> Vec<u8> {
         [MAGIC, &pack(serde_json::json!(self).to_string().as_bytes())].concat()

@@ -27,6 +27,7 @@ pub(crate) mod batch;
 pub mod feed;
 pub(crate) mod files;
 pub(crate) mod frames;
+pub(crate) mod history;
 mod producer;
 pub(crate) mod replay;
 mod spans;

@@ -11,11 +11,13 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::containment::contained_job;
 use kvorum_client::Runtime;
+use kvorum_kv::catalog::STANDBY_WRITER;
 use serde::{Deserialize, Serialize};
 
 use super::archive::{Archive, sound};
 use super::batch::{BatchId, Definitions, FORMAT, Header};
 use super::frames::Spool;
+use super::history;
 use super::tracker::{Mark, RETRY_PAUSE, Tracker};
 use crate::backup::place::{Place, make_dir};
 use crate::backup::record::for_all_to_read;
@@ -23,6 +25,7 @@ use crate::backup::{Audit, Backup, Folder};
 use crate::dump::unwritten;
 use crate::error::{Error, Result, failed};
 use crate::moment::View;
+use crate::moment::nodes::Nodes;
 use crate::topology::Connector;
 use crate::units::now_ms;
 
@@ -38,6 +41,9 @@ const SLACK_MS: u64 = 10_000;
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 /// After a place has refused to replace the idle mark, empty batches take its role for so long.
 const IDLE_RETRY: Duration = Duration::from_secs(600);
+
+/// While the data changes, the cluster's history gets a stamp so often. Each spreads to all nodes.
+const STAMP_EVERY_MS: u64 = 30_000;
 
 const CANNOT_WRITE: &str = "cannot write the journal";
 const CANNOT_MARK: &str = "the journal gets no mark";
@@ -109,6 +115,9 @@ struct Term<'a> {
     duty: &'a dyn Fn() -> Duty,
     archive: Archive,
     tracker: Tracker<'a>,
+    cluster: (&'a Runtime, &'a Connector),
+    /// The last stamp of this term, or 0.
+    stamp_ms: u64,
     /// The last durable mark. Without views, the next batch begins a span.
     last: Header,
     definitions: Option<Definitions>,
@@ -276,6 +285,8 @@ impl<'a> Term<'a> {
             duty,
             archive,
             tracker,
+            cluster: (runtime, connector),
+            stamp_ms: 0,
             last,
             definitions: None,
             idle_refused: None,
@@ -328,8 +339,10 @@ impl<'a> Term<'a> {
         mark.definitions.password_hash = Some(password_hash);
         // Marks keep their order even if a clock was set back.
         mark.moment.clock_ms = mark.moment.clock_ms.max(self.last.moment_ms + 1);
+        let is_unchanged = spools.iter().all(|spool| spool.frames == 0);
+        self.maybe_stamp(&mut mark, is_unchanged)?;
         let (mut header, marked) = (self.header_of(&mark, recovery, is_for_base), Instant::now());
-        let is_idle = spools.iter().all(|spool| spool.frames == 0)
+        let is_idle = is_unchanged
             && header.parent.is_some()
             && header.definitions.is_none()
             && header.recovery == self.last.recovery
@@ -357,6 +370,19 @@ impl<'a> Term<'a> {
         self.definitions = header.definitions.take().or(self.definitions.take());
         self.last = header;
         self.tracker.accept(Some(mark));
+        Ok(())
+    }
+
+    /// Stamps the history at the beginning of a span, and before a term's first changes. So the writes after
+    /// a restart have a stamp that no copy of the stopped cluster has.
+    fn maybe_stamp(&mut self, mark: &mut Mark, is_unchanged: bool) -> Result<()> {
+        let (moment_ms, begins_span) = (mark.moment.clock_ms, self.last.views.is_empty());
+        if begins_span || !is_unchanged && moment_ms >= self.stamp_ms + STAMP_EVERY_MS {
+            let (mut nodes, _) = Nodes::find(self.cluster.0, self.cluster.1)?;
+            nodes.call(STANDBY_WRITER);
+            let row = history::stamp(&mut nodes, moment_ms, begins_span)?;
+            (self.stamp_ms, mark.definitions.history) = (row.stamp_ms, row.history);
+        }
         Ok(())
     }
 
@@ -415,6 +441,11 @@ impl<'a> Term<'a> {
             ordered: mark.ordered,
             closed: mark.closed.clone(),
             recovery: Some(recovery),
+            stamp_ms: if self.stamp_ms > 0 {
+                self.stamp_ms
+            } else {
+                last.stamp_ms
+            },
             definitions: has_definitions.then(|| mark.definitions.clone()),
             views: mark.moment.views.clone(),
             retired: self.tracker.held_names(),

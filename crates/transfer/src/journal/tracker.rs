@@ -17,6 +17,7 @@ use kvorum_resp::answer::Elements;
 
 use super::batch::Definitions;
 use super::frames::{Spool, each_command};
+use super::history::Row;
 use crate::error::{Error, Result};
 use crate::moment::keeper::Keeper;
 use crate::moment::nodes::Nodes;
@@ -247,6 +248,7 @@ impl<'a> Link<'a> {
                 .map(|(name, value)| (name.to_vec(), value.to_vec()))
                 .collect(),
             password_hash: None,
+            history: Row::of(&original).history,
         };
         let closed = closed
             .filter(|_| are_alike)

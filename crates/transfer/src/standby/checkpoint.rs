@@ -43,9 +43,15 @@ pub(super) struct Checkpoint {
     /// The [recoveries](Header::recovery) of the source that the follower may pass.
     #[serde(default)]
     pub(super) recoveries: Vec<u32>,
-    /// Another recovery, before which the follower has paused.
+    /// The source's last recovery, if the follower has paused by itself. 0.5.0 then asks for consent too.
     #[serde(default)]
     pub(super) new_recovery: Option<u32>,
+    /// Why it has.
+    #[serde(default)]
+    pub(super) loss: Option<String>,
+    /// The applied batch whose data the operator has agreed to lose.
+    #[serde(default)]
+    pub(super) given_up: Option<BatchId>,
 }
 
 /// A mark of the source.
@@ -56,6 +62,8 @@ pub(super) struct Position {
     pub(super) every_ms: u64,
     pub(super) ordered: u16,
     pub(super) is_closed: bool,
+    #[serde(default)]
+    pub(super) stamp_ms: u64,
 }
 
 /// How far the staged frames are applied.
@@ -79,6 +87,12 @@ impl Checkpoint {
     pub(super) fn pause(&mut self) {
         (self.is_paused, self.is_resting) = (true, true);
     }
+
+    /// Pauses before a mark until the operator accepts a loss.
+    pub(super) fn pause_before(&mut self, header: &Header, loss: String) {
+        (self.new_recovery, self.loss) = (Some(header.recovery.unwrap_or(0)), Some(loss));
+        self.pause();
+    }
 }
 
 impl Position {
@@ -89,6 +103,7 @@ impl Position {
             every_ms: header.every_ms,
             ordered: header.ordered,
             is_closed: header.closed.is_some(),
+            stamp_ms: header.stamp_ms,
         }
     }
 }

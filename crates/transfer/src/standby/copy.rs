@@ -8,6 +8,7 @@ use kvorum_kv::standby::OWN_PREFIX;
 use kvorum_resp::answer::Elements;
 
 use super::checkpoint::{Checkpoint, DEFINITIONS_KEY, POSITION_KEY, Position, Work, staged_key};
+use crate::backup::restore::count_keys;
 use crate::error::{Error, Result};
 use crate::journal::batch::{Definitions, databases_in};
 use crate::journal::frames::{Frame, each_command, pack, unpack};
@@ -222,6 +223,13 @@ impl DataCopy<'_, '_> {
             self.cluster.target.ordered |= 1 << database;
         }
         Ok(())
+    }
+
+    /// The number of keys, without the standby's own.
+    pub(super) fn count_keys(&mut self) -> Result<u64> {
+        let own = u64::from(self.ledger.current.is_some())
+            + u64::from(self.get(DEFINITIONS_KEY)?.is_some());
+        Ok(count_keys(self.nodes)?.saturating_sub(own + self.checkpoint().staged))
     }
 
     pub(super) fn definitions(&mut self) -> Result<Definitions> {

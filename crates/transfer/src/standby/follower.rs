@@ -14,6 +14,7 @@ use kvorum_kv::ranges::is_among;
 
 use super::checkpoint::{Checkpoint, Position, Work, own_database};
 use super::copy::{Access, DataCopy};
+use super::losses::{Loss, Side, choices};
 use super::source::{FORCE_BASE, why_outdated};
 use super::{Status, password};
 use crate::backup::Folder;
@@ -21,16 +22,18 @@ use crate::backup::place::Place;
 use crate::backup::record::for_all_to_read;
 use crate::error::{Error, Result, failed};
 use crate::journal::archive::Archive;
-use crate::journal::base;
 use crate::journal::batch::{Batch, Definitions, Header};
 use crate::journal::frames::Frame;
 use crate::journal::replay::break_before;
+use crate::journal::{base, is_late};
 use crate::topology::Connector;
 
 /// How often the follower looks for the next batch.
 const POLL: Duration = Duration::from_millis(200);
 /// Without news for so long, it lists the journal to find out whether that batch is missing.
 const LISTING_AFTER: Duration = Duration::from_secs(3);
+/// While the journal gets no marks, the follower lists the backups so often.
+const EXPLANATION_PAUSE: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The memory must stay free for a promotion most of the time.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
@@ -57,6 +60,7 @@ struct Term<'a, 'r> {
     password_hash: &'a str,
     /// When the journal was last known to be sound.
     checked: Option<Instant>,
+    explained: Option<Instant>,
 }
 
 impl Follower {
@@ -138,6 +142,7 @@ impl Follower {
             archive,
             password_hash,
             checked: None,
+            explained: None,
         };
         while is_duty() {
             match term
@@ -166,6 +171,7 @@ impl Follower {
             }
             status.is_paused = checkpoint.is_paused;
             status.is_source_recovered = checkpoint.new_recovery.is_some();
+            status.loss.clone_from(&checkpoint.loss);
             status.from = for_all_to_read(&checkpoint.from);
             // An idle mark may be later than the checkpoint.
             status.moment_ms = position.map(|at| at.moment_ms.max(status.moment_ms.unwrap_or(0)));
@@ -184,7 +190,7 @@ impl Follower {
         let before_ms = report.status.moment_ms;
         change(&mut report.status);
         if report.status.moment_ms != before_ms {
-            report.marked = Instant::now();
+            (report.marked, report.status.silence) = (Instant::now(), None);
         }
     }
 
@@ -225,6 +231,7 @@ impl Term<'_, '_> {
             self.follower.tell(|status| {
                 (status.ends_reached, status.failure) = (status.ends_reached + 1, None);
             });
+            self.explain_silence(applied)?;
         }
         sleep(POLL);
         Ok(())
@@ -291,6 +298,7 @@ impl Term<'_, '_> {
             return Err(break_before(&self.archive, &header));
         }
         self.check_recovery(&header, false)?;
+        self.check_base(&header)?;
         self.follower.tell(|status| status.base = Some(base.name()));
         let step = || self.follower.tell(|status| status.steps += 1);
         let check = |piece| crate::backup::check(&folder, base, piece, |_, _| step());
@@ -353,11 +361,81 @@ impl Term<'_, '_> {
         {
             return self.copy.update(|next| next.recoveries.push(recovery));
         }
-        self.copy.update(|next| {
-            next.new_recovery = Some(recovery);
-            next.pause();
-        })?;
+        self.pause_for(Loss::Recovered, header)
+    }
+
+    /// Pauses before a base that is older than the copy, or has nothing in its place.
+    fn check_base(&mut self, header: &Header) -> Result<()> {
+        let checkpoint = self.copy.checkpoint();
+        let Some(applied) = (checkpoint.applied).filter(|at| Some(at.batch) != checkpoint.given_up)
+        else {
+            return Ok(());
+        };
+        if header.history().has_lost(applied.stamp_ms) {
+            return self.pause_for(Loss::PutBack, header);
+        }
+        let last = self.archive.last_mark()?;
+        match last.as_ref().unwrap_or(header).keys == 0 && self.copy.count_keys()? > 0 {
+            true => self.pause_for(Loss::Empty, header),
+            false => Ok(()),
+        }
+    }
+
+    fn pause_for(&mut self, loss: Loss, header: &Header) -> Result<()> {
+        let checkpoint = self.copy.checkpoint();
+        let cluster = checkpoint.source.as_deref();
+        let here = Side {
+            cluster,
+            moment_ms: checkpoint.applied.map_or(0, |at| at.moment_ms),
+            keys: self.copy.count_keys()?,
+        };
+        let text = choices(&loss.between(&here, &Side::of(cluster, header)), "promote");
+        self.copy.update(|next| next.pause_before(header, text))?;
         Err(Error::TakenOver)
+    }
+
+    /// Says why a journal gets no marks, as far as its place shows.
+    fn explain_silence(&mut self, applied: Position) -> Result<()> {
+        let (checkpoint, mut moment_ms) = (self.copy.checkpoint(), applied.moment_ms);
+        self.follower
+            .tell(|status| moment_ms = status.moment_ms.unwrap_or(moment_ms));
+        if !is_late(self.follower.unchanged_ms(), applied.every_ms)
+            || self
+                .explained
+                .is_some_and(|at| at.elapsed() < EXPLANATION_PAUSE)
+        {
+            return Ok(());
+        }
+        self.explained = Some(Instant::now());
+        let here = Side {
+            cluster: checkpoint.source.as_deref(),
+            moment_ms,
+            keys: self.copy.count_keys()?,
+        };
+        let folder = Folder::read(Path::new(&checkpoint.from))?;
+        let newest = folder.backups.values().next_back();
+        let text = match newest.filter(|newest| newest.cluster != checkpoint.source) {
+            Some(other) => {
+                let (cluster, moment_ms, keys) =
+                    (other.cluster.as_deref(), other.moment_ms, other.keys);
+                format!(
+                    "another cluster has taken over the place. Here are {here}, and the place has {}. To \
+                     keep the keys here, run 'kvorum ctl standby promote'. To give them up, run 'kvorum ctl \
+                     standby follow --replace'",
+                    Side {
+                        cluster,
+                        moment_ms,
+                        keys
+                    }
+                )
+            }
+            None => format!(
+                "it has all of the journal, which ends with {here}. That cluster is down, writes no journal, \
+                 or was replaced by a new one"
+            ),
+        };
+        self.follower.tell(|status| status.silence = Some(text));
+        Ok(())
     }
 
     /// Checks that the standby can reach a mark, and takes over its users and settings. Returns the frame

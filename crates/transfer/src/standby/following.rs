@@ -3,7 +3,7 @@
 //! Each can be run again after an interruption. None deletes a key that the cluster had: the follower does,
 //! once it has checked the base. Until then [`cancel`] gives those keys back.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use kvorum_base::name::DATABASES;
 use kvorum_client::Runtime;
@@ -13,16 +13,23 @@ use kvorum_kv::ranges::is_among;
 
 use super::checkpoint::{Checkpoint, own_database};
 use super::copy::Access;
+use super::losses::{Loss, Side, choices};
 use super::source::{await_current, check_whole};
 use super::switch::{NO_STANDBY, fit_catalog, load_functions, open, opening_database, take_over};
-use crate::backup::Folder;
 use crate::backup::place::Place;
-use crate::backup::restore::{end_sessions, has_keys};
-use crate::error::{Error, Result};
+use crate::backup::restore::{count_keys, end_sessions, has_keys};
+use crate::backup::{Backup, Folder};
+use crate::error::{Error, Result, failed};
 use crate::journal::archive::Archive;
 use crate::journal::batch::{Definitions, Header};
+use crate::journal::history::Row;
 use crate::moment::nodes::Nodes;
+use crate::progress::notice;
 use crate::topology::Connector;
+use crate::units::now_ms;
+
+/// A cluster at this level may run 0.4.0, or go back to it.
+const LEVEL_WITHOUT_PAUSES: u32 = 4;
 
 const HAS_KEYS: &str =
     "the cluster has keys, so nothing was done. Add --replace to delete them for the copy";
@@ -30,10 +37,10 @@ const OTHER_SOURCE: &str =
     "this standby has a copy of another cluster. Add --replace to delete that copy";
 const UNFINISHED: &str = "'kvorum ctl standby follow' has not ended: run it again first";
 
-/// Why a follower has paused by itself, and the operator's choices.
-pub const RECOVERED: &str = "the source was recovered from a lost majority, so the standby may have writes \
-    that the source has lost. To keep them, run 'kvorum ctl standby promote'. To give them up, run 'kvorum \
-    ctl standby resume --i-accept-loss'";
+/// Why a follower of 0.5.0 has paused by itself, and the operator's choices.
+pub(super) const RECOVERED: &str = "the source was recovered from a lost majority, so the standby may have \
+    writes that the source has lost. To keep them, run 'kvorum ctl standby promote'. To give them up, run \
+    'kvorum ctl standby resume --i-accept-loss'";
 
 /// What [`follow`] does.
 pub struct Options<'a> {
@@ -45,6 +52,8 @@ pub struct Options<'a> {
     pub replaces: bool,
     /// They are replaced also by a journal that gets no new marks.
     pub allows_stopped: bool,
+    /// They are replaced also by older data, or by none.
+    pub accepts_loss: bool,
 }
 
 /// What the follower has been told to do.
@@ -53,6 +62,8 @@ pub struct Ordered {
     pub order: u32,
     /// The source's last mark at that time, in Unix milliseconds, if it is known.
     pub moment_ms: Option<u64>,
+    /// Why the follower begins paused, if it does.
+    pub pause: Option<String>,
 }
 
 /// Makes the cluster a standby of the journal in a place.
@@ -80,20 +91,19 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
     }
     let base = Archive::newest_base(&folder)?;
     let last = Archive::of(&folder, base).last_mark()?;
+    let mut pause = None;
     if deletes {
         check_whole(&folder, base, last.as_ref())?;
+    }
+    if let Some(last) = last.as_ref().filter(|_| deletes && !options.accepts_loss) {
+        pause = check_replacement(&mut access, &catalog, (&folder, base), last)?;
     }
     let now = fit_catalog(&mut access.nodes, &access.topology)?;
     if now.rows().get(CLOSED_ROW) != catalog.rows().get(CLOSED_ROW) {
         return Err("another command has changed the cluster meanwhile: try again".into());
     }
     let database = become_standby(&mut access, &now, last.as_ref(), replaces, deletes)?;
-    let from = match &folder.place {
-        Place::Disk(path) => {
-            std::path::absolute(path).map_err(|error| Error::Read(path.clone(), error))?
-        }
-        Place::Store { .. } => options.from.to_owned(),
-    };
+    let from = absolute(&folder.place, options.from)?;
     take_over(&mut access, database, &|_| Ok(()), |mut copy| {
         let (is_new, before) = (copy.ledger.current.is_none(), copy.checkpoint());
         if before.reachable().is_some() && before.source != *source {
@@ -104,31 +114,108 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
             next.has_old_keys |= is_new && deletes;
             if next.reachable().is_none() {
                 next.recoveries = Vec::from_iter(last.as_ref().and_then(|last| last.recovery));
-                (next.is_paused, next.new_recovery) = (false, None);
+                (next.is_paused, next.new_recovery, next.loss) = (false, None, None);
+                if let Some((last, loss)) = last.as_ref().zip(pause.clone()) {
+                    next.pause_before(last, loss);
+                }
             }
             (next.order, next.is_resting) = (next.stamp as u32, next.is_paused);
         })?;
         Ok(Ordered {
             order: copy.checkpoint().order,
             moment_ms: last.as_ref().map(|last| last.moment_ms),
+            pause: pause.clone(),
         })
     })
+}
+
+/// The name of a place for all nodes, whatever their working directories are.
+fn absolute(place: &Place, given: &Path) -> Result<PathBuf> {
+    match place {
+        Place::Disk(path) => {
+            std::path::absolute(path).map_err(|error| Error::Read(path.clone(), error))
+        }
+        Place::Store { .. } => Ok(given.to_owned()),
+    }
+}
+
+/// Refuses a journal that is older than the cluster's keys. For an empty one, returns why the standby pauses.
+fn check_replacement(
+    access: &mut Access<'_>,
+    catalog: &Catalog,
+    (folder, base): (&Folder, &Backup),
+    last: &Header,
+) -> Result<Option<String>> {
+    let (id, own_id) = (base.cluster.as_deref(), access.topology.cluster.clone());
+    let number = base.journal.map_or(last.id.number, |batch| batch.number);
+    let theirs = Archive::of(folder, base).batch(number)?.header.history();
+    let (mut ours, mut found) = (Row::of(catalog).history, Checkpoint::default());
+    let keys = match own_database(catalog) {
+        None => count_keys(&mut access.nodes)?,
+        Some(database) => {
+            let mut copy = access.open(database, &|_| Ok(()))?;
+            found = copy.checkpoint();
+            if found.reachable().is_some() {
+                ours = copy.definitions()?.history;
+            }
+            copy.count_keys()?
+        }
+    };
+    let copied = found.reachable();
+    let here = Side {
+        cluster: copied.map_or(own_id.as_deref(), |_| found.source.as_deref()),
+        moment_ms: copied.map_or(now_ms() as u64, |at| at.moment_ms),
+        keys,
+    };
+    let is_recovered =
+        |recovery| !found.recoveries.is_empty() && !found.recoveries.contains(&recovery);
+    let loss = match copied.filter(|_| found.source.as_deref() == id) {
+        _ if keys == 0 => return Ok(None),
+        Some(_) if last.recovery.is_some_and(is_recovered) => Loss::Recovered,
+        Some(at) if theirs.has_lost(at.stamp_ms) => Loss::PutBack,
+        None if ours.has_left_behind(id, &theirs) => Loss::LeftBehind,
+        _ if last.keys == 0 => {
+            return Ok(Some(choices(
+                &Loss::Empty.between(&here, &Side::of(id, last)),
+                "cancel",
+            )));
+        }
+        _ => return Ok(None),
+    };
+    let text = loss.between(&here, &Side::of(id, last));
+    Err(failed!(
+        "nothing was done: {text}. To replace the keys here all the same, add --i-accept-loss"
+    ))
 }
 
 /// Stops the follower where it is. Returns the mark that a promotion would give, in Unix milliseconds.
 pub fn pause(connector: &Connector) -> Result<Option<u64>> {
     let paused = change_checkpoint(connector, |_| Ok(()), Checkpoint::pause)?;
+    if connector
+        .topology()
+        .is_ok_and(|cluster| cluster.level <= LEVEL_WITHOUT_PAUSES)
+    {
+        notice(
+            "warning: a node of 0.4.0 obeys the pause, but reports that 'promote' has not ended. Do not run \
+             that command unless you mean to promote",
+        );
+    }
     Ok(paused.reachable().map(|position| position.moment_ms))
 }
 
-/// Lets a paused follower go on. After a recovery of the source that needs `accepts_loss`.
+/// Lets a paused follower go on. If it has paused by itself, that needs `accepts_loss`.
 pub fn resume(connector: &Connector, accepts_loss: bool) -> Result<Ordered> {
     let check = |found: &Checkpoint| match found.new_recovery {
-        Some(_) if !accepts_loss => Err(RECOVERED.into()),
+        Some(_) if !accepts_loss => {
+            Err(found.loss.as_deref().unwrap_or(RECOVERED).to_owned().into())
+        }
         _ => Ok(()),
     };
     let resumed = change_checkpoint(connector, check, |next| {
-        next.recoveries.extend(next.new_recovery.take());
+        if let Some(recovery) = next.new_recovery.take() {
+            next.recoveries.push(recovery);
+            (next.loss, next.given_up) = (None, next.applied.map(|at| at.batch));
+        }
         if std::mem::take(&mut next.is_paused) {
             (next.order, next.is_resting) = (next.stamp as u32, false);
         }
@@ -136,6 +223,7 @@ pub fn resume(connector: &Connector, accepts_loss: bool) -> Result<Ordered> {
     Ok(Ordered {
         order: resumed.order,
         moment_ms: None,
+        pause: None,
     })
 }
 

@@ -11,13 +11,14 @@
 //! | Nothing expires or is evicted | a hash ends before the batch with its renewal arrives |
 //! | There is no promotion before the first base is whole | an operator opens half a database |
 //! | A first copy takes no outdated base | a fail-back copies what the new source had as an empty cluster |
-//! | The follower pauses at a recovery of the source | the only copy of acknowledged writes is overwritten |
+//! | Older or empty data replaces keys only with consent | the only copy of acknowledged writes is overwritten |
 //! | Promotion removes the checkpoint, and ends all sessions | a late batch is applied; a retry runs twice |
 
 mod checkpoint;
 mod copy;
 mod follower;
 mod following;
+mod losses;
 mod password;
 mod source;
 mod switch;
@@ -25,7 +26,7 @@ mod switch;
 use serde::{Deserialize, Serialize};
 
 pub use follower::Follower;
-pub use following::{Options, Ordered, RECOVERED, cancel, follow, pause, resume};
+pub use following::{Options, Ordered, cancel, follow, pause, resume};
 pub use source::test_place;
 pub use switch::{Promoted, close, promote};
 
@@ -45,8 +46,12 @@ pub struct Status {
     pub is_source_closed: bool,
     /// Whether it waits for [`resume`].
     pub is_paused: bool,
-    /// Whether it has paused by itself, since the source was recovered from a lost majority.
+    /// Whether it has paused by itself, since the source may have less than the standby.
     pub is_source_recovered: bool,
+    /// Why it has, with the operator's choices. Versions before 0.6.0 do not tell.
+    pub loss: Option<String>,
+    /// What the place shows, while the standby has all of a journal that gets no marks.
+    pub silence: Option<String>,
     /// The base that is being copied.
     pub base: Option<String>,
     /// The frames that this follower has checked, and the transactions that it has committed.
@@ -61,4 +66,14 @@ pub struct Status {
     pub failure: Option<String>,
     /// The first command that has failed since the last base, so that the copy may differ.
     pub flaw: Option<String>,
+}
+
+impl Status {
+    /// Why the follower has paused by itself, if it has, and the operator's choices.
+    #[must_use]
+    pub fn why_paused(&self) -> Option<&str> {
+        let told = self.loss.as_deref();
+        self.is_source_recovered
+            .then(|| told.unwrap_or(following::RECOVERED))
+    }
 }

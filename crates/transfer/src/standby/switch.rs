@@ -21,6 +21,7 @@ use super::checkpoint::{Checkpoint, own_database};
 use super::copy::{Access, DataCopy, Observer};
 use crate::backup::restore::{SPREAD, end_sessions};
 use crate::error::{Error, Result, failed};
+use crate::journal::history::note_takeover;
 use crate::moment::nodes::Nodes;
 use crate::progress::notice;
 use crate::store::{Store, parsed};
@@ -158,6 +159,8 @@ fn take_copy(
     copy.finish()?;
     load_functions(copy)?;
     end_sessions(copy.nodes, position.moment_ms)?;
+    let history = copy.definitions()?.history;
+    note_takeover(copy.nodes, found.source.as_deref(), &history)?;
     let checked = if is_planned {
         Ok(None)
     } else {

@@ -2,6 +2,7 @@
 
 mod failback;
 mod fitness;
+mod history;
 mod pauses;
 
 use std::fs;

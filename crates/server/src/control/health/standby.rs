@@ -2,7 +2,7 @@
 
 use kvorum_node::limits::{EVICTION_MARGIN_BYTES_MAX, EVICTION_MARGIN_DIVISOR};
 use kvorum_transfer::journal::is_late;
-use kvorum_transfer::standby::{RECOVERED, Status};
+use kvorum_transfer::standby::Status;
 use kvorum_transfer::units::{amount, time};
 
 use super::journal::with_cause;
@@ -87,12 +87,12 @@ impl Facts<'_> {
             follower, lag_ms, ..
         } = self.standby()?;
         if follower.is_paused {
-            let (detail, remedy) = match follower.is_source_recovered {
-                true => (
-                    format!("The standby has paused: {RECOVERED}."),
+            let (detail, remedy) = match follower.why_paused() {
+                Some(why) => (
+                    format!("The standby has paused: {why}."),
                     "Decide which data to keep.",
                 ),
-                false => (
+                None => (
                     "An operator has paused the standby.".to_owned(),
                     "Run `kvorum ctl standby resume`.",
                 ),
@@ -111,7 +111,12 @@ impl Facts<'_> {
         let flawed = follower.flaw.as_ref().map(|why| {
             format!("The copy may differ: run 'kvorum ctl standby follow --replace'. A command failed: {why}")
         });
-        let late = late.map(|late| with_cause(&late, &follower.failure));
+        let late = late.map(|late| {
+            with_cause(
+                &late,
+                &follower.failure.clone().or(follower.silence.clone()),
+            )
+        });
         Fault::of(Kind::StandbyLate, "the standby is LATE", late.or(flawed))
     }
 }

@@ -9,7 +9,7 @@ use crate::support::nodes::Node;
 use crate::support::process::{BUILT, TempDir, free_port, succeeds, wait_for};
 use crate::topology::moves::orders;
 
-fn wait_for_pause(node: &Node) {
+pub(super) fn wait_for_pause(node: &Node) {
     wait_for("the pause", || {
         let follower = node.status()?.status?.standby?.follower;
         follower.is_paused.then_some(())

@@ -1,0 +1,120 @@
+//! Where a cluster's data comes from, so that a standby can tell an older state from a newer one.
+//!
+//! Times cannot tell that: a cluster that was put back to last week takes its next mark now. So a row of the
+//! catalog has the cluster's history, and is put back together with the data.
+//!
+//! - The producer writes a *stamp* there now and then, before the batches that carry it. A new span notes the
+//!   time since the last stamp that it finds, as a *blank*. A copy with a stamp from within a blank has
+//!   writes that the cluster has lost.
+//! - A promotion or a restore notes the cluster that the data came from, and that cluster's own *ancestors*.
+//!   An ancestor's journal is older than this cluster, unless it has been promoted since.
+
+use std::collections::BTreeMap;
+
+use kvorum_kv::Catalog;
+use kvorum_kv::catalog::HISTORY_ROW;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Result;
+use crate::moment::nodes::Nodes;
+use crate::units::now_ms;
+
+/// The blanks that are kept. Beyond it the two oldest become one.
+const BLANKS_MAX: usize = 32;
+
+/// The part of the row that a batch carries with its definitions. All times are Unix milliseconds.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct History {
+    /// The stamps before and behind each blank.
+    blanks: Vec<(u64, u64)>,
+    /// The id of each ancestor, and when its data was taken over.
+    ancestors: BTreeMap<String, u64>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Row {
+    pub(crate) stamp_ms: u64,
+    pub(crate) history: History,
+}
+
+impl History {
+    /// Whether the cluster has lost the batches with this stamp.
+    pub(crate) fn has_lost(&self, stamp_ms: u64) -> bool {
+        (self.blanks.iter()).any(|(before, behind)| *before < stamp_ms && stamp_ms < *behind)
+    }
+
+    /// Whether this cluster has gone on from another's data, and the other has taken over none since.
+    pub(crate) fn has_left_behind(&self, id: Option<&str>, other: &Self) -> bool {
+        let taken_ms = id.and_then(|id| self.ancestors.get(id));
+        taken_ms.is_some_and(|ms| *ms >= other.last_takeover_ms())
+    }
+
+    fn last_takeover_ms(&self) -> u64 {
+        self.ancestors.values().copied().max().unwrap_or(0)
+    }
+}
+
+impl Row {
+    pub(crate) fn of(catalog: &Catalog) -> Self {
+        let row = catalog.rows().get(HISTORY_ROW);
+        row.and_then(|row| serde_json::from_slice(row).ok())
+            .unwrap_or_default()
+    }
+
+    fn change(nodes: &mut Nodes<'_>, change: impl Fn(&mut Self)) -> Result<Self> {
+        let catalog = nodes.change_row(HISTORY_ROW, |catalog| {
+            let mut row = Self::of(catalog);
+            change(&mut row);
+            serde_json::json!(row).to_string().into_bytes()
+        })?;
+        Ok(Self::of(&catalog))
+    }
+
+    fn stamp(&mut self, moment_ms: u64, begins_span: bool) {
+        let (before, blanks) = (self.stamp_ms, &mut self.history.blanks);
+        self.stamp_ms = moment_ms.max(before + 1);
+        blanks.extend(begins_span.then_some((before, self.stamp_ms)));
+        if blanks.len() > BLANKS_MAX {
+            blanks[0].0 = blanks.remove(0).0;
+        }
+    }
+}
+
+/// Stamps the cluster's history with the time of a mark.
+pub(super) fn stamp(nodes: &mut Nodes<'_>, moment_ms: u64, begins_span: bool) -> Result<Row> {
+    Row::change(nodes, |row| row.stamp(moment_ms, begins_span))
+}
+
+/// Notes that the cluster's data is now that of the cluster `source`, which had this history.
+pub(crate) fn note_takeover(
+    nodes: &mut Nodes<'_>,
+    source: Option<&str>,
+    of_source: &History,
+) -> Result<()> {
+    let taken_ms = (now_ms() as u64).max(of_source.last_takeover_ms() + 1);
+    let mut ancestors = of_source.ancestors.clone();
+    ancestors.extend(source.map(|id| (id.to_owned(), taken_ms)));
+    Row::change(nodes, |row| row.history.ancestors.clone_from(&ancestors)).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_stamps_behind_the_copy_are_lost() {
+        let mut row = Row::default();
+        row.stamp(100, true);
+        row.stamp(200, false);
+        // The stamps 300 and 400 went into another copy of this row.
+        row.stamp(500, true);
+        row.stamp(600, true);
+        let lost = [0, 100, 200, 300, 400, 500, 600].map(|stamp| row.history.has_lost(stamp));
+        assert_eq!(lost, [false, false, false, true, true, false, false]);
+        (7..100).for_each(|span| row.stamp(100 * span, true));
+        assert!(row.history.has_lost(300) && !row.history.has_lost(9000));
+        assert_eq!(row.history.blanks.len(), BLANKS_MAX);
+    }
+}
