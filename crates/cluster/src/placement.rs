@@ -73,6 +73,7 @@ pub fn place(state: &State, shards: usize, replicas: usize) -> Vec<Vec<NodeId>> 
 pub(crate) fn replica_changes(state: &State, reported: &ReportedState) -> Vec<Command> {
     let mut board = Board::new(state, reported);
     board.give_up();
+    board.resize_manager();
     board.empty_a_node();
     board.fill_up();
     board.take_away();
@@ -285,6 +286,17 @@ impl<'a> Board<'a> {
             if lost && order.is_some_and(|order| !order.withdrawn) {
                 self.commands.push(Command::AbandonChange { group: *group });
             }
+        }
+    }
+
+    /// Lets a shard manager of five replicas follow a cluster that shrinks to three nodes. Its replicas on
+    /// drained nodes would else have nowhere to go. Dead nodes count, since they may come back.
+    fn resize_manager(&mut self) {
+        let staying = self.state.nodes().values().filter(|node| !node.draining);
+        let (group, now) = (MANAGER, self.state.shards()[&MANAGER].wanted);
+        let wanted = staying.count().clamp(3, 5) as u8;
+        if matches!(now, 4 | 5) && wanted != now {
+            self.commands.push(Command::SetReplicas { group, wanted });
         }
     }
 

@@ -143,7 +143,8 @@ impl fmt::Display for Refusal {
             Self::NodeIn(node) => write!(f, "node {node} is in service; drain it first"),
             Self::HoldsReplicas(node) => write!(
                 f,
-                "node {node} still has replicas; wait until they have moved to other nodes"
+                "node {node} still has replicas; wait until they have moved to other nodes. If no node is \
+                 free for them, add one"
             ),
             Self::Unproven { have, need } => {
                 write!(

@@ -66,15 +66,16 @@ pub(super) enum Moves {
         id: u64,
     },
     /// Limit the number of concurrent moves and replica changes
+    #[command(group = clap::ArgGroup::new("limits").required(true).multiple(true))]
     Limit {
         /// Allow four of each for every node, as in a new cluster. All nodes must run 0.4.0 or later
-        #[arg(long, conflicts_with_all = ["moves", "changes"])]
+        #[arg(long, group = "limits", conflicts_with_all = ["moves", "changes"])]
         per_node: bool,
         /// Maximum number of open moves
-        #[arg(long, value_name = "N")]
+        #[arg(long, group = "limits", value_name = "N")]
         moves: Option<u32>,
         /// Maximum number of shards that change their replicas at once
-        #[arg(long, value_name = "N")]
+        #[arg(long, group = "limits", value_name = "N")]
         changes: Option<u32>,
     },
 }

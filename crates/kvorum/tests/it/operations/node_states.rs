@@ -209,3 +209,26 @@ fn a_copied_directory_is_refused_or_named_once() {
         &["node 4 is RUNNING TWICE"],
     );
 }
+
+#[test]
+#[ignore = "takes long"]
+fn five_nodes_shrink_to_three_by_the_manual() {
+    let dir = TempDir::new();
+    let mut nodes = crate::support::nodes::cluster_of(&dir, 5, 3, |_| Vec::new(), &[]);
+    let cluster = nodes[4].http();
+    let refusal = refused(&["ctl", "--cluster", &cluster, "moves", "limit"]);
+    assert!(refusal.contains("--per-node"), "{refusal}");
+    let managers = |node: &Node| Some(node.status()?.status?.manager?.voters.len());
+    for (order, voters) in [("drain", 4), ("undrain", 5)] {
+        wait_for_ctl(&cluster, &["nodes", order, "1"], &["done"]);
+        wait_for(order, || {
+            managers(&nodes[4]).filter(|count| *count == voters)
+        });
+    }
+    [1, 2].into_iter().for_each(|node| remove(&cluster, node));
+    nodes[..2].iter_mut().for_each(Node::kill);
+    wait_for_status(&cluster, &[ALL_WELL]);
+    nodes[2].kill();
+    wait_for_ctl(&cluster, &["moves", "limit", "--moves", "2"], &["done"]);
+    assert_eq!(managers(&nodes[4]), Some(3));
+}

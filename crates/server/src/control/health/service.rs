@@ -15,8 +15,13 @@ impl Facts<'_> {
         let outage = self.outage();
         let known = |node| self.layout.and_then(|layout| layout.node(node));
         let is_empty = |node| known(node).is_some_and(|known| known.replicas == 0);
-        let is_drained =
-            |node| is_empty(node) && known(node).is_some_and(|known| known.state == "draining");
+        let managers = || self.statuses().filter_map(|status| status.manager.as_ref());
+        let votes = |node| managers().any(|one| one.role == "leader" && one.voters.contains(&node));
+        let is_drained = |node| {
+            is_empty(node)
+                && !votes(node)
+                && known(node).is_some_and(|known| known.state == "draining")
+        };
         let damage = |node| self.status(node)?.lost.clone();
         let not_ready = |node| {
             let process = self.process(node).filter(|process| !process.ready)?;
