@@ -316,3 +316,7 @@ pub(crate) const KEPT_ESTIMATES: usize = 32;
 
 /// The longest of them. PFADD makes none that is longer.
 pub(crate) const KEPT_ESTIMATE_BYTES_MAX: usize = 16 << 10;
+
+/// The error for a request that its shard's level does not know.
+pub const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run this version and the \
+    upgrade is not held (see 'kvorum ctl status'); nothing was done";

@@ -57,6 +57,14 @@ impl Front {
             clients.after_earlier(asked)?;
         }
         match spec.run {
+            // The shard would call the option a syntax error. Level 1 may be that of a new cluster.
+            Run::Read(_)
+                if self.cx.env.level > 1 && !spec.knows_options(self.cx.env.level, args) =>
+            {
+                self.cx
+                    .clients
+                    .reply_error(asked, kvorum_kv::limits::NOT_UPGRADED);
+            }
             Run::Read(_) | Run::Long(_) | Run::Write { .. } => {
                 return self.run_on_keys(call, groups);
             }

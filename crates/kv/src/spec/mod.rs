@@ -505,6 +505,14 @@ impl Spec {
         self.rule.is_none_or(|rule| rule.holds_at(level))
     }
 
+    /// Whether a level knows the options of a request.
+    #[must_use]
+    #[inline]
+    pub fn knows_options(&self, level: u32, args: Args<'_>) -> bool {
+        self.options_known
+            .is_none_or(|are_known| are_known(self, level, args))
+    }
+
     /// Whether a write resolves at this level, or is wrong at every level.
     pub(crate) fn resolves_at(&self, level: u32, args: Args<'_>) -> bool {
         let Run::Write { resolve, .. } = self.run else {

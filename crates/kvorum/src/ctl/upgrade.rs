@@ -41,6 +41,9 @@ struct Report {
     oldest_release: String,
     /// Whether all nodes answer, and every group has the level of their programs.
     finished: bool,
+    /// The shards that get that level only when their pause has ended. They do not count for `finished`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    paused: Vec<u64>,
     nodes: Vec<NodeReport>,
 }
 
@@ -70,6 +73,11 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
         return print_json(&report);
     }
     println!("{}", report.headline());
+    for shard in &report.paused {
+        println!(
+            "  shard {shard}  gets the level when its pause has ended: see `kvorum ctl paused list`"
+        );
+    }
     for node in &report.nodes {
         match node.version.as_ref().zip(node.level_max) {
             Some((version, level)) => {
@@ -195,7 +203,14 @@ impl Report {
         let replicas = survey.statuses().flat_map(|status| status.replicas());
         let loaded = replicas.filter(|replica| !replica.loading && replica.role != "waiting");
         let level = loaded.map(|replica| replica.level).max().unwrap_or(0);
-        let groups = survey.needed_groups();
+        let mut groups = survey.needed_groups();
+        let replicas = || survey.statuses().flat_map(|status| status.replicas());
+        let is_paused = |id: u64, group: &mut Group<'_>| {
+            group.primary().is_none_or(|primary| primary.level < level)
+                && replicas().any(|one| one.group == id && one.paused_at.is_some())
+        };
+        let paused = groups.extract_if(.., |id, group| is_paused(*id, group));
+        let paused = paused.map(|(id, _)| id).collect();
         let primaries = groups.values().map(Group::primary);
         let levels: BTreeSet<_> = primaries
             .map(|primary| Some(primary?.level))
@@ -206,6 +221,7 @@ impl Report {
             level,
             oldest_release: format!("0.{level}.0"),
             finished: levels == BTreeSet::from([Some(level)]),
+            paused,
             nodes,
         }
     }

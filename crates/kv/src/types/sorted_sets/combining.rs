@@ -64,6 +64,7 @@ const fn store<const OPERATION: u16>(name: &'static str) -> Spec {
         .first_key(&["OW", "update"])
         .complexity(ALL_MEMBERS)
         .clock(Clock::Unused)
+        .options_known(|_, level, args| are_options_known(level, args.skip(2)))
         .traits(Traits::ONLY_DEL_EVENT)
 }
 
@@ -71,8 +72,17 @@ const fn combine(operation: u16, name: &'static str, run: Read) -> Spec {
     Spec::read(operation, name, -3, run)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TELLS)
+        .options_known(|_, level, args| are_options_known(level, args.skip(1)))
         .complexity(ALL_MEMBERS)
         .clock(Clock::Unused)
+}
+
+/// Whether a level knows the options behind the counted keys.
+fn are_options_known(level: u32, args: Args<'_>) -> bool {
+    let options = keys_of(args, ZUNION).map_or(args.len(), |keys| 1 + keys.len());
+    let is = |at: usize, word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
+    Rule::CommandsOf88.holds_at(level)
+        || !(options + 1..args.len()).any(|at| is(at - 1, b"aggregate") && is(at, b"count"))
 }
 
 /// The name of a command, for the only error that quotes it.

@@ -1,11 +1,13 @@
 //! A command that kills every node that applies it. These tests follow docs/operate/crashes.md.
 
 use crate::operations::node_states::{ALL_WELL, wait_for_status};
+use crate::releases::hold;
 use crate::releases::upgrade::assert_equal_replicas;
 use crate::resources::control_groups::ControlGroups;
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{BUILT, TempDir, refused, succeeds, wait_for};
 use crate::support::resp::{Client, Reply, ask, bulk, ok, request};
+use crate::topology::moves::orders;
 
 /// A key of shard 1, as `b` is. `c` and `a` lie in the other two.
 const POISON: &str = "{b}poison";
@@ -271,4 +273,23 @@ fn a_command_that_was_once_applied_is_not_skipped() {
     supervise(nodes);
     paused(&nodes[0], "retry --shard 1", succeeds);
     assert_eq!(served(&nodes[0], &format!("GET {POISON}")), bulk("1"));
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn an_upgrade_of_0_5_0_is_finished_beside_a_paused_shard() {
+    let dir = TempDir::new();
+    let nodes = &mut hold::start(&dir, "0.5.0");
+    orders(nodes, &["upgrade", "hold"]);
+    for node in nodes.iter_mut() {
+        node.program = BUILT.into();
+        node.environment
+            .push(("KVORUM_TEST_PANIC".into(), "apply-panics".into()));
+    }
+    restart_all(nodes);
+    let _client = send(nodes[0].redis_port(), &[&format!("SADD {POISON} m")]);
+    supervise(nodes);
+    let said = orders(nodes, &["upgrade", "finish"]);
+    assert_has(&said, "not held");
+    assert_has(&said, "shard 1  gets the level when its pause has ended");
 }

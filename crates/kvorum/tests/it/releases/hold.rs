@@ -13,14 +13,14 @@ use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster_with};
 use crate::support::process::{BUILT, PATIENCE, TempDir, free_port, program, refused, wait_for};
-use crate::support::resp::{bulk, ok};
+use crate::support::resp::{ask, bulk, ok};
 use crate::support::retry::eventually;
 use crate::topology::moves::{ctl, orders, wait_until_settled};
 
 const FLAG: &str = "KVORUM_HOLD_UPGRADE";
 
 /// Three nodes of a release with three shards, which take snapshots early.
-fn start(dir: &TempDir, release: &str) -> [Node; 3] {
+pub(crate) fn start(dir: &TempDir, release: &str) -> [Node; 3] {
     let (port, old) = (free_port(3), released(release));
     let small = [("KVORUM_TEST_SEGMENT_BYTES", "262144")];
     let nodes = [0, 1, 2].map(|number| {
@@ -165,6 +165,18 @@ fn hold_by_order(release: &str, level: u32) {
     }
 
     restart(&mut nodes);
+    if lacks_balancing {
+        for line in [
+            "ZUNION 1 z AGGREGATE COUNT",
+            "ZINTERSTORE {z}to 1 z WEIGHTS 2 aggregate count",
+        ] {
+            let reply = ask(nodes[0].redis_port(), &Vec::from_iter(line.split(' ')));
+            assert!(
+                format!("{reply:?}").contains("upgrade is not held"),
+                "{line}: {reply:?}"
+            );
+        }
+    }
     // A new shard begins at the first level, and must stop at the held one.
     orders(&nodes, &["shards", "add"]);
     wait_until_settled(&nodes);

@@ -1,5 +1,5 @@
 //! Clusters, data and backups of earlier releases.
 
 pub(crate) mod data;
-mod hold;
+pub(crate) mod hold;
 pub(crate) mod upgrade;

@@ -24,11 +24,10 @@ use crate::clients::DISSOLVED;
 use crate::env::Env;
 use crate::peers::Peers;
 use crate::replica::Replica;
+use kvorum_kv::limits::NOT_UPGRADED;
 
 const JUST_STARTING: Admission =
     Admission::Later("TRYAGAIN the shard is just starting; nothing was done", 0);
-const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run this version and the \
-    upgrade is not held (see 'kvorum ctl status'); nothing was done";
 
 /// How a request gets to its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
