@@ -1,5 +1,6 @@
 //! What every part of a front end may know: its settings, the time, and what the cluster has told it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::UnixMillis;
@@ -39,6 +40,8 @@ pub(crate) struct Env {
     pub(crate) lacks_large_values: bool,
     /// A level that some shard has reached, so that every node knows it. 0 while none is known.
     pub(crate) level: u32,
+    /// The IP address of each named host to which this node has a peer link.
+    pub(crate) peer_ips: BTreeMap<String, String>,
     pub(crate) counters: Counters,
     pub(crate) rates: Rates,
     pub(crate) effects: Vec<Effect>,

@@ -280,6 +280,17 @@ impl Front {
         links::set_large_values(&mut self.cx, are_taken);
     }
 
+    /// Notes at which IP address this node has a link to a peer's host, or that the link has ended.
+    pub fn note_peer(&mut self, host: &str, ip: Option<String>) {
+        links::note_peer(&mut self.cx, host, ip);
+    }
+
+    /// The IP address at which some node last had a link to a host.
+    #[must_use]
+    pub fn last_ip_of(&self, host: &str) -> Option<&str> {
+        self.cx.router.remote.ips.get(host).map(String::as_str)
+    }
+
     /// Notes the highest level that any shard is known to have reached.
     pub fn set_level(&mut self, level: u32) {
         links::set_level(&mut self.cx, level);

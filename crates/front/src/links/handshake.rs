@@ -2,7 +2,7 @@
 
 use kvorum_resp::number::parse_integer;
 
-use super::{brief, push_led};
+use super::{brief, push_hosts, push_led};
 use crate::context::Context;
 use crate::proof::{proof, same_bytes};
 use crate::request::{Call, Origin, Ran};
@@ -69,6 +69,7 @@ fn open_link(cx: &mut Context, call: &Call<'_>, origin: Origin, key: Option<[u8;
     }
     cx.clients.links.insert(conn);
     push_led(cx, conn, true);
+    push_hosts(cx, conn);
     let is_tagged = cx.clients[conn].incarnation.is_some() && origin == Origin::NumberedLink;
     cx.clients.reply(asked, |replies| match is_tagged {
         true => replies.integer(1),

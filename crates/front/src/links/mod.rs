@@ -1,7 +1,7 @@
 //! The links of other front ends at this node: how they open, and the pushes that keep them informed.
 //!
-//! Every link hears which groups are led here. A router also hears the catalog, the ranges, the members,
-//! the rules that the cluster follows, and pauses of deadlines.
+//! Every link hears which groups are led here, and at which IP addresses the peers are. A router also hears
+//! the catalog, the ranges, the members, the rules that the cluster follows, and pauses of deadlines.
 
 pub(crate) mod handshake;
 
@@ -141,6 +141,30 @@ fn push_led(cx: &mut Context, conn: ConnId, has_slots: bool) {
     {
         cx.clients.push_on_link(conn, wire::LEADS, |replies| {
             wire::put_led(led, has_slots, replies);
+        });
+    }
+}
+
+/// Notes the IP address of a peer's host while a link to it is up, and tells all links of a new one.
+pub(crate) fn note_peer(cx: &mut Context, host: &str, ip: Option<String>) {
+    let Some(ip) = ip else {
+        cx.env.peer_ips.remove(host);
+        return;
+    };
+    cx.router.remote.learn_ip(host, &ip);
+    if cx.env.peer_ips.insert(host.to_owned(), ip.clone()) != Some(ip) {
+        for conn in cx.clients.links.clone() {
+            push_hosts(cx, conn);
+        }
+    }
+}
+
+fn push_hosts(cx: &mut Context, conn: ConnId) {
+    let ips = &cx.env.peer_ips;
+    if cx.clients[conn].incarnation.is_some() && !ips.is_empty() {
+        let words = Vec::from_iter(ips.iter().flat_map(|(host, ip)| [host, ip]));
+        (cx.clients).push_on_link(conn, wire::HOSTS, |replies| {
+            replies.bulk_array(words.iter())
         });
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::handshake::{self, Dialer, Identity};
 use crate::event_loop::EventLoop;
 use crate::sockets::accept::{limit_undelivered, tune};
+use crate::sockets::hosts;
 
 /// How long connecting, and then the handshake, may take.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -118,12 +119,14 @@ async fn dial(
     link: (Link, bool),
 ) -> Result<(Stream, Secret), String> {
     let identity = Rc::clone(&event_loop.core().mesh.identity);
-    let stream = timeout(PATIENCE, TcpStream::connect(&peer.address))
+    let last_seen = hosts::last_seen(event_loop.core().sockets.host.front(), &peer.address);
+    let stream = timeout(PATIENCE, hosts::connect(&peer.address, last_seen))
         .await
         .map_err(|_| "connecting took too long".to_owned())?
         .map_err(|error| error.to_string())?;
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
     limit_undelivered(&stream, UNDELIVERED_MAX);
+    let ip = ip_of(&stream);
     let dialling = kvorum_tls::of_process().dial(stream, &peer.address, PATIENCE);
     let mut stream = dialling.await.map_err(|error| error.to_string())?;
     let secret = timeout(
@@ -133,7 +136,12 @@ async fn dial(
     .await
     .map_err(|_| "the handshake took too long".to_owned())?
     .map_err(|error| error.to_string())?;
+    event_loop.core().note_ip(peer.node, ip);
     Ok((stream, secret))
+}
+
+fn ip_of(stream: &TcpStream) -> Option<String> {
+    Some(stream.peer_addr().ok()?.ip().to_canonical().to_string())
 }
 
 /// Answers peers for ever.
@@ -167,7 +175,7 @@ pub(crate) async fn accept_peers(event_loop: Rc<EventLoop>, listener: TcpListene
 
 async fn answer(event_loop: &Rc<EventLoop>, identity: &Identity, stream: TcpStream) {
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
-    let from = stream.peer_addr().ok().map(|from| from.ip().to_string());
+    let from = ip_of(&stream);
     let judge = |node: NodeId| {
         let core = event_loop.core();
         match core
@@ -191,6 +199,7 @@ async fn answer(event_loop: &Rc<EventLoop>, identity: &Identity, stream: TcpStre
             event_loop
                 .core()
                 .link_up(event_loop, (node, link), stream, &identity.secrets.current);
+            event_loop.core().note_ip(node, from);
         }
         Ok(Err(error)) => {
             event_loop.metrics().peer_handshakes_failed.one();

@@ -105,6 +105,18 @@ impl LinkOut {
 }
 
 impl Core {
+    /// Tells the front end the IP address of a peer that has proved itself, or that its link has ended.
+    pub(crate) fn note_ip(&mut self, node: NodeId, ip: Option<String>) {
+        if let Some(host) = self
+            .mesh
+            .address_of(node)
+            .and_then(crate::sockets::hosts::name_in)
+        {
+            self.sockets.host.front().note_peer(host, ip);
+            self.sockets.wakeup.notify();
+        }
+    }
+
     /// Takes over an established link, in place of an earlier one to the same node.
     /// What is returned resolves when the link has ended.
     pub(crate) fn link_up(
@@ -167,6 +179,9 @@ impl Core {
         out.reader.abort();
         if out.is_renewed {
             return;
+        }
+        if reason != REPLACED {
+            self.note_ip(node, None);
         }
         self.metrics.peer_resets.one();
         let (journal, now) = (&mut self.peers.journal, Instant::now());

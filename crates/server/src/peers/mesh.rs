@@ -1,6 +1,6 @@
 //! Which nodes there are, and the tasks that keep links to those that this one dials.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use kvorum_base::NodeId;
@@ -23,7 +23,8 @@ struct Dialled {
 pub(crate) struct Mesh {
     /// What this node proves now.
     pub(crate) identity: Rc<Identity>,
-    known: BTreeSet<NodeId>,
+    /// The peer port of each other node.
+    known: BTreeMap<NodeId, String>,
     dialled: BTreeMap<NodeId, Dialled>,
 }
 
@@ -31,14 +32,18 @@ impl Mesh {
     pub(crate) fn new(identity: Rc<Identity>) -> Self {
         Self {
             identity,
-            known: BTreeSet::new(),
+            known: BTreeMap::new(),
             dialled: BTreeMap::new(),
         }
     }
 
     /// Whether there is such a node, besides this one.
     pub(crate) fn knows(&self, node: NodeId) -> bool {
-        self.known.contains(&node)
+        self.known.contains_key(&node)
+    }
+
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<&str> {
+        self.known.get(&node).map(String::as_str)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -52,8 +57,13 @@ impl Mesh {
         event_loop: &Rc<EventLoop>,
         peers: Vec<PeerAddress>,
     ) -> Vec<NodeId> {
-        let now: BTreeSet<NodeId> = peers.iter().map(|peer| peer.node).collect();
-        let gone: Vec<NodeId> = self.known.difference(&now).copied().collect();
+        let now = BTreeMap::from_iter(peers.iter().map(|peer| (peer.node, peer.address.clone())));
+        let gone = Vec::from_iter(
+            self.known
+                .keys()
+                .copied()
+                .filter(|node| !now.contains_key(node)),
+        );
         for node in &gone {
             self.stop_dialling(*node);
         }

@@ -1,17 +1,17 @@
 //! Dialling the links to nodes.
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_client::ports::client_address_of_http;
 use kvorum_front::{Event, LinkId};
 use kvorum_tls::stream::{Reader, Stream};
-use tokio::net::TcpStream;
 
 use super::accept::tune;
 use super::read::read;
 use super::table::{Socket, SocketId};
-use super::{Host, Keeper};
+use super::{Host, Keeper, hosts};
 
 /// How long a node may take to accept a connection.
 const DIAL_PATIENCE: Duration = Duration::from_secs(1);
@@ -24,7 +24,8 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 pub(super) async fn dial(keeper: Rc<impl Keeper>, link: LinkId, address: String) {
     let learned = keeper.sockets().client_addresses.get(&address).cloned();
     let target = learned.unwrap_or_else(|| address.clone());
-    let reason = match connect(&target).await {
+    let last_seen = hosts::last_seen(keeper.sockets().host.front(), &target);
+    let reason = match connect(&target, last_seen).await {
         Ok(stream) => return connected(&keeper, link, address, stream),
         Err(reason) => reason,
     };
@@ -34,8 +35,8 @@ pub(super) async fn dial(keeper: Rc<impl Keeper>, link: LinkId, address: String)
     keeper.sockets().step(Event::LinkDown { link, reason });
 }
 
-async fn connect(target: &str) -> Result<Stream, String> {
-    let socket = tokio::time::timeout(DIAL_PATIENCE, TcpStream::connect(target))
+async fn connect(target: &str, last_seen: Option<SocketAddr>) -> Result<Stream, String> {
+    let socket = tokio::time::timeout(DIAL_PATIENCE, hosts::connect(target, last_seen))
         .await
         .map_err(|_| "the node does not answer".to_owned())?
         .map_err(|error| error.to_string())?;

@@ -17,6 +17,7 @@ pub(crate) mod access;
 mod demand;
 mod dial;
 mod greet;
+pub(crate) mod hosts;
 pub(crate) mod internal;
 mod io_thread;
 mod io_threads;

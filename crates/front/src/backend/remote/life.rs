@@ -265,6 +265,13 @@ impl Remote {
                 self.learn_members(&texts.collect::<Option<Vec<_>>>()?, &env.config.seeds);
                 Heard::Nothing
             }
+            wire::HOSTS => {
+                for _ in 0..elements.array()? / 2 {
+                    let mut text = || str::from_utf8(elements.text()?).ok();
+                    self.learn_ip(text()?, text()?);
+                }
+                Heard::Nothing
+            }
             wire::CLIENTS => {
                 let words = (0..elements.array()?).map(|_| elements.text());
                 Heard::AboutClients(words.collect::<Option<_>>()?)

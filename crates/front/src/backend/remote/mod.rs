@@ -86,6 +86,8 @@ pub(crate) struct Remote {
     pub(crate) wants_calls: bool,
     /// The headroom of this process, if it is so low that nodes must know it.
     pub(crate) headroom: Option<usize>,
+    /// The IP address at which some node last had a link to each host. DNS may still have an older one.
+    pub(crate) ips: BTreeMap<String, String>,
     links: Vec<Link>,
     /// Links that are to be dialled, and those that may have output.
     dials: Vec<Effect>,
@@ -136,6 +138,13 @@ impl Remote {
         for node in &mut self.nodes {
             node.is_alias = !members.contains(&node.address);
         }
+    }
+
+    pub(crate) fn learn_ip(&mut self, host: &str, ip: &str) {
+        if self.ips.len() >= NODES_MAX {
+            self.ips.pop_first();
+        }
+        self.ips.insert(host.to_owned(), ip.to_owned());
     }
 
     fn add_link(&mut self, node: NodeAt, way: Way, version: Version) {

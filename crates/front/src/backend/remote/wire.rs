@@ -67,6 +67,10 @@ pub(crate) const BURSTS: &[u8] = b"kvorum.bursts";
 pub(crate) const LARGE_VALUES: &[u8] = b"kvorum.large";
 pub(crate) const LEVEL: &[u8] = b"kvorum.level";
 
+/// A push with host names, each with the IP address at which the node has a link to that peer. Programs
+/// before 0.6.0 ignore it.
+pub(crate) const HOSTS: &[u8] = b"kvorum.hosts";
+
 /// An outcome without its text: a byte for the kind, then a slot (2 bytes) and a text if it has them.
 #[derive(Clone, Default, Debug)]
 pub(crate) enum Tag {
