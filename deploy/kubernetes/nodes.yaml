@@ -90,6 +90,8 @@ spec:
               valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
             - name: KVORUM_PASSWORD
               valueFrom: { secretKeyRef: { name: kvorum, key: password } }
+            # For `kvorum ctl` in this pod, also with --http-login and without the user `default`.
+            - { name: KVORUM_SECRET_FILE, value: /etc/kvorum/secret }
           ports:
             - { name: http, containerPort: 7201 }
           # A node takes data up to half of its limit.
@@ -110,8 +112,9 @@ spec:
             failureThreshold: 6
             terminationGracePeriodSeconds: 30
           # A node without data, such as a drained one, must not hold up a rollout or an eviction. Nor must a standby.
+          # And one shard without a majority must not empty the Service.
           readinessProbe:
-            httpGet: { path: "/readyz?allow=spare", port: 7201 }
+            httpGet: { path: "/readyz?allow=spare&allow=partial", port: 7201 }
             periodSeconds: 2
           volumeMounts:
             - { name: data, mountPath: /data }

@@ -46,6 +46,8 @@ spec:
           env:
             - name: KVORUM_PASSWORD
               valueFrom: { secretKeyRef: { name: kvorum, key: password } }
+            # For `kvorum ctl` in this pod, also with --http-login and without the user `default`.
+            - { name: KVORUM_SECRET_FILE, value: /etc/kvorum/secret }
           ports:
             - { name: http, containerPort: 7380 }
           resources:

@@ -27,8 +27,13 @@ nodes:
   args: []
   env: []
   podAnnotations: {}
+  # Such as azure.workload.identity/use: "true".
+  podLabels: {}
   nodeSelector: {}
   tolerations: []
+
+# Listens on IPv6 as well, as pods without an IPv4 address must.
+ipv6: false
 
 # Each node's volume. Kubernetes refuses a change of either value in an existing StatefulSet.
 storage:
@@ -46,6 +51,7 @@ routers:
   args: []
   env: []
   podAnnotations: {}
+  podLabels: {}
   nodeSelector: {}
   tolerations: []
 
@@ -57,6 +63,8 @@ init:
   shards: 3
   # Replicas of each shard.
   replicas: 3
+  # For a namespace with a quota.
+  resources: {}
 
 secret:
   # The name of your own Secret. Without one, the pods use the Secret with the release's name, and `helm install`
@@ -95,6 +103,8 @@ journal:
 monitoring:
   podMonitor: false
   interval: 15s
+  # With --http-login: the name of a Secret with the `username` and `password` of a user that may call INFO.
+  loginSecret: ""
   # The text of a rule file, for a PrometheusRule: --set-file monitoring.rules=deploy/alerts.yml
   rules: ""
   # The labels by which your Prometheus selects both.

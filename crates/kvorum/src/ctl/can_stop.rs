@@ -81,6 +81,9 @@ pub(super) fn run(named: &[String], options: &Options, json: bool) -> Result<(),
 }
 
 fn obstacles(named: &[String], target: Target<'_>) -> Result<Vec<String>, String> {
+    if matches!(target, Target::Node(address) if is_in_no_cluster(address)) {
+        return Ok(Vec::new());
+    }
     let first = Survey::take_answered(named)?;
     let began = Instant::now();
     let nodes = match target {
@@ -97,6 +100,15 @@ fn obstacles(named: &[String], target: Target<'_>) -> Result<Vec<String>, String
             return Ok(obstacles);
         }
     }
+}
+
+/// Whether the process at an address was removed from its cluster, or has none yet.
+fn is_in_no_cluster(address: &str) -> bool {
+    let ask = || get_soon::<ProcessStatus>(&http_address(address), STATUS_PATH);
+    address.parse::<u64>().is_err()
+        && ask().is_ok_and(|process| {
+            process.removed || matches!(&*process.state, "uninitialised" | "prepared")
+        })
 }
 
 /// The member with this number or address. Of several members at one address, only the newest can run.

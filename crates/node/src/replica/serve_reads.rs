@@ -1,7 +1,7 @@
 //! Runs the reads whose index is confirmed and applied, and admits those that need no round of their own.
 
 use kvorum_base::name::database_of;
-use kvorum_base::{Index, UnixMillis};
+use kvorum_base::{ConnId, Index, UnixMillis};
 use kvorum_front::{Front, LocalRead, Origin, Rejection, ReplyTo, put_slots};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::speculation::{self, CONFIRM};
@@ -151,18 +151,12 @@ impl Replica {
         let (mut has_more, mut counted) = (false, clients.worked(keyspace));
         let (time, mut returning) = ((env.now_tick, env.deadline_ticks()), Vec::new());
         let run = |(to, since_tick), spec: &'static Spec, args: Args<'_>, size: &mut Size| {
-            // A poll looks for itself whether its sources are served.
-            let is_served = state.slot_not_served(spec, args).is_none()
-                || spec.is_write() && spec.waits.is_none();
-            let mut waits_since = None;
-            let is_early = is_clock_late
-                && spec.is_read()
-                && shows_ended(keyspace, (spec, args), now, since_tick, env);
+            let (mut waits_since, is_served) = (None, at.serves(spec, args));
+            let has_ended = || shows_ended(keyspace, (spec, args), now, since_tick, env);
+            let is_early = is_clock_late && spec.is_read() && has_ended();
             // The check itself answers a read that runs as a step.
-            let is_held = is_early
-                || !spec.flags.has(Flags::FAST)
-                    && spec.is_read()
-                    && clients.holds_back((to, since_tick), time);
+            let is_slow = !spec.flags.has(Flags::FAST) && spec.is_read();
+            let is_held = is_early || is_slow && clients.holds_back((to, since_tick), time);
             let with = (env, &shared.peers, &mut *clients, &mut *queue);
             let checked = match is_served && !is_held {
                 true => (self.loans).check_read(at, (to, since_tick, size), (spec, args), with),
@@ -203,19 +197,28 @@ impl Replica {
             }
         };
         let is_left = (self.requests.reads).run_ready(state.applied(), keyspace, run);
-        let spent = clients.spent(keyspace) - spent_before;
-        shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
-        for (conn, since_tick) in returning {
-            let give_back =
-                |to, spec, args: Args<'_>| clients.front.give_back(to, spec, args, since_tick);
-            self.requests.reads.take_of(conn, give_back);
-        }
+        let left = &mut shared.budget.read_units;
+        *left = left.saturating_sub(clients.spent(keyspace) - spent_before);
+        self.give_back_reads_of(returning, &mut clients.front);
         // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
         shared.out.more_to_do |= is_left && has_more;
+    }
+
+    /// Returns all reads of some connections to admission, each with the tick of its first one.
+    fn give_back_reads_of(&mut self, connections: Vec<(ConnId, u64)>, front: &mut Front) {
+        for (conn, since_tick) in connections {
+            let give_back = |to, spec, args: Args<'_>| front.give_back(to, spec, args, since_tick);
+            self.requests.reads.take_of(conn, give_back);
+        }
     }
 }
 
 impl Reading<'_> {
+    /// A poll looks for itself whether its sources are served.
+    fn serves(&self, spec: &'static Spec, args: Args<'_>) -> bool {
+        self.state.slot_not_served(spec, args).is_none() || spec.is_write() && spec.waits.is_none()
+    }
+
     /// Counts the work since `counted` as load of a read's keys, if it is done. Returns the new `counted`.
     #[inline]
     fn count(

@@ -301,13 +301,12 @@ fn node_config(
     let (groups, founding) = manifest.groups()?;
     let nodes = known_nodes(&settings.dir, manifest)?.into_iter();
     let members = nodes.map(|(id, node)| Ok((NodeId(id), Member::from(&node.to_cluster()?))));
-    let members = members.collect::<Result<_, String>>()?;
     Ok(Config {
         node: NodeId(manifest.node),
         cluster: manifest.plan.outward_id(),
         incarnation: 0,
         hash_key: hash_key(manifest),
-        members,
+        members: members.collect::<Result<_, String>>()?,
         announces_replicas: !settings.hide_replicas,
         groups,
         founding: Some(Arc::new(founding)),

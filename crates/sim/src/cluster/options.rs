@@ -586,8 +586,7 @@ impl Options {
     #[must_use]
     pub fn config(&self, node: usize, life: u64) -> Config {
         // Of nodes that come later one learns later.
-        let ids = (1..=self.nodes as u64).filter(|id| NodeId(*id) != node_id(node));
-        let ids = ids.chain([node_id(node).get()]).map(NodeId);
+        let ids = (1..=self.nodes as u64).map(NodeId).chain([node_id(node)]);
         let (meeting_ticks, meetings_min) = match self.is_eager {
             true => (PHASE_MS / self.tick_ms, 1),
             false => (MEETING_TICKS, MEETINGS_MIN),

@@ -11,7 +11,7 @@
 //! | Nothing expires or is evicted | a hash ends before the batch with its renewal arrives |
 //! | There is no promotion before the first base is whole | an operator opens half a database |
 //! | A first copy takes no outdated base | a fail-back copies what the new source had as an empty cluster |
-//! | Older or empty data replaces keys only with consent | the only copy of acknowledged writes is overwritten |
+//! | Older or empty data needs consent | the only copy of acknowledged writes is overwritten |
 //! | Promotion removes the checkpoint, and ends all sessions | a late batch is applied; a retry runs twice |
 
 mod checkpoint;

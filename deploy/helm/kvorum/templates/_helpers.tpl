@@ -11,6 +11,16 @@
 {{- end }}
 {{- end }}
 
+{{- /* A socket for IPv6 takes IPv4 too, so `ctl` in the pod still finds 127.0.0.1. */}}
+{{- define "kvorum.anyAddress" -}}
+{{ ternary "[::]" "0.0.0.0" (eq (toString .Values.ipv6) "true") }}
+{{- end }}
+
+{{- /* Further labels of a pod, behind its first one. */}}
+{{- define "kvorum.podLabels" -}}
+{{ range $label, $value := .podLabels }}, {{ quote $label }}: {{ quote $value }}{{ end }}
+{{- end }}
+
 {{- /* What all pods have. `own` is the values of the nodes or of the routers. */}}
 {{- define "kvorum.pod" -}}
 enableServiceLinks: false
@@ -56,6 +66,8 @@ securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true
 {{- $values := .root.Values -}}
 - name: KVORUM_PASSWORD
   valueFrom: { secretKeyRef: { name: {{ include "kvorum.secret" .root }}, key: {{ toYaml $values.secret.passwordKey }} } }
+# For `kvorum ctl` in this pod, also with --http-login and without the user `default`.
+- { name: KVORUM_SECRET_FILE, value: /etc/kvorum/{{ $values.secret.secretKey }} }
 {{- if include "kvorum.dialsTls" .root }}
 # For `kvorum ctl` in this pod.
 - { name: KVORUM_TLS_CA, value: /etc/kvorum-tls/ca.crt }

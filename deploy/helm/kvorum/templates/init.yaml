@@ -46,6 +46,9 @@ spec:
             {{- if include "kvorum.dialsTls" . }}
             - --tls-ca=/etc/kvorum-tls/ca.crt
             {{- end }}
+          {{- with .Values.init.resources }}
+          resources: {{ toJson . }}
+          {{- end }}
           volumeMounts:
             {{- include "kvorum.secretMounts" . | nindent 12 }}
       volumes:

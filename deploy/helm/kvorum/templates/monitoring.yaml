@@ -16,6 +16,11 @@ spec:
       # The rules expect one job for each cluster, with a name that begins with "kvorum".
       relabelings:
         - { action: replace, targetLabel: job, replacement: kvorum/{{ .Release.Namespace }}/{{ $name }} }
+      {{- with $monitoring.loginSecret }}
+      basicAuth:
+        username: { name: {{ quote . }}, key: username }
+        password: { name: {{ quote . }}, key: password }
+      {{- end }}
       {{- if include "kvorum.dialsTls" . }}
       scheme: https
       # Prometheus dials addresses, and all pods have the same certificate.

@@ -9,6 +9,9 @@ kind: Service
 metadata:
   name: {{ $name }}-nodes
 spec:
+  {{- if .Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   clusterIP: None
   # A node is ready only after it has reached the others by name, so names must not wait for readiness.
   publishNotReadyAddresses: true
@@ -26,6 +29,9 @@ kind: Service
 metadata:
   name: {{ $name }}-redis
 spec:
+  {{- if .Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   selector: { app: {{ $name }}-node }
   ports:
     - { name: redis, port: 7151 }
@@ -46,7 +52,7 @@ spec:
     matchLabels: { app: {{ $name }}-node }
   template:
     metadata:
-      labels: { app: {{ $name }}-node }
+      labels: { app: {{ $name }}-node{{ include "kvorum.podLabels" $nodes }} }
       {{- with $nodes.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
@@ -70,7 +76,7 @@ spec:
           args:
             - node
             - --dir=/data/node
-            - --listen=0.0.0.0:7001
+            - --listen={{ include "kvorum.anyAddress" . }}:7001
             # The name stays when the pod gets another address, so nodes that move together find each other.
             - --advertise=$(POD).{{ $name }}-nodes.$(NAMESPACE).svc
             # A pod with an empty volume joins the cluster, or waits for init.yaml while there is none.
@@ -127,8 +133,9 @@ spec:
             failureThreshold: 6
             terminationGracePeriodSeconds: 30
           # A node without data, such as a drained one, must not hold up a rollout or an eviction. Nor must a standby.
+          # And one shard without a majority must not empty the Service.
           readinessProbe:
-            httpGet: { path: "/readyz?allow=spare", port: 7201 }
+            httpGet: { path: "/readyz?allow=spare&allow=partial", port: 7201 }
             periodSeconds: 2
           volumeMounts:
             - { name: data, mountPath: /data }

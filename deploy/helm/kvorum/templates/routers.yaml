@@ -9,6 +9,9 @@ kind: Service
 metadata:
   name: {{ $name }}
 spec:
+  {{- if .Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   selector: { app: {{ $name }}-router }
   ports:
     - { name: clients, port: 7379 }
@@ -23,7 +26,7 @@ spec:
     matchLabels: { app: {{ $name }}-router }
   template:
     metadata:
-      labels: { app: {{ $name }}-router }
+      labels: { app: {{ $name }}-router{{ include "kvorum.podLabels" $routers }} }
       {{- with $routers.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
@@ -34,7 +37,7 @@ spec:
           {{- include "kvorum.container" $pod | nindent 10 }}
           args:
             - router
-            - --listen=0.0.0.0:7379
+            - --listen={{ include "kvorum.anyAddress" . }}:7379
             - --cluster={{ include "kvorum.addresses" (dict "root" . "count" 3 "port" 7001) }}
             {{- include "kvorum.args" $pod | nindent 12 }}
           env:

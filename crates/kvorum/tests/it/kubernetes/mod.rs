@@ -56,6 +56,7 @@ fn pods_start_in_any_order_and_come_back_at_other_addresses() {
         pods.run_until("livenessProbe");
         assert!(!pods.nodes[&0].passes("readinessProbe"));
         assert!(!router.passes("readinessProbe"));
+        run(&mut pods.nodes[&0].hook()).expect("a pod without a cluster can stop");
         pods.run_init().expect("a cluster");
         pods.run_until("readinessProbe");
         // One key in each shard.
@@ -139,6 +140,94 @@ fn pods_with_tls_know_their_places_and_write_backups_and_a_journal() {
             wait_for_ctl(&pods.nodes[&0], &["nodes", "list", "--json"], place);
         }
         run(&mut pods.nodes[&0].exec(["ctl", "nodes", "drain", "4"])).expect("drained");
+    });
+}
+
+#[test]
+#[ignore = "needs Redis, Helm and network namespaces"]
+fn clients_get_no_error_while_restarted_pods_have_stale_names() {
+    in_namespaces(|dir, network| {
+        let mut pods = Pods::new(dir, network, "");
+        let router = pods.start_router();
+        pods.run_until("livenessProbe");
+        pods.run_init().expect("a cluster");
+        pods.run_until("readinessProbe");
+        wait_for_reply(
+            &router,
+            "7379",
+            &["MSET", "a", "0", "b", "0", "c", "0"],
+            "OK",
+        );
+        let url = format!("redis://:{PASSWORD}@{}:7379", router.sandbox.address);
+        let mut client = redis::Client::open(url).unwrap().get_connection().unwrap();
+        let mut count = 0;
+        let mut count_up = || {
+            count += 1;
+            for key in ["a", "b", "c"] {
+                assert_eq!(redis::cmd("INCR").arg(key).query(&mut client), Ok(count));
+            }
+        };
+        // The first pod dials both others, and the second only the third.
+        for ordinal in [0, 1] {
+            pods.is_dns_stale = true;
+            pods.delete(ordinal);
+            count_up();
+            pods.run_until("readinessProbe");
+            let http = format!("{}:7201", pods.nodes[&ordinal].sandbox.address);
+            wait_for("its primary to return", || {
+                count_up();
+                let status = get::<ProcessStatus>(&http, "/api/v1/status").ok()?.status?;
+                status
+                    .groups
+                    .iter()
+                    .any(|group| group.role == "leader")
+                    .then_some(())
+            });
+            (0..20).for_each(|_| count_up());
+            pods.is_dns_stale = false;
+            pods.run_until("readinessProbe");
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs Redis, Helm and network namespaces"]
+fn probes_and_hooks_work_with_a_login_over_ipv6_and_after_a_removal() {
+    in_namespaces(|dir, network| {
+        let values = "ipv6=true,nodes.count=5,init.shards=5,nodes.args={--http-login}";
+        let mut pods = Pods::new(dir, network, values);
+        pods.run_until("livenessProbe");
+        pods.run_init().expect("a cluster");
+        pods.run_until("readinessProbe");
+        let node = &pods.nodes[&0];
+        wait_for_reply(node, "7151", &["ACL", "SETUSER", "default", "off"], "OK");
+        let ctl = |words: &[&str]| run(node.exec(["ctl", "--cluster", "[::1]:7201"]).args(words));
+        ctl(&["nodes", "drain", "5"]).expect("drained");
+        wait_for("the removal", || ctl(&["nodes", "remove", "5"]).ok());
+        run(&mut node.hook()).expect("it can stop");
+        run(&mut pods.nodes[&4].hook()).expect("a removed pod can stop");
+    });
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_node_passes_the_charts_probe_beside_a_shard_without_a_majority() {
+    let dir = TempDir::new();
+    let mut nodes = crate::support::nodes::cluster_of(&dir, 5, 5, |_| Vec::new(), &[]);
+    let http = nodes[0].http();
+    let voters = nodes[0].group().expect("a replica").voters;
+    for voter in voters.into_iter().filter(|voter| *voter != 1) {
+        nodes[voter as usize - 1].kill();
+    }
+    wait_for("the outage", || {
+        (!probe(&http, "/readyz?allow=spare")).then_some(())
+    });
+    wait_for("the probe", || {
+        probe(&http, "/readyz?allow=spare&allow=partial").then_some(())
+    });
+    nodes[1..].iter_mut().for_each(Node::kill);
+    wait_for("a node that is cut off", || {
+        (!probe(&http, "/readyz?allow=partial")).then_some(())
     });
 }
 

@@ -14,6 +14,7 @@ use yaml_rust2::{Yaml, YamlLoader};
 
 use super::network::{Network, Sandbox};
 use crate::clients::libraries::run;
+use crate::support::nodes::signal;
 use crate::support::process::{PATIENCE, Running, wait_for};
 
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
@@ -82,6 +83,8 @@ pub(super) struct Pods {
     pub(super) replicas: i64,
     /// By their ordinals.
     pub(super) nodes: BTreeMap<i64, Pod>,
+    /// The names keep their addresses, as in a cache.
+    pub(super) is_dns_stale: bool,
 }
 
 impl Pods {
@@ -105,6 +108,7 @@ impl Pods {
             service,
             replicas,
             nodes: BTreeMap::new(),
+            is_dns_stale: false,
         }
     }
 
@@ -112,7 +116,9 @@ impl Pods {
     pub(super) fn run_until(&mut self, probe: &str) {
         wait_for(probe, || {
             self.start_a_missing_node();
-            self.publish_names();
+            if !self.is_dns_stale {
+                self.publish_names();
+            }
             for (ordinal, pod) in &mut self.nodes {
                 let end = pod.running.child.try_wait().expect("a status");
                 assert_eq!(end, None, "node {ordinal}, see {}", self.dir.display());
@@ -130,6 +136,17 @@ impl Pods {
             .expect("it runs")
             .sandbox
             .unplug();
+    }
+
+    /// A pod is deleted in order: its hook runs, its node hands over, and its address vanishes.
+    pub(super) fn delete(&mut self, ordinal: i64) {
+        let pod = self.nodes.get_mut(&ordinal).expect("it runs");
+        run(&mut pod.hook()).expect("it can stop");
+        signal("-TERM", pod.pid());
+        wait_for("its end", || {
+            pod.running.child.try_wait().expect("a status")
+        });
+        self.lose(ordinal);
     }
 
     /// A node comes back with an empty volume.

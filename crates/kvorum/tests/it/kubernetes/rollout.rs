@@ -8,7 +8,12 @@ use std::process::Command;
 use super::network::in_namespaces;
 use super::pods::Pods;
 use crate::clients::libraries::run;
-use crate::support::process::{BUILT, Running, wait_for};
+use crate::support::process::{BUILT, Running, TempDir, wait_for};
+
+const SCRIPT: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../deploy/kubernetes/rollout"
+);
 
 /// Stands in for `kubectl`. A file in `pods` has a pod's process id, and one in `old` marks it as outdated.
 const KUBECTL: &str = r#"#!/bin/sh
@@ -66,10 +71,7 @@ fn a_rollout_begins_with_the_pod_that_is_down() {
         pods.lose(2);
         let mut hook = start_until_refusal(&mut pods.nodes[&0].hook(), &dir.join("hook.log"));
         let path = format!("{}:{}", dir.display(), std::env::var("PATH").expect("PATH"));
-        let mut script = Command::new(concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../../deploy/kubernetes/rollout"
-        ));
+        let mut script = Command::new(SCRIPT);
         script
             .current_dir(dir)
             .env("PATH", path)
@@ -93,4 +95,36 @@ fn a_rollout_begins_with_the_pod_that_is_down() {
         }
         assert!(succeeds(&mut script));
     });
+}
+
+/// Stands in for `kubectl` while no pod can pull its image.
+const KUBECTL_WITHOUT_IMAGE: &str = r#"#!/bin/sh
+case "$*" in
+    exec*) exit 1 ;;
+    delete*) rm "old/$3" ;;
+    "get statefulset"*) echo 2 ;;
+    *revision-hash!=2*) ls old ;;
+    *waiting.reason*) echo ImagePullBackOff ;;
+    *Ready*) echo False ;;
+esac
+"#;
+
+#[test]
+fn a_rollout_replaces_pods_that_cannot_start() {
+    let dir = TempDir::new();
+    let (kubectl, old) = (dir.path().join("kubectl"), dir.path().join("old"));
+    fs::create_dir(&old).expect("a folder");
+    (0..3).for_each(|at| fs::write(old.join(format!("kvorum-{at}")), "").expect("written"));
+    fs::write(&kubectl, KUBECTL_WITHOUT_IMAGE).expect("written");
+    fs::set_permissions(&kubectl, PermissionsExt::from_mode(0o755)).expect("a mode");
+    let path = format!(
+        "{}:{}",
+        dir.path().display(),
+        std::env::var("PATH").expect("PATH")
+    );
+    run(Command::new(SCRIPT)
+        .current_dir(dir.path())
+        .env("PATH", path))
+    .expect("a rollout");
+    assert_eq!(fs::read_dir(old).expect("a folder").count(), 0);
 }

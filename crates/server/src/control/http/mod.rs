@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{ClusterLayout, ConfigInfo, ConfigQuery, Failure, Given};
-use super::status::{Member, ProcessStatus};
+use super::status::{Member, NodeStatus, ProcessStatus};
 use super::{Asked, Phase, Shared, data, health, lock};
 use crate::config::Advertised;
 use crate::control::cluster::recover::{self, Pardon, RecoverManager};
@@ -129,11 +129,16 @@ async fn readyz(State(shared): App, uri: Uri) -> Response {
     if let Some(reason) = lock(&shared.observed).role.refusal(uri.query()) {
         return unavailable(reason);
     }
-    let mut pairs = uri.query().unwrap_or_default().split('&');
-    if pairs.any(|pair| pair == "allow=spare") && is_spare(&shared) {
+    let has = |wanted| (uri.query().unwrap_or_default().split('&')).any(|pair| pair == wanted);
+    if has("allow=spare") && is_spare(&shared) {
         return text(StatusCode::OK, "spare\n".to_owned());
     }
-    match readiness(&shared) {
+    let judge = if has("allow=partial") {
+        NodeStatus::partly_ready
+    } else {
+        NodeStatus::ready
+    };
+    match readiness_by(&shared, judge) {
         Ok(()) => text(StatusCode::OK, "ready\n".to_owned()),
         Err(reason) => unavailable(&reason),
     }
@@ -141,6 +146,13 @@ async fn readyz(State(shared): App, uri: Uri) -> Response {
 
 /// Whether the node works, also in a cluster that refuses its clients.
 fn readiness(shared: &Shared) -> Result<(), String> {
+    readiness_by(shared, NodeStatus::ready)
+}
+
+fn readiness_by(
+    shared: &Shared,
+    judge: fn(&NodeStatus) -> Result<(), String>,
+) -> Result<(), String> {
     shared.check_member()?;
     match (shared.phase(), shared.published()) {
         (Phase::Uninitialised, _) => {
@@ -153,7 +165,7 @@ fn readiness(shared: &Shared) -> Result<(), String> {
         (Phase::Started(_), Some((when, _))) if when.elapsed() > EVENT_LOOP_SILENCE_MAX => {
             Err("the node's event loop does not respond".to_owned())
         }
-        (Phase::Started(_), Some((_, status))) => status.ready(),
+        (Phase::Started(_), Some((_, status))) => judge(&status),
     }
 }
 

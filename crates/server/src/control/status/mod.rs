@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use kvorum_node::status::{Counters, Status};
 use serde::{Deserialize, Serialize};
 
+use super::health::SILENT_MS;
 use crate::config::Advertised;
 use crate::control::backups::Backups;
 use crate::control::journal::Journal;
@@ -569,6 +570,23 @@ impl NodeStatus {
         match self.unpaused().find(|group| group.loading) {
             Some(group) => Err(format!("shard {} is still loading", group.group)),
             None => Ok(()),
+        }
+    }
+
+    /// As [`Self::ready`], but other nodes may have left some of its shards without a primary. It must follow
+    /// or lead in some group, or else hear most nodes: a node that is cut off serves no shard.
+    pub fn partly_ready(&self) -> Result<(), String> {
+        let heard = self
+            .peers
+            .iter()
+            .filter(|peer| peer.level_max.is_some() && peer.silent_ms < 3 * SILENT_MS);
+        let is_in_touch = self.replicas().any(|group| group.primary.is_some())
+            || 2 * (heard.count() + 1) > self.peers.len() + 1 && self.uptime_ms > 5 * SILENT_MS;
+        let works =
+            self.lost.is_none() && !self.stopping && !self.disk_full && !self.groups.is_empty();
+        match works && is_in_touch && !self.unpaused().any(|group| group.loading) {
+            true => Ok(()),
+            false => self.ready(),
         }
     }
 
