@@ -339,7 +339,7 @@ impl<'a> CollectionRef<'a> {
 }
 
 /// Whether untrusted elements are a whole stream: ordered, and consistent with each other. They come from the
-/// first release, whose streams have no extension.
+/// first release, whose streams have no extension and no index.
 pub fn is_stream(locator: &Locator, encoded: &[u8]) -> bool {
     if !CollectionRef::empty(Kind::Stream).fits(locator, 0, 0, encoded) {
         return false;
@@ -347,7 +347,8 @@ pub fn is_stream(locator: &Locator, encoded: &[u8]) -> bool {
     let mut edit = Edit::new(Collection::new(Kind::Stream), locator);
     edit.splice(0, 0, encoded);
     let stream = edit.view().as_stream();
-    stream.extension().is_none() && stream.is_sound()
+    let has_index = (stream.groups()).any(|(_, group)| stream.has_idle_index(group.number));
+    stream.extension().is_none() && !has_index && stream.is_sound()
 }
 
 impl PartialEq for CollectionRef<'_> {

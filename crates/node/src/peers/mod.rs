@@ -273,12 +273,16 @@ impl Peers {
     /// A suspended node only greets the nodes that read why, and tells them where it has voted.
     fn keep_silence(&mut self) {
         self.published.clear();
-        for peer in self.peers.values_mut() {
+        for (node, peer) in &mut self.peers {
             peer.urgent.clear();
             peer.bulk.clear();
             peer.is_greeted &= peer.reads_reports(self.header.level, self.level_in_use);
             if peer.is_greeted {
-                (peer.urgent).extend(self.witness.voted_in_error().map(PeerMessage::VotedInError));
+                (peer.urgent).extend(
+                    self.witness
+                        .voted_in_error(*node)
+                        .map(PeerMessage::VotedInError),
+                );
             }
         }
     }

@@ -31,7 +31,7 @@
 //! `ctl recover` may choose a suspended node. That node then moves its positions above all watermarks, and
 //! speaks again. Each of its replicas stays *barred* from its group until it is recovered.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, NodeId, Planted, ReplicaId};
@@ -54,8 +54,9 @@ pub(crate) struct Witness {
     evidence: Evidence,
     /// Whether the evidence differs from its file.
     has_changed: bool,
-    /// The groups in which this process has voted.
-    voted_in: BTreeSet<GroupId>,
+    /// The groups in which this process has voted, by the members that have not reported since. A report that
+    /// convicts nobody shows that the vote was sound, as far as that member knows.
+    unchecked_votes: BTreeMap<NodeId, BTreeSet<GroupId>>,
     /// Whether this process has learned that its state is old.
     is_convicted: bool,
     planted: Planted,
@@ -102,8 +103,10 @@ impl Witness {
         self.raise_watermark(self.own, self.own_watermark());
     }
 
-    pub(crate) fn note_vote(&mut self, group: GroupId) {
-        self.voted_in.insert(group);
+    pub(crate) fn note_vote(&mut self, group: GroupId, members: impl Iterator<Item = NodeId>) {
+        for node in members.filter(|node| *node != self.own) {
+            self.unchecked_votes.entry(node).or_default().insert(group);
+        }
     }
 
     pub(super) fn report_to(&self, node: NodeId) -> SyncReport {
@@ -120,6 +123,9 @@ impl Witness {
             self.raise_watermark(from, report.own);
         }
         self.judge(from, report.of_receiver);
+        if !self.is_convicted {
+            self.unchecked_votes.remove(&from);
+        }
     }
 
     /// Whether a node's watermark speaks against its report. So it does if the frame is a late one of an
@@ -170,10 +176,11 @@ impl Witness {
         self.evidence.suspension.is_some()
     }
 
-    /// The groups in which this process has voted with an old state.
-    pub(super) fn voted_in_error(&self) -> impl Iterator<Item = GroupId> {
+    /// The groups in which this process has voted with an old state, without a member.
+    pub(super) fn voted_in_error(&self, member: NodeId) -> impl Iterator<Item = GroupId> {
         let is_told = self.is_convicted && !self.planted.has(bugs::WRONG_VOTE_UNTOLD);
-        self.voted_in.iter().copied().filter(move |_| is_told)
+        let groups = self.unchecked_votes.get(&member).filter(|_| is_told);
+        groups.into_iter().flatten().copied()
     }
 
     /// Whether a replica of this node must stay out of its group.
@@ -188,7 +195,7 @@ impl Witness {
             self.evidence.offset = (highest + 1).next_multiple_of(PARDON_STEP);
             self.evidence.barred = replicas.collect();
             (self.is_convicted, self.has_changed) = (false, true);
-            self.voted_in.clear();
+            self.unchecked_votes.clear();
         }
     }
 

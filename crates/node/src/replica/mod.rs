@@ -317,7 +317,7 @@ impl Replica {
         match effect {
             raft::Effect::Persist { seq, what } => {
                 if matches!(what, raft::Persist::HardState(state) if state.vote.is_some()) {
-                    shared.peers.witness.note_vote(self.id);
+                    shared.peers.witness.note_vote(self.id, self.raft.nodes());
                 }
                 effects.extend(self.persist(seq, what, shared));
             }

@@ -217,7 +217,9 @@ impl Restore<'_> {
         let mut import = Import::new(target, true, Report::default(), None);
         import.compares_first = goes_on;
         end_sessions(nodes, backup.moment_ms)?;
-        note_takeover(nodes, backup.cluster.as_deref(), &History::default())?;
+        if self.connector.topology()?.cluster != backup.cluster {
+            note_takeover(nodes, backup.cluster.as_deref(), &History::default())?;
+        }
         let deadlines = claim.holding(nodes, |may_write| {
             load(
                 &mut import,

@@ -40,6 +40,9 @@ pub(super) struct Checkpoint {
     /// The keys are still those that the cluster had before the command to follow.
     #[serde(default)]
     pub(super) has_old_keys: bool,
+    /// The cluster of which those keys are a whole copy, if any.
+    #[serde(default)]
+    pub(super) old_source: Option<String>,
     /// The [recoveries](Header::recovery) of the source that the follower may pass.
     #[serde(default)]
     pub(super) recoveries: Vec<u32>,

@@ -22,7 +22,7 @@ use crate::backup::{Backup, Folder};
 use crate::error::{Error, Result, failed};
 use crate::journal::archive::Archive;
 use crate::journal::batch::{Definitions, Header};
-use crate::journal::history::Row;
+use crate::journal::history::{Row, note_takeover};
 use crate::moment::nodes::Nodes;
 use crate::progress::notice;
 use crate::topology::Connector;
@@ -172,8 +172,13 @@ fn check_replacement(
     let loss = match copied.filter(|_| found.source.as_deref() == id) {
         _ if keys == 0 => return Ok(None),
         Some(_) if last.recovery.is_some_and(is_recovered) => Loss::Recovered,
-        Some(at) if theirs.has_lost(at.stamp_ms) => Loss::PutBack,
-        None if ours.has_left_behind(id, &theirs) => Loss::LeftBehind,
+        Some(at) if theirs.has_lost(at.stamp_ms) || last.moment_ms < at.moment_ms => Loss::PutBack,
+        // An older release notes no promotion, so only its being closed shows that it had none.
+        None if ours.has_left_behind(id, &theirs)
+            && (last.stamp_ms > 0 || last.closed.is_some()) =>
+        {
+            Loss::LeftBehind
+        }
         _ if last.keys == 0 => {
             return Ok(Some(choices(
                 &Loss::Empty.between(&here, &Side::of(id, last)),
@@ -251,6 +256,8 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
                 // The keys are the whole copy of an earlier source, which opens as in a promotion.
                 load_functions(&mut copy)?;
                 end_sessions(copy.nodes, 0)?;
+                let history = copy.definitions()?.history;
+                note_takeover(copy.nodes, found.old_source.as_deref(), &history)?;
             }
             copy.end()
         })?;
@@ -294,7 +301,9 @@ fn become_standby(
                 return copy.end();
             }
             copy.update(|next| {
-                next.has_old_keys |= next.applied.is_some() && next.work.is_none();
+                if next.applied.is_some() && next.work.is_none() {
+                    (next.has_old_keys, next.old_source) = (true, next.source.clone());
+                }
                 (next.applied, next.work, next.is_resting) = (None, None, true);
             })
         })?;

@@ -52,7 +52,7 @@ impl Loss {
             Self::Recovered => {
                 "the source was recovered from a lost majority, and may have lost writes"
             }
-            Self::PutBack => "the source was put back to an older state",
+            Self::PutBack => "the source or its journal was put back to an older state",
             Self::LeftBehind => {
                 "this cluster has taken over from the source, whose journal lacks the later writes"
             }

@@ -253,3 +253,42 @@ fn files_that_vanish_under_running_nodes_are_a_fault_while_a_backup_still_works(
         &nodes[0].http(),
     ]);
 }
+
+#[test]
+#[ignore = "takes long"]
+fn one_shard_is_recovered_from_an_old_directory_while_the_manager_works() {
+    let dir = TempDir::new();
+    let mut nodes = started(&dir, 5);
+    let replica = nodes[0].group().expect("a replica");
+    stop(&mut nodes[0]);
+    copy(&nodes[0].dir, &old_of(&nodes[0]));
+    nodes[0].restart();
+    wait_for_status(&nodes[0].http(), &[ALL_WELL]);
+    write(&nodes[0], 0..100);
+    stop(&mut nodes[0]);
+    copy(&old_of(&nodes[0]), &nodes[0].dir);
+    nodes[0].restart();
+    wait_for_status(&nodes[0].http(), &["node 1 is DAMAGED"]);
+    let other = replica.voters.iter().find(|voter| **voter != 1).unwrap();
+    nodes[*other as usize - 1].kill();
+
+    let (shard, http) = (replica.group.to_string(), nodes[0].http());
+    let order = [
+        "ctl",
+        "recover",
+        "--from-node",
+        "1",
+        "--i-accept-loss",
+        "--even-if-behind",
+    ];
+    let more = [
+        "--shard",
+        &shard,
+        "--cluster",
+        &http,
+        "--secret-file",
+        &nodes[0].secret_file(),
+    ];
+    succeeds(&[&order[..], &more].concat());
+    wait_for_status(&http, &["node 1 is DAMAGED", "was not recovered"]);
+}

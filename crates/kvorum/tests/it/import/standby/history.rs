@@ -151,10 +151,17 @@ fn a_source_that_was_put_back_pauses_its_standbys_and_a_restart_does_not() {
     };
     write(&nodes[0], 1, 1000);
     restart(&mut nodes, &|dir| copy(dir, old));
+    let stale = &dirs[0].path().join("stale");
+    // The journal stands still for the copy.
+    nodes[0].signal("-STOP");
+    copy(place, stale);
+    nodes[0].signal("-CONT");
     write(&nodes[0], 1001, 1300);
     let moment_ms = next_mark(&nodes);
     wait_for_mark(&keeping, moment_ms);
     wait_for_mark(&yielding, moment_ms);
+    let from_stale = [&replace(stale)[..], &["--even-if-stopped"]].concat();
+    assert_has(&is_refused(&keeping, &from_stale), "has 1000 keys");
 
     // This standby sleeps through two new spans, and more writes than were lost.
     keeping[0].kill();
