@@ -164,7 +164,7 @@ fn push_hosts(cx: &mut Context, conn: ConnId) {
     if cx.clients[conn].incarnation.is_some() && !ips.is_empty() {
         let words = Vec::from_iter(ips.iter().flat_map(|(host, ip)| [host, ip]));
         (cx.clients).push_on_link(conn, wire::HOSTS, |replies| {
-            replies.bulk_array(words.iter())
+            replies.bulk_array(words.iter());
         });
     }
 }

@@ -58,7 +58,7 @@ pub(crate) fn shorten<'a>(
     words.for_each(|word| all.push(word));
     let request = all.as_args().skip(all.ranges.len() - request.len());
     texts_of_request(spec, request, &mut |text| {
-        texts.push(range_in(&all.blocks, text))
+        texts.push(range_in(&all.blocks, text));
     });
     sent.shorten(&all.blocks, &texts, &mut short);
     Some(short)
