@@ -41,9 +41,10 @@ impl Front {
         }
     }
 
-    /// Runs a request, or says why it must wait; then nothing of it has happened.
-    pub(super) fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
-        let (asked, spec, args) = (call.asked, call.spec, call.args);
+    /// Fails if a request must wait for `CLIENT PAUSE` to end, or for earlier requests of its connection.
+    #[inline]
+    fn check_turn(&self, call: &Call<'_>) -> Ran {
+        let (asked, spec) = (call.asked, call.spec);
         let clients = &self.cx.clients;
         if clients.pause.holds(spec, self.cx.env.now_tick) && !clients.is_link(asked.conn) {
             return Err(Cause::Pause);
@@ -56,6 +57,13 @@ impl Front {
         {
             clients.after_earlier(asked)?;
         }
+        Ok(())
+    }
+
+    /// Runs a request, or says why it must wait; then nothing of it has happened.
+    pub(super) fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
+        let (asked, spec, args) = (call.asked, call.spec, call.args);
+        self.check_turn(call)?;
         match spec.run {
             // The shard would call the option a syntax error. Level 1 may be that of a new cluster.
             Run::Read(_)
