@@ -59,7 +59,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Files of a running node were deleted, replaced or cut.
-          description: Take a backup now. Then replace the node, and do not restart it.
+          description: Take a backup now, and then replace the node. Do not restart it.
       - alert: KvorumCertificateExpired
         expr: max by (job) (kvorum_fault{fault="certificate_expired"}) == 1
         for: 0s
