@@ -171,7 +171,7 @@ fn an_endless_script_holds_up_neither_other_shards_nor_a_restart() {
         say(&mut client, "CONFIG SET request-work-limit 3600000"),
         "OK"
     );
-    send_script(&mut client, "redis.call('DEL', 'a') while true do end");
+    send_script(&mut client, "redis.call('SET', 'a', 1) while true do end");
     for node in &nodes {
         wait_for("a long step", || {
             long_steps(node).filter(|steps| *steps > 0.0)
