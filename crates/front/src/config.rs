@@ -5,7 +5,10 @@ use std::fmt;
 use kvorum_base::Planted;
 use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 
-use crate::limits::{FULL_HEADROOM_BYTES_MAX, HEADROOM_STEP_BYTES};
+use crate::limits::{
+    FULL_HEADROOM_BYTES_MAX, HEADROOM_STEP_BYTES, SUBSCRIPTION_BYTES_MIN,
+    SUBSCRIPTION_MEMORY_DIVISOR,
+};
 use crate::staleness::Staleness;
 
 /// The settings of a front end.
@@ -50,6 +53,12 @@ impl Config {
         let free = memory_bytes?.saturating_sub(used);
         let free = free - free.saturating_sub(FULL_HEADROOM_BYTES_MAX) / 4;
         Some((free - free % HEADROOM_STEP_BYTES).max(HEADROOM_BYTES_MIN))
+    }
+
+    /// The most memory for the subscriptions of one client.
+    pub(crate) fn subscription_limit(&self) -> usize {
+        let share = self.memory_bytes.unwrap_or(u64::MAX) / SUBSCRIPTION_MEMORY_DIVISOR;
+        usize::try_from(share).map_or(usize::MAX, |share| share.max(SUBSCRIPTION_BYTES_MIN))
     }
 
     /// The limit of one buffer: `bytes_max`, or [`Self::buffer_bytes`] if that is less.

@@ -376,6 +376,13 @@ pub(crate) const ROUTED_MESSAGES_PER_TURN: usize = 32 << 10;
 /// Bytes of other nodes' messages that wait for delivery. Further ones are dropped, with a line in the log.
 pub(crate) const MESSAGE_BACKLOG_BYTES_MAX: usize = 256 << 20;
 
+/// The subscriptions of one client may take the memory of the process divided by this. Beyond it SUBSCRIBE is
+/// refused: a subscription stays for as long as the client likes.
+pub(crate) const SUBSCRIPTION_MEMORY_DIVISOR: u64 = 16;
+
+/// The subscriptions of one client may take this many bytes, however small the process is.
+pub(crate) const SUBSCRIPTION_BYTES_MIN: usize = 16 << 20;
+
 /// Bytes of names in one message about listeners. More go in further messages.
 pub(crate) const SUBSCRIBER_COUNTS_MESSAGE_BYTES: usize = 256 << 10;
 

@@ -14,16 +14,8 @@ use kvorum_resp::{Args, Replies};
 use super::names::Names;
 use crate::settings::notifications::Notifications;
 
-/// Bytes of all that one client listens to, [`NAME_BYTES`] for each name included. Beyond it SUBSCRIBE is
-/// refused: it is kept for as long as the client likes.
-pub const LISTENED_BYTES_MAX: usize = 16 << 20;
-
 /// What a name takes beside its own bytes, here and where it is looked for.
 const NAME_BYTES: usize = 100;
-
-/// Said to one that wants more.
-pub const TOO_MUCH: &str = "ERR a client listens to at most 16777216 bytes of names";
-const _: () = assert!(LISTENED_BYTES_MAX == 16_777_216, "the text says so");
 
 /// What a name means to a listener.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -206,10 +198,10 @@ impl Listeners {
         })
     }
 
-    /// Whether a client may listen to what this request names as well.
-    pub(crate) fn may_add(&self, conn: ConnId, args: Args<'_>) -> bool {
+    /// The memory of a client's subscriptions, if those of this request were added.
+    pub(crate) fn bytes_with(&self, conn: ConnId, args: Args<'_>) -> usize {
         let bytes = self.clients.get(&conn).map_or(0, |listener| listener.bytes);
-        bytes + args.payload_bytes() + NAME_BYTES * args.len() <= LISTENED_BYTES_MAX
+        bytes + args.payload_bytes() + NAME_BYTES * args.len()
     }
 
     /// A client listens to a name from now on, or no more.

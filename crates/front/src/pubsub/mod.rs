@@ -62,7 +62,7 @@ use crate::settings::notifications::Notifications;
 use backlog::Backlog;
 use confirmations::Confirmations;
 use delivery::{Delivery, Peer};
-use listeners::{Kind, Listeners, Message, TOO_MUCH, Weight};
+use listeners::{Kind, Listeners, Message, Weight};
 use reporter::Reporter;
 use subscriber_counts::SubscriberCounts;
 use subscription_link::SubscriptionLink;
@@ -177,9 +177,13 @@ impl PubSub {
         begins: bool,
     ) -> Ran {
         let (Asked { conn, seq, stamp }, args) = (call.asked, call.args);
+        let limit = cx.env.config.subscription_limit();
         // A router listens for many clients.
-        if begins && !cx.clients.is_link(conn) && !self.listeners.may_add(conn, args) {
-            cx.clients.reply_error(call.asked, TOO_MUCH);
+        if begins && !cx.clients.is_link(conn) && self.listeners.bytes_with(conn, args) > limit {
+            let text = format!(
+                "ERR a client listens to at most {limit} bytes of names: use further connections, or a pattern"
+            );
+            cx.clients.reply_error(call.asked, text);
             return Ok(());
         }
         if begins && cx.env.is_router() && !self.hears_all(cx, (conn, seq), kind, args.skip(1)) {

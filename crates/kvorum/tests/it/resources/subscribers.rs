@@ -75,3 +75,35 @@ fn long_messages_count_although_they_are_not_copied() {
     }
     cluster.assert_alive("long messages");
 }
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn one_client_has_200000_subscriptions_and_no_more_than_its_share_of_memory() {
+    let mut cluster = Limited::start(512, 512);
+    let port = cluster.nodes[0].redis_port();
+    let mut publisher = Client::connect(cluster.nodes[1].redis_port()).unwrap();
+    for port in [port, cluster.router.port] {
+        let mut client = Client::connect_patient(port, PATIENCE).unwrap();
+        let mut subscribed = 0;
+        let refusal = 'subscribing: loop {
+            let numbers = subscribed..subscribed + 10_000;
+            let channels = Vec::from_iter(numbers.map(|number| format!("{port}:user:{number}")));
+            let mut arguments = vec!["SUBSCRIBE"];
+            arguments.extend(channels.iter().map(String::as_str));
+            client.send_bytes(&request(&arguments)).unwrap();
+            for _ in &channels {
+                match client.reply().unwrap() {
+                    Reply::Error(text) => break 'subscribing text,
+                    _ => subscribed += 1,
+                }
+            }
+        };
+        assert!((200_000..400_000).contains(&subscribed), "{subscribed}");
+        assert!(refusal.contains("at most 33554432 bytes"), "{refusal}");
+        let channel = format!("{port}:user:199999");
+        publisher.ask(&["PUBLISH", &channel, "hello"]).unwrap();
+        let expected = Reply::List(vec![bulk("message"), bulk(&channel), bulk("hello")]);
+        assert_eq!(client.reply().unwrap(), expected);
+    }
+    cluster.assert_alive("subscriptions");
+}
