@@ -94,6 +94,12 @@ pub enum Rule {
     TextsOnce,
     /// XREADGROUP claims from an index of the pending entries by idle time, and so finds all of them.
     IdleIndex,
+    /// Approximate trimming of a stream removes groups of about 4 KiB, not always of 100 entries.
+    TrimBySize,
+    /// SSCAN and HSCAN return pages from the size at which Redis does.
+    SmallScanPages,
+    /// KEYS, SCAN and RANDOMKEY in a script or transaction skip the slots without keys of their database.
+    ListingSkipsSlots,
 }
 
 impl Rule {
@@ -131,7 +137,14 @@ impl Rule {
             | Self::DataInKeys
             | Self::LargeValues
             | Self::IndexFilters => 5,
-            Self::Headroom | Self::Points | Self::Epochs | Self::TextsOnce | Self::IdleIndex => 6,
+            Self::Headroom
+            | Self::Points
+            | Self::Epochs
+            | Self::TextsOnce
+            | Self::IdleIndex
+            | Self::TrimBySize
+            | Self::SmallScanPages
+            | Self::ListingSkipsSlots => 6,
         };
         level >= since
     }

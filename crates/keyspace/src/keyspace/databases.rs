@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Slot, SlotSet};
 
 use super::Keyspace;
 use crate::bugs;
+use crate::level::Rule;
 use crate::limits::KEYLESS_UNITS;
+use crate::position::Position;
 use crate::ranges::{Founding, NotOrdered};
+use crate::storage::StoredKey;
 
 impl<D> Keyspace<D> {
     /// How many keys there are in served slots, expired ones not counted.
@@ -22,6 +26,21 @@ impl<D> Keyspace<D> {
     /// The number of live keys of a database in these slots. O(slots + expired keys).
     pub fn len_of(&self, database: u8, slots: &SlotSet) -> u64 {
         self.table().len_of(database, slots, self.expiry_clock())
+    }
+
+    /// The stored keys from a position on: all of one database, and few of the others if that one is small.
+    pub fn candidates(
+        &self,
+        database: u8,
+        from: Position,
+    ) -> Box<dyn Iterator<Item = StoredKey<'_>> + '_> {
+        let table = self.table();
+        // With fewer keys than slots, a walk over all keys is the shorter one.
+        let is_large = table.stored_len() > u64::from(SLOT_COUNT);
+        match is_large && !table.is_only(database) && self.follows(Rule::ListingSkipsSlots) {
+            true => Box::new(table.keys_in_slots_of(database, from)),
+            false => Box::new(table.keys_from(from)),
+        }
     }
 
     /// Removes all keys of served slots in O(slots). Their memory is freed later.

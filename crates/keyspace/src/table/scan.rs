@@ -13,7 +13,7 @@ use super::Table;
 use crate::bugs;
 use crate::hash::Weight;
 use crate::indexing::{KeysAt, find_stored};
-use crate::limits::EXPIRED_PASSED_MAX;
+use crate::limits::{ELEMENT_UNITS, EXPIRED_PASSED_MAX};
 use crate::position::{HASH_BITS, Position};
 use crate::storage::{Entry, Item, KeyWalk, StoredKey};
 
@@ -69,6 +69,22 @@ impl Table {
     /// The stored keys from a position on.
     pub fn keys_from(&self, from: Position) -> impl Iterator<Item = StoredKey<'_>> {
         self.keys.range(from).map(StoredKey)
+    }
+
+    /// As [`Table::keys_from`], but only in the slots that hold a key of a database.
+    pub(crate) fn keys_in_slots_of(
+        &self,
+        database: u8,
+        from: Position,
+    ) -> impl Iterator<Item = StoredKey<'_>> {
+        let slots = self.slots.touched_from(from.slot().get());
+        let held = slots.filter(move |(slot, state)| {
+            self.meter.add(ELEMENT_UNITS * u64::from(state.keys > 0));
+            state.keys > 0 && self.counts.in_slot(database, *slot, state) > 0
+        });
+        let ranges = held.map(|(slot, _)| Position::range_of(slot));
+        (ranges.flat_map(move |(first, last)| self.keys.between(first.max(from), last)))
+            .map(StoredKey)
     }
 
     /// The stored keys from one position to another, both included, whose names have a prefix.

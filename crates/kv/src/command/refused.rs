@@ -327,7 +327,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["hgetall", "hkeys", "hvals", "hscan", "smembers", "sscan"],
         "Up to 512 members and 64 KiB come in the order in which they were added; a set of integers comes \
-         sorted. A larger collection has an order of the cluster's own, and keeps it when it shrinks.",
+         sorted. A larger collection has an order of the cluster's own, and keeps it when it shrinks. \
+         A scan that returns pages does not follow this order.",
     ),
     (
         &[
@@ -442,9 +443,9 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["xadd", "xtrim"],
-        "Trimming is one operation, however many entries it removes. `~` removes whole hundreds of \
-         entries, or all. With `DELREF` or `ACKED`, trimming stops after 200000 pending entries, divided \
-         by the number of groups.",
+        "Trimming is one operation, however many entries it removes. `~` removes whole groups of \
+         100 entries or about 4 KiB, or all. With `DELREF` or `ACKED`, trimming stops after 200000 \
+         pending entries, divided by the number of groups.",
     ),
     (
         &["xcfgset"],

@@ -415,7 +415,30 @@ pub(crate) fn scan(keyspace: &KeyAccess, args: Args<'_>, kind: Kind, replies: &m
     keyspace
         .meter()
         .on_elements(looked_at.min(collection.len()));
-    walk((keyspace, collection), is_listed, cursor, &options, replies);
+    let is_paged = is_listed
+        && !collection.is_small()
+        && keyspace.follows(Rule::SmallScanPages)
+        && !is_compact(collection);
+    if is_paged {
+        // A listed collection is not stored in the order of its hashes, which the cursor needs.
+        let hashed = (collection.row().iter()).map(|one| (one.hash(keyspace.locator()), one));
+        let mut rest: Vec<_> = hashed
+            .filter(|(hash, _)| u64::from(*hash) >= cursor)
+            .collect();
+        rest.sort_by_key(|(hash, _)| *hash);
+        keyspace.meter().on_elements(2 * collection.len());
+        return reply_page(keyspace, kind, rest.into_iter(), &options, replies);
+    }
+    walk(keyspace, collection, is_listed, cursor, options, replies);
+}
+
+/// Whether Redis would keep a listed collection that is not small in an encoding that it scans in one call.
+fn is_compact(collection: CollectionRef<'_>) -> bool {
+    let is_short = |part: &[u8]| part.len() <= PACKED_ELEMENT_BYTES_MAX;
+    collection.row().iter().all(|one| match collection.kind() {
+        Kind::Set => one.name.integer().is_some(),
+        _ => is_short(&one.member()) && is_short(&one.value.bytes()),
+    })
 }
 
 struct Options<'a> {
@@ -454,11 +477,13 @@ impl<'a> Options<'a> {
     }
 }
 
+/// Scans a collection in the order in which it is stored.
 fn walk(
-    (keyspace, collection): (&KeyAccess, CollectionRef<'_>),
+    keyspace: &KeyAccess,
+    collection: CollectionRef<'_>,
     is_listed: bool,
     cursor: u64,
-    options: &Options<'_>,
+    mut options: Options<'_>,
     replies: &mut Replies<'_>,
 ) {
     let is_small = collection.is_small();
@@ -475,23 +500,34 @@ fn walk(
         }
         Err(_) => row.len(),
     };
-    let count = if is_whole {
-        u64::MAX
-    } else {
-        options.count.min(SCAN_COUNT_MAX)
-    };
+    if is_whole {
+        options.count = u64::MAX;
+    }
+    let hashed =
+        row.range(from, row.len())
+            .map(|element| match is_small || is_whole && cursor == 0 {
+                true => (0, element),
+                false => (element.hash(keyspace.locator()), element),
+            });
+    // An earlier call returned the members below the cursor, when the collection was larger.
+    let rest = hashed.filter(|(hash, _)| !is_listed || is_small || u64::from(*hash) >= cursor);
+    reply_page(keyspace, collection.kind(), rest, &options, replies);
+}
+
+/// Replies the next cursor and the matching ones among the first of these elements, which come with their
+/// hashes.
+fn reply_page<'a>(
+    keyspace: &KeyAccess,
+    kind: Kind,
+    elements: impl Iterator<Item = (u32, Element<'a>)>,
+    options: &Options<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let count = options.count.min(SCAN_COUNT_MAX);
     let (mut next, mut last, mut looked_at) = (0, None, 0);
     let mut found = Vec::new();
     let mut steps = glob::STEPS_AT_ONCE;
-    for element in row.range(from, row.len()) {
-        let hash = match is_small || is_whole && cursor == 0 {
-            true => 0,
-            false => element.hash(keyspace.locator()),
-        };
-        if is_listed && u64::from(hash) < cursor && !is_small {
-            // An earlier call returned this member, when the collection was larger.
-            continue;
-        }
+    for (hash, element) in elements {
         if looked_at >= count && last != Some(hash) {
             next = hash;
             break;
@@ -510,11 +546,7 @@ fn walk(
     }
     replies.array(2);
     replies.bulk(next.to_string().as_bytes());
-    let told_as = if options.has_values {
-        collection.kind()
-    } else {
-        Kind::Set
-    };
+    let told_as = if options.has_values { kind } else { Kind::Set };
     tell_found(&found, told_as, replies);
 }
 

@@ -10,7 +10,7 @@ use kvorum_kv::limits::KEY_BYTES_MAX;
 use kvorum_kv::{Keyspace, LEVEL_MAX, Operation, Refusal, apply, find, named, read, resolve};
 use kvorum_resp::{ArgsBuf, Replies};
 
-use crate::support::{keyspace_at, view_and_load};
+use crate::support::{keyspace_at, run, view_and_load};
 
 /// What a client is answered that has chosen this database.
 fn ask(keyspace: &mut Keyspace, database: u8, words: &[&[u8]]) -> String {
@@ -246,4 +246,28 @@ fn each_database_is_counted_drawn_from_and_removed_alone() {
         loaded.check();
         assert_eq!(loaded.state_hash(), keyspace.state_hash());
     }
+}
+
+#[test]
+fn a_script_lists_a_small_database_without_walking_a_large_one() {
+    let mut keyspace = keyspace_at(1);
+    for first in (0..300_000).step_by(1000) {
+        let pairs = (first..first + 1000).map(|number| format!(" key:{number} v"));
+        run(&mut keyspace, &format!("MSET{}", pairs.collect::<String>()));
+    }
+    for key in (0..100).map(|number| format!("small:{number}")) {
+        ask(&mut keyspace, 1, &[b"SET", key.as_bytes(), b"v"]);
+    }
+    let mut count = |database| {
+        let (before, script) = (keyspace.spent(), b"return #redis.call('KEYS', '*')");
+        let reply = ask(&mut keyspace, database, &[b"EVAL", script, b"0"]);
+        (reply, keyspace.spent() - before)
+    };
+    let ((small, small_units), (large, large_units)) = (count(1), count(0));
+    assert_eq!((&*small, &*large), (":100\r\n", ":300000\r\n"));
+    assert!(
+        small_units < 1_000_000,
+        "{small_units} beside {large_units}"
+    );
+    assert_eq!(count(2).0, ":0\r\n");
 }

@@ -1,9 +1,9 @@
-//! How many keys the pages of SCAN have, if its pattern starts with fixed text.
+//! The sizes of the pages of SCAN, SSCAN and HSCAN.
 
 use kvorum_kv::Keyspace;
 use kvorum_resp::answer::Elements;
 
-use crate::support::{keyspace_at, run};
+use crate::support::{keyspace_at, keyspace_of_level, run};
 
 /// The keys `key:000000` to `key:199999`.
 fn numbered() -> Keyspace {
@@ -16,9 +16,20 @@ fn numbered() -> Keyspace {
 }
 
 fn pages(keyspace: &mut Keyspace, pattern: &str) -> Vec<Vec<String>> {
+    scan(keyspace, "SCAN", &format!("MATCH {pattern}"), |_| {})
+}
+
+/// All pages of a scan. `between` runs after each page.
+fn scan(
+    keyspace: &mut Keyspace,
+    command: &str,
+    options: &str,
+    mut between: impl FnMut(&mut Keyspace),
+) -> Vec<Vec<String>> {
     let (mut cursor, mut pages) = ("0".to_owned(), Vec::new());
     loop {
-        let reply = run(keyspace, &format!("SCAN {cursor} MATCH {pattern}"));
+        let reply = run(keyspace, &format!("{command} {cursor} {options}"));
+        between(keyspace);
         let mut page = Elements::new(reply.as_bytes());
         let text = |page: &mut Elements<'_>| String::from_utf8(page.text()?.to_vec()).ok();
         page.array();
@@ -52,4 +63,52 @@ fn frequent_keys_come_in_pages_of_about_count() {
     assert_eq!(pages.concat().len(), 10_000);
     let longest = pages.iter().map(Vec::len).max();
     assert!(longest <= Some(12), "{longest:?} keys");
+}
+
+#[test]
+fn collections_come_in_pages_from_the_size_at_which_they_do_in_redis() {
+    let long = "v".repeat(65);
+    for (level, add, scanning, len, sizes) in [
+        (6, "SADD c word#".to_owned(), "SSCAN c", 200, &[50; 4][..]),
+        (6, "SADD c word#".to_owned(), "SSCAN c", 128, &[128]),
+        (6, "SADD c #".to_owned(), "SSCAN c", 200, &[200]),
+        (6, "HSET c field# v".to_owned(), "HSCAN c", 200, &[400]),
+        (
+            6,
+            format!("HSET c field# {long}"),
+            "HSCAN c",
+            200,
+            &[100; 4],
+        ),
+        (5, "SADD c word#".to_owned(), "SSCAN c", 200, &[200]),
+    ] {
+        let mut keyspace = keyspace_of_level(level, 1);
+        for number in 0..len {
+            run(&mut keyspace, &add.replace('#', &number.to_string()));
+        }
+        let pages = scan(&mut keyspace, scanning, "COUNT 50", |_| {});
+        assert_eq!(Vec::from_iter(pages.iter().map(Vec::len)), sizes, "{add}");
+    }
+}
+
+#[test]
+fn a_scan_misses_no_member_while_its_set_grows_or_shrinks_through_all_encodings() {
+    for (first, second) in [("SADD", "SREM"), ("SREM", "SADD")] {
+        let mut keyspace = keyspace_at(1);
+        let lasting = Vec::from_iter((0..100).map(|number| format!("lasting{number}")));
+        run(&mut keyspace, &format!("SADD s {}", lasting.join(" ")));
+        let others =
+            |range: std::ops::Range<u32>| range.map(|n| format!(" other{n}")).collect::<String>();
+        run(&mut keyspace, &format!("SADD s{}", others(0..800)));
+        run(&mut keyspace, &format!("{first} s{}", others(50..800)));
+        let mut end = 800;
+        let pages = scan(&mut keyspace, "SSCAN s", "COUNT 7", |keyspace| {
+            let start = end.max(50) - 50;
+            run(keyspace, &format!("{second} s x{}", others(start..end)));
+            end = start;
+        });
+        assert!(pages.len() > 10, "{} pages", pages.len());
+        let found = pages.concat();
+        assert!(lasting.iter().all(|member| found.contains(member)));
+    }
 }

@@ -445,3 +445,40 @@ fn a_claim_costs_what_it_takes_and_begins_with_the_longest_idle() {
     assert_eq!(told(&claim_ten(&mut keyspace)), 0);
     view_and_load(&keyspace).check();
 }
+
+#[test]
+fn approximate_trimming_keeps_as_many_entries_as_redis() {
+    for (level, bytes, longest) in [(6, 1000, 23), (6, 5000, 20), (6, 5, 119), (5, 1000, 119)] {
+        let mut keyspace = keyspace_of_level(level, 0);
+        let add = format!("XADD {KEY} MAXLEN ~ 20 * f {}", "v".repeat(bytes));
+        let lengths = (0..150).map(|_| {
+            run(&mut keyspace, &add);
+            let length = run(&mut keyspace, &format!("XLEN {KEY}"));
+            length[1..].trim().parse::<u64>().unwrap()
+        });
+        let lengths = Vec::from_iter(lengths);
+        assert_eq!(
+            lengths.iter().max(),
+            Some(&longest),
+            "{bytes} bytes at {level}"
+        );
+        assert_eq!(lengths[20..].iter().min(), Some(&20));
+    }
+}
+
+#[test]
+fn xtrim_follows_the_size_of_entries_only_from_level_6() {
+    for (level, trimmed) in [(6, ":28\r\n"), (5, ":0\r\n")] {
+        let mut keyspace = keyspace_of_level(level, 0);
+        for id in 1..=50 {
+            run(
+                &mut keyspace,
+                &format!("XADD {KEY} {id} f {}", "v".repeat(1000)),
+            );
+        }
+        assert_eq!(
+            run(&mut keyspace, &format!("XTRIM {KEY} MINID ~ 31")),
+            trimmed
+        );
+    }
+}

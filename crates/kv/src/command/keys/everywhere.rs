@@ -89,7 +89,7 @@ impl Listing<'_> {
     ) -> Box<dyn Iterator<Item = (u64, StoredKey<'k>)> + 'k> {
         let Self { database, from, .. } = self;
         if !keyspace.ranges().is_ordered(database) {
-            let stored = keyspace.table().keys_from(Position::of_cursor(from));
+            let stored = keyspace.candidates(database, Position::of_cursor(from));
             return Box::new(stored.map(|stored| (stored.position().cursor(), stored)));
         }
         let (table, ranges) = (keyspace.table(), keyspace.ranges().in_order());

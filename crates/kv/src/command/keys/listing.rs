@@ -208,7 +208,7 @@ pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Re
         .units_left()
         .map_or(SCRIPT_UNITS_MAX, |left| left + 1);
     let mut left = units;
-    for stored in keyspace.table().keys_from(Position::first_of(Slot(0))) {
+    for stored in keyspace.candidates(matching.database, Position::first_of(Slot(0))) {
         if left == 0 || matching.refusal.is_some() {
             break;
         }

@@ -1,7 +1,7 @@
 //! Parses the arguments of XADD and XTRIM: the new id, its producer, and the entries to trim.
 
-use kvorum_keyspace::Rule;
 use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
+use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{Args, Words};
 
 use super::deleting::References;
@@ -23,10 +23,13 @@ const TWO_SENDERS: Refusal = fixed("ERR syntax error, IDMP/IDMPAUTO specified mu
 const SENDER_WITH_ID: Refusal =
     fixed("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
 
-/// The granularity of approximate trimming: the entries in one node of Redis.
-const TOGETHER: u64 = 100;
+/// Approximate trimming removes whole groups of entries, as Redis removes whole nodes. A group has at most
+/// this many entries.
+const GROUP_ENTRIES: u64 = 100;
+/// The most bytes of a group's entries: Redis's `stream-node-max-bytes`, less the header of a node.
+const GROUP_BYTES: u64 = 4096 - 20;
 /// The default LIMIT of approximate trimming.
-const LIMIT: u64 = 100 * TOGETHER;
+const LIMIT: u64 = 100 * GROUP_ENTRIES;
 
 /// The id that XADD requests for its entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +61,8 @@ pub(super) struct Options<'a> {
     kept: Option<Kept>,
     references: Option<References>,
     is_approximate: bool,
+    /// Whether [`GROUP_BYTES`] applies.
+    trims_by_size: bool,
     /// The most entries that approximate trimming removes; zero for no limit.
     limit: u64,
     /// The number of parsed arguments, including the id.
@@ -100,6 +105,7 @@ impl<'a> Options<'a> {
             kept: None,
             references: None,
             is_approximate: false,
+            trims_by_size: false,
             limit: LIMIT,
             len: 0,
         };
@@ -153,6 +159,14 @@ impl<'a> Options<'a> {
         }
     }
 
+    /// The options of a logged command, as they apply at the level of the keyspace.
+    pub(super) fn logged(keyspace: &KeyAccess, args: Args<'a>, is_adding: bool) -> Self {
+        Self {
+            trims_by_size: keyspace.follows(Rule::TrimBySize),
+            ..Self::parse(args, is_adding, |_| true).expect("checked before it was logged")
+        }
+    }
+
     /// Trims the stream, and returns the number of removed entries.
     pub(super) fn trim(&self, stream: &mut StreamEdit<'_, '_>) -> u64 {
         let surplus = self.surplus(stream.view());
@@ -187,12 +201,26 @@ impl<'a> Options<'a> {
             0 => surplus,
             limit => surplus.min(limit),
         };
-        if most == len || self.minded_references().is_some() {
-            most
-        } else {
-            most - most % TOGETHER
+        if most == 0 || most == len || self.minded_references().is_some() {
+            return most;
         }
+        let group = match self.trims_by_size {
+            true => group_len(stream, 0).min(group_len(stream, most - 1)),
+            false => GROUP_ENTRIES,
+        };
+        most - most % group
     }
+}
+
+/// The number of entries in a group, if all were as large as the entry at `index`.
+fn group_len(stream: StreamRef<'_>, index: u64) -> u64 {
+    let entry = stream.entry(index).expect("a surplus entry");
+    // Redis stores the field names once in a node. The id and the lengths take a few bytes.
+    let values = entry.fields().take(GROUP_BYTES as usize);
+    let bytes: u64 = values
+        .map(|(_, value)| value.bytes().len() as u64 + 2)
+        .sum();
+    (GROUP_BYTES / (bytes + 8)).clamp(1, GROUP_ENTRIES)
 }
 
 fn not_negative(text: &[u8], refusal: Refusal) -> Result<u64, Refusal> {

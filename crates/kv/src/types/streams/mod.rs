@@ -223,8 +223,7 @@ fn resolve_xadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
-    let options =
-        Options::parse(args.skip(1), true, |_| true).expect("checked before it was logged");
+    let options = Options::logged(keyspace, args.skip(1), true);
     let wanted = options.id.expect("checked before it was logged");
     let (at, len) = settle(keyspace, args.get(0))?;
     if len == 0 && options.needs_stream {
@@ -300,8 +299,7 @@ fn resolve_xtrim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 fn apply_xtrim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
-    let options =
-        Options::parse(args.skip(1), false, |_| true).expect("checked before it was logged");
+    let options = Options::logged(keyspace, args.skip(1), false);
     let (at, len) = settle(keyspace, args.get(0))?;
     let surplus = options.surplus(stream_of(keyspace, args.get(0)));
     let trimmed = match len > 0 && surplus > 0 {
