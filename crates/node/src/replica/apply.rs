@@ -1,7 +1,7 @@
-//! Hands committed entries to the shard, and their results to the other parts of the replica.
+//! Applies committed entries to the shard, and passes the results to the other parts of the replica.
 //!
 //! The replica that proposed the commands answers their clients. The others compute the same replies, and
-//! keep those with an id as receipts.
+//! cache those of writes with an id as *receipts*, to answer for the primary after a failover.
 
 use std::sync::Arc;
 
@@ -23,14 +23,14 @@ use crate::replica::executor::queue::Extent;
 use crate::shared::Shared;
 
 impl Replica {
-    /// Whether committed entries or confirmed reads are ready to run.
+    /// Returns whether committed entries or confirmed reads are ready to run.
     pub(crate) fn has_to_apply(&self) -> bool {
         let is_behind = (self.summary()).is_some_and(|state| state.applied() < self.raft.commit());
         is_behind && self.executor.may_apply()
             || self.requests.reads.has_confirmed() && !self.executor.is_away()
     }
 
-    /// Applies committed entries within the turn's budget. Returns whether the applied index advanced.
+    /// Applies committed entries, up to this turn's work budget. Returns whether the applied index advanced.
     pub(crate) fn apply_committed(
         &mut self,
         clients: &mut Clients,
@@ -73,7 +73,7 @@ impl Replica {
         true
     }
 
-    /// Applies an entry as far as the turn's budget allows. Returns whether all of it is applied.
+    /// Applies an entry until the turn's work budget runs out. Returns whether the entry is fully applied.
     pub(crate) fn apply(
         &mut self,
         entry: &Entry,
@@ -158,7 +158,7 @@ impl Replica {
         (shard, host)
     }
 
-    /// The planted bug that applies the first entry after the snapshot twice.
+    /// Injects a bug for the simulator's checkers: applies the first entry after the snapshot twice.
     pub(crate) fn apply_next_early(&mut self, env: &Env, shared: &mut Shared) {
         if let Some(entry) = self.raft.entry(self.raft.applied().next()).cloned()
             && let Content::Commands(mut commands) = entry::content(&entry)
@@ -170,7 +170,7 @@ impl Replica {
         }
     }
 
-    /// Hands the shard to another thread, if there is a job.
+    /// Hands the shard to a worker thread if a job is queued, such as a slow command or a large batch.
     pub(crate) fn maybe_begin_long_step(&mut self, env: &Env, shared: &mut Shared) {
         let needs_keys = (self.summary())
             .is_some_and(|state| needs_keys(state.ordered(), env, &shared.eviction));
@@ -195,7 +195,7 @@ impl Replica {
         }
     }
 
-    /// Takes the shard back from a step. Returns leftovers that may take long to free.
+    /// Takes the shard back from a worker thread. Returns garbage that is too slow to free on the event loop.
     pub(crate) fn end_long_step(
         &mut self,
         step: Box<ShardStep>,
@@ -263,7 +263,7 @@ impl Replica {
         }
     }
 
-    /// Drops the state after the primary has reported that it differs from the majority's.
+    /// Drops this replica's state after the primary has reported that its hash differs from the majority's.
     pub(crate) fn diverged(&mut self, index: Index, hash: u64, shared: &mut Shared) {
         // If the state was replaced since the checkpoint, no hash is recorded for that index.
         let noted = self.checkpoints.hash_of(index, self.replica);

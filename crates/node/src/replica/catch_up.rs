@@ -1,7 +1,7 @@
-//! A replica always catches up.
+//! Catch-up: how a lagging follower gets the entries or the snapshot that it lacks.
 //!
-//! Catching up costs in proportion to what was missed, and at most about one copy of the shard plus the
-//! writes meanwhile. It ends at any rate of writes, if the receiver is as fast as the other nodes.
+//! The cost is proportional to the missed entries, and at most about one copy of the shard plus concurrent
+//! writes. Catch-up finishes at any write rate, if the follower is as fast as the other nodes.
 //!
 //! 1. A follower that is a little behind gets entries from its leader's memory.
 //! 2. One that is further behind gets them from the leader's disk (`log/read.rs`). Every replica keeps its
@@ -9,9 +9,9 @@
 //! 3. If those entries are gone, or have more bytes than the shard, the follower gets a snapshot
 //!    (`snapshots/receiver.rs`). The leader keeps the entries after it, and continues with step 2.
 //!
-//! The leader follows each catch-up (`leader/catch_up.rs`), and slows the writers for a follower that does
-//! not gain on them (`leader/throttle.rs`). A follower slows its leader's stream to the pace at which it
-//! applies and writes (`consensus/intake.rs`).
+//! The leader tracks each catch-up (`leader/catch_up.rs`), and throttles writers if a follower does not gain
+//! on them (`leader/throttle.rs`). A follower applies backpressure, which slows the leader's stream to the
+//! pace at which it applies and writes (`consensus/intake.rs`).
 
 use std::sync::Arc;
 
@@ -43,7 +43,8 @@ impl Replica {
         env: &Env,
         shared: &mut Shared,
     ) {
-        // A new leader has few entries in memory. A snapshot would also cost the follower its receipts.
+        // Prefer entries to a snapshot up to the size of the log cache, even for a small shard: a new leader
+        // has few entries in memory, and a snapshot would wipe the follower's cached replies.
         let state_bytes = self.executor.logical_bytes().max(env.log_cache_bytes());
         let planted = env.config.planted;
         if planted.has(bugs::RECEIVER_OUTRUN) {
@@ -91,8 +92,8 @@ impl Replica {
             None if self.executor.is_loading() || self.snapshots.is_receiving() => {
                 (env.config.log_cache_bytes * LOADING_CACHE_FACTOR).min(env.buffer_bytes)
             }
-            // A new leader sends no state before it has committed an entry, and may need this replica for
-            // that.
+            // No limit: a new leader sends no snapshot before it has committed an entry, and may need this
+            // replica's acknowledgement for that.
             None => u64::MAX,
         };
         Pressure {
@@ -160,8 +161,8 @@ impl Replica {
         shared.out.note(Level::Info, Some(self.id), text);
     }
 
-    /// Whether the next batch waits, so that a follower gains on the writers. No batch waits so long that its
-    /// clients could reach their deadlines.
+    /// Returns whether the next write batch is delayed so that a lagging follower can catch up. A batch is
+    /// delayed for at most a fifth of the request timeout.
     pub(crate) fn is_throttled(&self, env: &Env) -> bool {
         let is_fresh = |since| env.now_tick < since + env.config.deadline_ticks / 5;
         self.throttle.holds() && self.requests.batches.open_since().is_some_and(is_fresh)

@@ -1,4 +1,4 @@
-//! The commands of one entry, one after the other: where each runs, and who gets its reply.
+//! Runs the commands of one log entry in order, on the event loop or a worker thread, and routes the replies.
 
 use std::collections::VecDeque;
 
@@ -34,20 +34,20 @@ use crate::replica::executor::queue::{Extent, Queue};
 use crate::shared::Schedule;
 use crate::turn::Outbox;
 
-/// Where the results of an entry's commands go.
+/// The context for applying one entry: the destinations of its replies, events and statistics.
 pub(super) struct Applying<'a> {
     pub(super) group: GroupId,
     pub(super) at: LockedAt,
     pub(super) is_primary: bool,
-    /// This replica still leads the term in which it proposed the entry.
+    /// True if this replica still leads the term in which it proposed the entry.
     pub(super) leads_its_term: bool,
     pub(super) driver: &'a mut MoveDriver,
-    /// The entry came from the primary, not from the local disk.
+    /// True if the entry came from the primary, not from the local disk.
     pub(super) is_replicated: bool,
     pub(super) queue: &'a mut Queue,
-    /// The reply target of each command. Empty if the clients were already answered at their deadline.
+    /// The client to answer for each command. Empty if the clients have already received a timeout error.
     pub(super) waiting: &'a [ReplyTo],
-    /// Number of commands completed.
+    /// The number of commands completed so far.
     pub(super) count: usize,
     pub(super) receipts: &'a mut Receipts,
     pub(super) epoch_replies: &'a mut VecDeque<Result<Draft, Rejection>>,
@@ -102,7 +102,7 @@ impl Host for Applying<'_> {
             return;
         }
         self.out.counters.move_steps += 1;
-        // Requests that wait for the end of a move are tried again.
+        // Retry the requests that were delayed by a slot move.
         self.out.groups_changed |= !matches!(step, MoveEntry::Stage(_));
         match *step {
             MoveEntry::Stage(_) => self.schedule.staged_tick = Some(self.env.now_tick),
@@ -149,7 +149,7 @@ impl Applying<'_> {
         (self.queue.costs).note(commands.place() - place, count, units);
     }
 
-    /// Passes events and messages on to the clients that listen or wait.
+    /// Forwards keyspace events and published messages to subscribed or blocked clients.
     fn tell_clients(&mut self, keyspace: &mut Keyspace) {
         let effects = keyspace.effects_mut();
         self.clients.front.tell_of_keys(effects.take_events());
@@ -160,7 +160,7 @@ impl Applying<'_> {
         }
     }
 
-    /// The client that awaits the next command's reply, if any.
+    /// Returns the client that awaits the next command's reply, if any.
     #[inline]
     fn next_client(&self) -> Option<ReplyTo> {
         self.waiting
@@ -225,7 +225,7 @@ impl Applying<'_> {
         keyspace.meter().certain() - before
     }
 
-    /// Counts a command as load of its keys.
+    /// Adds a write's work to the load statistics of its slots, which the balancer uses.
     #[inline(always)]
     fn count_work(
         &mut self,
@@ -304,14 +304,15 @@ impl Applying<'_> {
         }
     }
 
-    /// Keeps the receipts of an epoch, and its replies for the commands that follow it.
+    /// Stores the receipts of an epoch (pipelined writes of many front ends, run as one step), and queues its
+    /// replies for the `Reply` commands that follow in the same entry.
     fn end_epoch(&mut self, keyspace: &Keyspace, logged: &[u8], replies: Option<EpochReplies>) {
         self.epoch_replies.clear();
         let LoanStep::Epoch(epoch) = step_of(logged) else {
             return;
         };
         let Some(replies) = replies else {
-            // Unless a key has just left, the members needed too much work or memory, and would again.
+            // Unless a key has just moved, the commands exceeded a work or memory limit. So would a retry.
             if (keys_of_trial(epoch.own).iter()).all(|name| keyspace.serves(name)) {
                 (self.epoch_replies).resize(epoch.bursts.len(), Err(Rejection::TOO_LARGE));
             }
@@ -333,7 +334,7 @@ impl Applying<'_> {
         self.meter.count_trial((self.group, keyspace), epoch.own);
     }
 
-    /// Sends a command's changed keys to the feed, if a front end follows it.
+    /// Sends the names of a command's changed keys to the front ends that follow them for client tracking.
     #[inline]
     fn feed(&mut self, changes: Option<Changes>, logged: &Logged<'_>, to: Option<ReplyTo>) {
         if let Some(changes) = changes {
@@ -423,9 +424,9 @@ impl Applying<'_> {
     }
 }
 
-/// The rejection for a slot that this group does not serve. Clients handle little besides redirects, so while
-/// the slot's owner is unknown they are redirected to this node, which holds them until it is known. A
-/// sub-request waits at its own front end.
+/// Builds the refusal for a slot that this group does not serve. Cluster clients handle little besides
+/// redirects, so while the owner is unknown they are redirected to this node, which delays them until it is
+/// known. A front end's sub-request gets a retryable error, and waits at that front end.
 fn rejection_of(refusal: &NotServed, to: ReplyTo, config: &Config, peers: &Peers) -> Rejection {
     let primary = match refusal.whose {
         Some(Whereabouts::At(group)) => peers.primary_of(group),

@@ -1,17 +1,17 @@
 //! A replica whose state is still loading from the local disk ([`crate::replay`]).
 //!
-//! It votes and acknowledges entries, and serves nothing. If no primary appears it also stands for election,
-//! only to pass its log on:
+//! Such a replica votes and acknowledges entries, but serves no requests. If no primary appears it also
+//! stands for election, only to replicate its log to the others:
 //!
 //! 1. All nodes stop. B and C have an entry that A, the preferred replica, lacks.
 //! 2. All start. Only A has its state, and neither B nor C votes for it.
 //! 3. B is elected, sends A the entry, and hands over. Otherwise clients would wait until B has loaded.
 //!
-//! A replica that has *unloaded* its state, to make room for a snapshot from the primary, behaves in the same
-//! way. The shell loads that state only if the transfer is aborted.
+//! A replica that has *unloaded* its state, to free memory for a snapshot from the primary, behaves in the
+//! same way. The shell reloads the old state only if the transfer is aborted.
 //!
-//! Its files stay until the new snapshot is whole: the replica may have the longest log when the transfer
-//! breaks off.
+//! The old snapshot files stay until the new one is complete: the replica may have the longest log when the
+//! transfer breaks off.
 
 use kvorum_base::Index;
 use kvorum_shard::Shard;
@@ -27,11 +27,11 @@ use crate::reload::Reload;
 use crate::replica::executor::{LoadPhase, Loading};
 use crate::shared::Shared;
 
-/// The reason for rejecting a readable snapshot file that does not match the log.
+/// The reason for refusing a readable snapshot file that does not match the log.
 pub(crate) const WRONG_INDEX: &str = "its index differs from the index in the log";
 
 impl Replica {
-    /// Replaces the state, and the receipts that belong to it. Returns the old ones, to be freed elsewhere.
+    /// Replaces the shard and resets the cached replies (receipts). Returns the old ones, to be freed later.
     pub(crate) fn replace_state(&mut self, shard: Option<Box<Shard>>) -> Discarded {
         let position = (shard.as_ref()).map(|shard| (shard.header().term, shard.applied()));
         let receipts = Receipts::after(position.unwrap_or_default());
@@ -39,8 +39,7 @@ impl Replica {
         Discarded::new((self.executor.replace(shard), receipts))
     }
 
-    /// Drops the state, and keeps log and votes. The replica neither applies nor leads until it has a
-    /// snapshot.
+    /// Drops the shard, but keeps log and votes. The replica neither applies nor leads until a new snapshot.
     ///
     /// The snapshot files are deleted too. A restart then finds that the log names an unreadable snapshot,
     /// and treats the state as lost. A file still being written is deleted when the write ends.
@@ -72,7 +71,7 @@ impl Replica {
         true
     }
 
-    /// Makes room for the primary's snapshot, as soon as that is possible.
+    /// Drops the old state from memory, if possible, so that the primary's incoming snapshot fits.
     pub(crate) fn maybe_unload(&mut self, shared: &mut Shared) {
         if !self.unload(shared) {
             return;
@@ -82,7 +81,7 @@ impl Replica {
         shared.out.note(Level::Info, Some(self.id), text);
     }
 
-    /// Asks the shell to reload an unloaded state.
+    /// Starts a reload of the state from the local disk, if it was unloaded from memory.
     pub(crate) fn maybe_reload(&mut self, env: &Env, shared: &mut Shared) {
         let Some(mut loading) =
             (self.executor.loading()).filter(|loading| loading.phase == LoadPhase::Unloaded)
@@ -131,13 +130,13 @@ impl Replica {
         let text = format!("loaded its state at {}", self.raft.applied());
         shared.out.note(Level::Info, Some(self.id), text);
         if self.leading() {
-            // This leader has proposed nothing in its term, so it begins as if it was just elected.
+            // This leader has proposed nothing in its term, so it starts as if it had just been elected.
             self.role_changed(self.raft.term(), Some(self.replica), true, env, shared);
         }
     }
 
-    /// Installs a state read from the local disk, at start-up or later. On failure it tells the operator the
-    /// reason and the consequence, and returns `false`.
+    /// Installs a state read from the local disk, at start-up or later. On failure, logs the reason and the
+    /// remedy for the operator, and returns `false`.
     pub(crate) fn adopt(
         &mut self,
         file: Option<SnapshotRef>,
@@ -150,7 +149,7 @@ impl Replica {
         let reason = match result {
             Ok(loaded) if is_of(&loaded, index, term) => {
                 let read = (loaded.bytes, loaded.base);
-                // The manifest has this level already: it was raised before the log named the file.
+                // Ignore the effect: the manifest got this feature level before the log referred to the file.
                 self.raft.raise_level(loaded.keyspace.level());
                 let shard = Shard::new(loaded.header, loaded.keyspace, env.config.planted);
                 self.replace_state(Some(shard));

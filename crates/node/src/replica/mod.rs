@@ -1,5 +1,5 @@
-//! One group on one node. Its parts own the state, and each names in its signatures the other parts that it
-//! uses.
+//! A replica: one Raft group's member on one node. Its state is split into the parts below, and a part's
+//! methods take the other parts that they use as arguments.
 //!
 //! | part | owns |
 //! |---|---|
@@ -9,8 +9,8 @@
 //! | [`snapshots`] | files, transfers, timing, checkpoints |
 //! | [`leader`] | the drivers of loans, moves, ranges, eviction, members and catch-up |
 //!
-//! The files beside this one call the parts in order. A replica decides at the end of a turn: events only
-//! change consensus or gather requests.
+//! The other files of this directory call the parts in order. Events only step Raft or queue requests; the
+//! replica proposes, applies and replies at the end of a turn (one iteration of the event loop).
 
 mod apply;
 mod catch_up;
@@ -57,7 +57,7 @@ use requests::reads::By;
 use snapshots::Snapshots;
 use snapshots::checkpoints::Checkpoints;
 
-/// Invariant: between two turns the state's applied index is the one that Raft was told.
+/// Invariant: between two turns of the event loop, the shard and Raft have the same applied index.
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) id: GroupId,
@@ -76,9 +76,9 @@ pub(crate) struct Replica {
     pub(crate) ranges: RangeDriver,
     pub(crate) evictor: Evictor,
     pub(crate) members: MemberDriver,
-    /// Whether there was room when the held requests were last tried. If so, all of them are admitted.
+    /// True if the group was not overloaded when delayed requests were last retried. It then admits them all.
     pub(crate) admits_held: bool,
-    /// Reused between turns.
+    /// A scratch buffer, reused between turns.
     raft_effects: Vec<raft::Effect>,
 }
 
@@ -123,7 +123,7 @@ impl Replica {
         self.executor.summary()
     }
 
-    /// The keyspace, if keys can be looked up in it.
+    /// Returns the keyspace, or `None` if it is not loaded or another thread has exclusive use of its keys.
     pub(crate) fn keys(&self) -> Option<&Keyspace> {
         self.summary()?.keys()
     }
@@ -132,7 +132,7 @@ impl Replica {
         self.summary().is_some_and(|state| state.keys().is_none())
     }
 
-    /// The slots that the group serves, as far as this replica knows.
+    /// Returns the slots that the group serves, as far as this replica knows.
     pub(crate) fn served(&self) -> &Arc<SlotSet> {
         self.summary().map_or(&self.slots, Summary::served)
     }
@@ -141,7 +141,7 @@ impl Replica {
         (self.summary()).map_or(0, |state| self.evictor.evictable_bytes(state, eviction))
     }
 
-    /// Whether this replica should not lead yet, since its searches would have to scan.
+    /// Returns whether this replica should not lead yet: its search indexes are still being built.
     pub(crate) fn awaits_indexes(&self, env: &Env) -> bool {
         let awaits = env.now_tick * env.config.tick_ms < INDEX_WAIT_MS_MAX && self.lacks_indexes();
         awaits && !env.config.planted.has(bugs::LEADS_WITHOUT_INDEXES)
@@ -152,7 +152,7 @@ impl Replica {
             .is_some_and(|state| state.catalog().has_indexes() && !state.index_load().is_built)
     }
 
-    /// Whether a client waits for anything here.
+    /// Returns whether any client waits for a write, a read or borrowed keys at this replica.
     pub(crate) fn is_busy(&self) -> bool {
         self.requests.batches.somebody_waits()
             || !self.requests.reads.is_idle()
@@ -207,7 +207,7 @@ impl Replica {
         }
     }
 
-    /// The work of a tick that needs the keyspace. If the keyspace is away, this runs when it returns.
+    /// Does the periodic work that needs the keyspace. If another thread has it, this runs on its return.
     fn tick_state(&mut self, env: &Env, shared: &mut Shared) {
         if self.executor.begin_tick() {
             self.requests.receipts.forget_idle(
@@ -224,7 +224,7 @@ impl Replica {
         }
     }
 
-    /// Proposes, persists and sends as far as possible without new events. Applies nothing.
+    /// Proposes entries, and emits Raft's log writes and messages, until Raft is idle. Applies nothing.
     pub(crate) fn drive_raft(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
         self.requests.commit_told(&mut self.raft);
         loop {
@@ -281,7 +281,7 @@ impl Replica {
         self.run_reads(clients, env, shared);
         self.count_uses(true, env, shared);
         self.recall_awaited(&clients.front, env, shared);
-        // A deferred return may wake a blocked client.
+        // A deferred return of lent keys may wake a blocked client, so propose it now.
         let hurries = clients.front.has_waiters() && self.requests.batches.hurry();
         if self.mover(env, shared).drive_moves() | self.loans.end_reads() | hurries {
             self.drive_raft(effects, env, shared);
@@ -295,7 +295,7 @@ impl Replica {
             .count_uses(counts_reads, raft, executor, env, peers, eviction);
     }
 
-    /// Carries out Raft's pending effects. Returns whether there were any.
+    /// Executes Raft's pending effects. Returns whether there were any.
     fn drain_raft(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) -> bool {
         let mut raft_effects = std::mem::take(&mut self.raft_effects);
         self.raft.effects(&mut raft_effects);
@@ -343,7 +343,7 @@ impl Replica {
             } => {
                 self.role_changed(term, leader, leading, env, shared);
             }
-            // Requests that waited for the new primary can go on here.
+            // Requests that were delayed for the leadership transfer can be retried here.
             raft::Effect::TransferFailed { .. } => shared.out.groups_changed = true,
             raft::Effect::EntriesWanted {
                 to,
@@ -373,7 +373,7 @@ impl Replica {
         }
     }
 
-    /// Hands a record to the log. Returns the effect that must precede it, if it raises the level.
+    /// Queues a record for the log. If it raises the feature level, returns the manifest write to do first.
     fn persist(
         &mut self,
         seq: raft::PersistSeq,
@@ -415,7 +415,7 @@ impl Replica {
         self.moves.reset(&mut self.executor);
         self.loans
             .follow_role(&self.raft, &self.executor, env, &mut shared.out);
-        // Pending reads were waiting on a leader that is deposed, or that this replica no longer follows.
+        // Unconfirmed reads depended on the previous leader, so they go back to admission.
         self.requests.void_reads(&mut shared.out);
         self.members = MemberDriver::default();
         (self.catch_ups, self.throttle) = Default::default();
@@ -426,8 +426,8 @@ impl Replica {
         }
     }
 
-    /// Handles a member's request to the primary. A replica that does not lead sends no reply: the member
-    /// learns of the new primary and asks there.
+    /// Handles a follower's request for a read index or for the leadership. A replica that is not the primary
+    /// sends no reply: the follower will learn of the new primary and retry there.
     pub(crate) fn asked_by_follower(
         &mut self,
         from: NodeId,
@@ -453,7 +453,7 @@ impl Replica {
             },
             Wish::Home => self.asked_home(ask.replica, env),
             Wish::Leadership => {
-                // A refusal changes nothing; whether it worked shows in the status.
+                // A refused transfer is harmless. The operator sees the result in the status.
                 let _ = self.raft.transfer(Some(ask.replica));
             }
         }
@@ -465,12 +465,12 @@ impl Replica {
         let is_free =
             self.moves.is_idle() && !self.snapshots.is_sending() && !self.raft.transferring();
         if is_free && self.raft.can_take_over(replica, env) {
-            // A refusal changes nothing; the preferred replica asks again.
+            // A refused transfer is harmless: the preferred replica repeats its request.
             let _ = self.raft.transfer(Some(replica));
         }
     }
 
-    /// Ends all writes that wait here, since the replica or the process ends.
+    /// Fails all waiting writes: proposed ones with an unknown outcome, the others as certainly not done.
     pub(crate) fn give_up_writes(&mut self, or_else: OrElse, env: &Env, shared: &mut Shared) {
         self.loans
             .refuse_waiting(&self.raft, or_else, env, &mut shared.out);

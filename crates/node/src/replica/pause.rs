@@ -1,7 +1,7 @@
-//! A replica that must not run a command, because that has killed its node or is about to be skipped.
+//! Pauses a replica before a command that has crashed its node, or that an operator is about to skip.
 //!
-//! A *paused* replica begins no entry at that place, and [unloads](super::loading) its state. It still votes
-//! and passes its log on, so each replica meets the command. The pause ends in one of three ways:
+//! A *paused* replica does not apply that command's entry, and [unloads](super::loading) its state. It still
+//! votes and replicates its log, so each replica reaches the command. The pause ends in one of three ways:
 //!
 //! - A primary has applied the entry, and sends its state.
 //! - The operator lets the replica try again.
@@ -17,7 +17,7 @@ use crate::log::Log;
 use crate::shared::Shared;
 
 impl Replica {
-    /// Pauses before a place, unless the replica has reached it.
+    /// Pauses apply before the command at log position `place`, unless the replica has already reached it.
     pub(crate) fn pause_before(&mut self, place: Place, env: &Env, shared: &mut Shared) {
         if !self.has_reached(place, &shared.log) {
             self.executor.pauses.insert(place);
@@ -28,7 +28,7 @@ impl Replica {
     pub(super) fn tick_pause(&mut self, env: &Env, shared: &mut Shared) {
         let paused_at = self.executor.paused_at();
         if paused_at.is_some() && self.executor.has_state() {
-            // A skip would shift the replies to the entry's other commands.
+            // Fail the waiting writes: skipping a command would match later replies to the wrong clients.
             self.give_up_writes(OrElse::ComeBack, env, shared);
             self.executor.unborrowed_at = self.unborrowed_at();
             if self.unload(shared) {
@@ -39,13 +39,13 @@ impl Replica {
             .want_state_from(paused_at.filter(|_| !self.executor.has_state()));
     }
 
-    /// Whether this replica has begun the entry of a place, or had applied it in an earlier life.
+    /// Returns whether this replica has begun to apply the entry at `place`, even before a restart.
     pub(crate) fn has_reached(&self, place: Place, log: &Log) -> bool {
         let is_within = self.executor.has_state() && self.executor.whole().is_none();
         (self.raft.applied() + u64::from(is_within)).max(log.hinted_commit(self.id)) >= place.index
     }
 
-    /// Whether the log has a step of a loan or a move from a place on.
+    /// Returns whether the log from `place` on affects other shards, by lending keys or moving slots.
     pub(crate) fn deals_with_others_from(&self, place: Place) -> bool {
         let entries_from = |first: Index| {
             (first.get()..=self.raft.last_index().get()).map(|index| self.raft.entry(Index(index)))
@@ -59,7 +59,7 @@ impl Replica {
         })
     }
 
-    /// The last index at which the shard is known to have had no keys of other shards.
+    /// Returns the last applied index at which the shard is known to have held no keys borrowed from others.
     fn unborrowed_at(&self) -> Option<Index> {
         let state = self.executor.whole().and(self.summary());
         let state = state.filter(|state| state.outline().loans().borrowed().is_empty());

@@ -1,9 +1,8 @@
-//! A primary's proposals: batches of writes, and advances of the clock.
+//! A primary's proposals: batches of writes, and empty entries that advance the logged clock.
 //!
 //! A batch with a large value goes into the log in parts ([`crate::format::entry`]), a few at a time. As one
-//! entry it would fit no segment of the log, and would keep the entries of all other shards off a slow link
-//! or disk for seconds. Until its last part is proposed, the batch has not happened, and later ones wait
-//! behind it.
+//! entry it would fit no log segment, and would block the entries of all other shards on a slow link or disk
+//! for seconds. The batch takes effect only with its last part, and later batches wait behind it.
 
 use kvorum_base::Index;
 use kvorum_base::texts::SentTexts;
@@ -108,7 +107,7 @@ impl Replica {
         self.raft.propose_entry(seal, &self.executor, env)
     }
 
-    /// Proposes a batch without the texts of scripts that this term's earlier entries have.
+    /// Proposes a batch, and replaces the text of each script already logged in this term by a reference.
     fn propose_commands(
         &mut self,
         builder: EntryBuilder,
@@ -135,7 +134,7 @@ impl Replica {
         Ok(index)
     }
 
-    /// Proposes the next parts of a long batch. Returns the index of the last one, once that is proposed.
+    /// Proposes the next parts of an oversized batch. Returns the last part's index once that is proposed.
     fn propose_parts(
         &mut self,
         batch: &mut OpenBatch,
@@ -163,20 +162,20 @@ impl Replica {
         Ok(None)
     }
 
-    /// The limit on the keyspace's logical bytes for the next entry, chosen so that every node with a replica
-    /// can hold the data. `None` means no limit.
+    /// Returns the limit on the keyspace's logical size that the next entry carries, chosen so that every
+    /// node with a replica can hold the data. `None` means no limit.
     ///
     /// A node's replicas share its free memory, and clients could claim all of it in each replica before any
     /// usage is reported. So each replica gets a share, and the next entry a share of the remainder.
     /// Admission refuses writes when no memory is left (`store/backend/room.rs`). While expired data is being
-    /// removed it holds them instead, and writes already admitted get room.
+    /// removed it delays them instead, and admitted writes may exceed the limit.
     fn ceiling(&self, entry_bytes: u64, env: &Env, shared: &Shared) -> Option<u64> {
         let held = self.executor.summary()?.logical_bytes();
         if env.must_not_grow(&self.raft, &shared.peers) {
-            // Admission cannot tell whether a script adds data.
+            // Forbid growth at apply, since admission cannot know whether a script adds data.
             return Some(held);
         }
-        // The most logical bytes that plain writes add, up to and including this entry.
+        // An upper bound on the growth from plain writes that are admitted, including this entry.
         let admitted = || WRITE_GROWTH_MAX * (self.coming_bytes() + entry_bytes);
         if let Some(room) = self.evictor.room() {
             return Some(held + room.growth_max() + admitted());
@@ -197,9 +196,8 @@ impl Replica {
         (unapplied + self.loans.requests.bytes() + self.raft.unapplied_bytes()) as u64
     }
 
-    /// Proposes an empty entry when keys are due to expire. Only the logged clock expires keys, and on an
-    /// idle shard no other entry advances it. Such an entry also frees the parts of a batch that was given
-    /// up.
+    /// Proposes an empty entry when keys are due to expire. Keys expire only by the clock in the log, and on
+    /// an idle shard no other entry advances it. Such an entry also frees the parts of an abandoned batch.
     pub(crate) fn propose_clock(&mut self, env: &Env, shared: &Shared) {
         let is_quiet =
             self.requests.batches.is_idle() && self.raft.commit() == self.raft.last_index();
@@ -230,7 +228,7 @@ impl Replica {
         }
     }
 
-    /// `None` unless this replica may act on loans, and has its shard.
+    /// Returns the context for work on loans, or `None` unless this replica leads and its shard is in memory.
     fn loan_primary<'a>(&'a mut self, env: &'a Env, shared: &'a mut Shared) -> Option<Primary<'a>> {
         let may_act = self.may_drive() && self.loans.term() == self.raft.term();
         let (shard, queue) = self.executor.here().filter(|_| may_act)?;
@@ -255,7 +253,7 @@ impl Replica {
         })
     }
 
-    /// Adds the loan steps that are ready to the open batch.
+    /// Advances cross-shard key loans: adds their next steps (lend, borrow, return) to the open batch.
     #[inline]
     pub(crate) fn drive_loans(&mut self, env: &Env, shared: &mut Shared) {
         if !self.loans.is_idle()
@@ -267,13 +265,13 @@ impl Replica {
                 primary.drive();
             }
         }
-        // While another thread has the state, the queue has not been served.
+        // While a worker thread has the shard, the queue of lock waiters is not served and stays due.
         if !self.executor.is_away() {
             self.loans.mark_served();
         }
     }
 
-    /// Recalls the keys that blocked clients wait for: only the return wakes these clients.
+    /// Requests lent keys back if blocked clients (as of `BLPOP`) wait for them: only the return wakes those.
     pub(crate) fn recall_awaited(&mut self, front: &Front, env: &Env, shared: &mut Shared) {
         if front.has_waiters()
             && env.now_tick.is_multiple_of(LOAN_LOOK_TICKS)

@@ -1,4 +1,4 @@
-//! Runs the reads whose index is confirmed and applied, and admits those that need no round of their own.
+//! Runs reads whose read index is confirmed and applied, and local reads, which skip the ReadIndex round.
 
 use kvorum_base::name::database_of;
 use kvorum_base::{ConnId, Index, UnixMillis};
@@ -29,8 +29,8 @@ impl Replica {
         self.raft.is_leader() && self.raft.membership().voters.len() == 1
     }
 
-    /// Whether a read may run in the present state, without a round. The rules are those of the front end's
-    /// `dispatch/local_reads.rs`.
+    /// Returns whether a read may run on the current state, without a new ReadIndex round. The rules are in
+    /// the front end's `local_reads.rs`.
     pub(crate) fn admit_local_read(
         &mut self,
         read: &LocalRead<'_>,
@@ -79,7 +79,8 @@ impl Replica {
         true
     }
 
-    /// Brings the clock of reads up to date, and has the keys that speculations read count as used.
+    /// Prepares the keyspace for scripts that run speculatively, outside the log: updates its read clock and
+    /// memory allowance, and makes the keys that they read count as used for eviction.
     pub(crate) fn prepare_speculations(&mut self, env: &Env, headroom: Headroom) {
         if let Some((shard, _)) = self.executor.here() {
             let keyspace = shard.keyspace_mut();
@@ -89,7 +90,7 @@ impl Replica {
         }
     }
 
-    /// This replica as a speculation sees it; `None` unless it can have a round of reads soon.
+    /// Exposes this replica to speculative reads; `None` unless it can confirm a read index quickly.
     #[inline]
     pub(crate) fn as_readable(&self, env: &Env) -> Option<speculation::Replica<'_>> {
         let (state, is_primary) = (self.summary()?, self.leading());
@@ -128,7 +129,7 @@ impl Replica {
         let is_clock_late = is_clock_late(keyspace, now);
         self.run_ready_reads((now, is_clock_late), clients, env, shared);
         if let Some((shard, _)) = self.executor.here() {
-            // A feed may have begun, and a long step may be next.
+            // A front end may just have subscribed to changed keys, and a worker thread may apply next.
             let effects = shard.keyspace_mut().effects_mut();
             effects.list_changes(clients.front.has_feed(self.id));
         }
@@ -154,7 +155,7 @@ impl Replica {
             let (mut waits_since, is_served) = (None, at.serves(spec, args));
             let has_ended = || shows_ended(keyspace, (spec, args), now, since_tick, env);
             let is_early = is_clock_late && spec.is_read() && has_ended();
-            // The check itself answers a read that runs as a step.
+            // Decide on a delay first: `check_read` may already run and answer the read.
             let is_slow = !spec.flags.has(Flags::FAST) && spec.is_read();
             let is_held = is_early || is_slow && clients.holds_back((to, since_tick), time);
             let with = (env, &shared.peers, &mut *clients, &mut *queue);
@@ -200,11 +201,11 @@ impl Replica {
         let left = &mut shared.budget.read_units;
         *left = left.saturating_sub(clients.spent(keyspace) - spent_before);
         self.give_back_reads_of(returning, &mut clients.front);
-        // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
+        // A read that waits for a lock or for the clock needs no extra turn: the next entry triggers one.
         shared.out.more_to_do |= is_left && has_more;
     }
 
-    /// Returns all reads of some connections to admission, each with the tick of its first one.
+    /// Sends all reads of these connections back to admission, with the arrival tick of the first one.
     fn give_back_reads_of(&mut self, connections: Vec<(ConnId, u64)>, front: &mut Front) {
         for (conn, since_tick) in connections {
             let give_back = |to, spec, args: Args<'_>| front.give_back(to, spec, args, since_tick);
@@ -214,12 +215,12 @@ impl Replica {
 }
 
 impl Reading<'_> {
-    /// A poll looks for itself whether its sources are served.
+    /// Returns whether the shard serves the keys. A poll (such as `RPOP` of nothing) checks that itself.
     fn serves(&self, spec: &'static Spec, args: Args<'_>) -> bool {
         self.state.slot_not_served(spec, args).is_none() || spec.is_write() && spec.waits.is_none()
     }
 
-    /// Counts the work since `counted` as load of a read's keys, if it is done. Returns the new `counted`.
+    /// Charges a finished read's slots with the work done since `counted`. Returns the new `counted`.
     #[inline]
     fn count(
         self,
@@ -241,9 +242,9 @@ impl Reading<'_> {
     }
 }
 
-/// Answers a poll or a blocking write that still finds nothing. If data has arrived, the write goes back to
-/// admission, since it must go through the log. That of a cluster client stays instead, which is returned as
-/// for a read that waits: it must go back together with the later reads of its connection.
+/// Answers a write such as `RPOP` or `BLPOP` as a read, if it still finds nothing. If data has arrived, the
+/// write goes back to admission, since it must be logged. For a cluster client this returns `since_tick`
+/// instead, and the caller sends the write back together with the later reads of its connection.
 fn answer_write(
     keyspace: &Keyspace,
     (to, since_tick): (ReplyTo, u64),
@@ -266,16 +267,16 @@ fn answer_write(
     None
 }
 
-/// Whether something has expired that the logged clock is late to show.
+/// Returns whether a key has expired by wall time, while the logged clock lags too far to show that.
 #[inline]
 fn is_clock_late(keyspace: &Keyspace, now: UnixMillis) -> bool {
     now - keyspace.clock() > EXPIRY_LATE_MS_MAX
         && (keyspace.next_deadline()).is_some_and(|deadline| deadline < now)
 }
 
-/// Whether a read would show a key or field whose deadline had passed when the read came. Only the logged
-/// clock expires it, and the entry that advances the clock needs a commit, which can take as long as the
-/// slowest sync.
+/// Returns whether a read would show a key or field that had already expired when the read arrived. Keys
+/// expire only by the logged clock, and the entry that advances it needs a commit, which can take as long as
+/// the slowest fsync.
 #[cold]
 fn shows_ended(
     keyspace: &Keyspace,
@@ -286,7 +287,7 @@ fn shows_ended(
 ) -> bool {
     let waited_ms = env.now_tick.saturating_sub(since_tick) * env.config.tick_ms;
     let deadlines = keys_of(spec, args).filter_map(|name| keyspace.next_deadline_of(name));
-    // A search may show any key.
+    // A search may return any key, so it considers the earliest expiry time in the shard.
     let of_any = keyspace
         .next_deadline()
         .filter(|_| kvorum_kv::search::is_shard_search(spec));
@@ -298,7 +299,7 @@ fn shows_ended(
         })
 }
 
-/// Decodes the rejection that `refuse_for_level` has stored in a read's arguments.
+/// Decodes the refusal that `refuse_for_level` has stored in the arguments of a placeholder read.
 fn rejection_for_level(words: Args<'_>) -> Rejection {
     match words.get(0) {
         [] => Rejection::CROSS_SLOT,
@@ -306,7 +307,7 @@ fn rejection_for_level(words: Args<'_>) -> Rejection {
     }
 }
 
-/// A replica that a round has just proved current, as a speculation sees it.
+/// Exposes a replica to speculative reads, after a ReadIndex round has just proved it up to date.
 fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
     speculation::Replica {
         group: at.group,
@@ -331,8 +332,8 @@ fn answer_front_end(
     }
 }
 
-/// Answers `KVORUM.LINK COPIES`: the slots, the group, an index, and how many disks have the log up to it.
-/// The index is that of the request if it names this group, and else the last one that is committed.
+/// Answers `KVORUM.LINK COPIES` (for `WAIT`) with the slots, the group, an index, and the number of disks
+/// that have the log up to it. The index is the request's if that names this group, else the commit index.
 fn tell_copies(
     Reading { group, state, .. }: Reading<'_>,
     raft: &Raft,

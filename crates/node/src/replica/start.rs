@@ -1,8 +1,8 @@
 //! Starts a replica from its log and its snapshot.
 //!
-//! The log holds Raft's promises. The state is not in the log: it is the snapshot that the log refers to, and
-//! everything committed since is applied again from the entries. An unreadable snapshot breaks no promise;
-//! its replica takes a new one from the primary.
+//! The log holds Raft's term, vote and entries. The state comes from the snapshot that the log refers to,
+//! plus the entries committed since, which are applied again. An unreadable snapshot does not endanger Raft's
+//! safety; the replica gets a new one from the primary.
 
 use std::sync::Arc;
 
@@ -25,11 +25,10 @@ use crate::log::RecoveredGroup;
 use crate::replica::executor::{LoadPhase, Loading};
 use crate::shared::Shared;
 
-/// A replica that is to run here.
+/// The parameters for starting a replica on this node.
 pub(crate) struct Hosted<'a> {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
-    /// The group's initial slots.
     pub(crate) slots: Arc<SlotSet>,
     /// The node that should host the primary when all nodes are healthy.
     pub(crate) preferred: Option<NodeId>,
@@ -40,7 +39,7 @@ pub(crate) struct Hosted<'a> {
 }
 
 impl<'a> Hosted<'a> {
-    /// A replica found in the log. For a founding replica the configuration adds slots and preferred node.
+    /// Describes a replica found in the log. A founding one gets slots and preferred node from `config`.
     pub(crate) fn found(group: GroupId, recovered: &'a RecoveredGroup, config: &Config) -> Self {
         let replica = recovered.replica;
         let made_with = |spec: &&GroupSpec| {
@@ -58,7 +57,7 @@ impl<'a> Hosted<'a> {
         }
     }
 
-    /// A founding replica of a new cluster.
+    /// Describes a founding replica of a new cluster.
     pub(crate) fn first(spec: &GroupSpec, replica: ReplicaId) -> Self {
         Self {
             group: spec.group,
@@ -103,7 +102,7 @@ pub(crate) fn start_group(
     let read = snapshot
         .filter(|read| file.is_some() || read.is_ok())
         .or_else(missing);
-    // A replica without members knows nothing of its group yet: the primary sends the state.
+    // Only a founding replica starts with an empty state. One that joins later waits for a snapshot.
     let is_empty = read.is_none() && late_bytes.is_none() && !membership.voters.is_empty();
     let state = is_empty.then(|| empty_state(id, &slots, &env.config, membership));
     let mut group = Replica::new(Consensus::new(id, raft, preferred), slots, batch_bytes);
@@ -150,7 +149,7 @@ fn raft_of(
         election_ticks_max: config.election_ticks_max,
         heartbeat_ticks: config.heartbeat_ticks,
         append_bytes_max: config.append_bytes_max,
-        // Batches wait at the limit, so consensus refuses none.
+        // `propose_due` holds batches back at the limit. With room for one more entry, Raft refuses none.
         uncommitted_bytes_max: limits::UNCOMMITTED_BYTES_MAX as usize
             + config.log.entry_bytes_max as usize,
         has_stored_entries: true,
@@ -160,7 +159,7 @@ fn raft_of(
     Raft::new(raft_config, restored, prng)
 }
 
-/// Entries that were shed are in the loaded state, or will be ([`crate::replay`]).
+/// Builds Raft's start state. Entries shed from memory count as compacted: [`crate::replay`] applies them.
 fn restored_of(group: &RecoveredGroup, loaded: Option<&Result<Loaded, String>>) -> Restored {
     let (shed, entries) = group.entries.split_at(group.shed_len());
     let (base_index, base_term, membership) = match (shed.last(), loaded) {
@@ -214,7 +213,7 @@ pub(crate) fn empty_state(
     Shard::new(header, keyspace, config.planted)
 }
 
-/// Sessions are valid in all groups, so a session's id includes the group that issued it.
+/// Returns a group's first session id. It includes the group id, since sessions are valid in all groups.
 fn first_session_of(group: GroupId) -> SessionId {
     SessionId((group.get().saturating_sub(1) << kvorum_kv::limits::SESSION_COUNT_BITS) + 1)
 }
@@ -223,8 +222,8 @@ pub(crate) fn is_of(loaded: &Loaded, index: Index, term: Term) -> bool {
     (loaded.header.index, loaded.header.term) == (index, term)
 }
 
-/// A group's random generator, determined by seed, node, group and incarnation. Incarnations 64 apart get the
-/// same one, which is harmless.
+/// Returns a group's random generator, determined by seed, node, group and incarnation (restart count).
+/// Incarnations 64 apart get the same one, which is harmless.
 fn chances(config: &Config, group: GroupId, incarnation: u64, seed: u64) -> Prng {
     let mut prng = Prng::new(seed ^ config.node.get().rotate_left(32) ^ group.get());
     for _ in 0..incarnation % 64 {

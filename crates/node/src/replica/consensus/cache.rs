@@ -1,4 +1,4 @@
-//! The entries that a replica keeps in memory: for followers that lag, or to be carried to a new segment.
+//! The log entries that a replica caches in memory, for lagging followers or to copy to a new log segment.
 
 use kvorum_base::Index;
 use kvorum_raft::Entry;
@@ -36,8 +36,8 @@ impl Consensus {
         self.cache.applied_bytes += entry.data.len() as u64;
     }
 
-    /// The entries of a range, if all are in memory and small enough to be carried. They stay in place
-    /// while a thread may be loading them again.
+    /// Returns the entries `first..=last` for copying to a new log segment, if all are in memory and small
+    /// enough. Returns `None` while a background thread may be reading them from their old segment.
     pub(crate) fn live_entries(
         &self,
         first: Index,
@@ -51,8 +51,8 @@ impl Consensus {
         (count_to_carry(entries())? == last - first + 1).then(|| entries().cloned().collect())
     }
 
-    /// Drops old entries from memory. The latest stay, and at a leader those that a follower lacks, up to
-    /// `limit` bytes in all.
+    /// Evicts old entries from memory. Keeps the latest ones, and on a leader those that a follower lacks, up
+    /// to `limit` bytes in all.
     pub(crate) fn trim_log(&mut self, limit: u64) {
         let recent = limit.min(LOG_RECENT_BYTES);
         let may_trim =
@@ -86,7 +86,7 @@ impl Consensus {
         }
     }
 
-    /// As [`Self::trim_log`], once a second: followers catch up also while nothing is applied.
+    /// Runs [`Self::trim_log`] once a second, since followers also catch up while nothing is applied.
     pub(crate) fn trim_idle_log(&mut self, limit: u64) {
         self.cache.trim_above = 0;
         self.trim_log(limit);

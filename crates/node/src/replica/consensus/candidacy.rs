@@ -1,4 +1,4 @@
-//! Whether a replica should lead: when it stands for election, hands over, or asks to lead.
+//! Decides whether a replica should lead: when it campaigns, transfers the leadership, or requests it.
 
 use kvorum_base::{NodeId, ReplicaId};
 use kvorum_cluster::MANAGER;
@@ -20,20 +20,20 @@ pub(crate) struct Candidacy {
     preferred: Option<NodeId>,
     /// Whether the shard manager knows of this replica. If not, it or its group was removed.
     is_wanted: bool,
-    /// The disk is responsive and has free space.
+    /// True if the disk is responsive and has free space.
     disk_fit: bool,
     /// The tick since which no leader has been known.
     leaderless_since_tick: Option<u64>,
     /// Earliest tick for the next attempt at a leadership transfer.
     next_hand_over_tick: u64,
-    /// The attempts to give up this leadership that have failed.
+    /// The number of failed attempts to transfer this leadership, for the backoff.
     failed_hand_overs: u32,
-    /// The number of other voters on unfit nodes, as of the last tick at which this leader wanted to go.
+    /// The number of other voters on unhealthy nodes, when this leader last tried to hand over.
     unfit_voters: usize,
     is_ending: bool,
-    /// This replica must take no part in its group (`peers/witness.rs`).
+    /// True if this replica may have lost synced data, and must not take part in Raft (`peers/witness.rs`).
     is_barred: bool,
-    /// This replica was the leader when the node began to shut down.
+    /// True if this replica was the leader when the node began to shut down.
     owes_successor: bool,
 }
 
@@ -77,7 +77,7 @@ impl Candidacy {
 }
 
 impl Consensus {
-    /// Gives up the leadership and stops campaigning, since the node is shutting down.
+    /// Transfers the leadership and stops campaigning, since the node is shutting down.
     pub(crate) fn prepare_to_end(&mut self, executor: &Executor) {
         self.candidacy.owes_successor |= self.raft.is_leader();
         self.candidacy.is_ending = true;
@@ -96,8 +96,8 @@ impl Consensus {
         }
     }
 
-    /// Whether this replica gave up the leadership and knows no successor yet. The election may need its
-    /// vote, which would be lost if the node exited before the vote is durable.
+    /// Returns whether this replica has stepped down for a shutdown and knows no successor yet. The election
+    /// may need its vote, which would be lost if the node exited before the vote is durable.
     pub(crate) fn awaits_successor(&self) -> bool {
         let raft = &self.raft;
         self.candidacy.owes_successor
@@ -105,9 +105,8 @@ impl Consensus {
             && raft.membership().voters.len() > 1
     }
 
-    /// Whether this replica should lead if others can. A skewed clock is tolerated after `patience_ticks`
-    /// without a leader: no single clock decides a time to live, and a group without a primary is
-    /// unavailable.
+    /// Returns whether this replica is healthy enough to lead. Clock skew is tolerated after `patience_ticks`
+    /// without a leader: no single clock decides expiry, and a group without a primary is unavailable.
     fn fit_to_lead(&self, patience_ticks: u64, executor: &Executor, env: &Env) -> bool {
         let leaderless = self
             .candidacy
@@ -117,17 +116,16 @@ impl Consensus {
             && (env.fitness.has_good_clock() || leaderless)
     }
 
-    /// Whether this replica can lead at all.
     fn may_lead(&self, executor: &Executor) -> bool {
         executor.has_state() && self.candidacy.is_willing()
     }
 
-    /// Call this when the state comes or goes. The next tick also looks at disk and clock.
+    /// Updates whether Raft may campaign, after the state is loaded or dropped. Ticks add disk and clock.
     pub(crate) fn update_can_campaign(&mut self, executor: &Executor) {
         self.raft.set_can_campaign(self.may_lead(executor));
     }
 
-    /// Updates whether this replica may campaign. An unfit leader retries a transfer until one succeeds.
+    /// Updates whether this replica may campaign. An unhealthy leader keeps trying to hand over.
     pub(crate) fn watch_fitness(&mut self, executor: &Executor, env: &Env) {
         let election_ticks = u64::from(env.config.election_ticks_max);
         self.candidacy.leaderless_since_tick = match self.raft.leader() {
@@ -152,8 +150,8 @@ impl Consensus {
         self.candidacy.disk_fit && env.fitness.has_good_clock() && env.fitness.is_reachable()
     }
 
-    /// Tries to give the leadership to a fit node. Without one this replica keeps leading, unless its disk
-    /// is at fault: any other sickness of a primary harms less.
+    /// Tries to transfer the leadership to a healthy node. Without one this replica keeps leading, unless its
+    /// disk is at fault: any other fault of a primary does less harm.
     fn hand_over(&mut self, env: &Env) {
         let voters = self.raft.membership().voters.iter().copied();
         let is_fit = |voter: &ReplicaId| self.node_of(*voter).is_some_and(|node| env.is_fit(node));
@@ -179,7 +177,7 @@ impl Consensus {
         } else if (unfit.is_empty() || successor.is_some() || !candidacy.disk_fit)
             && self.raft.transfer(successor).is_ok()
         {
-            // The first failure may be that of one successor, and Raft chooses another next time.
+            // Back off from the second failure on: the first may be due to one bad successor.
             let doublings =
                 (candidacy.failed_hand_overs.saturating_sub(1)).min(HAND_OVER_DOUBLINGS_MAX);
             let pause_ticks = (10 * u64::from(env.config.election_ticks_max)) << doublings;
@@ -188,8 +186,8 @@ impl Consensus {
         }
     }
 
-    /// Whether to request the leadership now, as the preferred replica. Only this replica knows if it is fit
-    /// and has applied the committed entries. After a restart all clients would wait while it applies them.
+    /// Returns whether this preferred replica should request the leadership now. Only it knows whether it is
+    /// healthy and has applied its backlog; after a restart, all clients would wait for that backlog.
     pub(crate) fn wants_to_lead(&mut self, executor: &Executor, env: &Env) -> bool {
         let (own, now_tick) = (env.config.node, env.now_tick);
         if self.candidacy.preferred != Some(own)
@@ -207,8 +205,8 @@ impl Consensus {
         false
     }
 
-    /// Whether a follower has answered recently and has all committed entries. A leadership transfer blocks
-    /// proposals, so a transfer to a dead follower would cost clients an election timeout.
+    /// Returns whether a follower has answered recently and has all committed entries. A leadership transfer
+    /// blocks proposals, so a transfer to a dead follower would cost clients an election timeout.
     pub(crate) fn can_take_over(&self, replica: ReplicaId, env: &Env) -> bool {
         let commit = self.raft.commit();
         let status = self.raft.status();
@@ -218,13 +216,13 @@ impl Consensus {
         })
     }
 
-    /// Whether a loading replica should campaign, only to replicate its log and then hand over.
+    /// Returns whether a loading replica should campaign, only to replicate its log and then hand over.
     pub(crate) fn campaigns_to_pass_on(&self, executor: &Executor) -> bool {
         let is_able = self.candidacy.disk_fit && self.candidacy.is_willing();
         executor.is_loading() && self.raft.leader().is_none() && is_able
     }
 
-    /// Transfers a loading replica's leadership to `to`, or with `None` to each follower in turn.
+    /// If this leader is still loading, hands over to `to`, or with `None` to each follower in turn.
     pub(crate) fn pass_on(&mut self, to: Option<ReplicaId>, executor: &Executor) {
         if executor.is_loading() && (to.is_some() || !self.raft.transferring()) {
             // Refused unless this replica leads.
@@ -265,7 +263,7 @@ impl Consensus {
     }
 }
 
-/// Whether a node was heard recently and is not lost. All nodes get a grace period after this one starts.
+/// Returns whether a node has sent a frame recently and has not lost its data. True just after start-up.
 fn is_heard(node: NodeId, env: &Env, peers: &Peers) -> bool {
     let patience = 2 * u64::from(env.config.election_ticks_max);
     let Some(since) = env.now_tick.checked_sub(patience) else {
@@ -275,7 +273,7 @@ fn is_heard(node: NodeId, env: &Env, peers: &Peers) -> bool {
     is_here || (!peers.is_lost(node) && peers.hears_any([node], since))
 }
 
-/// Whether a majority of each voter set is reachable. If so, no replica may continue alone.
+/// Returns whether a majority of each voter set is reachable. If so, a forced recovery is refused.
 pub(crate) fn hears_majority(members: &Membership, env: &Env, peers: &Peers) -> bool {
     let heard = |replica: &&ReplicaId| {
         let node = members.nodes.get(*replica);

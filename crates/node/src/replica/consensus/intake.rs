@@ -1,11 +1,11 @@
-//! Back pressure from a follower: messages that wait before consensus sees them.
+//! Backpressure on a follower: queues the leader's messages before Raft processes them.
 //!
 //! A leader sends as fast as its follower acknowledges. A follower that catches up syncs entries much faster
-//! than it applies them, and would hold all missed entries in memory. So a follower with a backlog lets the
-//! next messages wait. They are not acknowledged meanwhile, and the leader's window stops the stream. To
-//! consensus that is only a slow network.
+//! than it applies them, and would hold all missed entries in memory. So a follower with a backlog queues the
+//! next messages. They are not acknowledged meanwhile, and the leader's window stops the stream. To Raft that
+//! looks like a slow network.
 //!
-//! An append that the leader cannot commit without this follower waits only for a moment.
+//! An AppendEntries that the leader cannot commit without this follower is delayed only briefly.
 
 use std::collections::VecDeque;
 
@@ -17,9 +17,9 @@ use crate::limits::{INTAKE_MESSAGES_MAX, INTAKE_UNCOMMITTED_TICKS};
 /// The kinds of backlog that a follower has.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pressure {
-    /// Committed entries wait to be applied.
+    /// True if too many entries wait to be applied.
     pub(crate) entries: bool,
-    /// Pieces of a snapshot wait for the disk, or for memory.
+    /// True if snapshot chunks wait for the disk, or for memory.
     pub(crate) pieces: bool,
 }
 
@@ -30,13 +30,13 @@ struct Waiting {
     since_tick: u64,
 }
 
-/// Appends and pieces of snapshots have separate queues, since a replica without a state applies nothing
-/// before the last piece.
+/// The leader's delayed messages. AppendEntries and snapshot chunks have separate queues, since a replica
+/// without a state applies nothing before the last chunk.
 #[derive(Default, Debug)]
 pub(crate) struct Intake {
     appends: VecDeque<Waiting>,
     pieces: VecDeque<Waiting>,
-    /// The highest commit index in any of the leader's appends.
+    /// The highest commit index in any AppendEntries from the leader.
     leader_commit: Index,
 }
 
@@ -63,7 +63,7 @@ impl Intake {
         if queue.is_empty() && !(is_pressed && has_data) {
             return Some(message);
         }
-        // Drop an empty append: it probes for lost appends, and the queued ones would be reported as lost.
+        // Drop an empty AppendEntries: it probes for lost ones, and the queued ones would look lost.
         if has_data && queue.len() < INTAKE_MESSAGES_MAX {
             queue.push_back(Waiting {
                 from,
@@ -74,7 +74,7 @@ impl Intake {
         None
     }
 
-    /// The next message that need not wait any longer.
+    /// Dequeues the next message that Raft may process now, if any.
     pub(crate) fn release(
         &mut self,
         pressure: Pressure,

@@ -1,4 +1,4 @@
-//! Raises a group's level (`crates/keyspace/src/level.rs`), and withholds later entries from older programs.
+//! Raises a group's feature level (`crates/keyspace/src/level.rs`) once a rolling upgrade is complete.
 //!
 //! 1. Every frame carries the highest level that its sender can apply. Four times a second a node sends an
 //!    empty frame to each node that got no other. So all nodes know all levels, and which nodes have failed.
@@ -6,11 +6,11 @@
 //!    holds the upgrade (`store/hold.rs`). The group's own members are not enough, since slots and replicas
 //!    move to any node. The entry goes before waiting writes. Once any group has the level, a new shard waits
 //!    only for its own members.
-//! 3. An older program cannot read that entry, later snapshots, or the manifest, which the node rewrites
+//! 3. An older binary cannot read that entry, later snapshots, or the manifest, which the node rewrites
 //!    before it logs the entry. A primary sends no entries to a node that has just gone back to an older
-//!    program.
-//! 4. Each piece of a move carries the source's level, and the target stages it only at that level or above.
-//!    The source seals only after the target has staged a piece of its level.
+//!    binary.
+//! 4. Each chunk of a slot move carries the source's level, and the target stages it only at that level or
+//!    above. The source seals only after the target has staged a chunk of its level.
 //!
 //! Admission keeps a command or an option out of a log whose level does not know it
 //! (`store/backend/reach.rs`). `crates/kv/tests/it/first_level.rs` pins level 1 to checksums of the first
@@ -32,8 +32,8 @@ impl Consensus {
         self.level
     }
 
-    /// Proposes a higher level once every node's program supports it. The entry goes before waiting writes,
-    /// so load cannot delay it and a new cluster applies its first write at the new level.
+    /// Proposes a higher feature level once every node's binary supports it. The entry goes before waiting
+    /// writes, so load cannot delay it and a new cluster applies its first write at the new level.
     pub(crate) fn propose_level(
         &mut self,
         executor: &Executor,
@@ -52,8 +52,8 @@ impl Consensus {
         if !self.leading(executor) || self.has_proposed_level(executor) || !log.writable() {
             return;
         }
-        // Once any group has a level there is no way back, and a new shard gets no slots until it has that
-        // level too. So it waits only for its own members, and not for one that is silent.
+        // Once any group has a level, no downgrade is possible, and a new shard gets no slots until it has
+        // that level too. So it waits only for its own members, and not for one that is silent.
         let (members, in_use) = (&self.raft.membership().nodes, peers.level_in_use);
         let follows = members.values().all(|node| peers.can_apply(*node, in_use));
         let common = env
@@ -68,7 +68,7 @@ impl Consensus {
         }
     }
 
-    /// Whether this primary has proposed a level in its term, and has not applied it yet.
+    /// Returns whether this primary has proposed a feature level in its term, and not applied it yet.
     fn has_proposed_level(&self, executor: &Executor) -> bool {
         let proposed = self.level_proposed.zip(executor.summary());
         proposed.is_some_and(|((term, index), state)| {
@@ -76,22 +76,22 @@ impl Consensus {
         })
     }
 
-    /// The level in this primary's log, while entries that may raise it wait to be applied. New proposals are
-    /// applied at that level, regardless of the state's level and those of other nodes.
+    /// Returns the feature level in this primary's log while entries that may raise it are unapplied. New
+    /// proposals will be applied at that level, whatever the level of the state or of other nodes.
     pub(crate) fn level_ahead(&self, executor: &Executor) -> Option<u32> {
         (self.leading(executor) && (!self.may_drive(executor) || self.has_proposed_level(executor)))
             .then_some(self.level)
     }
 
-    /// Notes the level of a new entry or state. Returns the effect that records a rise in the manifest.
+    /// Records the feature level of a new entry or state. If it rose, returns the write of the manifest.
     pub(crate) fn raise_level(&mut self, level: u32) -> Option<Effect> {
         let before = self.level;
         self.level = before.max(level);
         (level > before).then_some(Effect::RaiseLevel(level))
     }
 
-    /// Whether a node's program can decode a message. A node that was downgraded just before the level rose
-    /// would drop the whole frame, including the messages of other groups.
+    /// Returns whether a node's binary can decode a message. A node that was downgraded just before the
+    /// feature level rose would drop the whole frame, including the messages of other groups.
     pub(crate) fn is_understood(
         &self,
         node: NodeId,

@@ -1,4 +1,4 @@
-//! Raft with the node's rules around it: when to lead, which level the log has, which entries to keep.
+//! Wraps Raft with the node's policies: when to lead, the log's feature level, and which entries to keep.
 //!
 //! [`Consensus`] dereferences to [`Raft`], which guards its own invariants.
 
@@ -44,17 +44,17 @@ pub(crate) struct Consensus {
     /// The nodes of senders that are not members according to the local log. They still need replies, since
     /// that log may be behind or empty.
     strangers: BTreeMap<ReplicaId, NodeId>,
-    /// The last node heard to lead, for redirects; never used for a decision.
+    /// The node of the last known leader. Used only for redirects, never for a decision.
     primary_hint: Option<NodeId>,
-    /// The highest level of the state and of any log entry. Nodes below it get no entries or snapshots.
+    /// The highest feature level in the state or the log. Older binaries get no entries or snapshots.
     level: u32,
-    /// Term and index of this replica's last proposal to raise the level.
+    /// The term and index of this replica's last proposal to raise the feature level.
     level_proposed: Option<(Term, Index)>,
     /// Earliest tick for the next warning about a lost majority.
     next_lost_note_tick: u64,
     /// The last entry recovered from the local disk at start-up. Entries up to it do not count as replicated.
     last_recovered: Index,
-    /// The last index and term that the counters have seen.
+    /// The last index and term seen, for the counters of log truncations and elections.
     last_recorded: Index,
     last_term: Term,
 }
@@ -100,12 +100,12 @@ impl Consensus {
         self.group
     }
 
-    /// The node of the current primary, or else of the last known one.
+    /// Returns the node of the current primary, or else of the last known one.
     pub(crate) fn last_known_primary(&self) -> Option<NodeId> {
         self.primary().or(self.primary_hint)
     }
 
-    /// Whether an entry has come from another replica since the start.
+    /// Returns whether an entry was received from a leader, and not read from the disk at start-up.
     pub(crate) fn is_replicated(&self, index: Index) -> bool {
         !self.raft.is_leader() && index > self.last_recovered
     }
@@ -114,36 +114,34 @@ impl Consensus {
         &self.intake
     }
 
-    /// Whether this replica leads and can serve.
+    /// Returns whether this replica is the Raft leader and has its state loaded.
     pub(crate) fn leading(&self, executor: &Executor) -> bool {
         self.raft.is_leader() && executor.has_state()
     }
 
-    /// Whether this replica may act for its group: it leads, and has applied an entry of its term.
+    /// Returns whether this replica leads and has applied an entry of its term, so its state is current.
     pub(crate) fn may_drive(&self, executor: &Executor) -> bool {
         self.raft.is_leader()
             && (executor.summary()).is_some_and(|state| state.header().term == self.raft.term())
     }
 
-    /// Whether this replica has a state to read and follows a primary on another node than `own`.
+    /// Returns whether this replica has its state loaded, and follows a primary on a node other than `own`.
     pub(crate) fn follows(&self, own: NodeId, executor: &Executor) -> bool {
         let has_primary = self.primary().is_some_and(|primary| primary != own);
         has_primary && !self.raft.is_leader() && executor.has_state()
     }
 
-    /// The node of the leader of the present term, if known.
+    /// Returns the node of the current term's leader, if known.
     pub(crate) fn primary(&self) -> Option<NodeId> {
         self.node_of(self.raft.leader()?)
     }
 
-    /// The node that hosts a replica, if known.
     pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         let members = &self.raft.membership().nodes;
         let known = members.get(&replica).or(self.strangers.get(&replica));
         known.copied()
     }
 
-    /// The nodes of all members.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.raft.membership().nodes.values().copied()
     }
@@ -152,7 +150,7 @@ impl Consensus {
         self.nodes().any(|own| own == node)
     }
 
-    /// Notes the node of a replica that has sent a message. Returns false if the log places it elsewhere.
+    /// Records which node a message's sender is on. Returns false if the membership names another node.
     pub(crate) fn hears_from(&mut self, replica: ReplicaId, node: NodeId) -> bool {
         /// Only the newest unknown senders get replies. The others retry.
         const STRANGERS_MAX: usize = 16;
@@ -166,7 +164,7 @@ impl Consensus {
         true
     }
 
-    /// Passes an incoming message to Raft, or queues it under back pressure.
+    /// Passes an incoming message to Raft, or queues it under backpressure.
     pub(crate) fn receive(
         &mut self,
         from: ReplicaId,
@@ -204,9 +202,9 @@ impl Consensus {
         }
     }
 
-    /// Whether delaying appends does less harm than the memory that their entries would take. A leader with
-    /// an older program would send a whole snapshot instead. And a state may take minutes to arrive, which is
-    /// too long for a group that has no majority without this replica.
+    /// Returns whether this follower may delay AppendEntries to save memory. Unless memory is exhausted, it
+    /// may not if the leader runs an older version, which would send a whole snapshot instead. Nor may it
+    /// while it lacks its state, which can take minutes, and the group has no majority without it.
     pub(crate) fn may_hold_leader_up(&self, executor: &Executor, env: &Env, peers: &Peers) -> bool {
         let members = self.raft.membership();
         let others = (members.voters.iter()).filter(|voter| **voter != self.raft.id());
@@ -226,7 +224,7 @@ impl Consensus {
         executor: &Executor,
         env: &Env,
     ) -> Result<Index, ProposeRefused> {
-        // Never earlier than a time that a read has seen, or a transaction could see a time to live grow.
+        // Never earlier than a time that a read has seen, or a transaction could see a TTL increase.
         let now = self.entry_clock(env);
         let clock = executor.summary().map_or(now, |state| state.steadied(now));
         let data = encode(self.raft.term(), self.raft.next_index(), clock);
@@ -248,8 +246,8 @@ impl Consensus {
         self.propose_entry(entry, executor, env).ok()
     }
 
-    /// The clock of the next entry: the median of the voters' clocks. While too few are known it is zero,
-    /// which leaves the shard's clock unchanged. Apply keeps the shard's clock monotonic.
+    /// Returns the timestamp for the next entry: the median of the voters' wall clocks. While too few are
+    /// known it is zero, which leaves the shard's clock unchanged. Apply keeps that clock monotonic.
     pub(crate) fn entry_clock(&self, env: &Env) -> UnixMillis {
         env.clocks
             .median(voter_nodes(&self.raft), env.now_tick)
@@ -267,7 +265,7 @@ impl Consensus {
         bytes
     }
 
-    /// Notes a new term or leader, and tells the operator and the other nodes.
+    /// Records a new term or leader, logs it, and announces this replica's own election to other nodes.
     pub(crate) fn note_role(
         &mut self,
         term: Term,
@@ -308,13 +306,13 @@ impl Consensus {
         out.groups_changed = true;
     }
 
-    /// Announces this replica's leadership to the nodes that host no member.
+    /// Announces this replica's leadership to the nodes that host no replica of the group.
     pub(crate) fn announce(&self, peers: &mut Peers) {
         let members: Vec<_> = self.nodes().collect();
         peers.announce(self.group, self.raft.term(), &members);
     }
 
-    /// Tells the followers up to which index no member needs entries.
+    /// Sends the followers the index up to which no member needs entries, so that they may discard them.
     pub(crate) fn share_log_floor(&mut self, floor: Index, peers: &mut Peers) {
         self.retention.set_floor(floor);
         if self.level >= LEVEL_SCALED {
@@ -324,7 +322,7 @@ impl Consensus {
         }
     }
 
-    /// Redirects clients to the primary. Their commands certainly did not happen.
+    /// Redirects these clients to the primary. Use it only for commands that certainly did not run.
     pub(crate) fn redirect(
         &self,
         refused: &[ReplyTo],

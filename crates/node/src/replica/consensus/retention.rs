@@ -1,7 +1,7 @@
 //! How much log a replica keeps for other members, beyond what its own restart needs.
 //!
-//! The leader knows which entries the members lack, and tells the followers every second. They keep the same
-//! entries, since an election may come before the absent member returns.
+//! The leader knows which entries the members lack, and sends that to the followers every second. They keep
+//! the same entries, since an election may come before the absent member returns.
 //!
 //! | the log is kept for | until |
 //! |---|---|
@@ -9,7 +9,7 @@
 //! | a member that is catching up | it has caught up or makes no progress, or the disk's reserve is near |
 //!
 //! Segments are shared by all groups, and only the oldest can be freed. So a few entries of a quiet group may
-//! keep gigabytes of the others, and the limit for absent members counts whole segments too.
+//! pin gigabytes of other groups' entries, and the limit for absent members counts whole segments too.
 
 use kvorum_base::Index;
 
@@ -20,16 +20,16 @@ use crate::log::{EntryIndex, SegmentId};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allowance {
     pub(crate) room: DiskRoom,
-    /// Older segments are not kept for absent members.
+    /// The oldest log segment that may be kept for members that are down.
     pub(crate) oldest_segment: SegmentId,
 }
 
-/// The oldest entries that the members of a group lack, each as the index before them.
+/// The log indexes after which a group's lagging members still need entries.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Needs {
-    /// For the members that get entries only if those are cheaper than a snapshot.
+    /// The index for members that are down. They get entries only if that is cheaper than a snapshot.
     pub(crate) absent: Option<Index>,
-    /// For the members that are catching up.
+    /// The index for members that are catching up now.
     pub(crate) receiving: Option<Index>,
 }
 
@@ -38,7 +38,7 @@ impl Needs {
         self.absent.into_iter().chain(self.receiving).min()
     }
 
-    /// The index after which the log is retained, given the free disk space.
+    /// Returns the index after which the log is retained, given the free disk space.
     pub(crate) fn retained_after(self, room: DiskRoom) -> Option<Index> {
         match room {
             DiskRoom::Plenty => self.oldest(),
@@ -52,7 +52,7 @@ impl Needs {
 /// them since its election.
 #[derive(Default, Debug)]
 pub(crate) struct Retention {
-    /// The last leader kept no entries up to this index for any member. Zero after a start.
+    /// The index up to which the last leader kept no entries for any member. Zero after a restart.
     floor: Index,
 }
 
@@ -61,8 +61,8 @@ impl Retention {
         self.floor = floor;
     }
 
-    /// The index after which entries are kept for a member whose log is unknown: as many as it may lack, and
-    /// as are cheaper than a snapshot of `state_bytes`.
+    /// Returns the index after which to keep entries for a member whose match index is unknown: all that it
+    /// may lack, as long as they are smaller than a snapshot of `state_bytes`.
     pub(crate) fn for_unknown(
         &self,
         index: &EntryIndex,

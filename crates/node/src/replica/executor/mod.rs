@@ -1,19 +1,19 @@
-//! Owns a replica's state, wherever that is: absent, on the disk, on the event loop or on another thread.
+//! Owns a replica's state (its shard), which is absent, on the disk, on the event loop or on a worker thread.
 //!
 //! At the end of a turn the executor hands the shard to the shell, with the jobs in its [`Queue`]
-//! ([`crate::Effect::RunLongStep`]). An event brings it back with their results. The caller that asked for a
-//! job then finds its result, and continues as if it had just done the work.
+//! ([`crate::Effect::RunLongStep`]). An event brings it back with their results. The caller that queued a job
+//! then finds its result, and continues as if it had just done the work.
 //!
 //! Meanwhile the state is *away*: the replica applies, reads and lends nothing. It still leads, admits
-//! requests and commits them, for which a [`Summary`] is enough. A snapshot may replace the state; then the
-//! results are dropped.
+//! requests and commits them, for which a read-only [`Summary`] is enough. If a snapshot replaces the state
+//! meanwhile, the results are dropped.
 //!
-//! A *long* step may take seconds, so deadlines pause ([`kvorum_front::Front::note_busy`]). A *parallel* step
-//! takes milliseconds, and only serves to use another core. A busy shard is away nearly all the time, so
-//! such a step pauses nothing unless it is late, and its summary mostly hides the keys.
+//! A *long* step may take seconds, so request timeouts pause ([`kvorum_front::Front::note_busy`]). A
+//! *parallel* step takes milliseconds, and only serves to use another core. A busy shard is away nearly all
+//! the time, so such a step pauses no timeout unless it is late, and its summary usually has no keys.
 //!
-//! If it paused deadlines, the failover of a busy shard would take seconds. If it showed the keys, each write
-//! would copy a part of a bucket; it does so only for eviction, ranges or an operator.
+//! If it paused timeouts, the failover of a busy shard would take seconds. If its summary had the keys, each
+//! write would copy part of a bucket; so it has them only for eviction, ranges or an operator.
 
 pub(crate) mod queue;
 
@@ -48,12 +48,12 @@ enum State {
     Away(Box<Summary>, Step),
 }
 
-/// A state that is only on the node's disk.
+/// A replica's state that is on the node's disk and not yet in memory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Loading {
     /// The snapshot file to load, if any.
     pub(crate) file: Option<SnapshotRef>,
-    /// The size of its largest file. The node counts it as memory in use, or clients could take that room.
+    /// The size of its largest file. It counts as memory in use, so that writes do not take that memory.
     pub(crate) bytes: u64,
     pub(crate) phase: LoadPhase,
 }
@@ -62,13 +62,13 @@ pub(crate) struct Loading {
 pub(crate) enum LoadPhase {
     /// The shell is loading the state after the node's start.
     AtStart,
-    /// Nothing loads the state while a snapshot arrives, or the replica is paused.
+    /// No load is running, because a snapshot is arriving or the replica is paused.
     Unloaded,
     /// The shell is loading the state again, since the transfer was aborted or the pause has ended.
     Reloading,
 }
 
-/// The step that has the shard.
+/// The job of the worker thread that currently has the shard.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     ticket: u64,
@@ -83,18 +83,18 @@ pub(crate) struct Executor {
     queue: Queue,
     /// When the replica last applied an entry, or a part of one.
     applied_tick: u64,
-    /// A snapshot needs the state as of an index, so no entry begins before the next tick.
+    /// True if apply must stop at the next entry boundary, so that the next tick can take a snapshot.
     awaits_whole: bool,
-    /// The last entry has left expired data behind.
+    /// True if the last applied entry could not remove all expired keys.
     has_expiry_backlog: bool,
-    /// The commands that this replica must not run. No state here has begun their entries.
+    /// The log positions of commands before which apply must stop. The replica has not begun their entries.
     pub(crate) pauses: BTreeSet<Place>,
-    /// The index of the state that a pause has unloaded, if that had no keys of other shards.
+    /// The applied index when a pause unloaded the state, if it then held no keys borrowed from other shards.
     pub(crate) unborrowed_at: Option<Index>,
 }
 
 impl Executor {
-    /// `None` while the state is absent or loading: then the replica serves nothing.
+    /// Returns the shard's read-only summary, or `None` while the state is absent or loading.
     #[inline]
     pub(crate) fn summary(&self) -> Option<&Summary> {
         match &self.state {
@@ -117,7 +117,7 @@ impl Executor {
         self.summary().is_some()
     }
 
-    /// The shard if it is on the event loop, and the queue for work that turns out long.
+    /// Returns the shard, unless a worker thread has it, and the queue of jobs for a worker thread.
     #[inline]
     pub(crate) fn here(&mut self) -> Option<(&mut Shard, &mut Queue)> {
         match &mut self.state {
@@ -126,7 +126,7 @@ impl Executor {
         }
     }
 
-    /// The shard, if it is on the event loop and between two entries.
+    /// Returns the shard if it is on the event loop and no entry is partly applied.
     pub(crate) fn whole(&self) -> Option<Whole<'_>> {
         match &self.state {
             State::Here(shard) => shard.whole(),
@@ -145,7 +145,7 @@ impl Executor {
         self.loading().is_some()
     }
 
-    /// Whether the state is loading, and will come without an operator.
+    /// Returns whether the state is loading, and no pause makes it wait for an operator.
     pub(crate) fn loads_soon(&self) -> bool {
         self.is_loading() && self.pauses.is_empty()
     }
@@ -165,36 +165,35 @@ impl Executor {
         self.step().is_some_and(|step| !step.is_parallel)
     }
 
-    /// Whether the state has the first parts of a long entry.
+    /// Returns whether the state has buffered the first parts of a batch that spans several entries.
     pub(crate) fn has_parts(&self) -> bool {
         self.summary()
             .is_some_and(|state| !state.header().parts.is_empty())
     }
 
-    /// Whether the step that has the state pauses deadlines, or a long entry that is on its way.
+    /// Returns whether request timeouts are suspended, for a slow worker job or a batch arriving in parts.
     pub(crate) fn pauses_deadlines(&self, now_tick: u64) -> bool {
         self.step().is_some_and(|step| {
             !step.is_parallel || now_tick >= step.began_tick + PARALLEL_STEP_TICKS
         }) || self.has_parts() && now_tick < self.applied_tick + PART_PATIENCE_TICKS
     }
 
-    /// Whether another thread runs this read, or is about to.
+    /// Returns whether a worker thread is running this read, or has it queued.
     pub(crate) fn has_read(&self, request: RequestKey) -> bool {
         self.queue.has_read(request) || self.step().is_some_and(|step| step.read == Some(request))
     }
 
-    /// The memory of the state; 0 while it loads.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.summary().map_or(0, Summary::memory_bytes)
     }
 
-    /// The logical size of the state, or an estimate while it loads.
+    /// Returns the logical size of the state, or an estimate while it loads.
     pub(crate) fn logical_bytes(&self) -> u64 {
         let loading = || self.loading().map_or(0, |loading| loading.bytes);
         self.summary().map_or_else(loading, Summary::logical_bytes)
     }
 
-    /// Whether a state that came from the log is in memory, or on its way there.
+    /// Returns whether a non-empty state is in memory or being loaded, so that unloading would free memory.
     pub(crate) fn has_state_to_unload(&self) -> bool {
         (self.summary()).is_some_and(|state| state.applied() > Index::ZERO)
             || (self.loading()).is_some_and(|loading| loading.phase != LoadPhase::Unloaded)
@@ -222,7 +221,7 @@ impl Executor {
         self.awaits_whole && self.whole().is_some()
     }
 
-    /// The entry before which the replica is [paused](super::pause).
+    /// Returns the entry before which the replica is [paused](super::pause).
     pub(crate) fn paused_at(&self) -> Option<Index> {
         Some(self.pauses.first()?.index)
     }
@@ -238,7 +237,7 @@ impl Executor {
             && !self.queue.holds_up_apply()
     }
 
-    /// Notes that an entry was applied, whole or in part.
+    /// Records that an entry was applied, fully or in part.
     pub(crate) fn note_applied(&mut self, is_whole: bool, now_tick: u64) {
         self.applied_tick = now_tick;
         if is_whole && let State::Here(shard) = &self.state {
@@ -250,12 +249,12 @@ impl Executor {
         self.applied_tick
     }
 
-    /// Whether further entries are about to free memory here. Without a primary no entries arrive.
+    /// Returns whether the next entries will free expired keys. False once entries have stopped arriving.
     pub(crate) fn has_expiry_backlog(&self, now_tick: u64) -> bool {
         self.has_expiry_backlog && now_tick < self.applied_tick + EXPIRY_STALL_TICKS
     }
 
-    /// Whether a tick can work on the shard now. If the shard is away, that work is due at its return.
+    /// Returns whether this tick can use the shard. If a worker thread has it, the tick's work is deferred.
     pub(crate) fn begin_tick(&mut self) -> bool {
         self.queue.has_missed_tick = self.is_away();
         self.here().is_some()
@@ -265,7 +264,7 @@ impl Executor {
         self.queue.has_missed_tick
     }
 
-    /// Frees memory and indexes keys, as far as clients leave time for it.
+    /// Frees garbage and indexes keys, within the budget for background work.
     pub(crate) fn do_upkeep(&mut self, background: &mut Background) {
         let Some((shard, _)) = self.here() else {
             return;
@@ -281,7 +280,7 @@ impl Executor {
         }
     }
 
-    /// Hands the shard over, if there is a job. `job_for` describes the entry at an index.
+    /// Packs the shard and its queued jobs for a worker thread. `job_for` builds the job to apply an entry.
     pub(crate) fn maybe_begin_step(
         &mut self,
         job_for: impl FnOnce(Index, Extent) -> ApplyJob,
@@ -324,13 +323,13 @@ impl Executor {
         }))
     }
 
-    /// Whether `step` holds the current shard. False if a snapshot has replaced the state meanwhile.
+    /// Returns whether `step` holds the current shard. False if a snapshot has replaced the state meanwhile.
     pub(crate) fn awaits(&self, step: &ShardStep) -> bool {
         self.step().is_some_and(|own| own.ticket == step.ticket)
     }
 
-    /// Takes the shard back from the awaited step. Returns the summary if that may take long to free: its
-    /// keys and views hold all overwritten data.
+    /// Takes the shard back from the worker thread. Returns the old summary if that may be slow to free: its
+    /// copy-on-write views hold all data that was overwritten meanwhile.
     pub(crate) fn end_step(
         &mut self,
         mut step: ShardStep,
@@ -344,21 +343,21 @@ impl Executor {
             let effects = step.shard.keyspace().effects();
             effects.reset_lookups(summary.lookups());
         }
-        // Memory may have run out meanwhile, and only the summary has dropped its views.
+        // If memory ran out meanwhile, only the summary has dropped its pinned views. Drop the shard's too.
         let views = is_memory_exhausted.then(|| step.shard.take_view_contents());
         (self.state, self.queue.results) = (State::Here(step.shard), step.results);
         (summary.keys().is_some() || summary.has_views() || views.is_some())
             .then(|| Discarded::new((summary, views)))
     }
 
-    /// Whether the shard's level allows loans.
+    /// Returns whether the shard's feature level allows lending keys to other shards.
     pub(crate) fn lends(&self) -> bool {
         self.summary().is_some_and(|state| {
             state.follows(Rule::Loans) || state.has_planted(bugs::LENDS_AT_FIRST_LEVEL)
         })
     }
 
-    /// Whether the shard's level guarantees that the primary understands a read index request with a term.
+    /// Returns whether the feature level guarantees that the primary accepts a term in a ReadIndex request.
     pub(crate) fn asks_with_term(&self) -> bool {
         self.summary()
             .is_some_and(|state| state.follows(Rule::AsksInTerm))
@@ -370,8 +369,8 @@ impl Executor {
     }
 }
 
-/// Whether the summary of a shard with these ordered databases must show its keys. Eviction and ranges look
-/// at them at any time.
+/// Returns whether a shard's keys must stay readable while a worker thread has the shard. Eviction and the
+/// ranges of `ordered` databases read them at any time.
 pub(crate) fn needs_keys(ordered: u16, env: &Env, eviction: &Eviction) -> bool {
     eviction.is_on() || ordered != 0 || env.now_tick < env.shows_keys_until_tick
 }

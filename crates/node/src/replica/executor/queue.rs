@@ -1,7 +1,7 @@
-//! The work that waits for another thread, its results, and whether a parallel step is worth its cost.
+//! The jobs queued for a worker thread, their results, and the estimate of whether offloading pays.
 //!
-//! The hand-over costs as much as dozens of short commands. So the work of recent entries decides whether the
-//! next one leaves the event loop.
+//! Handing the shard to a thread costs as much as dozens of short commands. So the work of recent entries
+//! decides whether the next one leaves the event loop.
 
 use bytes::Bytes;
 use kvorum_front::RequestKey;
@@ -11,12 +11,12 @@ use kvorum_shard::{Applied, Ran};
 use crate::config::Config;
 use crate::long_step::{ReadJob, Results};
 
-/// The jobs of one state, at most one of each kind. They end with that state.
+/// A shard's jobs for a worker thread, at most one of each kind. They are dropped with the shard.
 #[derive(Default, Debug)]
 pub(crate) struct Queue {
     pub(super) jobs: Jobs,
     pub(super) results: Results,
-    /// A tick passed while the state was away, and its work is still due.
+    /// True if a tick passed while a worker thread had the shard, so that its work is still due.
     pub(super) has_missed_tick: bool,
     pub(crate) costs: Costs,
 }
@@ -36,7 +36,7 @@ impl Queue {
             .is_some_and(|job| job.request == request)
     }
 
-    /// Whether apply has to wait for another thread.
+    /// Returns whether apply must pause, because the next commands are queued for a worker thread.
     pub(crate) fn holds_up_apply(&self) -> bool {
         self.jobs.apply.is_some()
     }
@@ -63,7 +63,7 @@ impl Queue {
         (self.jobs.read, self.results.read) = (None, None);
     }
 
-    /// Returns a loan's parcel if it is packed. Otherwise queues the job that packs it.
+    /// Returns the serialized keys of a loan if they are ready. Otherwise queues a job to serialize them.
     pub(crate) fn parcel(&mut self, lock: (LoanId, LockedAt)) -> Option<Bytes> {
         let packed = self.results.parcel.take_if(|(own, _)| *own == lock);
         if packed.is_none() {
@@ -73,12 +73,12 @@ impl Queue {
     }
 }
 
-/// Which commands leave the event loop.
+/// How many of an entry's commands a worker thread applies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Extent {
     /// The next command, however long it takes.
     Long,
-    /// As many commands as fit into a turn, stopping before a long one.
+    /// As many commands as fit into one turn's work budget, stopping before a slow one.
     Parallel,
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct Costs {
 }
 
 impl Costs {
-    /// Adds a run of commands, with its bytes and its work.
+    /// Records the encoded size, count and work units of some applied commands.
     pub(crate) fn note(&mut self, bytes: usize, commands: u64, units: u64) {
         if bytes > 0 {
             for (sum, new) in [
@@ -104,8 +104,8 @@ impl Costs {
         }
     }
 
-    /// Whether `bytes` of commands are worth a parallel step. Under a summary that shows the keys each write
-    /// costs a copy, so each command must be worth that too.
+    /// Returns whether `bytes` of commands are worth applying on a worker thread. If the keys stay readable
+    /// meanwhile (`shows_keys`), each write costs a copy, so each command must be worth that too.
     pub(crate) fn are_high(&self, bytes: usize, shows_keys: bool, config: &Config) -> bool {
         config.parallel_units_min.is_some_and(|least| {
             self.units.saturating_mul(bytes as u64) > least * self.bytes

@@ -1,8 +1,8 @@
 //! A leader's record of its lagging followers: how they progress, and which entries they need.
 //!
-//! A follower *receives* from the moment that it gets a snapshot or entries from the disk, until the entries
-//! in memory are enough for it. While it makes progress it gets entries, even if another snapshot looks
-//! cheaper:
+//! A follower counts as *receiving* from when it is sent a snapshot or entries from the disk, until the
+//! leader's in-memory entries suffice. While it makes progress it gets entries, even if another snapshot
+//! looks cheaper:
 //!
 //! 1. A snapshot of a small, busy shard takes ten seconds to reach a slow disk.
 //! 2. The log has grown by more than the shard meanwhile.
@@ -17,13 +17,13 @@ use crate::log::EntryIndex;
 use crate::replica::consensus::retention::Needs;
 use crate::status::CatchUpStatus;
 
-/// A follower at one moment.
+/// A follower's replication status, as sampled by the leader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Follower {
     pub(crate) id: ReplicaId,
     /// The follower's match index. Zero until it has answered this leader.
     pub(crate) matched: Index,
-    /// The follower's node has been silent for so long that its replicas are placed elsewhere.
+    /// True if the follower's node has been silent for so long that its replicas are being replaced.
     pub(crate) is_dead: bool,
     pub(crate) transfer: Option<Transfer>,
 }
@@ -33,11 +33,11 @@ pub(crate) struct Follower {
 pub(crate) struct Transfer {
     pub(crate) index: Index,
     pub(crate) sent_bytes: u64,
-    /// The last piece has left. The follower then reads its file back, which shows no progress here.
+    /// True once the last chunk is sent. The follower then verifies its file, with no visible progress.
     pub(crate) is_sent: bool,
 }
 
-/// The leader's own replica at the same moment.
+/// The leader's own log positions, sampled together with its followers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderLog<'a> {
     pub(crate) index: &'a EntryIndex,
@@ -72,7 +72,7 @@ struct Lag {
     is_behind: bool,
     /// Seconds left in which the follower counts as receiving without further progress.
     patience_seconds: u64,
-    /// The first entries from the disk followed this index.
+    /// The index after which the leader began to send entries from the disk.
     fed_after: Option<Index>,
     /// The log position after the follower's last entry, and the snapshot bytes sent, as of a second ago.
     position: Option<u64>,
@@ -85,7 +85,7 @@ struct Lag {
     rate: Rate,
 }
 
-/// The followers that are behind.
+/// A leader's progress records for its lagging followers.
 #[derive(Default, Debug)]
 pub(crate) struct CatchUps {
     lags: BTreeMap<ReplicaId, Lag>,
@@ -103,7 +103,7 @@ pub(crate) struct Throughput {
 }
 
 impl Follower {
-    /// The last index that the follower has or will get from a snapshot, if known.
+    /// Returns the last index that the follower has or will get from a snapshot, if known.
     fn last(&self) -> Option<Index> {
         let covered = self.transfer.map_or(Index::ZERO, |transfer| transfer.index);
         Some(self.matched.max(covered)).filter(|last| *last > Index::ZERO)
@@ -157,7 +157,7 @@ impl CatchUps {
         (lag.fed_after, lag.transfer_seconds) = (None, 0);
     }
 
-    /// Decides whether a follower gets the entries after an index from the disk, and not a snapshot.
+    /// Returns whether to send a follower the entries after `after` from the disk, instead of a snapshot.
     pub(crate) fn feeds(
         &mut self,
         to: ReplicaId,
@@ -181,7 +181,7 @@ impl CatchUps {
         lag.is_receiving()
     }
 
-    /// Whether a follower gets a snapshot or old entries, and has made progress lately.
+    /// Returns whether a follower is being sent a snapshot or entries from the disk, and is making progress.
     pub(crate) fn is_receiving(&self, id: ReplicaId) -> bool {
         self.lags.get(&id).is_some_and(Lag::is_receiving)
     }
@@ -217,15 +217,15 @@ impl CatchUps {
         rates
     }
 
-    /// The entries that the followers need. An absent follower needs none if it lacks any up to
-    /// `affordable_after`.
+    /// Returns from which index the followers need the log. A follower that is down and behind
+    /// `affordable_after` needs none: it will get a snapshot.
     pub(crate) fn needs(
         &self,
         followers: &[Follower],
         log: &LeaderLog<'_>,
         affordable_after: Index,
     ) -> Needs {
-        // The leader itself may be the next absent member.
+        // Keep uncommitted entries too: the leader itself may be the next member to go down.
         let mut needs = Needs {
             absent: Some(log.commit),
             receiving: None,
@@ -246,7 +246,7 @@ impl CatchUps {
         needs
     }
 
-    /// The progress of a follower, if it was behind a second ago or the writers wait for it.
+    /// Returns a follower's catch-up status, if it was behind a second ago or writers are throttled.
     pub(crate) fn status(
         &self,
         id: ReplicaId,

@@ -1,5 +1,5 @@
-//! Membership changes. A group's primary accepts the shard manager's orders in the order of their numbers,
-//! and carries them out one at a time.
+//! Membership changes. A group's primary accepts the shard manager's orders by ascending number, and carries
+//! them out one at a time.
 //!
 //! A learner becomes a voter on two conditions. First, its *synced* log has reached the commit index as of
 //! the last request for its promotion; Raft checks that. Second, it has a state: it has reported the
@@ -23,33 +23,32 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::replica::snapshots::checkpoints::Checkpoints;
 
-/// A primary's progress on its orders. Lost with the leadership.
+/// A primary's progress on the shard manager's membership orders. Reset when the leadership changes.
 #[derive(Debug, Default)]
 pub(crate) struct MemberDriver {
-    /// The last entry that accepts or refuses an order. No other is proposed until it is applied.
+    /// The index of the last entry that accepts or refuses an order. The next waits until it is applied.
     said: Index,
-    /// The pending promotion: its order, the index of its first checkpoint, and the tick of its latest.
+    /// The pending promotion of a learner: order number, first checkpoint's index, latest checkpoint's tick.
     asked: Option<(OrderNumber, Index, u64)>,
-    /// The last checkpoint for which a learner has shown the right hash.
+    /// For each learner, the last checkpoint at which its state hash matched the primary's.
     shown: BTreeMap<ReplicaId, Index>,
     /// Earliest tick for the next attempt at a membership change.
     next_try_tick: u64,
-    /// The last leadership transfer that was ordered.
     transfer: Option<Handover>,
 }
 
-/// An order to hand the leadership over.
+/// The progress of a leadership transfer that the shard manager has ordered.
 #[derive(Clone, Copy, Debug)]
 struct Handover {
     order: OrderNumber,
     since_tick: u64,
-    /// The target was asked to take over.
+    /// True once Raft was told to start the transfer.
     is_asked: bool,
-    /// The transfer was refused or has timed out.
+    /// True if the transfer was refused or has timed out.
     has_failed: bool,
 }
 
-/// The members that an order leads to.
+/// Returns the voters and learners that the group will have once `task` is done.
 fn target_of(task: &Task, members: &Membership) -> Target {
     let mut target = Target::of(members);
     match task {
@@ -77,7 +76,7 @@ fn target_of(task: &Task, members: &Membership) -> Target {
 }
 
 impl MemberDriver {
-    /// Advances this group's orders as far as possible.
+    /// Advances the shard manager's open orders to this group: membership changes and leadership transfers.
     pub(crate) fn drive_orders(
         &mut self,
         raft: &mut Consensus,
@@ -100,14 +99,14 @@ impl MemberDriver {
         }
     }
 
-    /// Whether the shard manager has recorded the last recovery of this group. Its earlier orders were for
-    /// other members, even if the ids match.
+    /// Returns whether the shard manager knows of this group's last forced recovery. Its earlier orders were
+    /// meant for the old members, even if the ids match.
     fn is_recorded(&self, cluster: &State, raft: &Consensus) -> bool {
         let shard = cluster.shards().get(&raft.group());
         shard.is_some_and(|shard| shard.floor >= raft.membership().floor)
     }
 
-    /// Whether all order and membership entries are applied, and the configuration is not joint.
+    /// Returns whether all order and membership entries are applied, and the configuration is not joint.
     fn is_settled(&self, raft: &Consensus) -> bool {
         let members = raft.membership();
         let applied = raft.applied();
@@ -148,7 +147,7 @@ impl MemberDriver {
         self.try_change(number, &order.task, expected, raft, executor, env);
     }
 
-    /// Proposes an entry that accepts or refuses an order.
+    /// Proposes an entry that records whether the group accepts or refuses the shard manager's order.
     fn say(
         &mut self,
         order: OrderNumber,
@@ -202,8 +201,8 @@ impl MemberDriver {
         }
     }
 
-    /// Whether a learner has reported a correct hash since its promotion was requested. If not, proposes a
-    /// checkpoint when one is due.
+    /// Returns whether a learner has proved that it has the state, by reporting a matching checkpoint hash
+    /// since its promotion was requested. If not, proposes a checkpoint when one is due.
     fn has_shown_state(
         &mut self,
         number: OrderNumber,
@@ -295,7 +294,7 @@ impl MemberDriver {
         self.transfer = Some(transfer);
     }
 
-    /// The outcome of an order, if this replica leads and knows it.
+    /// Returns the outcome of a shard manager's order to this group, if this replica leads and knows it.
     pub(crate) fn outcome(
         &self,
         number: OrderNumber,

@@ -1,4 +1,4 @@
-//! The work of a primary. None of it is replicated, so the next primary begins from the state alone.
+//! The work that only a primary does. Its progress is not replicated: a new primary resumes from the shard.
 
 pub(crate) mod catch_up;
 pub(crate) mod eviction;

@@ -1,16 +1,15 @@
-//! A primary splits and joins its ranges automatically, one step at a time.
+//! A primary splits and joins the key ranges of ordered databases automatically, one step at a time.
 //!
-//! A boundary that has a goal walks on. Otherwise, once a second and after each change of the bounds, the
-//! first of these begins:
+//! A split or join *walks* a boundary towards its goal, a few keys per step, and an unfinished walk goes
+//! first. Otherwise, once a second and after each change of the bounds, the first of these begins:
 //!
 //! 1. A range that is too large is split in the middle of its keys.
 //! 2. A range that has been busy for some seconds is split in the middle of its requests. That does not help
-//!    one hot key, or keys that only grow, so those ranges stay.
+//!    one hot key, or ever-ascending keys, so those ranges are not split.
 //! 3. Two neighbours that are small and have been quiet for long are joined, unless an operator has set their
 //!    boundary. Empty ones too: keys that grow and expire would otherwise use up the slots.
 //!
-//! A step of a walk takes twice as many keys as the shard has gained since the last one, or writers could
-//! outrun it.
+//! Each step moves twice as many keys as the shard has gained since the last one, or writers could outrun it.
 //!
 //! Each step is proposed like a client's write, and validated again when it is applied. Loads are this
 //! primary's own counts, with a sample of the reads at its followers, and restart with the next primary.
@@ -41,11 +40,11 @@ pub(crate) struct RangeDriver {
     loads: BTreeMap<Slot, Load>,
     /// On a follower: the number of reads since the last sample sent to the primary.
     untold_reads: u64,
-    /// The batch that holds the last proposed step.
+    /// The write batch that holds the last proposed step of a split or join.
     proposed: BatchNumber,
-    /// The number of keys in the shard at its last step, while steps follow each other.
+    /// The shard's key count at the previous step, while a split or join is in progress.
     keys_at_step: Option<u64>,
-    /// The bounds have changed, so the next split or join need not wait for the next second.
+    /// True if the bounds have changed, so the next split or join need not wait for the next second.
     is_due: bool,
     /// Checksum of the ranges as last reported to the nodes.
     told: Option<u64>,
@@ -59,7 +58,7 @@ struct Load {
     /// Consecutive seconds for which the range has been busy, or quiet.
     busy_seconds: u32,
     quiet_seconds: u32,
-    /// Keys of some requests, the newest last.
+    /// The keys of sampled requests, the newest last.
     samples: Vec<Vec<u8>>,
 }
 
@@ -72,7 +71,7 @@ impl Load {
         self.quiet_seconds = longer(self.quiet_seconds, is_quiet);
     }
 
-    /// The median sampled key, if a split there would leave a good share of the requests on each side.
+    /// Returns the median sampled key, if a split there leaves a good share of the requests on each side.
     fn middle(&self) -> Option<&[u8]> {
         let mut keys: Vec<&[u8]> = self.samples.iter().map(Vec::as_slice).collect();
         let rises = keys.windows(2).filter(|pair| pair[0] < pair[1]).count();
@@ -86,7 +85,7 @@ impl Load {
 }
 
 impl RangeDriver {
-    /// Counts an admitted request in this slot's range, with the weight `weight`.
+    /// Counts `weight` requests for the range in `slot`, and occasionally samples the key.
     fn count(&mut self, (slot, name): (Slot, &[u8]), weight: u64, limits: &RangeLimits) {
         let load = self.loads.entry(slot).or_default();
         load.count += weight;
@@ -113,7 +112,7 @@ impl RangeDriver {
             && keyspace.ranges().size(slot).1 <= limits.bytes_max / RANGE_SMALL_DIVISOR
     }
 
-    /// The key at which to split a range, if a split is due.
+    /// Returns the key at which to split a range, if a split is due.
     fn split_of<'a>(
         &'a self,
         keyspace: &'a Keyspace,
@@ -131,7 +130,7 @@ impl RangeDriver {
         (is_inside && key.len() <= BOUND_BYTES_MAX).then_some(key)
     }
 
-    /// The next step with its range, as a command of the log.
+    /// Returns the next step of a split or join as an encoded command, with the slot of its range.
     fn next_step(
         &self,
         keyspace: &Keyspace,
@@ -215,7 +214,7 @@ impl RangeDriver {
         }
     }
 
-    /// Proposes the next step, and adds the ranges to a report if that is due.
+    /// Proposes the next step of a split or join, and appends the ranges to `report` when that is due.
     pub(crate) fn tick(
         &mut self,
         report: &mut Vec<u8>,
@@ -254,7 +253,7 @@ impl RangeDriver {
                 .entry(slot)
                 .and_modify(|load| (load.busy_seconds, load.samples) = (0, Vec::new()));
         }
-        // A walk changes the bounds at each step but stays within the shard, so reporting its end is enough.
+        // A split or join moves a bound at each step, but within this shard, so report only start and end.
         let ranges = keyspace.ranges().in_order();
         let sum = ranges.fold(0u64, |sum, (slot, range)| {
             sum.wrapping_mul(65_599)

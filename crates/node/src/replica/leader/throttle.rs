@@ -1,19 +1,19 @@
-//! Slows the writers of a shard while a follower makes progress and does not gain on them.
+//! Throttles a shard's writers while a lagging follower makes progress but does not gain on them.
 //!
 //! Batches wait before they are proposed, so all clients are slowed alike and none is refused. The limit is
-//! at least half of the previous write rate, or one sick disk could stop a shard. It ends after some seconds,
-//! and the writers are measured anew.
+//! at least half of the previous write rate, or one failing disk could stop a shard. Throttling ends after
+//! some seconds, and the write rate is measured again.
 
 use crate::limits::{THROTTLE_AFTER_SECONDS, THROTTLE_SECONDS};
 
-/// For how many ticks unused bytes are saved up.
+/// The capacity of the token bucket, in ticks' worth of bytes.
 const SAVED_TICKS: u64 = 10;
 
 #[derive(Debug)]
 pub(crate) enum Throttle {
-    /// A follower has not gained for `seconds` in a row, during which `written_bytes` were written.
+    /// Not throttling. A follower has failed to gain for `seconds`, while `written_bytes` were written.
     Off { seconds: u64, written_bytes: u64 },
-    /// Entries are proposed while the balance is not below zero.
+    /// Throttling with a token bucket: entries are proposed while `balance` is not negative.
     On {
         bytes_per_second: u64,
         balance: i64,
@@ -68,7 +68,7 @@ impl Throttle {
         }
     }
 
-    /// Charges for appended entries. The debt is at most a second's worth.
+    /// Takes appended bytes from the token bucket. The debt is capped at one second's worth.
     pub(crate) fn spend(&mut self, bytes: u64) {
         if let Self::On {
             bytes_per_second,
@@ -84,7 +84,7 @@ impl Throttle {
         matches!(self, Self::On { .. })
     }
 
-    /// Whether the next batch should wait.
+    /// Returns whether the token bucket is in debt, so that the next write batch should wait.
     pub(crate) fn holds(&self) -> bool {
         matches!(self, Self::On { balance, .. } if *balance < 0)
     }

@@ -4,8 +4,8 @@
 //! A batch is sealed at the end of a turn if no other batch of the group is unacknowledged, if batches
 //! [overlap](Pacer), if it is large enough, or if it has waited for a tick. So an idle group answers a lone
 //! write at once, a busy one makes few large entries, and a slow link is kept full. A small batch may wait
-//! one turn longer (`gathering.rs`), and one with only [deferred](Batches::push_deferred) commands for the
-//! tick.
+//! one turn longer (`gathering.rs`), and one with only [deferred](Batches::push_deferred) commands until the
+//! next tick.
 //!
 //! A proposed batch stays pending when this replica is deposed. Only the log decides: if the entry is applied
 //! in its term the clients get their replies, if another entry is applied at its index the batch certainly
@@ -24,21 +24,21 @@ use crate::format::entry::EntryBuilder;
 use crate::limits::{BATCH_BYTES_EAGER, FAR_COMMIT_US};
 use crate::turn::Now;
 
-/// Numbers a group's batches, from 1, in the order of their commands.
+/// The sequence number of a write batch within its group, from 1.
 pub(crate) type BatchNumber = u64;
 
-/// Commands gathered for one entry.
+/// A batch of commands that will be proposed as one log entry.
 #[derive(Debug)]
 pub(crate) struct OpenBatch {
     pub(crate) builder: EntryBuilder,
-    /// The reply targets, in the order of the commands.
+    /// The client to answer for each command, in order.
     pub(crate) replies: Vec<ReplyTo>,
     pub(crate) number: BatchNumber,
-    /// When the first command came.
+    /// When the first command arrived.
     since_tick: u64,
-    /// It has a command that is not deferred.
+    /// True if some command should be proposed now, and not just with the next write or tick.
     is_urgent: bool,
-    /// Of a batch that is logged in parts: the term of those that are proposed, and their bytes.
+    /// For an oversized batch that is split over several entries: the term and bytes of the parts proposed.
     pub(crate) parts: (Term, usize),
 }
 
@@ -47,22 +47,22 @@ pub(crate) struct OpenBatch {
 pub(crate) struct PendingBatch {
     pub(crate) index: Index,
     pub(crate) term: Term,
-    /// The clients that still await a reply. Emptied once the deadline has answered them.
+    /// The clients that still await a reply. Emptied when they get a timeout error.
     pub(crate) replies: Vec<ReplyTo>,
     number: BatchNumber,
     proposed_tick: u64,
-    /// By how much the entry is shorter than its commands.
+    /// The bytes saved by replacing repeated script texts in the entry with references.
     saved_bytes: usize,
 }
 
 impl PendingBatch {
-    /// Forgets the clients of the first commands. The other commands are applied later.
+    /// Removes the clients of the first `commands` commands, which a partly applied entry has answered.
     pub(crate) fn answered(&mut self, commands: usize) {
         self.replies.drain(..commands.min(self.replies.len()));
     }
 }
 
-/// All unresolved batches of a group.
+/// All write batches of a group whose outcome is not known yet: open, closed (full) and pending (proposed).
 ///
 /// Invariants: numbers rise from the pending ones over the closed ones to the open one, with gaps
 /// where a batch was refused; the pending ones are all of one term, and their indexes rise.
@@ -77,14 +77,14 @@ pub(crate) struct Batches {
     orphans: Vec<PendingBatch>,
     /// The size at which a batch is full.
     full_bytes: usize,
-    /// For a mark: batches after this one are not proposed before this tick.
+    /// Holds writes back for a consistent backup: batches after this number wait until this tick.
     held: (BatchNumber, u64),
     gathering: Gathering,
     /// Tracks the round trips of uncommitted batches, by index.
     pacer: Pacer<FAR_COMMIT_US>,
-    /// Emptied reply lists, to be used again.
+    /// A pool of empty reply lists, to avoid allocations.
     spare: Vec<Vec<ReplyTo>>,
-    /// The texts of scripts in the entries that this replica has proposed, and their term.
+    /// The current term, and the script texts already logged in it, which later entries only refer to.
     pub(crate) texts: (Term, SentTexts),
 }
 
@@ -121,7 +121,7 @@ impl Batches {
         }
     }
 
-    /// The batch that takes the next command. A full one is closed first.
+    /// Returns the builder for the next command. If the open batch is full, starts a new one first.
     pub(crate) fn open(&mut self, now_tick: u64) -> &mut EntryBuilder {
         if self.open.builder.bytes() >= self.full_bytes {
             let full = self.take_open();
@@ -133,14 +133,14 @@ impl Batches {
         &mut self.open.builder
     }
 
-    /// Records the reply target of the command just added. Returns its batch.
+    /// Records which client awaits the command just added. Returns the number of its batch.
     pub(crate) fn added(&mut self, reply_to: ReplyTo) -> BatchNumber {
         self.open.replies.push(reply_to);
         self.open.is_urgent = true;
         self.open.number
     }
 
-    /// Adds a command that cannot be refused; returns the batch that it is in.
+    /// Adds a command whose encoding cannot fail. Returns the number of its batch.
     pub(crate) fn push(
         &mut self,
         to: ReplyTo,
@@ -151,7 +151,7 @@ impl Batches {
         self.push_beside(to, write)
     }
 
-    /// Adds a command that is not urgent. It goes with the next other command, or at the next tick.
+    /// Adds a non-urgent command. It is proposed with the next urgent one, or at the next tick.
     pub(crate) fn push_deferred(
         &mut self,
         now_tick: u64,
@@ -169,7 +169,7 @@ impl Batches {
         !self.open.is_empty() && !std::mem::replace(&mut self.open.is_urgent, true)
     }
 
-    /// Adds a short command to the batch of the one before it, even if that is full.
+    /// Adds a short command to the same batch as the previous command, even if that batch is full.
     pub(crate) fn push_beside(
         &mut self,
         to: ReplyTo,
@@ -182,7 +182,7 @@ impl Batches {
         self.added(to)
     }
 
-    /// Keeps all commands that come from now on out of the log until a tick.
+    /// Delays the proposal of all commands that arrive from now on until `tick`.
     pub(crate) fn hold_until(&mut self, tick: u64) {
         if !self.open.is_empty() {
             let last = self.take_open();
@@ -202,7 +202,7 @@ impl Batches {
         std::mem::replace(&mut self.open, next)
     }
 
-    /// The number up to which all batches are resolved.
+    /// Returns the batch number up to which all batches are applied or refused.
     pub(crate) fn resolved(&self) -> BatchNumber {
         let oldest = match (self.pending.front(), self.closed.front()) {
             (Some(pending), _) => pending.number,
@@ -212,12 +212,10 @@ impl Batches {
         oldest - 1
     }
 
-    /// Whether no batch is pending or waiting to be proposed.
     pub(crate) fn is_idle(&self) -> bool {
         self.pending.is_empty() && self.nothing_unproposed()
     }
 
-    /// Whether a client waits for any batch.
     pub(crate) fn somebody_waits(&self) -> bool {
         let proposed = self.pending.iter().chain(&self.orphans);
         !self.nothing_unproposed() || proposed.into_iter().any(|batch| !batch.replies.is_empty())
@@ -227,25 +225,24 @@ impl Batches {
         self.closed.is_empty() && self.open.is_empty()
     }
 
-    /// The arrival tick of the oldest unproposed command.
+    /// Returns the arrival tick of the oldest unproposed command.
     pub(crate) fn open_since(&self) -> Option<u64> {
         let first = self.closed.front().unwrap_or(&self.open);
         (!first.is_empty()).then_some(first.since_tick)
     }
 
-    /// Bytes of commands that are not proposed yet.
     pub(crate) fn unproposed_bytes(&self) -> usize {
         let closed: usize = self.closed.iter().map(|batch| batch.builder.bytes()).sum();
         closed + self.open.builder.bytes()
     }
 
-    /// Bytes of pending commands that their entries leave out.
+    /// Returns the bytes of script texts that proposed, unapplied entries have replaced with references.
     pub(crate) fn saved_bytes(&self) -> usize {
         self.pending.iter().map(|batch| batch.saved_bytes).sum()
     }
 
-    /// The next batch to propose at the end of a turn, by the sealing rule. A committed batch counts as
-    /// acknowledged even before it is applied, unless the replica `is_applying` a backlog.
+    /// Takes the next batch that should be proposed now, by the rule at the top of this file. A committed
+    /// batch counts as acknowledged even before it is applied, unless the replica `is_applying` a backlog.
     pub(crate) fn take_due(
         &mut self,
         commit: Index,
@@ -277,12 +274,12 @@ impl Batches {
         due.then(|| self.take_open())
     }
 
-    /// Takes the batch from [`Self::take_due`] back, since its last part is not proposed yet.
+    /// Requeues an oversized batch from [`Self::take_due`], since its last part is not proposed yet.
     pub(crate) fn put_back(&mut self, batch: OpenBatch) {
         self.closed.push_front(batch);
     }
 
-    /// Whether the open batch waits for the turn after this one, which must come without any event.
+    /// Returns whether the open batch is delayed by one turn, so the event loop must not sleep.
     pub(crate) fn waits_in(&self, turn: u64) -> bool {
         self.gathering.waits_in(turn)
     }
@@ -310,35 +307,35 @@ impl Batches {
         });
     }
 
-    /// Orphans the pending batches of earlier terms when this replica is elected again.
+    /// Moves the pending batches of earlier terms to `orphans` when this replica is elected again.
     pub(crate) fn begin_term(&mut self) {
         self.orphans.extend(self.pending.drain(..));
         self.pacer.forget(..);
     }
 
-    /// The batch whose entry is being applied at this index in this term, if it is one of ours.
+    /// Returns the batch that this replica proposed at this index and term, if any.
     pub(crate) fn applying(&mut self, index: Index, term: Term) -> Option<&mut PendingBatch> {
         let first = self.pending.iter_mut().take(1);
         let mut all = first.chain(&mut self.orphans);
         all.find(|batch| batch.index == index && batch.term == term)
     }
 
-    /// The clients that wait for the commands of an entry that are not applied yet.
+    /// Returns the clients of an entry's unapplied commands; empty unless this replica proposed the entry.
     pub(crate) fn waiting_for(&mut self, entry: &Entry) -> &[ReplyTo] {
         (self.applying(entry.index, entry.term)).map_or(&[], |batch| &batch.replies)
     }
 
-    /// The batch whose entry was applied at this index in this term, if it is one of ours.
+    /// Removes and returns the batch that this replica proposed at this index and term, if any.
     pub(crate) fn take_applied(&mut self, index: Index, term: Term) -> Option<PendingBatch> {
         self.take_where(|batch| batch.index == index && batch.term == term)
     }
 
-    /// A batch that can no longer be committed: the applied entry has its index, or a later term.
+    /// Removes a batch that can no longer commit, because the applied entry has its index or a later term.
     pub(crate) fn take_replaced(&mut self, index: Index, term: Term) -> Option<PendingBatch> {
         self.take_where(|batch| batch.index == index || batch.index > index && batch.term < term)
     }
 
-    /// A batch that a snapshot up to `index` has skipped: its outcome is unknown.
+    /// Removes a batch whose index an installed snapshot covers, so that its outcome is unknown.
     pub(crate) fn take_jumped(&mut self, index: Index) -> Option<PendingBatch> {
         self.take_where(|batch| batch.index <= index)
     }
@@ -351,7 +348,7 @@ impl Batches {
         Some(self.orphans.swap_remove(at))
     }
 
-    /// Takes a batch that was never proposed, because this replica does not lead: it did not happen.
+    /// Removes a batch that was never proposed, and so certainly had no effect.
     pub(crate) fn take_unproposed(&mut self) -> Option<OpenBatch> {
         if let Some(closed) = self.closed.pop_front() {
             return Some(closed);
@@ -359,8 +356,7 @@ impl Batches {
         (!self.open.is_empty()).then(|| self.take_open())
     }
 
-    /// The reply lists of pending batches proposed at or before `tick`; their outcome is unknown to
-    /// the clients from now on.
+    /// Takes the clients of the batches proposed at or before `tick`, which time out with an unknown outcome.
     pub(crate) fn take_overdue(&mut self, tick: u64) -> Vec<ReplyTo> {
         let mut overdue = Vec::new();
         for batch in self.pending.iter_mut().chain(&mut self.orphans) {
@@ -371,12 +367,11 @@ impl Batches {
         overdue
     }
 
-    /// All reply lists of pending batches: the process ends and will not learn their outcome.
+    /// Takes the clients of all proposed batches, when this replica will not learn their outcome.
     pub(crate) fn take_all_pending(&mut self) -> Vec<ReplyTo> {
         self.take_overdue(u64::MAX)
     }
 
-    /// Gives an emptied reply list back for reuse.
     pub(crate) fn recycle(&mut self, mut replies: Vec<ReplyTo>) {
         const SPARE_MAX: usize = 8;
         replies.clear();

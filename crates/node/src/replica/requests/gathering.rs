@@ -1,26 +1,26 @@
-//! Whether a small batch waits one turn for the clients that are being answered.
+//! Decides whether to delay a small batch by one turn, so that the clients being answered can join it.
 //!
 //! Clients that each wait for a reply fall into two halves, whose batches alternate. Every batch costs each
 //! replica a wake-up and a sync, however few commands it has. If the next batch is sealed only after the
 //! replies to the last one are written, the quickest of those clients are in it again, and batches grow.
 //!
 //! That delays the batch by the time of those writes, and gains nothing if the clients are far away. So the
-//! primary counts the commands that waiting brings, and stops for a while when they are too few. It never
-//! waits for a timer.
+//! primary counts the commands that waiting gains, and stops waiting for some batches when they are too few.
+//! It never waits for a timer.
 //!
-//! A round of reads waits in the same way, since it costs a follower a wake-up. Its reads count as a batch's
-//! commands here. Waiting changes no promise: the round still begins after all of its reads have come.
+//! A ReadIndex round waits in the same way, since it costs a follower a wake-up. Its reads count as a batch's
+//! commands here. They stay linearizable: the round still begins after all of its reads have arrived.
 
-/// With more commands in both batches, the cost of a batch is small beside that of its commands.
+/// Do not wait if this batch and the previous one have more commands: the per-batch cost is then negligible.
 const COMMANDS_MAX: usize = 320;
 /// A wait is worthwhile if it gains one command per this number of replies.
 const REPLIES_PER_COMMAND: usize = 8;
-/// Cap, in replies, on the surplus saved from earlier waits. One turn alone is too noisy a measure.
+/// The cap on credit carried over from earlier successful waits, in replies. One turn alone is too noisy.
 const CREDIT_MAX: usize = 512;
 /// Number of batches that do not wait after a wait has gained too little.
 const PAUSE_BATCHES: u32 = 15;
 
-/// One batch's wait.
+/// The one-turn delay of a batch, with the counts needed to judge whether it paid.
 #[derive(Clone, Copy, Debug)]
 struct Wait {
     turn: u64,
@@ -39,8 +39,8 @@ pub(super) struct Gathering {
 }
 
 impl Gathering {
-    /// Whether a batch of `open` commands that is due waits for the next turn. The batch before it has
-    /// `unanswered` commands that are committed and not applied yet.
+    /// Returns whether to delay a batch of `open` commands by one turn. The previous batch has `unanswered`
+    /// commands that are committed and not applied yet.
     pub(super) fn waits(&mut self, turn: u64, open: usize, unanswered: usize) -> bool {
         let is_small = unanswered > 0 && open + unanswered <= COMMANDS_MAX;
         if self.wait.is_none() && self.paused_batches == 0 && is_small {
@@ -54,13 +54,13 @@ impl Gathering {
         self.waits_in(turn)
     }
 
-    /// Whether a batch waits for the turn after this one.
+    /// Returns whether a batch was delayed in `turn`.
     pub(super) fn waits_in(&self, turn: u64) -> bool {
         self.wait.is_some_and(|wait| wait.turn == turn)
     }
 
-    /// Records the size of the open batch when it is sealed or dropped. Commands may have left it while it
-    /// waited.
+    /// Records a batch's final size, and stops delaying batches if the wait gained too few commands. The
+    /// batch may even have shrunk while it waited.
     pub(super) fn closed(&mut self, commands: usize) {
         let Some(wait) = self.wait.take() else {
             self.paused_batches = self.paused_batches.saturating_sub(1);
@@ -78,7 +78,7 @@ impl Gathering {
 mod tests {
     use super::*;
 
-    /// How many of 160 batches wait, each behind one of 24 commands, if a wait brings these commands in turn.
+    /// Counts how many of 160 batches wait, each behind 24 commands, if waits gain `brought` (cyclically).
     fn waits_of(open: usize, brought: &[usize]) -> usize {
         let (mut gathering, mut waits) = (Gathering::default(), 0);
         for turn in (0..320).step_by(2) {

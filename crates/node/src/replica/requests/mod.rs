@@ -1,4 +1,4 @@
-//! The requests that wait at a replica, and how they end without a reply: redirected, or at a deadline.
+//! The requests that wait at a replica, and how they end if they cannot run: by a redirect or a timeout.
 
 pub(crate) mod batch;
 mod gathering;
@@ -27,7 +27,7 @@ use receipts::{Receipts, Refusals};
 const UNREAD: Rejection =
     Rejection::unavailable("CLUSTERDOWN no majority of this shard answers; nothing was read");
 
-/// For a large read, and for the reads behind it in its pipeline.
+/// The timeout error for a large read, and for the reads behind it in its pipeline.
 const HELD_UP: &str = "TRYAGAIN large reads wait here for each other, or for replies that clients have not \
     read; nothing was read";
 
@@ -40,12 +40,12 @@ pub(crate) struct Requests {
     pub(crate) reads: Reads,
     pub(super) receipts: Receipts,
     pub(crate) refusals: Refusals,
-    /// The replies of the last applied epoch that their clients have yet to get.
+    /// The undelivered replies of the last applied epoch (the merged pipelined writes of many front ends).
     pub(super) epoch_replies: VecDeque<Result<Draft, Rejection>>,
     read_index: ReadIndexRequests,
-    /// The keyspace's work before the local reads of this turn, if there were any.
+    /// The keyspace's work counter before this turn's first local read, to limit the time that they take.
     pub(super) units_before_local_reads: Option<u64>,
-    /// Speculations may have read keys since the last end of a turn.
+    /// True if scripts that run speculatively, outside the log, may have read keys in this turn.
     pub(super) has_speculations: bool,
 }
 
@@ -88,7 +88,7 @@ impl Requests {
         }
     }
 
-    /// Reads that cannot be confirmed here go back to admission: they changed nothing.
+    /// Sends all unconfirmed reads back to admission for a retry, which is safe: they changed nothing.
     pub(crate) fn void_reads(&mut self, out: &mut Outbox) {
         self.reads.void(|reply_to, spec, args, since_tick| {
             out.give_back(reply_to, spec, args, since_tick);
@@ -101,7 +101,7 @@ impl Requests {
         self.void_reads(out);
     }
 
-    /// Resolves the batch of an applied entry, and refuses the batches that the entry has replaced.
+    /// Completes the batch of an applied entry, and redirects the clients of batches that it overwrote.
     pub(crate) fn end_batches(
         &mut self,
         entry: &Entry,
@@ -149,7 +149,6 @@ impl Requests {
         }
     }
 
-    /// Refuses all batches that were never proposed.
     pub(crate) fn refuse_unproposed(
         &mut self,
         raft: &Consensus,
@@ -163,7 +162,7 @@ impl Requests {
         }
     }
 
-    /// Tells these clients that the outcome of their writes is unknown.
+    /// Replies `UNKNOWN` to these clients: their writes may or may not have happened. Reads are just refused.
     pub(crate) fn answer_unknown(&self, waiting: &[ReplyTo], out: &mut Outbox) {
         for write in waiting.iter().filter(|to| to.is_awaited()) {
             out.counters.unknown += u64::from(!write.is_read);

@@ -1,15 +1,16 @@
-//! Follower reads: a follower asks its primary for a read index, and then answers reads itself.
+//! Follower reads: a follower requests a read index from its primary, and then answers reads itself.
 //!
-//! A follower does not know the current commit index. It asks the primary for its commit index, once for all
-//! reads that have gathered, and reads when it has applied that index. Of three voters the two are a
-//! majority, so the primary answers at once. Otherwise it first confirms its leadership with a round of its
+//! A follower does not know the current commit index. It requests the primary's commit index, once for all
+//! queued reads, and reads when it has applied that index. With three voters, follower and primary are a
+//! quorum, so the primary answers immediately. Otherwise it first confirms its leadership with a round of its
 //! own.
 //!
-//! So with three voters a one-Redis client's read takes one round trip at any node with a replica. Such a
-//! client has not asked for a follower, and must not wait for one that lags: its reads then go to the primary
-//! for a while.
+//! So with three voters, a read through a one-Redis port takes one round trip at any node with a replica. Its
+//! client has not chosen a follower, and must not wait for one that lags: the reads then go to the primary
+//! for `LAGGING_PAUSE_TICKS`.
 //!
-//! A request carries the node's incarnation and a number. If an answer to an earlier incarnation counted:
+//! A request carries the node's incarnation (restart count) and a number. If an answer to an earlier
+//! incarnation counted:
 //!
 //! 1. B follows, asks with number 1; the answer "index 50" is delayed. B restarts.
 //! 2. A write is committed at 60 by the others and acknowledged.
@@ -38,16 +39,15 @@ use crate::turn::Outbox;
 pub(super) struct ReadIndexRequests {
     /// The number of the last request. Numbers only increase.
     number: u64,
-    /// When a request was last sent.
     sent_tick: u64,
-    /// The last read index received, and its term. It may come before its entry, on the other link.
+    /// The last read index received, and its term. It may overtake its entry, which uses another connection.
     told: Option<(Index, Term)>,
-    /// Reads had to wait for this replica, so the front end sends it none before this tick.
+    /// Until this tick the local front end sends reads to the primary, because this follower has lagged.
     lags_until_tick: u64,
 }
 
 impl Requests {
-    /// Whether this replica follows, and answers a read in one round trip.
+    /// Returns whether this replica is an up-to-date follower that can answer a read in one round trip.
     pub(crate) fn follows_closely(&self, raft: &Consensus, executor: &Executor, env: &Env) -> bool {
         raft.follows(env.config.node, executor)
             && env.config.announces_replicas
@@ -58,8 +58,8 @@ impl Requests {
                 .is_some_and(|primary| raft.is_quorum_with(primary))
     }
 
-    /// Returns the reads of one-Redis clients to the front end if their read index is late or not applied in
-    /// time.
+    /// Hands reads back to the local front end, which retries them at the primary, if this follower is slow
+    /// to get or to apply their read index.
     pub(crate) fn maybe_give_reads_back(
         &mut self,
         raft: &Consensus,
@@ -83,7 +83,7 @@ impl Requests {
             });
     }
 
-    /// Commits up to the last read index, once its entry is here.
+    /// Advances the commit index to the last read index from the primary, once the log has that entry.
     pub(crate) fn commit_told(&mut self, raft: &mut Consensus) {
         if let Some((index, term)) = self
             .read_index
@@ -112,7 +112,7 @@ impl Requests {
         self.ask(Wish::ReadIndex, raft, executor, env, peers);
     }
 
-    /// Resends the request if it or its answer may be lost.
+    /// Resends the ReadIndex request if the primary has not answered within a heartbeat interval.
     pub(crate) fn ask_again(
         &mut self,
         raft: &Consensus,
@@ -126,7 +126,7 @@ impl Requests {
         }
     }
 
-    /// Sends `wish` to the primary, under the current request number.
+    /// Sends the primary a request for a read index or for the leadership, under the current request number.
     pub(crate) fn ask(
         &mut self,
         wish: Wish,

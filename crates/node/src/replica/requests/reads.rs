@@ -1,14 +1,13 @@
-//! Reads on their way to a linearizable answer without a log entry (Raft thesis, section 6.4).
+//! Linearizable reads without a log entry, by ReadIndex (Raft thesis, section 6.4).
 //!
 //! All reads of a turn share one round: a fresh number that a majority confirms by answering a heartbeat that
 //! carries it. The state may be read once all entries are applied that were committed when the round began.
 //! Reads that arrive meanwhile form the next round, which may [overlap](Pacer).
 //!
-//! Requests of one connection take effect in their order, also where nothing is answered yet: every
-//! pipeline expects `SET k 1`, `GET k`, `INCR k` to give 1 and 2. A round cannot do that: its moment has no
-//! place among the entries. So a read that has an unanswered write of its own connection before or
-//! behind it goes through the log, in its place among the writes. It changes nothing there, and costs
-//! only pipelines that mix.
+//! Requests of one connection take effect in order, even if pipelined: `SET k 1`, `GET k`, `INCR k` must give
+//! 1 and 2. A round cannot guarantee that, since it has no position among the entries. So a read with an
+//! unanswered write of its own connection before or behind it goes through the log, in order with the writes.
+//! It changes nothing there, and only pipelines that mix reads and writes pay for this.
 //!
 //! A follower answers reads too, with an index that the primary gives it ([`super::read_index`]): each of its
 //! rounds is one read index request.
@@ -39,27 +38,27 @@ pub(crate) struct Read {
     pub(crate) size: Size,
 }
 
-/// What an earlier attempt has shown about a read. The read then waits without making its reply again, which
-/// would cost each of many such reads megabytes in every turn.
+/// The cost of a read, as an earlier attempt has shown. The read can then wait without rebuilding its reply,
+/// which would cost each of many such reads megabytes in every turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Size {
     Unknown,
-    /// The read's reply needs the memory for large reads.
+    /// The reply is large, so the read needs free reply memory.
     Large,
-    /// The read also needs a long step.
+    /// The read is also slow, so it must run on a worker thread.
     Long,
 }
 
-/// Who confirms a round.
+/// The party that confirms the read index of a round of reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum By {
-    /// A majority, asked by this replica as the primary.
+    /// A quorum, by answering the heartbeat of this replica as the primary.
     Majority,
-    /// The primary, asked by this replica as a follower.
+    /// The primary, by answering the request of this replica as a follower.
     Primary,
 }
 
-/// The reads that share a number, and the bytes of their arguments.
+/// The reads that share one ReadIndex confirmation, and the bytes of their arguments.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     reads: Vec<Read>,
@@ -69,15 +68,15 @@ pub(crate) struct Round {
     ranges: Vec<Range<u32>>,
     /// When the round began, and later when it was confirmed.
     since_tick: u64,
-    /// When the oldest of its reads came.
+    /// When the oldest of its reads arrived.
     oldest_tick: u64,
-    /// Local reads want the round, even if no read waits for it.
+    /// True if the round runs even without reads, to keep the bounded-staleness local reads possible.
     is_renewal: bool,
-    /// When its confirmation was asked for.
+    /// When the round's confirmation was requested.
     asked_at: Now,
 }
 
-/// All reads of a group that are not answered.
+/// All unanswered reads of a group, by ReadIndex round.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     open: Round,
@@ -194,16 +193,15 @@ impl Round {
     }
 }
 
-/// The result of trying to run a read.
 pub(crate) struct Attempt {
-    /// If the read must be retried: the tick since which it waits.
+    /// If the read must be retried: the tick from which its timeout counts.
     pub(crate) waits_since: Option<u64>,
     /// Whether there is time for another read in this turn.
     pub(crate) has_time: bool,
 }
 
 impl Reads {
-    /// Adds a read, which came at `since_tick`, to the round that the end of this turn may ask for.
+    /// Adds a read, which arrived at `since_tick`, to the next ReadIndex round.
     #[inline]
     pub(crate) fn push(
         &mut self,
@@ -219,7 +217,7 @@ impl Reads {
         self.open.push(reply_to, spec, args, since_tick);
     }
 
-    /// Whether the buffered arguments are within their limit. Answered reads count until their round ends.
+    /// Returns whether the buffered arguments are under their limit. Reads count until their round ends.
     pub(crate) fn has_room(&self) -> bool {
         self.bytes <= READS_BYTES_MAX
     }
@@ -232,7 +230,7 @@ impl Reads {
         self.open.asks.push((node, ask));
     }
 
-    /// Has a round begin soon, for the local reads to come.
+    /// Schedules a ReadIndex round even without reads, so that later local reads find a recent one.
     pub(crate) fn renew(&mut self, now_tick: u64) {
         if self.open.is_empty() {
             self.open.begin(now_tick);
@@ -240,8 +238,8 @@ impl Reads {
         }
     }
 
-    /// Whether the gathered reads should start a round now: no other round is unconfirmed, or rounds overlap,
-    /// or they have waited for a tick. The last condition does not apply at a follower: its primary may be
+    /// Returns whether to start a ReadIndex round now: no other round is unconfirmed, or rounds overlap, or
+    /// the reads have waited for a tick. The last condition does not apply at a follower: its primary may be
     /// unreachable, and one request per tick would pile up.
     pub(crate) fn round_due(&self, now: Now) -> bool {
         !self.open.is_empty()
@@ -250,7 +248,7 @@ impl Reads {
                 || !self.awaits_primary() && self.open.since_tick < now.tick)
     }
 
-    /// Whether a round that is due waits for the next turn, to include the clients that this turn answers.
+    /// Returns whether to delay a ReadIndex round by one turn, so that the clients being answered can join.
     pub(crate) fn round_waits(&mut self, turn: u64) -> bool {
         let answered = self.confirmed.back();
         let answered = answered.map_or(0, |(_, round)| round.reads.len());
@@ -268,7 +266,7 @@ impl Reads {
         self.asked.push_back((by, number, round));
     }
 
-    /// Whether the primary was asked and has not answered.
+    /// Returns whether this follower has an unanswered ReadIndex request to the primary.
     pub(crate) fn awaits_primary(&self) -> bool {
         (self.asked.back()).is_some_and(|(by, _, _)| *by == By::Primary)
     }
@@ -325,7 +323,7 @@ impl Reads {
         is_ready(self.confirmed.front())
     }
 
-    /// Whether a connection has an unanswered read that satisfies `is_such`.
+    /// Returns whether a connection has an unanswered read that satisfies `is_such`.
     pub(crate) fn any_of(
         &self,
         conn: ConnId,
@@ -358,8 +356,8 @@ impl Reads {
         self.maybe_clear_open();
     }
 
-    /// Removes the sub-requests that have waited too long for their index, or for one beyond `applied`, and
-    /// all later ones. Reads that another thread runs stay.
+    /// Removes a front end's reads from the first lagging round on: one whose read index is overdue, or has
+    /// been above `applied` for too long. Reads that a worker thread runs stay.
     pub(crate) fn take_lagging(
         &mut self,
         (applied, now): (Index, Now),
@@ -391,7 +389,7 @@ impl Reads {
         self.maybe_clear_open();
     }
 
-    /// Makes the confirmed reads the first that [`Self::void`] removes.
+    /// Marks all confirmed reads as unconfirmed again, so that [`Self::void`] removes them too, and first.
     pub(crate) fn forget_confirmations(&mut self) {
         while let Some((_, round)) = self.confirmed.pop_back() {
             self.asked.push_front((By::Majority, 0, round));
@@ -412,7 +410,7 @@ impl Reads {
         }
     }
 
-    /// Takes the reads that came at or before `tick` and are not answered.
+    /// Removes and returns the unanswered reads that arrived at or before `tick`.
     pub(crate) fn take_overdue(&mut self, tick: u64) -> Vec<Read> {
         let rounds = (self.asked.iter_mut().map(|(_, _, round)| round))
             .chain(self.confirmed.iter_mut().map(|(_, round)| round))
@@ -426,7 +424,7 @@ impl Reads {
         overdue
     }
 
-    /// Whether reads wait for nothing but the state.
+    /// Returns whether any reads have their read index, and wait only for apply or for their turn to run.
     pub(crate) fn has_confirmed(&self) -> bool {
         !self.confirmed.is_empty()
     }
@@ -439,7 +437,7 @@ impl Reads {
         self.open.is_empty() && self.asked.is_empty() && self.confirmed.is_empty()
     }
 
-    /// An open round whose reads were taken out is never asked for, and would keep their bytes for ever.
+    /// Frees the arguments of an open round that has lost all its reads. It would never be sent or recycled.
     fn maybe_clear_open(&mut self) {
         if self.open.is_empty() {
             self.bytes -= self.open.bytes.len();
@@ -495,7 +493,7 @@ mod tests {
         push(&mut reads, (3, 0), "GET k");
         reads.confirmed((By::Majority, 1), Index(1), NOW, |_, _| {});
         assert!(reads.round_due(NOW) && reads.round_waits(2));
-        // A client's write takes its read away, so the round is smaller after the wait.
+        // A client's write moves its earlier read into the log, so the round is smaller after the wait.
         let conn = reads.open.reads[0].reply_to.conn;
         reads.take_of(conn, |_, _, _| {});
         assert!(reads.round_due(NOW) && !reads.round_waits(3));

@@ -1,20 +1,20 @@
-//! The replies to recent writes, which every replica keeps so that it can answer for a dead primary.
+//! Receipts: the replies to recent writes, which every replica caches to answer for a dead primary.
 //!
-//! A front end that has lost an answer asks the write's group ([`kvorum_front::Question`]). The question goes
-//! through the log, behind every copy of the write that can still run, and is answered when it is applied.
-//! Without any of these rules, a write could run twice:
+//! A front end that has lost a reply queries the write's group ([`kvorum_front::Question`]). The question
+//! goes through the log, behind every copy of the write that can still run, and is answered when it is
+//! applied. Without any of these rules, a write could run twice:
 //!
 //! | rule | otherwise |
 //! |---|---|
 //! | A write runs only in the term that its id names | an old primary leads again, and finds a late copy |
-//! | A primary that was asked refuses the write from then on | a late copy arrives behind the question |
+//! | A queried primary refuses the write from then on | a late copy arrives behind the question |
 //! | The question goes to the same group | the slot has moved, and its new owner has no receipt |
 //! | "Not run" needs all receipts since the write was sent | a snapshot has the write, but not its receipt |
 //!
 //! Receipts are no part of the replicated state: they are not hashed or stored, and apply does not read them.
 //!
-//! A primary that was asked refuses all earlier ids of that front end too. So it keeps only one number for
-//! each front end, and a refused write is simply sent again.
+//! A queried primary refuses all earlier ids of that front end too. So it keeps only one number for each
+//! front end, and a refused write is simply sent again.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,16 +24,16 @@ use kvorum_front::{Question, ReceiptId, Rejection, Verdict};
 use crate::bugs;
 use crate::limits::{RECEIPT_BYTES, RECEIPT_REPLY_BYTES_MAX, RECEIPTS_BYTES_MAX};
 
-/// The rejection for a write that one of the module's first two rules stops.
+/// The refusal for a late copy of a write whose outcome its front end has already queried.
 pub(crate) const TOO_LATE: Rejection =
     Rejection::unavailable("TRYAGAIN the write has reached its shard too late; nothing was done");
 
-/// A place in the log. Terms are compared first, since an operator's recovery may use an index again.
+/// A position in the log. Terms are compared first, since an operator's recovery may reuse an index.
 type Position = (Term, Index);
 
 #[derive(Default, Debug)]
 struct Sender {
-    /// By rising number. A reply that was too long is `None`.
+    /// The cached replies, by ascending request number. A reply that was too long is `None`.
     receipts: VecDeque<(u64, Option<Vec<u8>>)>,
     /// Receipts with lower numbers may have been dropped.
     complete_from: u64,
@@ -46,13 +46,13 @@ struct Sender {
 #[derive(Default, Debug)]
 pub(crate) struct Receipts {
     senders: BTreeMap<u64, Sender>,
-    /// Every write after this position has left a receipt here.
+    /// The log position after which every applied write has its reply cached here.
     complete_after: Position,
     bytes: usize,
 }
 
-/// The writes that a primary must no longer propose: for each front end that has asked, the highest term and
-/// number. Its other writes below that number are refused too, and are simply sent again.
+/// The writes that a primary must no longer propose: for each front end that has queried a write's outcome,
+/// the highest term and number. Its other writes below that number are refused too, and are simply resent.
 #[derive(Default, Debug)]
 pub(crate) struct Refusals(BTreeMap<u64, (Term, u64)>);
 
@@ -73,7 +73,7 @@ impl Sender {
 }
 
 impl Receipts {
-    /// Empty receipts for a replica that knows nothing of the writes up to `position`.
+    /// Creates an empty reply cache for a replica that knows nothing of the writes up to `position`.
     pub(crate) fn after(position: Position) -> Self {
         Self {
             complete_after: position,
@@ -81,7 +81,7 @@ impl Receipts {
         }
     }
 
-    /// Keeps the reply of a write that has run. `reply` is `None` if it was truncated.
+    /// Caches the reply of an applied write. `reply` is `None` if it was truncated.
     pub(crate) fn keep(
         &mut self,
         id: ReceiptId,
@@ -103,7 +103,7 @@ impl Receipts {
         sender
             .receipts
             .insert(earlier.map_or(0, |at| at + 1), (id.number, reply));
-        // A front end that is cut off has few receipts, and needs them most.
+        // Evict from the largest sender: a partitioned front end has few receipts, and needs them most.
         while self.bytes > RECEIPTS_BYTES_MAX
             && let Some(largest) = self.senders.values_mut().max_by_key(|sender| sender.bytes)
             && let Some(next) = largest.receipts[0].0.checked_add(1)
@@ -112,7 +112,7 @@ impl Receipts {
         }
     }
 
-    /// Forgets the front ends that have not written since a tick.
+    /// Drops the cached replies of the front ends that have not written since `since_tick`.
     pub(crate) fn forget_idle(&mut self, since_tick: u64) {
         for (_, sender) in self
             .senders
@@ -123,7 +123,7 @@ impl Receipts {
         }
     }
 
-    /// The answer to a question that is being applied.
+    /// Answers a front end's query about a write: it ran (with its reply), did not run, or is unknown.
     pub(crate) fn verdict(
         &self,
         &Question { id, behind }: &Question,
@@ -148,7 +148,7 @@ impl Receipts {
 }
 
 impl Refusals {
-    /// Records that the primary of `term` was asked about a write, and must now refuse it.
+    /// Records that a front end has queried a write's outcome in `term`, so that late copies are refused.
     pub(crate) fn add(&mut self, id: ReceiptId, term: Term) {
         self.0.retain(|_, (own, _)| *own == term);
         let highest = self.0.entry(id.sender).or_default();

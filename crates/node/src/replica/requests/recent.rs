@@ -1,4 +1,4 @@
-//! The rounds of reads that a replica has had confirmed lately, on which local reads rest.
+//! A replica's recently confirmed ReadIndex rounds, which local (bounded-staleness) reads reuse.
 //!
 //! A round's index covers every write that was acknowledged before the round *began*. That stays true
 //! whatever happens to the replica afterwards, so only the round's age limits its use.
@@ -15,7 +15,7 @@ use crate::turn::Now;
 
 #[derive(Default, Debug)]
 pub(crate) struct RecentRounds {
-    /// When the newest round began that is known to be applied.
+    /// The start time of the newest round whose read index is applied.
     applied: Option<Now>,
     /// Newer confirmed rounds with their indexes, the oldest first.
     confirmed: VecDeque<(Index, Now)>,
@@ -23,7 +23,8 @@ pub(crate) struct RecentRounds {
     newest: Now,
 }
 
-/// The largest of three clocks. A stopped process misses its ticks, and a suspended machine its microseconds.
+/// Returns a round's age as the maximum of three clocks: ticks, monotonic time and wall time. A stopped
+/// process misses its ticks, and a suspended machine its monotonic time.
 fn age_us(began: Now, (us, wall): (u64, UnixMillis), env: &Env) -> u64 {
     // The first tick may have come a moment after the round began.
     let by_ticks = (env.now_tick - began.tick).saturating_sub(1) * env.config.tick_ms * 1000;
@@ -46,7 +47,7 @@ impl RecentRounds {
         self.confirmed.push_back((index, began));
     }
 
-    /// Whether a state with this applied index is new enough for a read.
+    /// Returns whether a state with this applied index is within the staleness bound of a local read.
     #[inline]
     pub(crate) fn allow(&mut self, read: &LocalRead<'_>, applied: Index, env: &Env) -> bool {
         while let Some((_, began)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
@@ -58,7 +59,7 @@ impl RecentRounds {
         })
     }
 
-    /// Whether a further round should begin, so that the next reads need not wait for one.
+    /// Returns whether to start a ReadIndex round early, before the last one is too old for local reads.
     #[inline]
     pub(crate) fn need_renewal(&self, read: &LocalRead<'_>, env: &Env) -> bool {
         age_us(self.newest, read.now, env) * RENEWAL_DIVISOR >= u64::from(read.age_ms_max) * 1000

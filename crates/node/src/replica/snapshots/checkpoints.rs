@@ -20,7 +20,7 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::turn::Outbox;
 
-/// Number of checkpoints kept. A later checkpoint reveals a divergence as well as an older one.
+/// The number of checkpoints kept. A few suffice, since a divergence also shows at every later one.
 const KEPT: usize = 4;
 
 /// The result of comparing the hashes reported for a checkpoint.
@@ -34,16 +34,15 @@ pub(crate) enum Verdict {
     Undecided,
 }
 
-/// The hashes noted at recent checkpoints.
+/// The state hashes that replicas have reported at recent checkpoint entries.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
     reports: BTreeMap<Index, BTreeMap<ReplicaId, u64>>,
-    /// The last checkpoint judged wrong or undecided, so that one alarm is raised for each.
+    /// The last checkpoint at which hashes differed, so that each mismatch raises only one alarm.
     judged: Index,
-    /// A checkpoint that this primary has applied and not yet judged.
+    /// A checkpoint that this primary has applied, and whose hashes it has yet to compare.
     due: Option<Index>,
     next_tick: u64,
-    /// The state has changed since the last checkpoint.
     has_changed: bool,
 }
 
@@ -100,7 +99,6 @@ impl Checkpoints {
         }
     }
 
-    /// The hash that a replica reported for a checkpoint.
     pub(crate) fn hash_of(&self, index: Index, replica: ReplicaId) -> Option<u64> {
         self.reports.get(&index)?.get(&replica).copied()
     }
@@ -110,7 +108,6 @@ impl Checkpoints {
         reports.map(|(replica, hash)| (*replica, *hash))
     }
 
-    /// Forgets all reports, as when the state is replaced.
     pub(crate) fn clear(&mut self) {
         self.reports.clear();
     }
@@ -150,7 +147,7 @@ impl Checkpoints {
         }
     }
 
-    /// The checkpoint that this primary has applied and not judged yet.
+    /// Takes the checkpoint that this primary has applied, and whose hashes it has yet to compare.
     pub(crate) fn take_due(&mut self) -> Option<Index> {
         self.due.take()
     }

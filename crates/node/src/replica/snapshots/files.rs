@@ -1,7 +1,7 @@
-//! The snapshot files of a replica, and whether the next one is whole or a patch.
+//! The snapshot files of a replica, and whether the next one is full or a *patch* (only the changes).
 //!
-//! A patch rests on the newest whole file, so a restart reads two files at most. The first file after a
-//! restart or an install is whole: only the process that wrote a base knows the versions in it.
+//! A patch is relative to the newest full file, its *base*, so a restart reads two files at most. The first
+//! file after a restart or an install is full: only the process that wrote a base knows the versions in it.
 
 use kvorum_base::Index;
 use kvorum_kv::{Keyspace, LEVEL_FIRST, Versions};
@@ -15,11 +15,11 @@ use crate::limits::{PATCH_OLD_PERCENT_MIN, SNAPSHOT_PIECE_BYTES};
 pub(super) enum Form {
     /// A full snapshot, with a summary of its content if it may become a base.
     Whole(Option<Content>),
-    /// A patch, with the number and the size of its base.
+    /// An incremental snapshot, with the number and the size of the full file that it is based on.
     Patch(u64, u64),
 }
 
-/// The whole file that the next patch would rest on.
+/// The full snapshot file on which the next incremental one would be based.
 #[derive(Debug)]
 struct Base {
     number: u64,
@@ -27,7 +27,7 @@ struct Base {
     content: Content,
 }
 
-/// The versions and the logical size of the data in a whole file.
+/// The key versions and the logical size of the data in a full snapshot file.
 #[derive(Debug)]
 pub(super) struct Content {
     versions: Versions,
@@ -42,8 +42,8 @@ impl Content {
         }
     }
 
-    /// Whether the file and the keyspace have most of their bytes in common. A base of which little is left
-    /// wastes the disk.
+    /// Returns whether most of the keyspace is unchanged since this full snapshot, so that an incremental one
+    /// pays. A mostly outdated base wastes disk space.
     fn is_most_of(&self, keyspace: &Keyspace) -> bool {
         let bytes = keyspace.logical_bytes();
         keyspace.table().percent_older_than(&self.versions) * bytes
@@ -51,19 +51,19 @@ impl Content {
     }
 }
 
-/// Invariant: `base` and the base of each file are among the files.
+/// A replica's snapshot files. Invariant: `base` and the base of each patch are among them.
 #[derive(Debug, Default)]
 pub(super) struct Files {
-    /// The number of each existing file, with the number of its base.
+    /// The number of each existing file and, if it is incremental, the number of its base file.
     numbers: Vec<(u64, Option<u64>)>,
-    /// The index of the newest file, and its size with its base.
+    /// The log index of the newest file, and its size including its base file.
     pub(super) index: Index,
     pub(super) bytes: u64,
     base: Option<Base>,
 }
 
 impl Files {
-    /// Chooses the form and the writer of the next file. A small state is not worth a patch.
+    /// Chooses a full or an incremental snapshot and creates its writer. A small state gets a full one.
     pub(super) fn begin(
         &self,
         header: SnapshotHeader,
@@ -104,7 +104,7 @@ impl Files {
             Form::Patch(base, base_bytes) => {
                 self.numbers.push((number, Some(base)));
                 self.bytes += base_bytes;
-                // The patch is larger than estimated, and the next one would be too.
+                // This patch is over half the size of its base, and the next would be too. Write a full file.
                 if bytes > base_bytes / 2 {
                     self.forget_base();
                 }
@@ -112,13 +112,12 @@ impl Files {
         }
     }
 
-    /// Records the file found at a restart, and its base if any.
     pub(super) fn found(&mut self, number: u64, base: Option<u64>) {
         self.numbers = Vec::from_iter(base.map(|base| (base, None)));
         self.numbers.push((number, base));
     }
 
-    /// Forces the next file to be whole.
+    /// Forces the next snapshot to be a full one.
     pub(super) fn forget_base(&mut self) {
         self.base = None;
     }

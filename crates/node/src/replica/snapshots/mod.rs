@@ -1,15 +1,16 @@
 //! Takes snapshots and stores them in files.
 //!
-//! A snapshot is a view of the state at one applied index: taking it costs microseconds, and writes go on
-//! under it. Files and transfers between replicas have one format (`kvorum_shard::format::chunk`).
+//! A snapshot is a copy-on-write view of the state at one applied index: taking it costs microseconds, and
+//! writes continue meanwhile. Files and transfers between replicas have one format
+//! (`kvorum_shard::format::chunk`).
 //!
-//! No such state exists while an entry is partly applied. Then no further entry begins until the next tick,
-//! which takes the view. Otherwise a busy replica would never reach a moment for it.
+//! No view can be taken while an entry is partly applied. Apply then stops after that entry until the next
+//! tick, which takes the view. Otherwise a busy replica might never be between two entries at a tick.
 //!
-//! A file is begun when enough log has come since the last one. Its number goes into the log only when the
-//! file is durable and was read back, and the log itself is durable up to its index; the old file is deleted
-//! only when that record is durable. So at every moment the log names a file that exists, and never one that
-//! is ahead of its entries.
+//! A file is started when the log has grown enough since the last one. Its number goes into the log only when
+//! the file is durable and was read back, and the log itself is durable up to its index; the old file is
+//! deleted only when that record is durable. So at every moment the log names a file that exists, and never
+//! one that is ahead of its entries.
 
 pub(crate) mod checkpoints;
 mod files;
@@ -53,20 +54,20 @@ struct Storing {
     bytes: Option<u64>,
 }
 
-/// A group's snapshots.
+/// A replica's snapshots: its files, and the transfers to followers or from the leader.
 ///
 /// Invariant: at most one file is being written, or waiting for the log.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     group: GroupId,
     timing: Timing,
-    /// When a snapshot was last asked of the primary.
+    /// When this replica last requested a snapshot from the primary.
     state_wanted_tick: Option<u64>,
 
     storing: Option<Storing>,
     files: Files,
     sending: BTreeMap<ReplicaId, Sending>,
-    /// Followers that get a snapshot as soon as the state is between two entries.
+    /// The followers whose snapshot is postponed until no entry is partly applied.
     asked: BTreeSet<ReplicaId>,
     receiver: Option<Receiver>,
     /// The file that Raft is installing, between `begin_install` and `end_install`.
@@ -96,13 +97,13 @@ impl Snapshots {
         Effect::DropSnapshot { group, number }
     }
 
-    /// Forgets a file that is durable and waits for the local log.
+    /// Abandons a written snapshot that still waits for the log to reach its index. Returns its number.
     fn take_waiting(&mut self) -> Option<u64> {
         let waiting = self.storing.take_if(|storing| storing.bytes.is_some());
         waiting.map(|storing| storing.file.number)
     }
 
-    /// Records the file that a restart has found, its base, and their combined size.
+    /// Records the snapshot file found at a restart, its base file if it is a patch, and their combined size.
     pub(crate) fn file_found(
         &mut self,
         number: u64,
@@ -123,7 +124,7 @@ impl Snapshots {
         }
     }
 
-    /// Whether it is time to begin a file.
+    /// Returns whether it is time to write a new snapshot file.
     pub(crate) fn wants_file(
         &mut self,
         raft: &Consensus,
@@ -198,7 +199,7 @@ impl Snapshots {
             || self.receiver.as_ref().map(Receiver::file_number) == Some(number)
     }
 
-    /// Handles the result of writing a snapshot file. Returns a received state that has waited for it.
+    /// Handles the result of writing a snapshot file. For one from the leader, returns the state to install.
     pub(crate) fn file_stored(
         &mut self,
         (number, result): (u64, Result<u64, String>),
@@ -270,13 +271,13 @@ impl Snapshots {
         }
     }
 
-    /// Abandons the file being written and the base for patches, since the state has left the memory.
+    /// Abandons the snapshot being written and forces a full one next, since the state was unloaded.
     pub(crate) fn state_unloaded(&mut self, out: &mut Outbox) {
         self.abandon_own(out);
         self.files.forget_base();
     }
 
-    /// Drops the transfers and files of a diverged state.
+    /// Cancels all snapshot transfers and deletes the files, since this replica's state has diverged.
     pub(crate) fn state_dropped(&mut self, raft: &mut Consensus, out: &mut Outbox) {
         self.state_wanted_tick = None;
         self.sending.clear();

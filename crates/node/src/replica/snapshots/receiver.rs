@@ -1,7 +1,7 @@
-//! A snapshot that arrives from the leader.
+//! Assembles a snapshot that arrives from the leader in chunks.
 //!
-//! Each piece goes two ways at once: into a new state, and into a file. The pieces are the bytes of a
-//! snapshot file, so the file is complete as soon as the state is.
+//! Each chunk goes both into a new in-memory state and into a file. The chunks are the bytes of a snapshot
+//! file, so the file is complete as soon as the state is.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use crate::format::chunk::{ChunkReader, Loaded};
 use crate::format::pieces::ChunkError;
 use crate::limits::UNWRITTEN_PIECES_MAX;
 
-/// Why received pieces do not form a valid state for this replica.
+/// The reason why received chunks do not form a valid snapshot for this replica.
 #[derive(Debug)]
 pub(crate) enum Unreadable {
     Mixed,
@@ -44,7 +44,7 @@ pub(crate) struct Receiver {
     reader: ChunkReader,
     pieces: u64,
     stored_pieces: u64,
-    /// When a piece last arrived, or went to the disk.
+    /// When a chunk last arrived, or was written to the disk.
     progress_tick: u64,
 }
 
@@ -65,7 +65,7 @@ impl Receiver {
         }
     }
 
-    /// Loads piece number `seq` of a snapshot.
+    /// Decodes chunk number `seq` of a snapshot into the new state.
     pub(crate) fn load(
         &mut self,
         (id, seq): (SnapshotId, u64),
@@ -81,7 +81,7 @@ impl Receiver {
         Ok(())
     }
 
-    /// The effect that adds a loaded piece to the file.
+    /// Returns the effect that appends a chunk to the snapshot file.
     pub(crate) fn store(&self, piece: Bytes, is_last: bool) -> Effect {
         Effect::StorePiece {
             group: self.group,
@@ -103,7 +103,7 @@ impl Receiver {
         self.progress_tick = now_tick;
     }
 
-    /// The state after the last piece, if a program of this level can hold it.
+    /// Returns the state after the last chunk. Fails if it is damaged, or above feature level `level_max`.
     pub(crate) fn finish(self, level_max: u16) -> Result<Loaded, Unreadable> {
         let loaded = self.reader.finish().map_err(Unreadable::Damaged)?;
         if (loaded.header.index, loaded.header.term) != (self.id.index, self.id.term) {
@@ -123,17 +123,15 @@ impl Receiver {
         self.file_number
     }
 
-    /// The memory of the new state so far.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.reader.memory_bytes()
     }
 
-    /// Whether further pieces should wait for the disk.
+    /// Returns whether too many chunks are unwritten, so that further ones should wait for the disk.
     pub(crate) fn is_disk_behind(&self) -> bool {
         self.pieces - self.stored_pieces >= UNWRITTEN_PIECES_MAX
     }
 
-    /// Ticks since the last progress.
     pub(crate) fn idle_ticks(&self, now_tick: u64) -> u64 {
         now_tick - self.progress_tick
     }

@@ -1,11 +1,11 @@
 //! Receives the primary's snapshot, when a replica is far behind, or its own state is lost or wrong.
 //!
-//! The pieces build a new state beside the old one, and a file. When the file is durable, Raft replaces the
+//! The chunks build a new state beside the old one, and a file. When the file is durable, Raft replaces the
 //! log with the snapshot in one log record. Until then this replica votes and acknowledges according to the
 //! old log.
 //!
-//! If two states do not fit the node's memory, the old one leaves it (`../loading.rs`). Its files stay, since
-//! this replica may have the longest log when the primary fails, and must then be able to lead.
+//! If two states do not fit the node's memory, the old one is unloaded (`../loading.rs`). Its files stay,
+//! since this replica may have the longest log when the primary fails, and must then be able to lead.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ use crate::replica::snapshots::receiver::{Receiver, Unreadable};
 use crate::shared::Schedule;
 use crate::turn::Outbox;
 
-/// A whole received state, waiting for its file.
+/// A fully received snapshot, to be installed once its file is durable.
 #[derive(Debug)]
 pub(crate) struct Install {
     pub(crate) id: SnapshotId,
@@ -44,7 +44,7 @@ impl Snapshots {
             .expect("a log is replaced only by a stored snapshot")
     }
 
-    /// Whether a state from the primary is arriving, or waits for its file.
+    /// Returns whether a snapshot from the primary is arriving, or its file is still being written.
     pub(crate) fn is_receiving(&self) -> bool {
         self.receiver.is_some() || self.install().is_some()
     }
@@ -72,8 +72,8 @@ impl Snapshots {
         }
     }
 
-    /// Periodically asks the primary for a snapshot while this replica has no state. It also asks while
-    /// pieces arrive, since their sender may fail or give up without notice.
+    /// Periodically requests a snapshot from the primary while this replica has no state. It keeps requesting
+    /// while chunks arrive, since their sender may fail or abort without notice.
     pub(crate) fn maybe_ask_for_state(
         &mut self,
         raft: &Consensus,
@@ -100,7 +100,7 @@ impl Snapshots {
         }
     }
 
-    /// Loads a piece into the arriving state. Returns whether the piece is to be stored.
+    /// Decodes a snapshot chunk into the new state. Returns whether the chunk should be written to the file.
     pub(crate) fn load_piece(
         &mut self,
         (id, seq): (SnapshotId, u64),
@@ -116,7 +116,7 @@ impl Snapshots {
             self.receiver = Some(Receiver::new(id, file, env.config.hash_key));
         }
         let Some(receiver) = &mut self.receiver else {
-            // The snapshot was given up in this turn, after consensus had taken the piece.
+            // The snapshot was abandoned in this turn, after Raft had accepted the chunk.
             raft.install_failed(id);
             return false;
         };
@@ -128,7 +128,7 @@ impl Snapshots {
         true
     }
 
-    /// Adds the loaded piece to the file. After the last one the state waits for that file.
+    /// Appends a decoded chunk to the file. After the last one, the install waits for the file's fsync.
     pub(crate) fn store_piece(
         &mut self,
         (piece, is_last): (Bytes, bool),
@@ -211,7 +211,7 @@ impl Snapshots {
         }
     }
 
-    /// Gives up the arriving snapshot, if there is one. The primary has to begin anew.
+    /// Abandons the arriving snapshot, if there is one. The primary has to start over.
     pub(crate) fn abandon_received(&mut self, raft: &mut Consensus, out: &mut Outbox) {
         if let Some(receiver) = &self.receiver {
             raft.install_failed(receiver.id());
@@ -226,7 +226,7 @@ impl Snapshots {
         }
     }
 
-    /// Whether further pieces wait: for the disk, or until the old state has left the memory.
+    /// Returns whether further snapshot chunks must wait: for the disk, or until the old state is unloaded.
     pub(crate) fn pieces_must_wait(&self, executor: &Executor, env: &Env) -> bool {
         self.receiver.as_ref().is_some_and(|receiver| {
             receiver.is_disk_behind()
@@ -265,7 +265,7 @@ impl Snapshots {
         log: &mut Log,
     ) {
         if self.installing.take().is_some() {
-            // The log already matched the snapshot and is kept; it only refers to the new file from now on.
+            // The log already matched the snapshot and is kept. Only record the new file in it.
             let snapshot = SnapshotRef {
                 number,
                 index: id.index,

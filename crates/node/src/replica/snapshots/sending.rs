@@ -1,10 +1,10 @@
 //! Sends a primary's snapshot to a follower.
 //!
-//! A follower gets a view, piece by piece, if the entries that it needs are gone or cost more. Pieces are
-//! named by snapshot, and pieces of different snapshots never mix.
+//! A follower gets a snapshot, chunk by chunk, if the entries that it needs are gone or larger. Each chunk
+//! carries its snapshot's id, so chunks of different snapshots never mix.
 //!
-//! The view keeps the values that clients overwrite. So the pieces leave at least twice as fast as the log
-//! grows, whatever the budget for background work allows.
+//! The snapshot is a copy-on-write view, which keeps overwritten values in memory. So chunks are sent at
+//! least twice as fast as the log grows, even beyond the budget for background work.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,28 +24,28 @@ use crate::replica::leader::catch_up::Transfer;
 use crate::shared::Schedule;
 use crate::turn::Outbox;
 
-/// A view on its way to a follower.
+/// A snapshot transfer to one follower.
 #[derive(Debug)]
 pub(crate) struct Sending {
     id: SnapshotId,
     chunks: ChunkWriter,
-    /// Recent pieces, kept for retransmission. The oldest has the number `first`.
+    /// Recent chunks, kept for retransmission. The oldest has the number `first`.
     made: VecDeque<(Bytes, bool)>,
     first: u64,
-    /// The piece that consensus waits for.
+    /// The number of the chunk that Raft has requested and not received yet.
     wanted: Option<u64>,
-    /// Bytes that may leave outside the budget, since entries have come meanwhile.
+    /// The bytes that may be sent beyond the background budget, to keep ahead of the growing log.
     credit_bytes: u64,
     made_bytes: u64,
-    /// The budget, and how many times a byte counts in it. A replica that the balancer adds mends no fault,
-    /// so it yields as a move does.
+    /// The background budget to charge, and the cost multiplier. A replica that the balancer adds repairs no
+    /// fault, so its snapshot has the low priority of a slot move.
     charge: (Chore, u64),
 }
 
 impl Sending {
-    /// The piece with this number, if it is the next or not yet forgotten.
+    /// Returns chunk `seq` and whether it is the last; `None` if it is no longer buffered or does not exist.
     fn piece(&mut self, seq: u64) -> Option<(Bytes, bool)> {
-        /// More pieces than are ever in flight at once.
+        /// The number of chunks kept for retransmission: more than are ever in flight.
         const KEPT: usize = 16;
         while seq >= self.first + self.made.len() as u64 {
             let bytes = Bytes::from(self.chunks.next_piece()?);
@@ -63,7 +63,7 @@ impl Sending {
 }
 
 impl Snapshots {
-    /// Credits each transfer with twice the appended bytes, so that it outpaces the log.
+    /// Lets each snapshot transfer send twice the appended `bytes` unthrottled, so that it outpaces the log.
     pub(crate) fn pile_up(&mut self, bytes: u64) {
         for sending in self.sending.values_mut() {
             sending.credit_bytes += 2 * bytes;
@@ -78,7 +78,7 @@ impl Snapshots {
         })
     }
 
-    /// Ends a completed transfer. Returns its view and pieces, to be freed.
+    /// Ends a completed snapshot transfer. Returns its buffers, for the caller to free.
     pub(crate) fn sent(&mut self, to: ReplicaId, snapshot: SnapshotId) -> Option<Sending> {
         let sending = self.sending.get(&to);
         sending.filter(|sending| sending.id == snapshot)?;
@@ -89,7 +89,7 @@ impl Snapshots {
         !self.sending.is_empty()
     }
 
-    /// Takes a view for a follower that needs a snapshot. Returns whether the transfer has begun.
+    /// Starts a snapshot transfer to a follower. Returns false if that is refused or postponed.
     pub(crate) fn begin_sending(
         &mut self,
         to: ReplicaId,
@@ -98,7 +98,7 @@ impl Snapshots {
         env: &Env,
         schedule: &mut Schedule,
     ) -> bool {
-        // A new member knows of no skip, and would run the command.
+        // Wait until a command that the operator skips is in the past: a new member would run it.
         let precautions = &env.config.precautions;
         if executor.summary().is_none_or(|state| {
             precautions.skips_after(self.group, state.applied(), state.header().term)
@@ -147,12 +147,12 @@ impl Snapshots {
         true
     }
 
-    /// The followers for which there was no whole state when Raft asked.
+    /// Takes the followers whose snapshot was postponed because an entry was partly applied.
     pub(crate) fn take_asked(&mut self) -> BTreeSet<ReplicaId> {
         std::mem::take(&mut self.asked)
     }
 
-    /// Handles Raft's request for one piece: the next, or an earlier one again.
+    /// Handles Raft's request for a snapshot chunk: the next one, or a retransmission.
     pub(crate) fn chunk_wanted(
         &mut self,
         to: ReplicaId,
@@ -172,8 +172,8 @@ impl Snapshots {
         }
     }
 
-    /// Drops the view for a follower that takes no pieces. The view would keep all values that clients
-    /// overwrite.
+    /// Aborts the snapshot transfer to a stalled follower. Its copy-on-write view would otherwise keep all
+    /// overwritten values in memory.
     pub(crate) fn give_up_sending(
         &mut self,
         to: ReplicaId,
@@ -184,7 +184,7 @@ impl Snapshots {
         raft.snapshot_refused(to);
     }
 
-    /// Sends the pieces that waited for the budget.
+    /// Sends the snapshot chunks that were delayed by the budget for background work.
     pub(crate) fn send_chunks(
         &mut self,
         raft: &mut Consensus,
@@ -218,7 +218,7 @@ impl Snapshots {
                 background.spend(chore, (piece.len() as u64 - credited) * factor);
                 raft.chunk_ready(to, sending.id, seq, last, piece);
             }
-            // The follower starts over and the first pieces are gone, so a new view is needed.
+            // The follower has started over and the first chunks are gone, so a new snapshot is needed.
             None => self.give_up_sending(to, raft, out),
         }
     }

@@ -1,18 +1,18 @@
-//! When a replica begins a snapshot file.
+//! Decides when a replica writes a snapshot file.
 //!
 //! A file is due when the log has grown by the size of the last file, so snapshots at most double the bytes
-//! written. Large ones take turns: a node writes one at a time, and tells the group's other nodes, which
-//! wait. A majority then has its disks for the log. The announcement is only a hint, and a replica whose log
-//! has grown by another quarter or more stops waiting.
+//! written. Large ones take turns: a node writes one at a time, and notifies the group's other nodes, which
+//! wait. So a majority's disks stay free for the log. The announcement is only a hint, and a replica whose
+//! log has grown by another quarter or more stops waiting.
 //!
-//! Work makes a file due as well: a few bytes of scripts can take minutes to apply again.
+//! Apply time makes a file due as well: a few bytes of scripts can take minutes to replay after a restart.
 //!
-//! While slots arrive at the node, large files wait for half as much log again. A snapshot must keep pace
-//! with the log, which the move fills, so beside a move it could not yield to clients.
+//! While slots are moving to the node, large files wait for 50% more log. A snapshot must keep pace with the
+//! log, which the move fills, so during a move it could not slow down for clients.
 //!
 //! A file also waits for at least 256 MiB of log. With 64 MiB, three nodes on two cores lose a fifth to a
-//! third of their pipelined writes to snapshots of a state of 170 MB. If most of the state is old, the file
-//! is a patch over the last whole one (`kvorum_shard::format::patch`).
+//! third of their pipelined writes to snapshots of a state of 170 MB. If most of the state is unchanged, the
+//! file is a patch over the last full one (`kvorum_shard::format::patch`).
 
 use kvorum_kv::LEVEL_FIRST;
 
@@ -27,42 +27,40 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::shared::Schedule;
 
-/// Urgency, in percent, at which a file is due, and at which it stops waiting for other replicas.
+/// The urgency, in percent, at which a snapshot is due, and at which it stops waiting for other replicas.
 const DUE: u64 = 100;
 const OVERDUE: u64 = 125;
-/// Added to `OVERDUE` for each rank in the order in which replicas take turns.
+/// Added to `OVERDUE` per rank of the replica, so that overdue replicas do not all start together.
 const OVERDUE_PER_RANK: u64 = 15;
-/// Urgency is scaled to this percentage for `MOVE_TICKS` after a piece of a move is staged.
+/// The urgency is scaled to this percentage for `MOVE_TICKS` after this node stores a chunk of a slot move.
 const BESIDE_MOVE: u64 = 66;
 const MOVE_TICKS: u64 = 500;
-/// Ticks between two announcements that a file is being written, and between the starts of two ranks.
+/// The ticks between announcements of a running snapshot, and the start delay per rank of a replica.
 const WORD_TICKS: u64 = 20;
-/// Ticks without writes after which a fraction of the usual log makes a file due, to speed up a restart.
+/// After this many ticks without writes, a snapshot is taken early, to speed up a restart.
 const UNWRITTEN_TICKS: u64 = 3000;
-/// Divisor of the usual log size after `UNWRITTEN_TICKS`.
+/// After `UNWRITTEN_TICKS` without writes, the log size that triggers a snapshot is divided by this.
 const PART: u64 = 8;
 
 /// The inputs to the snapshot schedule, gathered since the replica began its last file.
 #[derive(Debug, Default)]
 pub(super) struct Timing {
-    /// An operator asked for a file, or the disk is full.
+    /// True if a snapshot is due immediately, as on an operator's request or a full disk.
     is_wanted: bool,
-    /// Urgency, in percent, because the group pins the oldest segment of the log.
+    /// The urgency, in percent, that comes from this group keeping the oldest log segment from being freed.
     crowding: u64,
     /// Until this tick another replica counts as writing a snapshot.
     others_until_tick: u64,
-    /// The tick since which only this replica's rank delays the file.
+    /// The tick since which a snapshot is due and no other replica writes one. Starts are staggered by rank.
     free_since_tick: Option<u64>,
     next_word_tick: u64,
-    /// Work units of the applied entries.
+    /// The work units of the entries applied since the last snapshot, which a restart would have to repeat.
     units: u64,
-    /// The most bytes that the state has had since a file was made to free space. Other files do not reset
-    /// it.
+    /// The state's peak size since the last snapshot that was taken to free disk space.
     peak_bytes: u64,
 }
 
 impl Timing {
-    /// Resets the schedule when a file begins.
     pub(super) fn restart(&mut self) {
         *self = Self {
             peak_bytes: self.peak_bytes,
@@ -81,20 +79,18 @@ impl Snapshots {
         self.timing.units += units;
     }
 
-    /// Makes a snapshot due at once.
     pub(crate) fn want_now(&mut self) {
         self.timing.is_wanted = true;
     }
 
-    /// The size of the newest file.
     pub(crate) fn file_bytes(&self, executor: &Executor) -> u64 {
         let loading = executor.loading();
         loading.map_or(self.files.bytes, |loading| loading.bytes)
     }
 
-    /// Raises the urgency, since this group pins the oldest segment of a log that is above its target. The
-    /// log may grow to the size of all snapshots of the node: with a fixed size a large node would write them
-    /// back to back.
+    /// Makes a snapshot more urgent, since this group pins the oldest segment of an oversized log. The log
+    /// may grow to the size of all snapshots of the node: with a fixed limit, a large node would write
+    /// snapshots back to back.
     pub(crate) fn keeps_oldest_segment(
         &mut self,
         all_snapshots_bytes: u64,
@@ -110,8 +106,8 @@ impl Snapshots {
         }
     }
 
-    /// On a tight disk, deleted keys give their space back at once: by a whole snapshot, since
-    /// a patch keeps its base.
+    /// Forces a full snapshot if disk space is tight and the state has shrunk by an eighth. An incremental
+    /// one would free nothing, since it keeps its base file.
     pub(crate) fn maybe_free_deleted(&mut self, executor: &Executor, env: &Env) {
         let bytes = executor.logical_bytes();
         self.timing.peak_bytes = self.timing.peak_bytes.max(bytes);
@@ -151,7 +147,7 @@ impl Snapshots {
         if background.unwritten_ticks() >= UNWRITTEN_TICKS {
             enough /= PART;
         }
-        // Each group has a different order, so the nodes begin with different groups.
+        // Replicas take turns by rank. Rotate the ranks by group, so that nodes start with different groups.
         let replicas = &raft.membership().nodes;
         let rank = (replicas.range(..raft.id()).count() as u64 + self.group.get())
             % replicas.len().max(1) as u64;

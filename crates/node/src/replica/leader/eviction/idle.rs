@@ -1,10 +1,10 @@
 //! Idle times for `OBJECT IDLETIME` while no policy evicts, in a fixed amount of memory for each replica.
 //!
 //! A use writes the time into two cells that the key's hash chooses, and the older cell is the estimate, as
-//! in a count-min sketch. Other keys can only make it too short. That is the safe side: programs delete keys
-//! that have been idle for long. For the same reason all keys count as used when the replica's slots change.
+//! in a count-min sketch. Collisions can only shorten it. That is the safe side: clients delete keys that
+//! have been idle for long. For the same reason all keys count as used when the replica's slots change.
 //!
-//! Every replica sees the writes. It tells the others of a read only if the key was idle for a while.
+//! Every replica sees the writes. It reports a read to the others only if the key was idle for half a second.
 
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ use kvorum_kv::KeyHash;
 
 use crate::format::eviction::UsageCell;
 
-/// 128 KiB. With 2,000 keys in use, about one idle key in a hundred looks used.
+/// The number of cells in the sketch (128 KiB). With 2,000 keys in use, about 1% of idle keys look used.
 const CELLS: usize = 1 << 15;
 /// A read this soon after the key's last use is not recorded. `OBJECT IDLETIME` reports whole seconds.
 const RESOLUTION_TICKS: u32 = 50;
-/// Reads are reported at this interval, so that they add few frames.
+/// The interval at which reads are reported to the other replicas. Batching them saves frames.
 const TELL_TICKS: u64 = 20;
-/// Number of reads per interval that are reported at once, since their client may ask for the idle time next.
+/// The number of reads per interval that are reported immediately: their client may query the idle time next.
 const PROMPT_READS_MAX: usize = 8;
 
-/// A sketch of the keys' last uses. Ticks wrap after 497 days, which also only shortens an estimate.
+/// A count-min-like sketch of the keys' last uses. Ticks wrap after 497 days, which only shortens estimates.
 #[derive(Default, Debug)]
 pub(crate) struct IdleTimes {
     /// The tick of the last use in each cell. Empty until the first use.

@@ -1,15 +1,15 @@
-//! Eviction: the primary chooses, and the log decides.
+//! Eviction under `maxmemory`: the primary chooses the victims, and replicates that choice through the log.
 //!
 //! A primary adds the names and versions of victims to its open batch, so eviction needs no commit of its
-//! own. Apply removes those that are unchanged and not locked. Nothing else here is a part of the state.
+//! own. Apply removes those that are unchanged and not locked. Nothing else here is replicated.
 //!
 //! - [`crate::eviction`]: policies and the use of keys; [`usage_transfer`]: how a node learns of earlier
 //!   uses;
 //! - [`pressure`]: how full the nodes are, and when writes wait; [`victims`]: which keys to evict;
 //! - [`idle`]: rough idle times while no policy evicts.
 //!
-//! Every replica sees the writes. A replica that serves reads tells the others of them once a tick, so keys
-//! that are read at a follower stay, and a new primary does not evict blindly.
+//! Every replica sees the writes. A replica that serves reads reports them to the others once a tick, so keys
+//! that are read at a follower are not evicted, and a new primary does not evict blindly.
 
 mod idle;
 pub(crate) mod pressure;
@@ -37,7 +37,7 @@ use crate::replica::requests::batch::BatchNumber;
 const LFU_SELECTED: &str = "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that \
     when switching between policies at runtime LRU and LFU data will take some time to adjust.";
 
-/// Redis gives a new key a frequency of 5.
+/// Added to the LFU counter in `OBJECT FREQ`, since Redis gives a new key a frequency of 5.
 const FREQUENCY_OFFSET: u8 = 4;
 
 #[derive(Default, Debug)]
@@ -47,9 +47,9 @@ pub(crate) struct Evictor {
     transfers: usage_transfer::UsageTransfers,
     /// The mean size of the evictable keys, if the shard also has other keys.
     mean_bytes: Option<u64>,
-    /// While the group's fullest node is over its limit: that node's lowest usage in bytes, and its tick.
+    /// While the group's fullest node is over its limit: its lowest memory usage so far, and the tick of it.
     stall: Option<(u64, u64)>,
-    /// Set on a primary while eviction can make room for its writes.
+    /// The load of the group's fullest node. Set on a primary while eviction can free memory for writes.
     room: Option<pressure::Room>,
     /// The term in which this replica last measured `room` as primary.
     measured_term: Term,
@@ -95,7 +95,7 @@ impl Evictor {
         });
     }
 
-    /// An estimate, which is 0 exactly if the policies allow no victim.
+    /// Estimates the shard's evictable bytes. Returns 0 exactly if the eviction policies allow no victim.
     pub(crate) fn evictable_bytes(&self, state: &Summary, eviction: &Eviction) -> u64 {
         let keys @ 1.. = eviction.evictable_keys(state) else {
             return 0;
@@ -108,8 +108,8 @@ impl Evictor {
         keys.saturating_mul(mean).min(bytes)
     }
 
-    /// Estimates the mean size of the evictable keys, if there are others too: a few queues may have most
-    /// of the bytes.
+    /// Samples the mean size of the evictable keys, if the shard also has non-evictable keys. The overall
+    /// mean would mislead, since a few queues may hold most of the bytes.
     pub(crate) fn weigh(&mut self, state: Option<&Summary>, eviction: &Eviction, prng: &mut Prng) {
         self.mean_bytes = None;
         let Some(state) = state else { return };
@@ -123,7 +123,7 @@ impl Evictor {
         self.mean_bytes = bytes.checked_div(sample.len() as u64);
     }
 
-    /// Tells the other replicas which keys were read here in this tick.
+    /// Sends the other replicas the hashes of the keys read here in this tick, for their LRU/LFU statistics.
     pub(crate) fn tell_reads(&mut self, raft: &Raft, peers: &mut Peers) {
         let reads = std::mem::take(&mut self.untold_reads);
         if !reads.is_empty() {
@@ -133,7 +133,7 @@ impl Evictor {
         }
     }
 
-    /// Records the uses of keys since the last call. Reads in the log count only at the primary.
+    /// Updates LRU/LFU statistics with the keys used since the last call; with reads only if `counts_reads`.
     #[inline]
     pub(crate) fn count_uses(
         &mut self,
@@ -165,7 +165,7 @@ impl Evictor {
             }
             return;
         }
-        // A replica that catches up applies old writes.
+        // A follower that is catching up applies old writes, so backdate their use by its lag.
         let now = Some(env.clocks.wall())
             .filter(|_| !raft.is_leader())
             .unwrap_or_default();

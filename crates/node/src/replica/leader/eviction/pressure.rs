@@ -1,13 +1,13 @@
-//! How full the nodes are: how much each primary evicts, and when its writes wait.
+//! Memory pressure: how full the nodes are, how much each primary evicts, and when its writes are delayed.
 //!
-//! A primary works out the load of every node that has one of its replicas. For that it takes the sizes of
-//! its own replicas where it can, and reports only for the other groups. A follower that lags would
-//! otherwise ask again and again for room that was already made.
+//! A primary computes the memory load of every node that hosts a replica of its group. It uses the sizes of
+//! local replicas where it can, and that node's reports only for other groups. Otherwise a lagging follower
+//! would keep requesting memory that eviction has already freed.
 //!
-//! Eviction begins a little below the limit, and counts the writes that are on their way. If writes are
-//! faster, they wait. They get `OOM` only when a full node has nothing to evict.
+//! Eviction begins a little below the limit, and counts the writes in flight. If writes outpace eviction,
+//! they are delayed. They get `OOM` only when a full node has nothing to evict.
 //!
-//! Writes wait at admission, not at apply. So apply knows no policy, and a burst has no further way to stop.
+//! Writes wait at admission, not at apply. So apply needs no eviction policy, and never stops a pipeline.
 
 use std::collections::BTreeMap;
 
@@ -37,12 +37,12 @@ pub(crate) struct Load {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     load: Load,
-    /// A node is nearly out of memory, regardless of the logical size of its data.
+    /// True if a node's process is nearly out of memory, regardless of the logical size of its data.
     is_blocked: bool,
 }
 
 impl Load {
-    /// The bytes to evict from a node that is above the eviction threshold.
+    /// Returns the bytes to evict from a node that is above the eviction threshold.
     pub(crate) fn wanted_bytes(self) -> u64 {
         self.excess() as u64 + self.margin() / 4
     }
@@ -59,7 +59,7 @@ impl Load {
 }
 
 impl Room {
-    /// Whether a group may take another write.
+    /// Returns whether the fullest node has memory for another write, with `coming_bytes` in flight.
     #[inline]
     pub(crate) fn takes_more(self, coming_bytes: u64) -> bool {
         !self.is_blocked
@@ -67,8 +67,8 @@ impl Room {
                 < self.load.limit.saturating_add(2 * self.load.margin())
     }
 
-    /// By how much the group may grow beyond its admitted writes. Only commands that make far more data
-    /// than they carry reach this.
+    /// Returns by how many bytes the group may grow beyond its admitted writes. Only commands that create far
+    /// more data than their arguments contain reach this limit.
     pub(crate) fn growth_max(self) -> u64 {
         let kept = self.load.used.saturating_sub(self.load.evictable / 2);
         self.load.limit.saturating_sub(kept) / self.load.replicas
@@ -85,7 +85,7 @@ impl Evictor {
         self.measured_term == raft.term()
     }
 
-    /// Notes how much room this primary has. Returns the node for which it should evict.
+    /// Updates `room` from the nodes' memory loads. Returns the fullest node if this primary should evict.
     pub(crate) fn measure(
         &mut self,
         loads: &BTreeMap<NodeId, Load>,

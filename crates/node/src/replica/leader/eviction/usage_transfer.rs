@@ -1,8 +1,8 @@
-//! Transfers key usage to a node that is new to the keys. Otherwise it would mistake hot keys for cold ones.
+//! Sends LRU/LFU statistics to a node that newly hosts the keys, so that it does not evict hot keys.
 //!
-//! A replica asks its primary once, when it has its state, and does not ask to lead while the answer comes. A
-//! primary also sends usage to the nodes to which its slots move. A lost message only makes some choices
-//! worse.
+//! A replica requests them from its primary once it has its state, and does not request the leadership until
+//! they have arrived. A primary also sends them to the nodes to which its slots move. A lost message only
+//! makes some eviction choices worse.
 
 use kvorum_base::{MoveId, NodeId, SlotSet};
 use kvorum_kv::{Keyspace, Position};
@@ -19,9 +19,9 @@ use crate::replica::executor::Executor;
 
 #[derive(Default, Debug)]
 pub(super) struct UsageTransfers {
-    /// Deadline for the next usage message; `None` before this replica has asked.
+    /// The deadline for the next message with LRU/LFU statistics; `None` until they are requested.
     awaited_until_tick: Option<u64>,
-    /// Outgoing transfers.
+    /// The transfers that this replica is sending.
     giving: Vec<UsageTransfer>,
     last_move: MoveId,
 }
@@ -34,7 +34,7 @@ struct UsageTransfer {
 }
 
 impl UsageTransfer {
-    /// The next cells, and whether they are the last.
+    /// Returns the LRU/LFU statistics of the next keys, and whether the transfer is then complete.
     fn go_on(&mut self, keyspace: &Keyspace, usage: &Usage) -> (Vec<UsageCell>, bool) {
         let (mut cells, mut looks) = (Vec::new(), 0..BRIEFED_KEYS_PER_TICK);
         while let Some(slot) = self.slots.next_from(0) {
@@ -71,7 +71,7 @@ impl Evictor {
                 .is_none_or(|tick| env.now_tick < tick)
     }
 
-    /// Begins to tell a node how the keys of these slots were used.
+    /// Starts sending `node` the LRU/LFU statistics of the keys in `slots`.
     pub(crate) fn send_usage(&mut self, node: NodeId, slots: SlotSet) {
         let next = Position::default();
         self.transfers

@@ -1,7 +1,7 @@
-//! Which keys a primary evicts.
+//! Chooses the keys that a primary evicts.
 //!
-//! A random sample over all shards that share the full node says how cold its coldest keys are, and how many
-//! of them this shard has. A *hand* then circles the shard's keys, as in the CLOCK algorithm, and takes
+//! A random sample over all shards that share the full node estimates how cold its coldest keys are, and how
+//! many of them this shard has. A *hand* then circles the shard's keys, as in the CLOCK algorithm, and evicts
 //! those that are at least as cold. So a shard with only hot keys loses none, whichever shard is written.
 //!
 //! Keys are compared only with others of the same [`Ranking`]. Each ranking loses the same share of its keys.
@@ -34,14 +34,14 @@ const RANKINGS: usize = Ranking::Ttl as usize + 1;
 pub(crate) struct Plan {
     made_tick: u64,
     until_tick: u64,
-    /// The least coldness of a victim, by ranking.
+    /// For each ranking (LRU, LFU, TTL, random), the minimum coldness at which a key is evicted.
     thresholds: [u64; RANKINGS],
     /// This shard's share of the cold keys on the full node.
     per_mille: u64,
 }
 
 impl Plan {
-    /// Samples the shards that share a full node. The planning primary's own shard is marked.
+    /// Builds a plan by sampling the shards on a full node. The flag in `shards` marks this primary's own.
     pub(crate) fn new(
         shards: &[(&Summary, bool)],
         load: Load,
@@ -116,8 +116,8 @@ impl Plan {
 }
 
 impl Evictor {
-    /// Advances the hand until the victims total `wanted` bytes or their names `names_max` bytes. Returns the
-    /// victims and their total size.
+    /// Scans keys from the CLOCK hand on, until the victims total `wanted` bytes or their names `names_max`
+    /// bytes. Returns the victims and their total size.
     fn choose<'a>(
         &mut self,
         keyspace: &'a Keyspace,
@@ -138,7 +138,7 @@ impl Evictor {
         for _ in 0..EVICTION_LOOKS_PER_TURN / WARM_KEYS_MAX {
             some.extend(around.by_ref().take(WARM_KEYS_MAX));
             if some.is_empty() {
-                // No further key is that cold.
+                // No more keys are cold enough. Make a new plan at the next tick.
                 (self.plan.per_mille, self.plan.until_tick) = (0, now_tick + 1);
                 break;
             }
@@ -170,13 +170,13 @@ impl Evictor {
         now_tick >= self.plan.until_tick
     }
 
-    /// Whether the full node has not shrunk for a while. Nodes have different usage data, so each primary may
-    /// consider another's keys colder.
+    /// Returns whether the full node has not shrunk for `EVICTION_STALL_TICKS`. That happens if each primary,
+    /// going by its own LRU/LFU statistics, expects another one to evict.
     pub(crate) fn is_stalled(&self, now_tick: u64) -> bool {
         (self.stall).is_some_and(|(_, tick)| now_tick >= tick + EVICTION_STALL_TICKS)
     }
 
-    /// Logs this primary's share of the victims for a full node.
+    /// Chooses this primary's share of the keys to evict for a full node, and adds them to the open batch.
     pub(crate) fn evict(
         &mut self,
         (plan, load): (Option<Plan>, Load),

@@ -1,8 +1,9 @@
-//! Bursts that wait for keys. Their commands go to the lenders as trials ([`kvorum_kv::burst`]).
+//! Bursts (batches of pipelined commands) that wait for keys of other shards. Each lender runs its share of
+//! the commands tentatively, as a *trial* ([`kvorum_kv::burst`]).
 //!
-//! The members of a burst are independent, and may come from several clients. So none should fail or wait
+//! The commands of a burst are independent, and may come from several clients. So none should fail or wait
 //! long for another's key. A burst that meets any trouble is *dissolved*: it is refused, and the front end
-//! goes on with single commands, each of which gets its own wait or error.
+//! resends the commands singly, each of which gets its own wait or error.
 //!
 //! A burst waits for all of its locks, instead of running up to the first. So it is a step like a
 //! transaction, with the same queue and the same undo.
@@ -16,22 +17,22 @@ use crate::config::Config;
 use crate::format::loans::Age;
 use crate::limits::{BURST_FINDINGS_MAX, BURST_PATIENCE_DIVISOR, TRIAL_BYTES};
 
-/// For how many ticks a burst waits for keys.
+/// Returns how many ticks a burst of pipelined commands may wait for locked keys.
 pub(crate) fn patience_ticks(config: &Config) -> u64 {
     config.deadline_ticks / BURST_PATIENCE_DIVISOR
 }
 
-/// The home's part of a burst, and the loans that have the other parts.
+/// A burst split by shard: the commands that run here, and the loans that carry the other shards' commands.
 #[derive(Debug)]
 pub(super) struct Planned {
     pub(super) command: Vec<u8>,
     pub(super) trials: Vec<LoanId>,
-    /// The keys of the home's part.
+    /// The keys that `command` uses.
     pub(super) wants: Wants,
 }
 
 impl Primary<'_> {
-    /// Splits a burst into the home's part and trials at lenders, reusing trial loans already requested.
+    /// Splits a burst into local commands and one trial (a tentative run) per lender. Reuses requested loans.
     pub(super) fn plan_burst(
         &mut self,
         request: &Request,
@@ -63,8 +64,8 @@ impl Primary<'_> {
         }))
     }
 
-    /// Whether a burst costs more than its members would alone: they find their keys one after the other, or
-    /// could each go to a large value.
+    /// Returns whether a burst's commands would be cheaper one by one: they keep discovering new keys, or
+    /// they need large values copied here, although each command could run at its value's shard.
     pub(super) fn is_wasteful(&self, burst: &Request) -> bool {
         burst.findings.max(burst.trips.runs() as u32) > BURST_FINDINGS_MAX
             || burst.travelling_bytes >= self.scaled(TRIAL_BYTES)

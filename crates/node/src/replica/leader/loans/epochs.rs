@@ -1,11 +1,11 @@
-//! Epochs: one home joins the bursts of all front ends, so that they cannot conflict.
+//! Epochs: one shard, the home, merges the bursts (pipelined writes) of all front ends to avoid conflicts.
 //!
 //! Large bursts of random keys nearly always have a key in common, and each costs every shard two entries. So
 //! front ends split their bursts by shard ([`epoch`]), and send them to one home:
 //!
 //! 1. The home has one epoch under way. When that is applied, the waiting bursts form the next.
-//! 2. It concatenates each lender's parts without decoding them, and asks for one loan there.
-//! 3. The lender resolves the parts to a trial, locks its keys, and offers the replies.
+//! 2. It concatenates each lender's parts without decoding them, and requests one loan there.
+//! 3. The lender locks its keys, runs the parts tentatively (a trial), and offers the replies.
 //! 4. One step runs the home's own parts and confirms all trials.
 //!
 //! Locks, moves, marks and recovery see ordinary loans. The single home is a convention of the front ends:
@@ -14,14 +14,14 @@
 //! | rule | otherwise |
 //! |---|---|
 //! | All shards get the bursts in one order | two `MSET`s each win one key |
-//! | The bursts are fixed before the first ask | a late one runs in part |
-//! | If a burst is refused, the others ask anew | its front end hears "not run", and it runs twice |
+//! | The bursts are fixed before loans are requested | a late one runs in part |
+//! | If a burst is refused, the others get new loans | its front end gets "not run", and it runs twice |
 //! | Each shard checks that its keys are served and free | a stale map loses a write |
 //! | A burst has one part for each shard | a pipeline's order is lost between two parts |
 //! | An epoch has an age, and yields to older requests | it deadlocks with a script |
 //!
-//! On any other trouble the epoch is dissolved. The refusal tells its front ends whether another try may
-//! succeed.
+//! On any other trouble the epoch is dissolved: its bursts are refused, with an error that says whether a
+//! retry may succeed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ use crate::limits::{EPOCH_COST_MAX, EPOCH_PIECE_COST};
 use crate::replica::requests::batch::BatchNumber;
 use crate::turn::Outbox;
 
-/// The burst of one front end.
+/// One front end's batch of pipelined commands, already split by shard.
 #[derive(Debug)]
 pub(crate) struct Burst {
     pub(crate) to: ReplyTo,
@@ -52,7 +52,7 @@ pub(crate) struct Burst {
     pub(crate) deadline_tick: u64,
 }
 
-/// The parts of an epoch for one shard.
+/// The commands of an epoch that one shard runs.
 #[derive(Debug)]
 struct Share {
     group: GroupId,
@@ -65,17 +65,17 @@ struct Epoch {
     age: Age,
     bursts: Vec<Burst>,
     layouts: Vec<EpochBurst>,
-    /// The home's keys and trial.
+    /// The keys and commands of the home, the shard that coordinates the epoch.
     own: Arc<Wants>,
-    /// Each lender with its ask, in the order of the trials.
+    /// The loan request for each other shard, with its keys and commands.
     asks: Vec<(GroupId, Arc<Wants>)>,
-    /// The loans of the asks; empty before the first pass.
+    /// The ids of the loans for `asks`; empty until they are first requested.
     loans: Vec<LoanId>,
-    /// The batch that holds the step, once proposed.
+    /// The write batch that holds the epoch, once it is proposed.
     batch: Option<BatchNumber>,
 }
 
-/// The bursts at a home.
+/// The epoch in progress at this shard, and the bursts that wait for the next one.
 #[derive(Debug, Default)]
 pub(crate) struct Epochs {
     waiting: VecDeque<Burst>,
@@ -88,7 +88,6 @@ impl Epochs {
         self.waiting.is_empty() && self.running.is_none()
     }
 
-    /// The bursts that no batch holds.
     fn unproposed(&self) -> impl Iterator<Item = &Burst> {
         let running = self.running.iter().filter(|epoch| epoch.batch.is_none());
         (running.flat_map(|epoch| &epoch.bursts)).chain(&self.waiting)
@@ -106,20 +105,20 @@ impl Epochs {
         self.waiting.push_back(burst);
     }
 
-    /// The age of the epoch that takes part in a pass over the queue.
+    /// Returns the lock priority of the running epoch, or `None` if there is none or it is already proposed.
     pub(super) fn age(&self) -> Option<Age> {
         let running = self.running.as_ref();
         (running.filter(|epoch| epoch.batch.is_none())).map(|epoch| epoch.age)
     }
 
-    /// Ends the running epoch if its batch is resolved. Returns whether it did.
+    /// Ends the running epoch once its batch is applied or lost. Returns whether it did.
     pub(super) fn settle(&mut self, resolved: BatchNumber) -> bool {
         let is_over = |epoch: &mut Epoch| epoch.batch.is_some_and(|batch| batch <= resolved);
         self.running.take_if(is_over).is_some()
     }
 
-    /// Takes out some unproposed bursts. If the running epoch has one, its other bursts wait again, and its
-    /// loans end unconfirmed in the next pass.
+    /// Removes the unproposed bursts that match `is_meant`, and returns their clients. If one is in the
+    /// running epoch, that is cancelled: its other bursts are requeued, and its loans end without effect.
     pub(super) fn take(&mut self, is_meant: impl Fn(&Burst) -> bool) -> Vec<ReplyTo> {
         let is_spoiled =
             |epoch: &mut Epoch| epoch.batch.is_none() && epoch.bursts.iter().any(&is_meant);
@@ -140,7 +139,7 @@ impl Epochs {
     }
 }
 
-/// The refusal for trouble that passes, such as a move or a failover.
+/// The retryable refusal for a transient problem, such as a slot move or a failover.
 const NOT_NOW: Rejection = Rejection::unavailable(DISSOLVED);
 
 fn dissolve(bursts: impl IntoIterator<Item = ReplyTo>, why: &Rejection, out: &mut Outbox) {
@@ -151,8 +150,8 @@ fn dissolve(bursts: impl IntoIterator<Item = ReplyTo>, why: &Rejection, out: &mu
 }
 
 impl Primary<'_> {
-    /// Before a pass over the queue: refuses the bursts whose front ends have asked for their receipts, and
-    /// forms the next epoch if none is under way.
+    /// Forms the next epoch if none is running. First refuses each burst whose front end has already queried
+    /// its outcome after a lost reply, since that burst could otherwise run twice.
     pub(super) fn prepare_epoch(&mut self) {
         let (epochs, refusals) = (&mut self.work.requests.epochs, self.refusals);
         if epochs.is_empty() {
@@ -176,7 +175,7 @@ impl Primary<'_> {
         }
     }
 
-    /// The planted bug that forms an epoch anew, and keeps the loans that it has.
+    /// Injects a bug for the simulator: adds late bursts to an epoch whose loans are already requested.
     fn join_late(&mut self, old: Epoch) {
         let waiting = &mut self.work.requests.epochs.waiting;
         (old.bursts.into_iter().rev()).for_each(|burst| waiting.push_front(burst));
@@ -185,7 +184,7 @@ impl Primary<'_> {
         self.work.requests.epochs.running = new;
     }
 
-    /// Joins the bursts that have waited longest. Refuses those that need a shard which cannot be reached.
+    /// Merges the oldest waiting bursts into an epoch. Refuses those that need an unreachable shard.
     fn form_epoch(&mut self) -> Option<Epoch> {
         let cost_max = EPOCH_COST_MAX.min(self.step_bytes_max() / 2);
         let (mut shares, mut places) = (vec![Share::new(self.group)], BTreeMap::new());
@@ -246,8 +245,8 @@ impl Primary<'_> {
         })
     }
 
-    /// Each part of a burst with its shard and its number of pieces. `None` if a shard has no primary or two
-    /// parts, or if a part's slot is moving.
+    /// Returns the shard, command count and encoded commands of each part of a burst. `None` if a shard has
+    /// no primary or two parts, or if a part's slot is moving.
     fn parts_of<'b>(&self, burst: &'b Burst) -> Option<Vec<(GroupId, usize, &'b [u8])>> {
         let (mut parts, mut groups) = (Vec::new(), BTreeSet::new());
         for part in epoch::parts(burst.words.as_args()) {
@@ -263,7 +262,7 @@ impl Primary<'_> {
         Some(parts)
     }
 
-    /// Makes the trial of this shard's parts, and counts their requests.
+    /// Validates and encodes this shard's commands of an epoch, lists their keys, and counts the requests.
     pub(super) fn resolve_parts(&mut self, wants: &Wants) -> Option<Wants> {
         let pieces = (wants.parts()).filter(|_| self.keyspace.follows(Rule::Epochs))?;
         epoch::resolve(pieces, self.keyspace, |spec| {
@@ -271,7 +270,7 @@ impl Primary<'_> {
         })
     }
 
-    /// Proposes, dissolves or keeps the epoch when the pass reaches it. Returns the keys that it reserves.
+    /// Proposes the epoch if it has all its keys, or refuses it. If it waits, returns the keys to reserve.
     pub(super) fn serve_epoch<'r>(
         &mut self,
         requests: &'r mut WaitingRequests,
@@ -280,7 +279,7 @@ impl Primary<'_> {
             .is_some_and(|epoch| requests.guards_any_of(&epoch.own));
         let epochs = &mut requests.epochs;
         let epoch = epochs.running.as_mut()?;
-        // A mark or a seal ends soon, and needs the loans to end first.
+        // A backup or a move needs this shard free of loans. Release them and wait; that is brief.
         if self.is_leaving() {
             epoch.loans.clear();
             return None;
@@ -303,8 +302,8 @@ impl Primary<'_> {
         None
     }
 
-    /// Asks for the loans, and recalls the locks on the home's keys. Returns whether the epoch is ready;
-    /// `Err` if it would wait long or in vain.
+    /// Requests the epoch's loans, and requests back the local keys that are lent out. Returns whether the
+    /// epoch can be proposed; `Err` if it would wait long or in vain.
     fn gather_epoch(&mut self, epoch: &mut Epoch) -> Result<bool, Rejection> {
         let is_first_pass = epoch.loans.is_empty();
         for (at, (lender, wants)) in epoch.asks.iter().enumerate() {
@@ -320,7 +319,7 @@ impl Primary<'_> {
             }
         }
         let has_loans = self.borrow_all(&epoch.loans).or(Err(NOT_NOW))?.is_none();
-        // The first pass has recalled the local locks, and the keys were reserved since.
+        // The first attempt has requested the lent local keys back, and they have been reserved since.
         if !has_loans && !is_first_pass {
             return Ok(false);
         }
@@ -334,7 +333,7 @@ impl Primary<'_> {
         Ok(is_ready)
     }
 
-    /// Logs the step, and in the same entry one command for each client.
+    /// Adds the epoch to the open batch, followed by one `Reply` command for each waiting front end.
     fn propose_epoch(&mut self, epoch: &mut Epoch) {
         let step = LoanStep::Epoch(EpochStep {
             trials: epoch.loans.clone(),

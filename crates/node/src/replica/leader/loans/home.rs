@@ -1,11 +1,11 @@
-//! The home's end of a loan.
+//! The borrowing end of a loan: the *home*, the shard that runs a cross-shard request.
 //!
 //! All requests of a home share its loans. A loan that one request needed is closed in the entry that runs
-//! the request. One that several needed, or a large one, is kept for a moment, unless its lender recalls it.
+//! the request. One that several needed, or a large one, is kept briefly, unless its lender recalls it.
 //!
-//! A lender that offers a loan which is neither wanted nor in the state is told that nothing has changed.
-//! That is true for ever: a loan opens only in its own term, this primary forgets no loan that it has
-//! proposed, and it has applied all entries of earlier terms. An offer for a later term gets no answer.
+//! If a lender offers a loan that is neither wanted nor in the state, the home returns it unchanged. That
+//! answer stays true: a loan opens only in its own term, this primary forgets no loan that it has proposed,
+//! and it has applied all entries of earlier terms. An offer for a later term gets no answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,52 +21,52 @@ use crate::limits::{
     LOAN_LOOK_TICKS, MANY_KEYS, TRAVEL_COPIES,
 };
 
-/// Number of keys that delay the retry of an ask by one tick: the time to encode and decode them.
+/// The retry timeout of a loan request grows by one tick per this many keys, for encoding and decoding them.
 pub(super) const ASKED_KEYS_PER_TICK: u64 = 1000;
 
-/// The progress of a loan, including proposed steps.
+/// The progress of a loan at the borrowing shard, counting steps that are proposed but not applied.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum Stage {
     #[default]
     Asked,
-    /// Refused. The loan is kept briefly, so that the same lender is not asked again at once.
+    /// The lender has refused. The loan is kept briefly, as a backoff before the next request to that lender.
     NotHere,
     TooLarge,
-    /// Refused because of large values. The loan's requests learn their sizes and plan again.
+    /// The lender has refused, and listed its large values. The requests that need them plan again.
     Large,
-    /// The whole parcel waits in memory for the other loans of its request, so that one entry takes them all.
+    /// The lent keys have arrived, and wait in memory for the request's other loans, to share one entry.
     Offered,
-    /// A piece of the parcel is proposed, and more will follow.
+    /// A chunk of the lent data is proposed, and more will follow.
     Arriving,
-    /// The proposed piece is applied, and the next one is awaited.
+    /// The proposed chunk is applied, and the next one is awaited.
     AwaitsMore,
-    /// A command that joins the open batch finds the keys.
+    /// All lent data is proposed, so a command added to the open batch now will find the keys.
     Held,
 }
 
-/// A loan of this term that is not closed.
+/// A loan that this shard has requested in the current term, and not closed yet.
 #[derive(Default, Debug)]
 pub(super) struct Loan {
     pub(super) lender: GroupId,
     pub(super) stage: Stage,
     pub(super) wants: Arc<Wants>,
-    /// Whether the lender should send even large values. Otherwise it lists them, and `large` has the list.
+    /// True if the lender should send even large values. Otherwise it only lists them, in `large`.
     knows_sizes: bool,
     pub(super) large: Vec<(Name, u64)>,
-    /// The request age and the tick of the last ask.
+    /// The priority (request age) and the tick of the last loan request sent to the lender.
     asked: Option<(Age, u64)>,
-    /// The oldest request that waits for the loan's keys at the lender.
+    /// The age of the oldest request for which the lender wants these keys back.
     recalled: Option<Age>,
-    /// The oldest local request that needs the loan, during a pass over the queue.
+    /// The age of the oldest local request that needs the loan. Recomputed in each scan of the queue.
     needed_by: Option<Age>,
-    /// The request that the loan was made for, and whether another has used it.
+    /// The age of the request that created the loan, and whether another request has used it.
     made_for: Age,
     is_shared: bool,
-    /// The lock and its parcel, at [`Stage::Offered`].
+    /// The lender's lock position and the received data, at [`Stage::Offered`].
     offer: Option<(LockedAt, ParcelPiece)>,
-    /// Bytes of the parcel received so far.
+    /// The bytes of lent data received so far.
     pub(super) parcel_bytes: u64,
-    /// The lender was asked more than once.
+    /// True if the loan request had to be resent.
     is_slow: bool,
     held_tick: u64,
     used_tick: u64,
@@ -76,28 +76,27 @@ pub(super) struct Loan {
 pub(super) struct Home {
     last_number: u64,
     loans: BTreeMap<LoanId, Loan>,
-    /// The shareable loans, by key.
+    /// The loans that several requests may share, by key.
     by_key: ByName<LoanId>,
-    /// Loans whose closing is proposed.
     closing: BTreeSet<LoanId>,
-    /// Closed loans that their lenders have taken back, and the tick at which `Forget` was proposed.
+    /// Closed loans whose return the lender has confirmed, with the tick at which `Forget` was proposed.
     returned: BTreeMap<LoanId, Option<u64>>,
 }
 
-/// A loan on all keys, or with a trial, belongs to one request.
+/// Returns whether several requests may use a loan. Not if it locks all keys or carries commands to run.
 fn can_be_shared(wants: &Wants) -> bool {
     !wants.is_all() && wants.trial.is_empty()
 }
 
 impl Stage {
-    /// Whether the home needs nothing more from the lender.
+    /// Returns whether all lent data has arrived from the lender.
     pub(super) fn has_parcel(self) -> bool {
         matches!(self, Self::Offered | Self::Held)
     }
 }
 
 impl Loan {
-    /// Whether this loan may be waiting for a key outside `wants`.
+    /// Returns whether this loan is slow, and may be waiting for a key that is not in `wants`.
     fn holds_up(&self, wants: &Wants) -> bool {
         self.is_slow
             && self.stage == Stage::Asked
@@ -130,32 +129,32 @@ impl Home {
         self.loans.get(&id)
     }
 
-    /// The loan that has a key, or will.
+    /// Returns the shareable loan that covers a key, even if it is only requested so far.
     pub(super) fn loan_with(&self, name: &[u8], needs_value: bool) -> Option<LoanId> {
         let id = *self.by_key.get(name)?;
         (!needs_value || self.loans[&id].wants.keys[name]).then_some(id)
     }
 
-    /// Whether a loan brings its values even if they are large.
+    /// Returns whether the lender sends this loan's values even if they are large.
     pub(super) fn brings_large(&self, id: LoanId) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.knows_sizes || loan.stage.has_parcel())
     }
 
-    /// Whether a loan is one round trip of a request with remote keys.
+    /// Returns whether a loan sends commands to large values at the lender, instead of copying the values.
     pub(super) fn is_trip(&self, id: LoanId) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.wants.has_remote_trial())
     }
 
-    /// Whether a loan was refused as too large, and was made for this request. Other requests retry without
-    /// its keys.
+    /// Returns whether a loan was refused as too large, and was created for the request of this `age`. Other
+    /// requests that share the loan retry with only their own keys.
     pub(super) fn is_too_large(&self, id: LoanId, age: Age) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.stage == Stage::TooLarge && loan.made_for == age)
     }
 
-    /// Records that a request needs a loan beyond this pass over the queue.
+    /// Marks a loan as still needed by the request of this `age`, so that `settle_loans` keeps it.
     pub(super) fn need(&mut self, id: LoanId, age: Age) {
         if let Some(loan) = self.loans.get_mut(&id) {
             loan.needed_by.get_or_insert(age);
@@ -201,14 +200,14 @@ impl Home {
         loan.filter(|loan| loan.stage == Stage::Asked)
     }
 
-    /// Whether a loan goes on, and does not hold up a request that wants these keys.
+    /// Returns whether a loan still exists, and would not delay a request for `wants` with unrelated keys.
     pub(super) fn is_of_use(&self, id: LoanId, wants: &Wants) -> bool {
         self.loan(id).is_some_and(|loan| !loan.holds_up(wants))
     }
 }
 
 impl Primary<'_> {
-    /// Makes a loan for a request. The lender is asked when the queue has been served.
+    /// Creates a loan for a request. `settle_loans` sends the request for it to the lender later.
     pub(super) fn new_loan(
         &mut self,
         lender: GroupId,
@@ -237,7 +236,7 @@ impl Primary<'_> {
         id
     }
 
-    /// A loan with a trial for one request: the one that it has asked for already, or a new one.
+    /// Returns the request's loan that has `lender` run the commands in `wants`, and creates it if needed.
     pub(super) fn own_loan(
         &mut self,
         request: &Request,
@@ -253,7 +252,7 @@ impl Primary<'_> {
         known.unwrap_or_else(|| self.new_loan(lender, wants.into(), (age, true)))
     }
 
-    /// After a pass over the queue: asks for the loans that are needed, and ends the others.
+    /// Requests the loans that the last scan of the queue found needed, and closes the others.
     pub(super) fn settle_loans(&mut self) {
         let (mut loans, mut ended) = (std::mem::take(&mut self.work.home.loans), Vec::new());
         let now_tick = self.env.now_tick;
@@ -275,7 +274,7 @@ impl Primary<'_> {
                     .asked
                     .is_some_and(|(_, tick)| now_tick < tick + LOAN_LOOK_TICKS),
                 (Stage::TooLarge | Stage::Large, _) => false,
-                // At the same age the request itself waits at the lender, for more than this loan covers.
+                // Yield to an older request (wound-wait). At equal age, this request needs a larger loan.
                 (_, Some(age)) => loan.recalled.is_none_or(|other| age < other),
                 (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),
             };
@@ -295,7 +294,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Handles a lender's offer, which carries a piece of the parcel and also asks for the loan's outcome.
+    /// Handles a lender's offer, which carries a chunk of the lent data and also queries the loan's outcome.
     pub(super) fn offered(
         &mut self,
         id: LoanId,
@@ -307,7 +306,7 @@ impl Primary<'_> {
         }
         let applied = self.borrowed(id).filter(|loan| loan.since == since);
         let received = applied.map(|loan| loan.received()).unwrap_or_default();
-        // The loans of all requests may take half of the headroom.
+        // Borrowed data may take at most half of the free memory for requests.
         let bytes_max = BORROWED_BYTES_MAX.min(self.travel_room(lender) / 2 * TRAVEL_COPIES);
         match self.work.home.loans.get_mut(&id) {
             None if applied.is_none() => self.tell(
@@ -341,7 +340,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Proposes the piece that a loan's lender has offered, if there is one.
+    /// Proposes the chunk of data that the lender has offered for a loan, if there is one.
     pub(super) fn borrow(&mut self, id: LoanId) {
         if let Some(loan) = self.work.home.loans.get_mut(&id)
             && let Some((since, piece)) = loan.offer.take()
@@ -357,8 +356,8 @@ impl Primary<'_> {
         }
     }
 
-    /// Proposes the parcels of these loans once all have come. Returns a lender that is still awaited; `Err`
-    /// if that may take long.
+    /// Proposes the data of these loans once all of it has arrived. Returns a lender that is still awaited;
+    /// `Err` if that may take long.
     pub(super) fn borrow_all(&mut self, ids: &[LoanId]) -> Result<Option<Obstacle>, Obstacle> {
         let mut awaited = None;
         for loan in ids.iter().filter_map(|id| self.work.home.loan(*id)) {
@@ -375,7 +374,7 @@ impl Primary<'_> {
         Ok(awaited)
     }
 
-    /// A piece must wait for other loans to end. That is in vain if its request's own loans take the room.
+    /// Refuses a loan that waits for memory if its request's own loans exceed the limit: waiting is futile.
     fn refuse_if_alone_too_large(&mut self, id: LoanId, bytes_max: u64) {
         let loans = &mut self.work.home.loans;
         let request = loans[&id].made_for;
@@ -428,7 +427,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Resends unconfirmed returns, and forgets confirmed ones. A retired lender had no lock left.
+    /// Resends unconfirmed returns of borrowed keys. Forgets loans once confirmed, or if the lender is gone.
     pub(super) fn look_at_borrowed(&mut self) {
         let (borrowed, mut forgotten) = (self.keyspace.loans().borrowed(), Vec::new());
         self.work

@@ -1,11 +1,11 @@
-//! Large values do not travel without need. A lender names them before it locks anything, and then
+//! Avoids copying large values between shards. A lender lists them before it locks anything, and then
 //!
-//! 1. the request moves its home to the largest, if that is much more than it uses here;
-//! 2. or its commands go to the value ([`super::remote`]); before [`Rule::RemoteKeys`] only those of a plain
-//!    transaction do, as one trial for each key;
-//! 3. or the value travels after all, in pieces.
+//! 1. the request moves to the shard of the largest value, if that far exceeds the data it uses here;
+//! 2. or its commands are sent to the value ([`super::remote`]); before [`Rule::RemoteKeys`] only those of a
+//!    plain transaction are, as one trial (a tentative run) for each key;
+//! 3. or the value is copied after all (it *travels*), in chunks.
 //!
-//! The record of a session lies with the first key, so a request in a session keeps its home.
+//! A session's record is stored with the first key, so a request in a session never moves to another shard.
 
 use std::collections::BTreeMap;
 
@@ -21,23 +21,22 @@ use crate::limits::{
     HOME_AT_BYTES, LOAN_BYTES_MAX, ROUND_TRIP_VALUES_MAX, TRAVEL_COPIES, TRIAL_BYTES,
 };
 
-/// The large values of a request that are not remote, each with its trial if it has one.
+/// A request's large values, each with the commands to run at its lender, or `None` if the value is copied.
 pub(super) type LargeKeys = BTreeMap<Name, Option<Vec<u8>>>;
 
 impl Primary<'_> {
-    /// The bytes of values that the nodes of this shard and of `other` have memory to pass between them.
+    /// Returns how many bytes of values the nodes of this shard and `other` have the free memory to exchange.
     pub(super) fn travel_room(&self, other: GroupId) -> u64 {
         let nodes = [self.group, other].map(|group| self.env.topology.nodes_of(group));
         self.headrooms.least(nodes.into_iter().flatten()) / TRAVEL_COPIES
     }
 
-    /// The most bytes of values in one loan between this shard and `other`.
     pub(super) fn loan_bytes_max(&self, other: GroupId) -> u64 {
         LOAN_BYTES_MAX.min(self.travel_room(other))
     }
 
-    /// At a lender: the bytes of the wanted values, and the large ones among them. A collection is large
-    /// sooner than a string, since each replica of the home builds it element by element.
+    /// Returns the total size of the values that a borrower wants, and lists the large ones. A collection
+    /// counts as large sooner than a string, since each borrowing replica rebuilds it element by element.
     pub(super) fn sizes_of(&self, wants: &Wants) -> (u64, Vec<(Name, u64)>) {
         let (keyspace, trip_bytes) = (self.keyspace, self.scaled(self.env.config.round_trip_bytes));
         let (mut bytes, mut large) = (0, Vec::new());
@@ -56,8 +55,8 @@ impl Primary<'_> {
         (bytes, large)
     }
 
-    /// Plans for the large values that lenders have reported. Returns a rejection if the request should run
-    /// at the largest value's shard instead.
+    /// Decides how a request reaches the large values that lenders have reported. Returns a redirect if the
+    /// request should run at the largest value's shard instead.
     pub(super) fn plan_for_large(&mut self, request: &mut Request) -> Option<Rejection> {
         let named = request
             .loans
@@ -73,7 +72,7 @@ impl Primary<'_> {
             return Some(Rejection::run_at(self.env.ranges.slot_of(largest)));
         }
         if request.large.is_empty() && request.trips.is_empty() {
-            // Allow time for the transfer, even within a blocked client's short attempt.
+            // Extend the deadline for the transfer, even for the short attempt of a blocking command.
             request.deadline_tick = request
                 .deadline_tick
                 .max(self.env.now_tick + self.env.config.deadline_ticks / 2);
@@ -96,8 +95,8 @@ impl Primary<'_> {
         None
     }
 
-    /// The bytes that a request uses at this home. It may have moved here for a value that it does not name,
-    /// so that value's whole slot counts. Each move then leads to more bytes than the last.
+    /// Returns the size of the local data that a request uses. If it was redirected here for a large value
+    /// that it does not name, that value's whole slot counts. So redirects cannot go in circles.
     fn bytes_at_home(&self, request: &Request) -> u64 {
         let (slot, values) = (
             request.to.slot.get(),
@@ -114,7 +113,7 @@ impl Primary<'_> {
             .max(drawing.unwrap_or(0))
     }
 
-    /// The loan that has a request's trial for a key; `None` while the key's slot moves.
+    /// Returns the loan that runs `trial` on a key at its lender, or creates it; `None` while the slot moves.
     pub(super) fn loan_for_trial(
         &mut self,
         request: &Request,
@@ -136,7 +135,7 @@ impl Primary<'_> {
         Some(self.new_loan(self.owner_of(name)?, wants.into(), (age, true)))
     }
 
-    /// The loans of a request that have a trial, other than its round trips.
+    /// Returns the request's loans that run transaction commands at a lender, except remote-key round trips.
     pub(super) fn trials_of<'a>(
         &'a self,
         request: &'a Request,
@@ -149,13 +148,13 @@ impl Primary<'_> {
         wants.filter(|(_, wants)| !wants.trial.is_empty() && !wants.has_remote_trial())
     }
 
-    /// Whether the replies of all the request's trials, if any, are applied.
+    /// Returns whether the lenders' replies to all of the request's tentative commands are applied here.
     pub(super) fn has_trials_applied(&self, request: &Request) -> bool {
         let mut loans = self.trials_of(request).map(|(id, _)| self.borrowed(id));
         loans.all(|loan| loan.is_some_and(|loan| loan.phase != Phase::Arriving))
     }
 
-    /// A request's command with the replies of its trials; `None` if a trial has failed.
+    /// Returns the transaction with lenders' replies in place of the commands they ran; `None` if one failed.
     pub(super) fn with_trials(&self, request: &Request) -> Option<Vec<u8>> {
         let replies = self.trials_of(request).map(|(id, wants)| {
             Some((

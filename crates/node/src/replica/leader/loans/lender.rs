@@ -1,8 +1,8 @@
-//! The lender's end of a loan. It never unlocks by itself: only the home knows whether a command used the
-//! keys.
+//! The lending end of a loan. A lender never unlocks keys on its own: only the home (the borrowing shard)
+//! knows whether a command has used them.
 //!
-//! The first round trip on remote keys lets the lender's waiting commands go first. Otherwise they would wait
-//! for all round trips of all older scripts.
+//! A script's first round trip to remote keys lets the lender's waiting commands go first. Otherwise they
+//! would wait for all round trips of all older scripts.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,32 +21,32 @@ use crate::format::NUMBER_MAX;
 use crate::format::loans::{Age, LoanNote, LoanStep};
 use crate::limits::{FEW_KEYS, LOAN_RETRY_TICKS, MANY_KEYS};
 
-/// A home's request for a loan, waiting in the queue.
+/// Another shard's request to borrow keys, waiting in the lender's queue.
 #[derive(Debug)]
 struct Ask {
     age: Age,
     knows_sizes: bool,
     wants: Arc<Wants>,
     heard_tick: u64,
-    /// The conflicting locks at the last check, if the ask reserved its keys then.
+    /// The locks that blocked this request at the last check, if it reserved its keys then.
     met: Option<BTreeSet<LoanId>>,
-    /// The ask has let this shard's requests go first.
+    /// True once this request has let the lender's own requests go first.
     has_yielded: bool,
-    /// The ask is that of an epoch, which holds up the writes of all front ends.
+    /// True if this request is for an epoch, which the pipelined writes of all front ends wait for.
     is_of_epoch: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Lender {
     asks: BTreeMap<LoanId, Ask>,
-    /// Locks that are proposed, and their keys.
+    /// The loans whose locks are proposed but not applied, and an index of their keys.
     lending: BTreeMap<LoanId, Arc<Wants>>,
     lending_keys: ByName<LoanId>,
-    /// Locks with a proposed piece of their return, and whether that piece is the last.
+    /// The loans with a proposed chunk of returned data, and whether that chunk is the last.
     returning: BTreeMap<LoanId, bool>,
-    /// The request age and the tick of each lock's last recall.
+    /// For each lock, the priority (request age) and the tick of the last `Recall` sent to the borrower.
     recalled: BTreeMap<LoanId, (Age, u64)>,
-    /// When locks were last compared with the keys of blocked clients.
+    /// The tick at which lent keys were last compared with the keys that blocked clients wait for.
     awaited_tick: u64,
 }
 
@@ -60,7 +60,7 @@ impl Lender {
         self.asks.iter().map(|(id, ask)| (ask.age, *id))
     }
 
-    /// The proposed lock on a key.
+    /// Returns the loan whose proposed, unapplied lock covers this key.
     pub(super) fn lending(&self, name: &[u8]) -> Option<LoanId> {
         match self.lending.first_key_value()? {
             (id, wants) if wants.is_all() => Some(*id),
@@ -101,7 +101,7 @@ impl Primary<'_> {
         (ask.age, ask.heard_tick) = (ask.age.min(age), heard_tick);
     }
 
-    /// Grants, refuses or requeues an ask when the pass over the queue reaches it.
+    /// Grants, refuses or requeues another shard's request to borrow keys, when its turn in the queue comes.
     pub(super) fn serve_ask(&mut self, id: LoanId, reserved: &mut Reserved, reads_wait: bool) {
         let Some(mut ask) = self.work.lender.asks.remove(&id) else {
             return;
@@ -148,10 +148,10 @@ impl Primary<'_> {
         }
     }
 
-    /// Whether an ask whose keys are free lets this shard's younger requests go first. The first round trip
-    /// on remote keys does, or a plain command would wait for all round trips of all older scripts.
+    /// Returns whether a loan request for free keys lets this shard's younger requests go first. A script's
+    /// first round trip to remote keys does, or plain commands would wait for all trips of all older scripts.
     ///
-    /// Writes need one more pass over the queue, and reads need the proposed return to be applied. Neither
+    /// Writes need one more scan of the queue, and reads need the proposed return to be applied. Neither
     /// depends on another request, so yielding cannot deadlock.
     fn yields(&mut self, ask: &mut Ask, reads_wait: bool) -> bool {
         if RemoteTrial::of(&ask.wants).is_none_or(|trial| trial.fixed.clock != UnixMillis::ZERO) {
@@ -163,7 +163,7 @@ impl Primary<'_> {
         is_first_pass || reads_wait && ask.wants.keys.keys().any(is_returning)
     }
 
-    /// Puts an ask back into the queue, behind these locks or older requests.
+    /// Requeues a loan request that must wait for these locks or for older requests, and recalls the locks.
     fn keep_waiting(
         &mut self,
         (id, mut ask): (LoanId, Ask),
@@ -180,15 +180,15 @@ impl Primary<'_> {
         self.work.lender.asks.insert(id, ask);
     }
 
-    /// Whether a lock is applied or proposed, and its end is not proposed.
+    /// Returns whether a lock is applied or proposed, and its release is not proposed yet.
     fn is_standing(&self, id: LoanId) -> bool {
         let lender = &self.work.lender;
         (self.keyspace.loans().locks().contains_key(&id) || lender.lending.contains_key(&id))
             && lender.returning.get(&id) != Some(&true)
     }
 
-    /// Whether the trial in `wants`, if any, may run. The shard's level must support it, and its writes must
-    /// not keep a move from catching up.
+    /// Returns whether this shard may run the tentative commands in `wants`, if any. Its feature level must
+    /// support them, and they must not write to slots whose move is holding writes back.
     pub(super) fn may_try(&self, wants: &Wants) -> bool {
         let is_held_back = |name: &Name| {
             self.driver
@@ -203,7 +203,7 @@ impl Primary<'_> {
             && (self.driver.is_idle() || !wants.keys.keys().any(is_held_back))
     }
 
-    /// The locks that a step would meet if it joined the open batch now.
+    /// Returns the locks that would block a command with these keys if it were added to the open batch now.
     pub(super) fn locks_in_the_way(&self, wants: &Wants) -> BTreeSet<LoanId> {
         let (loans, lender) = (self.keyspace.loans(), &self.work.lender);
         let stays = |id: &LoanId| lender.returning.get(id) != Some(&true);
@@ -230,7 +230,7 @@ impl Primary<'_> {
         locks.flatten().filter(stays).collect()
     }
 
-    /// Tells the homes of these locks that a request of this age waits.
+    /// Requests lent keys back from their borrowers, for a waiting request of this age (older ones win).
     pub(super) fn recall(&mut self, locks: impl IntoIterator<Item = LoanId>, age: Age) {
         for id in locks {
             let told = self.work.lender.recalled.get(&id);
@@ -274,7 +274,7 @@ impl Primary<'_> {
         self.send_parcel(id, (id.home, self.keyspace.loans().locks()[&id].since));
     }
 
-    /// Handles a piece of a returned parcel.
+    /// Handles a chunk of the changes that a borrower sends back at the end of a loan.
     pub(super) fn comes_back(&mut self, id: LoanId, since: LockedAt, piece: ParcelPiece) {
         if self.work.lender.returning.contains_key(&id) {
             return;
@@ -282,7 +282,7 @@ impl Primary<'_> {
         match self.lock(id) {
             Some(lock) if lock.since == since && piece.follows(lock.received()) => {
                 self.work.lender.returning.insert(id, piece.is_last);
-                // Where several homes borrow, the next ask comes soon, and one entry takes both.
+                // If several shards borrow here, the next loan request comes soon; let it share the entry.
                 let is_of_other_home = |other: &LoanId| {
                     other.home != id.home
                         && self.is_standing(*other)
@@ -312,14 +312,14 @@ impl Primary<'_> {
     fn answer_return(&mut self, id: LoanId, since: LockedAt) {
         let note = match self.lock(id).filter(|lock| lock.since == since) {
             Some(lock) => LoanNote::More(lock.received().0, lock.received().1),
-            // A deposed primary may never have seen the lock.
+            // Do not confirm: this primary may be deposed, and may never have applied the lock.
             None if (self.work.term, self.applied) < since => return,
             None => LoanNote::Returned(since),
         };
         self.tell(id.home, id, note);
     }
 
-    /// Asks about locks that are not returned, and drops asks that their homes do not repeat.
+    /// Resends the offers of keys that are still lent, and drops loan requests that are no longer repeated.
     pub(super) fn look_at_locks(&mut self) {
         let now_tick = self.env.now_tick;
         self.work.lender.asks.retain(|_, ask| {

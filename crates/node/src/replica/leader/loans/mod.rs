@@ -1,4 +1,4 @@
-//! Requests whose keys lie in several shards, and requests that meet a lent key.
+//! Loans: cross-shard requests, for which one shard locks keys and lends them to another.
 //!
 //! The keys come to the request: its *home*, the shard of its first key, borrows the others. Safety depends
 //! on the logs alone ([`kvorum_kv::loans`], [`kvorum_shard`]). The state in this module only lets primaries
@@ -6,9 +6,9 @@
 //!
 //! - [`queue`]: which request gets which keys next;
 //! - [`requests`]: requests that wait at their home; [`reads`]: reads that wait for a lock;
-//! - [`home`] and [`lender`]: the two ends of a loan; [`large`]: values that should not travel;
-//! - [`remote`]: the round trips in which commands go to such values;
-//! - [`bursts`]: the commands of pipelines, which go to their keys; [`epochs`]: those of all front ends;
+//! - [`home`] and [`lender`]: the two ends of a loan; [`large`]: values too large to copy to the home;
+//! - [`remote`]: the round trips in which commands are sent to such values instead;
+//! - [`bursts`]: batches of pipelined commands; [`epochs`]: such batches of all front ends, merged;
 //! - [`primary`]: proposes steps and sends messages to the other end, with retries.
 //!
 //! # Rules
@@ -17,25 +17,25 @@
 //!   So a new primary can tell every lender what happened.
 //! - A lender never decides alone. While the home has no primary the keys stay locked, and `ctl status` says
 //!   so.
-//! - A lender does not send a value that the request does not read. A large value that must travel comes
-//!   back as a difference.
+//! - A lender does not send a value that the request does not read. A large value that must travel comes back
+//!   as a delta.
 //! - Every request that meets a lock waits, reads too. A step that finds a lock or lacks a key only while it
-//!   runs is taken back and proposed again.
-//! - Slots with locks do not seal.
-//! - `KEYS`, `SCAN`, `DBSIZE` and `FLUSHDB` inside a step lock all other shards and ask each.
+//!   runs is rolled back and proposed again.
+//! - A move does not seal (freeze for the hand-over) slots with locks.
+//! - `KEYS`, `SCAN`, `DBSIZE` and `FLUSHDB` inside a step lock all other shards and query each.
 //!
 //! # Choices
 //!
-//! - **The oldest request gets its keys**, and recalls the loans of younger ones, instead of locks in the
+//! - **The oldest request gets its keys**, and recalls the loans of younger ones, instead of locking in the
 //!   order of shards. A script learns its keys in any order, and kept loans need a recall anyway. [`queue`]
 //!   has the proof. Ages are counters, and decide only which request waits.
-//! - **A lock is known by the entry that made it**, instead of ended loans remembered above a floor. A late
-//!   `Lend` makes another lock, which no old `Return` fits. `crates/kv/tests/it/loan_walk.rs` walks all
+//! - **A lock is identified by the entry that made it**, instead of remembering ended loans. A late `Lend`
+//!   makes another lock, which no old `Return` matches. `crates/kv/tests/it/loan_walk.rs` walks all
 //!   interleavings, with the rule and without.
 //! - **A shard keeps its last slots until its loans are forgotten**, instead of evidence for the shard
 //!   manager. Only a shard without slots is retired, and such a shard cannot borrow. So a retired home owes
 //!   nothing.
-//! - **A cluster client's request goes alone if it may meet a lock**, instead of taking back the requests
+//! - **A cluster client's request goes alone if it may meet a lock**, instead of rolling back the requests
 //!   that its connection sent behind it. The log knows no connections, but the primary knows every proposed
 //!   lock.
 
@@ -70,27 +70,28 @@ use crate::replica::requests::batch::{BatchNumber, Batches};
 use crate::turn::Outbox;
 use primary::{Parcel, Proposed};
 
-/// A primary's loans and their queue. A follower has only the reads that wait for a lock.
+/// A primary's state for lending and borrowing keys. A follower has only the reads that wait for a lock.
 #[derive(Debug, Default)]
 pub(crate) struct LoanDriver {
     /// The term that this replica leads, or zero.
     term: Term,
-    /// A Lamport clock: it advances for each request that begins to wait, and to the stamp of each message.
+    /// A Lamport clock that gives waiting requests their age, which is their priority for locks. It advances
+    /// for each request that begins to wait, and to the stamp of each received message.
     stamp: u64,
     pub(crate) requests: requests::WaitingRequests,
     reads: reads::LockedReads,
     home: home::Home,
     lender: lender::Lender,
     inbox: Vec<(NodeId, LoanMessage)>,
-    /// Proposed steps whose batches are not resolved yet, in order.
+    /// The proposed loan steps whose batches are neither applied nor lost yet, in order.
     proposed: VecDeque<(BatchNumber, Proposed, LoanId)>,
-    /// Parcels being sent: offers of this shard's locks, and returns of its closed loans.
+    /// The serialized keys being sent: this shard's lent keys, and the borrowed keys that it is returning.
     outgoing: BTreeMap<LoanId, Parcel>,
-    /// Slots in which no loan may begin, because of a move's seal or a mark, and until which tick.
+    /// Slots in which no loan may begin, and until which tick: a move or a backup needs them unlocked.
     sealing: Vec<(SlotSet, u64)>,
-    /// Up to this entry and this batch there may be steps of an earlier term.
+    /// The last entry and batch that may hold loan steps of an earlier term, unknown to this driver.
     inherited: (Index, BatchNumber),
-    /// Something has changed since the queue was last served.
+    /// True if something has changed, so that the queue of lock waiters must be scanned again.
     needs_pass: bool,
     looked_tick: u64,
 }
@@ -107,12 +108,11 @@ impl LoanDriver {
         self.looked_tick = 0;
     }
 
-    /// The term that this replica leads, or zero.
+    /// Returns the term that this replica leads, or zero.
     pub(crate) fn term(&self) -> Term {
         self.term
     }
 
-    /// Notes that the queue needs no further pass.
     pub(crate) fn mark_served(&mut self) {
         self.needs_pass = false;
     }
@@ -148,7 +148,7 @@ impl LoanDriver {
         }
     }
 
-    /// Resets the driver unless this replica still leads the same term. Redirects unproposed requests.
+    /// Resets the loan state unless this replica still leads the same term, and redirects waiting requests.
     pub(crate) fn follow_role(
         &mut self,
         raft: &Consensus,
@@ -177,7 +177,7 @@ impl LoanDriver {
         };
     }
 
-    /// Refuses the requests that wait for keys. They have had no effect.
+    /// Redirects the requests that still wait for locked or borrowed keys. They have had no effect.
     pub(crate) fn refuse_waiting(
         &mut self,
         raft: &Consensus,
@@ -189,7 +189,7 @@ impl LoanDriver {
         raft.redirect(&waiting, or_else, env, out);
     }
 
-    /// Queues a request that may need other shards; the command is encoded as for the log.
+    /// Queues a request that may need keys of other shards. `command` is in the log's encoding.
     pub(crate) fn begin(
         &mut self,
         to: ReplyTo,
@@ -207,13 +207,13 @@ impl LoanDriver {
         self.needs_pass = true;
     }
 
-    /// Queues a burst for the next epoch.
+    /// Queues a front end's pipelined writes for the next epoch, which runs those of all front ends together.
     pub(crate) fn join_epoch(&mut self, burst: epochs::Burst) {
         self.requests.epochs.add(burst);
         self.needs_pass = true;
     }
 
-    /// Whether a command that joins the open batch now may find any lock when it is applied.
+    /// Returns whether a command added to the open batch now may find any key locked when it is applied.
     #[inline]
     pub(crate) fn may_have_locks(
         &self,
@@ -228,7 +228,7 @@ impl LoanDriver {
             || self.has_unseen_steps(raft, batches)
     }
 
-    /// Whether a command that joins the open batch now may find a lock on this key.
+    /// Returns whether a command added to the open batch now may find this key locked when it is applied.
     pub(crate) fn may_be_locked(
         &self,
         name: &[u8],
@@ -243,14 +243,14 @@ impl LoanDriver {
     }
 
     #[inline]
-    /// Whether there may be locks that this primary cannot see.
+    /// Returns whether unapplied entries of an earlier term may lock keys without this primary knowing.
     fn has_unseen_steps(&self, raft: &Consensus, batches: &Batches) -> bool {
         let (index, batch) = self.inherited;
         self.term != raft.term() || index > raft.applied() || batch > batches.resolved()
     }
 
-    /// Prepares slots for a move's seal: recalls their loans and blocks new ones. Returns whether they can be
-    /// sealed now.
+    /// Prepares slots for the final phase of a move: requests their lent keys back and blocks new loans.
+    /// Returns whether the slots are free of locks, and so can be sealed now.
     pub(crate) fn clear_for_seal(
         &mut self,
         slots: &SlotSet,
@@ -262,7 +262,7 @@ impl LoanDriver {
             && (executor.here()).is_some_and(|(shard, _)| may_seal(shard.keyspace(), slots))
     }
 
-    /// Whether a lock on keys of these slots is proposed and not applied yet.
+    /// Returns whether a lock on keys of these slots is proposed and not applied yet.
     pub(crate) fn is_lending(&self, slots: &SlotSet, executor: &Executor) -> bool {
         let lender = &self.lender;
         executor
@@ -270,8 +270,8 @@ impl LoanDriver {
             .is_some_and(|state| lender.is_lending_any_of(state, slots))
     }
 
-    /// Blocks new loans of `slots` for `ticks`, and recalls the open ones. If these are all of the group's
-    /// slots, the group does not borrow either.
+    /// Blocks new loans of keys in `slots` for `ticks`, and requests the lent keys back. If these are all of
+    /// the group's slots, the group also stops borrowing.
     pub(crate) fn calm(&mut self, slots: &SlotSet, now_tick: u64, ticks: u64) {
         let sealing = &mut self.sealing;
         sealing.retain(|(known, until_tick)| known != slots && *until_tick > now_tick);

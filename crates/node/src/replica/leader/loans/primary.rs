@@ -1,9 +1,9 @@
-//! A primary at work on loans: it puts steps into its open batch, and talks to the other end.
+//! A primary's common code for loans: adds their steps to the open batch, and messages the other shard.
 //!
-//! It acts only once it has applied an entry of its own term, so its state has all decisions of earlier
-//! primaries. Any message may be lost, so each end retries according to its state: a lock is offered until it
-//! is returned, and a closed loan is returned until the lender confirms. A long parcel goes piece by piece,
-//! the next one when the last is applied.
+//! The primary acts only once it has applied an entry of its own term, so its state has all decisions of
+//! earlier primaries. Any message may be lost, so each end retries according to its state: a lock is offered
+//! until it is returned, and a closed loan is returned until the lender confirms. A large *parcel* (the
+//! serialized keys) is sent in chunks, each once the previous one is applied.
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, Slot, Term};
@@ -30,7 +30,7 @@ use crate::replica::requests::batch::{BatchNumber, Batches};
 use crate::replica::requests::receipts::Refusals;
 use crate::turn::Outbox;
 
-/// A step on its way through the log.
+/// The kind of a loan step that is proposed and not applied yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Proposed {
     Lend,
@@ -39,13 +39,13 @@ pub(super) enum Proposed {
     Return(LockedAt),
 }
 
-/// A parcel being sent.
+/// The serialized keys of a loan, while they are being sent to the other shard.
 #[derive(Debug)]
 pub(super) struct Parcel {
     to: GroupId,
     since: LockedAt,
     bytes: Bytes,
-    /// Offset of the piece that the receiver expects.
+    /// The offset of the chunk that the receiver expects next.
     offset: usize,
     sent_tick: u64,
 }
@@ -71,17 +71,17 @@ pub(crate) struct Primary<'a> {
 }
 
 impl<'a> Primary<'a> {
-    /// The applied lock of a loan from this shard.
+    /// Returns the applied lock on the keys that this shard has lent under `id`.
     pub(super) fn lock(&self, id: LoanId) -> Option<&'a Lock> {
         self.keyspace.loans().locks().get(&id)
     }
 
-    /// The applied state of a loan to this shard.
+    /// Returns the applied state of the keys that this shard has borrowed under `id`.
     pub(super) fn borrowed(&self, id: LoanId) -> Option<&'a Borrowed> {
         self.keyspace.loans().borrowed().get(&id)
     }
 
-    /// Handles resolved steps, received messages and timeouts, then serves the queue.
+    /// Handles applied loan steps, received messages and timeouts, then serves the queue of lock waiters.
     pub(crate) fn drive(&mut self) {
         let resolved = self.batches.resolved();
         self.settle_requests(resolved);
@@ -100,7 +100,7 @@ impl<'a> Primary<'a> {
         }
         let inbox = std::mem::take(&mut self.work.inbox);
         if !self.log.writable() {
-            // Refuse the asks, so that their homes do not hold other keys while they wait.
+            // The log is full. Refuse loan requests, so that borrowers do not hold other keys meanwhile.
             for (_, ask) in inbox
                 .iter()
                 .filter(|(_, message)| matches!(message.note, LoanNote::Ask(..)))
@@ -156,7 +156,7 @@ impl<'a> Primary<'a> {
         self.work.proposed.push_back((batch, kind, id));
     }
 
-    /// As [`Self::propose`], but the step waits for the next entry that is needed anyway, or for the tick.
+    /// Like [`Self::propose`], but adds no entry of its own: waits for the next write, or for the next tick.
     pub(super) fn defer(&mut self, kind: Proposed, id: LoanId, step: &LoanStep<'_>) {
         let batch = (self.batches).push_deferred(self.env.now_tick, |out| put_step(out, step));
         self.work.proposed.push_back((batch, kind, id));
@@ -179,7 +179,7 @@ impl<'a> Primary<'a> {
         }
     }
 
-    /// Sends a parcel, or its current piece again if that may be lost.
+    /// Serializes a loan's keys and starts sending them, or resends the current chunk after a timeout.
     pub(super) fn send_parcel(&mut self, id: LoanId, (to, since): (GroupId, LockedAt)) {
         match self
             .work
@@ -223,7 +223,7 @@ impl<'a> Primary<'a> {
         } else {
             0
         };
-        // An answer to a repeated piece must not start a second chain of pieces.
+        // Ignore a duplicate acknowledgement, or every later chunk would be sent twice.
         if let Some(parcel) = self.work.outgoing.get_mut(&id)
             && offset < parcel.bytes.len()
             && std::mem::replace(&mut parcel.offset, offset) != offset
@@ -255,7 +255,7 @@ impl<'a> Primary<'a> {
         self.tell(to, id, note(since, piece));
     }
 
-    /// The whole parcel of a loan that has changed nothing.
+    /// Returns the data with which a borrower gives keys back unchanged, as a single chunk.
     pub(super) fn no_changes(&self, stream: Term) -> ParcelPiece {
         ParcelPiece {
             stream,
@@ -265,7 +265,7 @@ impl<'a> Primary<'a> {
         }
     }
 
-    /// How many bytes of keys or of a parcel one step may have.
+    /// Returns the maximum bytes of keys or values in one logged loan step.
     pub(super) fn step_bytes_max(&self) -> usize {
         command_bytes_max(&self.env.config) / 2
     }
@@ -275,17 +275,16 @@ impl<'a> Primary<'a> {
         bytes.min(self.step_bytes_max() as u64)
     }
 
-    /// Whether a message sent at `sent_tick` is due for a retry.
     pub(super) fn is_overdue(&self, sent_tick: u64) -> bool {
         self.env.now_tick >= sent_tick + LOAN_RETRY_TICKS
     }
 
-    /// Whether a group has a primary that this node hears.
+    /// Returns whether a group has a primary from which this node has received frames recently.
     pub(super) fn is_reachable(&self, group: GroupId) -> bool {
         self.env.hears_primary_of(group, self.peers)
     }
 
-    /// Whether all slots of this shard are about to be sealed, so that it must not borrow.
+    /// Returns whether a move or backup is about to freeze all slots of this shard, which must not borrow.
     pub(super) fn is_leaving(&self) -> bool {
         let mut sealing = self.work.sealing.iter();
         sealing.any(|(slots, _)| *slots == **self.keyspace.served())
@@ -300,8 +299,8 @@ impl<'a> Primary<'a> {
         self.owner_of_slot(self.env.ranges.slot_of(name))
     }
 
-    /// The other shard that has a slot, as far as known here. Local replicas of other shards know of their
-    /// moves even if the shard manager is unreachable.
+    /// Returns the other shard that owns a slot; `None` if it is ours or moving. Also consults local replicas
+    /// of other shards, which know of their moves even if the shard manager is unreachable.
     pub(super) fn owner_of_slot(&self, slot: Slot) -> Option<GroupId> {
         let cluster = self.env.cluster();
         let is_news = |id| cluster.is_none_or(|cluster| id >= cluster.brought_by(slot));

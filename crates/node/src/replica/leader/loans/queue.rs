@@ -1,18 +1,19 @@
-//! The queue for keys: the oldest request in the whole cluster goes first.
+//! The queue of requests that wait for locked keys: the oldest request in the whole cluster goes first.
 //!
-//! A primary visits all waiters at its shard by age: its own requests, reads that met a lock, and the asks of
-//! other homes. A waiter that cannot proceed reserves its keys, so no younger ask takes them, and recalls the
-//! locks in its way. A home closes a recalled loan unless an older request of its own needs it.
+//! A primary visits all waiters at its shard by age: its own requests, reads that met a lock, and other
+//! shards' loan requests (*asks*). A waiter that cannot proceed reserves its keys, so no younger ask takes
+//! them, and recalls (requests back) the lent keys that block it. A borrower closes a recalled loan unless an
+//! older request of its own needs it.
 //!
 //! So there is no deadlock. The oldest request of all waits only for locks; each is recalled for an age that
 //! no holder beats, and comes back; and the request loses nothing that it has. A request keeps its age
 //! however often it must release its loans, and later ones are younger, so each becomes the oldest. This
 //! needs no order of shards, and holds for a script that learns its keys while it runs.
 //!
-//! A request that waits for a shard without a primary reserves and holds nothing meanwhile.
+//! A request that waits for a shard without a primary neither reserves nor holds keys meanwhile.
 //!
-//! A pass scans the keys of a large burst only when the burst may proceed. Otherwise a long queue would leave
-//! no time to serve it.
+//! A *pass* (one scan of the queue) reads the keys of a large burst only when the burst may proceed.
+//! Otherwise scanning a long queue would leave no time to serve it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,11 +25,11 @@ use crate::format::loans::Age;
 
 use crate::limits::{FEW_KEYS, MANY_KEYS};
 
-/// Keys that older requests wait for.
+/// The keys that older requests wait for, and that must not be lent to younger ones.
 #[derive(Debug, Default)]
 pub(super) struct Reserved {
     keys: BTreeSet<Name>,
-    /// The wants of more than [`FEW_KEYS`], which each pass would take long to copy.
+    /// Key sets larger than [`FEW_KEYS`], held by reference: copying them in each scan would be slow.
     bulk: Vec<Arc<Wants>>,
     is_all: bool,
 }
@@ -63,7 +64,7 @@ enum Waiter<'a> {
 }
 
 impl Primary<'_> {
-    /// Makes one pass over all waiters, oldest first.
+    /// Scans all requests that wait for keys once, oldest first, and lets each proceed if it can.
     pub(super) fn serve_queue(&mut self) {
         let locks = self.keyspace.loans().locks();
         for (slots, _) in self.work.sealing.clone() {

@@ -1,10 +1,10 @@
-//! Reads that meet a lock. The home may have answered a write of that key already, so they wait for the
-//! return.
+//! Reads of keys that are lent to another shard. The borrower may already have acknowledged a write to such a
+//! key, so the read waits until the key is returned.
 //!
-//! They stay in their rounds and are tried again in every turn. At the primary they stand in the queue, or a
-//! hot key would be lent again before they see it. A follower has no queue, and soon sends them to the
-//! primary, at once if they come from its own front end. A read about all keys waits only for the locks that
-//! it found: later ones hide nothing that was answered before.
+//! These reads stay in their ReadIndex rounds and are retried in every turn. At the primary they join the
+//! queue, or a hot key would be lent again before they see it. A follower has no queue, and soon redirects
+//! them to the primary, immediately if they come from its own front end. A read of all keys waits only for
+//! the locks that it found: later ones hide no write that was acknowledged before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,11 +40,11 @@ pub(crate) struct LockedRead {
     wants: Arc<Wants>,
     /// For a read of all keys: the last entry whose locks it waits for.
     upto: Option<Index>,
-    /// The read waits for the memory for large reads, and reserves no keys meanwhile.
+    /// True if the read waits for memory for its large reply. It reserves no keys meanwhile.
     lacks_room: bool,
 }
 
-/// The reads that met a lock in this turn, and in the one before.
+/// The reads that found a key locked in this turn of the event loop, and in the previous one.
 #[derive(Debug, Default)]
 pub(crate) struct LockedReads {
     now: BTreeMap<RequestKey, LockedRead>,
@@ -54,10 +54,9 @@ pub(crate) struct LockedReads {
 /// The result of checking a read against locks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Checked {
-    /// The read may run.
     Free,
     Waits,
-    /// The read is answered, or goes through the log.
+    /// The read was answered, refused or rerouted through the log, so the caller must not run it.
     Gone,
 }
 
@@ -81,7 +80,7 @@ impl LockedRead {
             ..Wants::default()
         };
         keys_of(spec, args).for_each(|name| wants.add(name, true));
-        // The next entry may be applied in part.
+        // Include the next entry's locks: that entry may be partly applied already.
         let upto = wants.all_here.then_some(applied.next());
         Self {
             age,
@@ -91,9 +90,9 @@ impl LockedRead {
         }
     }
 
-    /// How long a read may wait for locks. The other members of a burst should not wait long for the key of
-    /// one. Nor should the requests behind a blocked client's look on an ordered link: its front end sends it
-    /// again.
+    /// Returns how long a read may wait for locks. The timeout is short for a burst, whose other commands
+    /// should not wait for one key. It is also short for a blocking command's check of its keys, which holds
+    /// up later requests on an ordered link, and which its front end resends.
     fn patience_ticks(&self, spec: &Spec, keyspace: &Keyspace, env: &Env, peers: &Peers) -> u64 {
         if spec.keys != Keys::Burst && !std::ptr::eq(spec, &raw const kvorum_kv::LOOK) {
             env.deadline_ticks()
@@ -123,7 +122,7 @@ impl LockedRead {
 }
 
 impl LoanDriver {
-    /// Starts a turn's pass over the reads.
+    /// Starts this turn's retries of the reads that wait for locks.
     #[inline]
     pub(crate) fn begin_reads(&mut self) {
         std::mem::swap(&mut self.reads.now, &mut self.reads.before);
@@ -151,7 +150,7 @@ impl LoanDriver {
     ) -> Checked {
         let (keyspace, loans) = (at.state.keyspace(), at.state.keyspace().loans());
         if burst::is_shared(spec, args) {
-            // It reports its locked keys, and must not hold its clients up for one long reply.
+            // A read shared by several clients reports locked keys itself. Split it up if it is slow.
             if !is_step(keyspace, (spec, args), clients) {
                 return Checked::Free;
             }
@@ -212,8 +211,8 @@ impl LoanDriver {
             let ran = run_as_step(keyspace, asked, (spec, args), (env, queue));
             read.lacks_room = lacks_room && ran.is_none();
             let Some(ran) = ran else {
-                // It ends a tick early, so that the reads behind it in its pipeline still run. The refusal is
-                // final: a retry would have no time left, and end with the error that no majority answers.
+                // Time out a tick early, so that later reads of the pipeline still run. The error is not
+                // retryable: a retry would have no time left, and wrongly report that no majority answers.
                 if read.lacks_room && env.now_tick + 1 >= since_tick + env.deadline_ticks() {
                     clients.front.refuse(to, Rejection::error(UNREAD_REPLIES));
                     return Checked::Gone;
@@ -260,7 +259,7 @@ impl LoanDriver {
     }
 }
 
-/// The planted bug that lets this read pass a lock.
+/// Returns the simulator's injected bug that would let this read ignore a lock.
 fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
     match (meets_all_locks(spec), at.is_primary) {
         (true, _) if kvorum_kv::mark::is_of_marks(spec) => bugs::MARK_PASSES_LOCKS,
@@ -270,7 +269,7 @@ fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
     }
 }
 
-/// Runs a read as a step. Returns `None` while it waits for a long step, or for room for a large reply.
+/// Runs a read that can be aborted. Returns `None` while it waits for a worker thread or for reply memory.
 fn run_as_step(
     keyspace: &Keyspace,
     (to, size, lacks_room): (ReplyTo, &mut Size, bool),
@@ -311,7 +310,7 @@ fn run_as_step(
     None
 }
 
-/// Whether a read may be taken back: it finds its keys, may be long, or may have to wait for memory.
+/// Returns whether a read may need aborting: it has undeclared keys, may be slow, or may lack memory.
 #[inline]
 fn is_step(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), clients: &Clients) -> bool {
     !spec.flags.has(Flags::FAST)
@@ -327,7 +326,7 @@ fn may_copy_much(spec: &Spec, args: Args<'_>) -> bool {
 }
 
 impl Primary<'_> {
-    /// Recalls the locks that block a queued read. Returns the keys that the read reserves.
+    /// Requests back the lent keys that block a queued read. Returns the keys to reserve for the read.
     pub(super) fn serve_read<'r>(&mut self, read: &'r LockedRead) -> Option<&'r Arc<Wants>> {
         let locks = match read.upto {
             Some(_) => read.locks(self.keyspace).collect(),

@@ -1,16 +1,17 @@
-//! The round trips of a request with [remote keys](RemoteTrial), and when its values travel instead.
+//! Decides whether a request sends its commands to large values at their lenders in round trips
+//! ([remote keys](RemoteTrial)), or the values *travel*: they are copied to the request's shard, its home.
 //!
 //! The number of round trips that a script needs is unknown in advance. So each round trip counts for some
-//! bytes, and the values travel once the round trips have cost as much as they would. That costs at most
+//! bytes, and the values travel once the round trips have cost as much as the copy would. That costs at most
 //! about twice the better choice.
 //!
-//! A trial serves one request, but a value that has travelled serves all requests of its home. So the
-//! round trips of other requests that wait for the same key count too. Only the first of them ask the lender:
-//! an ask cannot be withdrawn, and each would recall a value that has travelled.
+//! A trial serves one request, but a value that has travelled serves all requests of its home. So the round
+//! trips of other requests that wait for the same key count too. Only the first few contact the lender: a
+//! loan request cannot be withdrawn, and each would recall a value that has travelled.
 //!
-//! The next round trip's ask leaves with the last round trip's return, and has the request's age. So the
-//! lender locks the keys again in the entry that unlocks them, and no younger write changes the replies in
-//! between.
+//! The loan request for the next round trip leaves with the return of the previous one, and has the request's
+//! age. So the lender locks the keys again in the entry that unlocks them, and no younger write changes the
+//! replies in between.
 
 use std::collections::BTreeMap;
 
@@ -23,20 +24,20 @@ use super::requests::{Obstacle, Request};
 use crate::format::loans::Age;
 use crate::limits::{ASKING_RIVALS_MAX, ROUND_TRIPS_MAX, TRIAL_BYTES};
 
-/// The remote keys of one request.
+/// One request's state for its remote keys: large values that stay at their lenders, which run the commands.
 #[derive(Debug, Default)]
 pub(super) struct RoundTrips {
-    /// The next round trip's trial, for all lenders together.
+    /// The commands to run tentatively in the next round trip, for all lenders together.
     trial: RemoteTrial,
-    /// The bytes that `trial` takes in a log. Each pass over the queue needs this size.
+    /// The encoded size of `trial`, cached because each scan of the queue needs it.
     trial_bytes: usize,
     /// The logical bytes of each key of `trial`.
     sizes: BTreeMap<Name, u64>,
     /// Until the request's first run: the number of older requests here with the same largest remote key.
     rivals: u64,
-    /// The number of runs so far.
+    /// The number of times the request has run so far.
     runs: u64,
-    /// The bytes of the parcels that these runs have used.
+    /// The bytes that lenders have sent for these runs.
     parcel_bytes: u64,
 }
 
@@ -57,7 +58,7 @@ impl RoundTrips {
         Some(self.sizes.iter().max_by_key(|(_, bytes)| **bytes)?.0)
     }
 
-    /// Sets `rivals` from the counts of the current pass, which has visited only older requests so far.
+    /// Sets `rivals`, the number of older requests for the same large key, from the current scan's `counts`.
     pub(super) fn see_rivals(&mut self, counts: &BTreeMap<Name, u64>) {
         let count = self.largest().and_then(|name| counts.get(name));
         self.rivals = count.filter(|_| self.runs == 0).map_or(0, |count| *count);
@@ -70,7 +71,7 @@ impl RoundTrips {
         }
     }
 
-    /// Counts a run and the bytes of its trials' parcels. Returns the run's time and seed.
+    /// Counts a run and the bytes that lenders sent for it. Returns the fixed time and random seed to use.
     pub(super) fn begin_run(&mut self, parcel_bytes: u64) -> Fixed {
         self.runs += 1;
         self.parcel_bytes += parcel_bytes;
@@ -79,13 +80,12 @@ impl RoundTrips {
 }
 
 impl Primary<'_> {
-    /// Makes large values remote, unless the request's arguments show that they must travel.
+    /// Plans to send commands to these large values, except where the command needs the value copied here.
     pub(super) fn add_remote(&mut self, request: &mut Request, mut large: BTreeMap<Name, u64>) {
         large.retain(|name, _| !request.trips.has(name) && !request.large.contains_key(name));
         let (command, trips) = (Command::decode(&request.command), &mut request.trips);
         if trips.is_empty() {
-            // The last three digits are the microseconds of `TIME`, and each script of a burst takes the
-            // next.
+            // The seed's last three digits are the microseconds of `TIME`. Each script of a burst adds one.
             let numbers = [
                 self.keyspace.clock().get(),
                 self.group.get(),
@@ -103,7 +103,7 @@ impl Primary<'_> {
         self.let_travel(request, |name| large.contains_key(name));
     }
 
-    /// Prepares the next round trip from the `wants` of a run that was taken back.
+    /// Prepares the next round trip from the commands that a rolled-back run wanted to send to remote keys.
     pub(super) fn end_trip(&self, request: &mut Request, wants: &Wants) {
         if let Some(mut next) = RemoteTrial::of(wants) {
             request.trips.trial.fixed = next.fixed;
@@ -112,8 +112,8 @@ impl Primary<'_> {
         }
     }
 
-    /// Lets all remote values of a request travel if that is cheaper than another round trip. A request about
-    /// all keys has no round trips, since its loan is each lender's only one.
+    /// Switches to copying all of a request's remote values here, if that is cheaper than another round trip.
+    /// A request that locks all keys always copies, since a lender can then grant no second loan.
     pub(super) fn maybe_end_trips(&self, request: &mut Request) {
         let trips = &request.trips;
         if trips.is_empty() {
@@ -129,7 +129,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Whether a request must delay its asks, since older requests run round trips on its key.
+    /// Returns whether a request must delay its loan requests: too many older ones use the same remote key.
     pub(super) fn waits_for_rivals(&self, trips: &RoundTrips) -> bool {
         let home = &self.work.home;
         let comes = |name: &Name| {
@@ -152,7 +152,7 @@ impl Primary<'_> {
         request.trips.trial_bytes = trial.wants().bytes();
     }
 
-    /// The loans for the next round trip on these remote keys, one at each lender.
+    /// Returns the loans for the next round trip to these remote keys, one per lender, and creates new ones.
     pub(super) fn loans_for_trip(
         &mut self,
         request: &Request,

@@ -1,16 +1,17 @@
-//! Requests that wait at their home for keys: those of other shards, or its own that are lent.
+//! Requests that wait at their home (the shard that runs them) for other shards' keys, or for lent-out keys.
 //!
 //! A request is proposed once all keys that it is known to need will be available. If its step finds that it
-//! needs more, it is taken back, and waits again with its old age. While it waits it has had no effect.
+//! needs more, it is rolled back, and waits again with its old age. While it waits it has had no effect.
 //!
 //! Scripts can invalidate each other's discovered keys for ever:
 //!
-//! 1. A script counts `id` up to 7, wants `job:7`, and is taken back.
-//! 2. While that key comes, another script takes the 7.
+//! 1. A script increments `id` to 7, finds that it needs `job:7`, and is rolled back.
+//! 2. While that key is being borrowed, another script takes the 7.
 //!
-//! So a request that has found new keys twice *guards* its keys: younger ones that name any wait behind it.
-//! If that does not help, all younger scripts do. A burst guards at once, since its runs cost more. So
-//! does a request with remote keys from its first run on, or it would see writes from after its fixed time.
+//! So a request that has found new keys twice *guards* its keys: younger requests for them wait behind it. If
+//! that does not help, all younger scripts wait. A burst guards after the first time, since its runs cost
+//! more. So does a request with remote keys from its first run on, or it would see writes from after its
+//! fixed time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,8 +35,8 @@ use crate::replica::requests::batch::BatchNumber;
 use crate::replica::requests::receipts::TOO_LATE;
 use crate::turn::Outbox;
 
-/// Numbers of runs that found new keys after which a request guards its keys, gets a fixed time and seed, and
-/// blocks all younger scripts, respectively.
+/// After these numbers of rollbacks for newly discovered keys, a request (1) blocks younger requests for its
+/// keys, (2) gets a fixed time and random seed, (3) blocks all younger scripts.
 const FINDINGS_TO_GUARD: u32 = 2;
 const FINDINGS_TO_FIX: u32 = 3;
 const FINDINGS_TO_EXCLUDE: u32 = 4;
@@ -53,7 +54,7 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
-    /// The error that the request gets at its deadline.
+    /// Returns the error that the request gets if it times out while waiting for this reason.
     pub(crate) fn rejection(self) -> Rejection {
         let why = match self {
             Self::Others => "earlier requests need the same keys".to_owned(),
@@ -68,12 +69,12 @@ impl Obstacle {
     }
 }
 
-/// A command whose step was taken back.
+/// A command that was rolled back at apply because it found a key locked or in another shard.
 #[derive(Debug)]
 pub(crate) struct Unfinished {
     pub(crate) to: ReplyTo,
     pub(crate) id: Option<ReceiptId>,
-    /// `None` if the log had the replies of trials in place of the client's commands.
+    /// The encoded command; `None` if the logged form had lenders' replies in place of the client's commands.
     pub(crate) command: Option<Vec<u8>>,
     pub(crate) reach: Reach,
     pub(crate) wants: Wants,
@@ -91,19 +92,19 @@ pub(super) struct Request {
     /// The logical bytes of the values in `large`.
     pub(super) travelling_bytes: u64,
     pub(super) trips: RoundTrips,
-    /// The slot of a value that travels although it is large enough for a trial.
+    /// The slot of a very large value that had to be copied here. The shard manager may co-locate that slot.
     pub(super) hauled: Option<Slot>,
-    /// The request moved its home here because of a large value.
+    /// True if the request was redirected to this shard because a large value is here.
     pub(super) has_moved: bool,
     finds_keys: bool,
-    /// Number of runs that have found new keys.
+    /// The number of runs that were rolled back because they discovered new keys.
     pub(super) findings: u32,
     is_burst: bool,
     planned: Option<Planned>,
     fixed: Option<Fixed>,
-    /// The loans that cover all its keys in other shards. Valid until one of them ends.
+    /// The loans that cover all of the request's keys in other shards. Valid until one of them ends.
     pub(super) loans: Vec<LoanId>,
-    /// The batch that holds the request, once proposed.
+    /// The write batch that holds the request, once it is proposed.
     batch: Option<BatchNumber>,
     not_before_tick: u64,
     obstacle: Obstacle,
@@ -117,22 +118,21 @@ pub(crate) struct WaitingRequests {
     pub(crate) unfinished: Vec<Unfinished>,
     pub(super) epochs: Epochs,
     guarded: Guarded,
-    /// The number of requests in this pass over the queue, by their largest remote key.
+    /// The number of requests seen in the current scan of the queue, by their largest remote key.
     rivals: BTreeMap<Name, u64>,
-    /// The bytes of all commands.
     bytes: usize,
 }
 
-/// The keys that requests guard.
+/// The keys that repeatedly rolled-back requests keep younger requests away from, to avoid starvation.
 #[derive(Debug, Default)]
 struct Guarded {
     keys: BTreeSet<Name>,
-    /// All younger scripts are blocked.
+    /// True if all younger scripts are blocked, whatever their keys.
     is_all: bool,
 }
 
 impl Request {
-    /// A burst does not wait for a busy shard: most of its members may not need that one.
+    /// Returns whether the request has timed out. A burst gets no extension for a busy shard it may not need.
     fn is_overdue(&self, env: &Env) -> bool {
         self.deadline_tick + if self.is_burst { 0 } else { env.paused_ticks } <= env.now_tick
     }
@@ -156,7 +156,7 @@ impl WaitingRequests {
         self.bytes + self.epochs.bytes()
     }
 
-    /// Whether a new write has to wait behind a request that guards its keys.
+    /// Returns whether a new write must queue behind an older request that keeps being rolled back.
     #[inline]
     pub(crate) fn guards(&self, operation: &Operation<'_>) -> bool {
         let Guarded { keys, is_all } = &self.guarded;
@@ -166,7 +166,7 @@ impl WaitingRequests {
                 || operation.names().any(|name| keys.contains(name)))
     }
 
-    /// Whether a request that this pass over the queue has reached guards one of these keys.
+    /// Returns whether an older request in this scan of the queue blocks younger ones from any of these keys.
     pub(super) fn guards_any_of(&self, wants: &Wants) -> bool {
         let guarded = &self.guarded.keys;
         !guarded.is_empty() && wants.keys.keys().any(|name| guarded.contains(name))
@@ -212,7 +212,7 @@ impl WaitingRequests {
         self.bytes -= request.map_or(0, |request| request.command.len());
     }
 
-    /// Drops all requests. Returns the clients that no batch will answer.
+    /// Drops all requests. Returns the clients of the unproposed ones, which the caller must answer.
     pub(super) fn take_unproposed(&mut self) -> Vec<ReplyTo> {
         let Self {
             all,
@@ -230,7 +230,6 @@ impl WaitingRequests {
             .collect()
     }
 
-    /// Refuses the unproposed requests whose deadline has passed.
     pub(crate) fn refuse_overdue(&mut self, env: &Env, out: &mut Outbox) {
         let is_overdue =
             |_: &Age, request: &mut Request| request.batch.is_none() && request.is_overdue(env);
@@ -241,8 +240,8 @@ impl WaitingRequests {
         self.epochs.refuse_overdue(env.now_tick, out);
     }
 
-    /// The requests that take part in a pass over the queue: a script in the log may need its loans again,
-    /// and a request with remote keys guards its keys.
+    /// Starts a scan of the queue, and returns the ages of the requests to visit. These include proposed
+    /// scripts, which may need their loans again, and proposed requests that still guard remote keys.
     pub(super) fn begin_pass(&mut self) -> impl Iterator<Item = Age> {
         self.guarded = Guarded::default();
         self.rivals.clear();
@@ -254,7 +253,7 @@ impl WaitingRequests {
 }
 
 impl Primary<'_> {
-    /// Requeues the requests that were taken back. Removes the others of resolved batches: they are answered.
+    /// Requeues the requests that were rolled back, and removes the answered ones up to batch `resolved`.
     pub(super) fn settle_requests(&mut self, resolved: BatchNumber) {
         if !self.work.requests.unfinished.is_empty() {
             self.wait_again();
@@ -272,8 +271,8 @@ impl Primary<'_> {
                 if !request.loans.is_empty() && !request.wants.is_all() {
                     let meetings = &mut self.co_access;
                     match request.is_burst {
-                        // Count each member separately, or pipelines of random keys would pull all slots
-                        // together.
+                        // Count keys used together per command, not per burst. Otherwise pipelines of random
+                        // keys would make the shard manager co-locate all slots.
                         true => Command::decode(&request.command)
                             .each_member(|names| meetings.count(names, None)),
                         false => meetings.count(request.names(), request.hauled),
@@ -301,7 +300,7 @@ impl Primary<'_> {
             wants,
         } in std::mem::take(&mut requests.unfinished)
         {
-            // A cluster client has at most one such request. Others can wait at their front ends.
+            // Always queue for a cluster client, which has at most one such request. Front ends can retry.
             let has_room = to.origin == Origin::Client || requests.len() < WAITING_REQUESTS_MAX / 2;
             let age = match (ages.get(&to.key()), command) {
                 (Some(age), _) => *age,
@@ -333,7 +332,7 @@ impl Primary<'_> {
         (self.work.requests, self.work.needs_pass) = (requests, true);
     }
 
-    /// Proposes, refuses or keeps a request when the pass reaches it. Returns the keys that it reserves.
+    /// Proposes a waiting request if it has all its keys, or refuses it. Returns the keys to reserve for it.
     pub(super) fn serve_request<'r>(
         &mut self,
         requests: &'r mut WaitingRequests,
@@ -396,14 +395,14 @@ impl Primary<'_> {
         (request.batch.is_none() || request.findings > 0 || runs > 0).then_some(&request.wants)
     }
 
-    /// Why a request cannot wait here any longer.
+    /// Returns the refusal for a request that cannot keep waiting, as after a timeout or a slot move.
     fn refusal_of(&self, request: &Request, age: Age) -> Option<Rejection> {
         let (config, slot) = (&self.env.config, request.to.slot);
         if request.id.is_some_and(|id| self.refusals.has(id)) {
             return Some(TOO_LATE);
         }
         if !self.keyspace.served().contains(slot) {
-            // Admission knows where the slot is.
+            // Redirect to this node: admission will look up the slot's new owner.
             return Some(redirect(config, slot, Some(config.node)));
         }
         if request.is_overdue(self.env) {
@@ -416,13 +415,13 @@ impl Primary<'_> {
             .then_some(Rejection::TOO_LARGE)
     }
 
-    /// Requests the loans and recalls the locks for a request's keys. Returns the remaining obstacle, if any.
-    /// `Err` means that the wait may be long, so the request must hold no keys meanwhile.
+    /// Requests loans of a request's foreign keys, and requests its lent-out local keys back. Returns the
+    /// remaining obstacle, if any. `Err` means a long wait, during which the request must hold no keys.
     fn gather(&mut self, request: &mut Request, age: Age) -> Result<Option<Obstacle>, Obstacle> {
         if self.is_leaving() || self.env.now_tick < request.not_before_tick {
             return Err(Obstacle::Move);
         }
-        // The request's first pass has recalled the local locks, and it has reserved their keys since.
+        // Skip the costly lock check: the first attempt recalled the lent keys, which stay reserved.
         let is_asked = |id: &LoanId| {
             self.work
                 .home
@@ -458,14 +457,14 @@ impl Primary<'_> {
         Ok(obstacle.or((!is_ready).then_some(Obstacle::Others)))
     }
 
-    /// The loans that a request needs: existing ones, and a new one at each lender for the rest.
+    /// Returns the loans that a request needs: existing ones, and a new one per lender for the other keys.
     fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
         let (wanted, mut loans) = match &request.planned {
             Some(planned) => (&planned.wants, planned.trials.clone()),
             None => (&*request.wants, Vec::new()),
         };
         let (keys, questions) = (&wanted.keys, &wanted.questions);
-        // Values that are known to be large have a loan of their own, so that the lender still names others.
+        // Values known to be large get a separate loan, so that the lender still reports other large values.
         let (mut missing, mut remote) = (BTreeMap::<(GroupId, bool), Vec<_>>::new(), Vec::new());
         for (name, needs_value) in keys {
             if self.keyspace.serves(name) {
@@ -516,7 +515,7 @@ impl Primary<'_> {
         Ok(loans)
     }
 
-    /// Makes a loan without a trial, which other requests may share.
+    /// Creates a loan that copies values here, which other requests may share.
     fn loan_of_values(
         &mut self,
         request: &Request,
@@ -536,7 +535,7 @@ impl Primary<'_> {
         id
     }
 
-    /// Puts a request into the open batch. If a trial has failed, it asks for the values instead.
+    /// Adds a request to the open batch. If its commands failed at a lender, borrows the values instead.
     fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
         let (mut trials, tried) = if let Some(planned) = request.planned.take() {
             (planned.trials, Some(Some(planned.command)))

@@ -1,13 +1,13 @@
-//! A primary's part in the moves of its group: [`source`] streams the slots, and [`target`] logs the pieces.
+//! A primary's part in slot moves (resharding): [`source`] streams the slots, and [`target`] logs the chunks.
 //!
-//! The driver never decides anything: it proposes entries and sends messages, again and again, until the
-//! state says that the move is over. A new primary starts with nothing but the state and the orders.
+//! The driver never decides anything: it proposes entries and sends messages, with retries, until the state
+//! says that the move is over. A new primary starts with nothing but the state and the orders.
 //!
-//! Apply checks the ownership of each command's slot again: a command that passed admission before the seal
-//! would otherwise be lost. The target refuses a move if the source asks for that first, or if it has no
-//! room.
+//! Apply checks the ownership of each command's slot again: a command that passed admission before the *seal*
+//! (the entry after which the source stops serving the slots) would otherwise be lost. The target refuses a
+//! move if the source requests that first, or if it lacks memory.
 //!
-//! If the target was retired before the source heard its decision, the source goes by the shard manager's
+//! If the target was retired before the source received its decision, the source goes by the shard manager's
 //! state. The manager retires no group with open moves, and closes a move only on the target's report.
 
 mod source;
@@ -37,7 +37,7 @@ use crate::turn::Outbox;
 use source::OutgoingStream;
 use target::IncomingStream;
 
-/// A primary's progress on its moves. Lost with the leadership.
+/// A primary's progress on its slot moves. Reset when the leadership changes.
 #[derive(Debug, Default)]
 pub(crate) struct MoveDriver {
     sources: BTreeMap<MoveId, OutgoingStream>,
@@ -46,7 +46,7 @@ pub(crate) struct MoveDriver {
     paced: Pace<(MoveId, u8)>,
 }
 
-/// A primary at work on its moves.
+/// The parts of a replica and its node that a primary needs to advance its slot moves.
 pub(crate) struct Mover<'a> {
     pub(crate) driver: &'a mut MoveDriver,
     pub(crate) loans: &'a mut LoanDriver,
@@ -78,18 +78,18 @@ impl MoveDriver {
         self.sources.is_empty() && self.targets.is_empty()
     }
 
-    /// Whether writes to a slot should wait, because its stream does not catch up with them.
+    /// Returns whether writes to a moving slot must wait, because the move's stream cannot keep up with them.
     pub(crate) fn holds_back(&self, slot: Slot, now_tick: u64) -> bool {
         let mut sources = self.sources.values();
         sources.any(|source| source.holds_back(slot, now_tick))
     }
 
-    /// Whether the step `what` of a move may be tried now. If so, starts its retry interval.
+    /// Returns whether a move's action, identified by `what`, may be retried now. If so, restarts its timer.
     fn is_due(&mut self, id: MoveId, what: u8, now_tick: u64) -> bool {
         self.paced.is_due((id, what), now_tick, MOVE_PROPOSE_TICKS)
     }
 
-    /// Forgets all streams, since the leadership has changed.
+    /// Drops all streams of slot moves, since the leadership has changed.
     pub(crate) fn reset(&mut self, executor: &mut Executor) {
         let streams: Vec<MoveId> = self.sources.keys().copied().collect();
         for id in streams {
@@ -127,7 +127,7 @@ impl Mover<'_> {
         self.raft.last_index() != before
     }
 
-    /// Starts newly ordered moves, and ends cancelled ones.
+    /// Starts the slot moves that the shard manager has newly ordered, and ends cancelled ones.
     fn follow_orders(&mut self) {
         let (id, now_tick) = (self.raft.group(), self.env.now_tick);
         let mut entries = Vec::new();
@@ -157,7 +157,7 @@ impl Mover<'_> {
                 });
             }
         }
-        // A move that is over but still staged here was cancelled at its source.
+        // If the shard manager has closed a move whose data is still staged here, the source cancelled it.
         let given_up = moves
             .incoming
             .keys()
@@ -176,7 +176,6 @@ impl Mover<'_> {
         }
     }
 
-    /// Proposes a move entry. Returns `false` if that is not possible now.
     fn propose_move(&mut self, entry: &MoveEntry<'_>) -> bool {
         if !self.log.writable() {
             return false;
@@ -207,7 +206,7 @@ impl Mover<'_> {
     /// Handles a message from the primary of a move's other group.
     pub(crate) fn move_message(&mut self, from: NodeId, message: &MoveMessage) {
         if !self.raft.may_drive(self.executor) {
-            // The sender retries at the primary. A guess from here would be taken as authoritative.
+            // Do not answer from a stale state: the sender would trust it. It retries at the primary.
             return;
         }
         match &message.note {
@@ -222,7 +221,6 @@ impl Mover<'_> {
         }
     }
 
-    /// Sends a message to the other group of a move.
     pub(crate) fn tell(&mut self, node: NodeId, to: GroupId, note: MoveNote) {
         let message = MoveMessage {
             from: self.raft.group(),

@@ -1,8 +1,9 @@
-//! The source of a move: the primary of the group that owns the slots streams them.
+//! The source side of a slot move: the primary of the owning group streams the slots to the target.
 //!
-//! The first pass sends all data, and each later pass the changes since the previous one. Once a pass is
-//! so small that the rest needs only a short pause, the slots are sealed and a last pass sends the remaining
-//! changes. Changes are the difference between two views, so apply records nothing.
+//! The first pass sends all data, and each later pass the changes since the previous one. Once a pass is so
+//! small that the rest needs only a short pause, the slots are *sealed* (the source stops serving them) and a
+//! last pass sends the remaining changes. Changes are the difference between two copy-on-write views, so
+//! apply records nothing.
 //!
 //! A writer can be faster than the stream. After a few passes that do not get smaller, writes to these slots
 //! wait at admission until they are sealed; nothing else waits.
@@ -38,41 +39,40 @@ pub(crate) struct OutgoingStream {
     slots: SlotSet,
     /// The changes that the current pass streams.
     pass: Option<Delta>,
-    /// Whether the slots were sealed when the current pass began.
+    /// True if the current pass is the final one: the source had stopped serving the slots when it began.
     pass_is_last: bool,
     pass_bytes: usize,
-    /// The tick at which the current pass began.
     pass_tick: u64,
-    /// Bytes of all pieces sent since `since_tick`, without retransmissions.
+    /// The bytes of all chunks sent since `since_tick`, without retransmissions.
     sent_bytes: u64,
     since_tick: u64,
-    /// Encoded changes. Those from `cut` on are not in a piece yet.
+    /// The encoded changes. The bytes from offset `cut` on have not been put into a chunk yet.
     stream: Vec<u8>,
     cut: usize,
     scratch: Vec<u8>,
-    /// The work of the encoded changes, beside their bytes, that the budget has not been charged for.
+    /// The per-key work of the encoded changes that is not yet charged to the background budget.
     unpaid_work: u64,
-    /// The view of the last completed pass. It is held while the next pass compares against it: the last
-    /// reference frees all data removed since, and that must happen incrementally.
+    /// The copy-on-write view that the last completed pass sent, and that the next pass is diffed against.
+    /// Dropping it frees all data removed since, so it must be released incrementally.
     streamed: Option<Frozen>,
     /// The view before `streamed`, waiting to be released.
     outdated: Option<Frozen>,
     passes: u32,
-    /// The last pass is completely cut into pieces.
+    /// True once all chunks of the final pass have been produced.
     is_made: bool,
-    /// The level of the source, and the number of the first piece that was made at it.
+    /// The source's feature level, and the number of the first chunk that was encoded at that level.
     level: u32,
     level_from: u64,
-    /// The number of the next piece.
+    /// The sequence number of the next chunk.
     next: u64,
-    /// Pieces that the target has not confirmed, from number `next - unconfirmed.len()` on.
+    /// The chunks that the target has not acknowledged, from number `next - unconfirmed.len()` on.
     unconfirmed: VecDeque<Bytes>,
-    /// When the target last answered, and when it last confirmed a piece.
+    /// When the target last answered, and when it last acknowledged a chunk.
     heard_tick: u64,
     progress_tick: u64,
     asked_tick: u64,
     sealed_tick: Option<u64>,
-    /// The slots may hold a long element, which the event loop encodes in one step.
+    /// True if the slots may hold a huge element, whose encoding blocks the event loop.
     may_stall: bool,
 }
 
@@ -90,15 +90,15 @@ impl OutgoingStream {
         }
     }
 
-    /// Whether writes to a slot wait until it is sealed. They never wait for a silent target.
+    /// Returns whether writes to a slot must wait so that the move can finish. Never if the target is silent.
     pub(super) fn holds_back(&self, slot: Slot, now_tick: u64) -> bool {
         let is_late = self.passes >= MOVE_PASSES_FREE && !self.is_made;
         is_late && self.is_heard(now_tick) && self.slots.contains(slot)
     }
 
-    /// Whether the next piece waits for the background budget. The first pass does. So does the second while
-    /// it is far smaller, or it would be a load spike after a long first pass. Other passes ignore the
-    /// budget, or they would not shrink.
+    /// Returns whether the next chunk is rate-limited by the background budget. The first pass is. So is the
+    /// second while it is far smaller, or it would be a load spike after a long first pass. Other passes
+    /// ignore the budget, or they would not shrink.
     fn yields(&self) -> bool {
         let before = self.sent_bytes.saturating_sub(self.pass_bytes as u64);
         let has_time = MOVE_SEAL_BYTES as u64..before / MOVE_SHRINKING;
@@ -110,8 +110,8 @@ impl OutgoingStream {
         !self.yields() || background.has_room(Chore::Move)
     }
 
-    /// Charges the budget for a piece. A pass that cannot wait has no `factor`, and pays only for its bytes:
-    /// its whole work would be a debt that holds the next move up.
+    /// Charges a chunk to the background budget. An unthrottled pass has no `factor`, and pays only for its
+    /// bytes: charging all its work would leave a debt that delays the next move.
     fn pay(&mut self, bytes: usize, factor: Option<u64>, background: &mut Background) {
         let work = bytes as u64 + std::mem::take(&mut self.unpaid_work);
         background.spend(
@@ -132,19 +132,19 @@ impl OutgoingStream {
         self.unconfirmed.is_empty() && self.next > 0
     }
 
-    /// Whether the remaining changes need only a short pause, and the target is ready for them.
+    /// Returns whether the final phase may begin: the remaining changes are few, and the target is ready.
     fn may_seal(&self, now_tick: u64) -> bool {
         let is_small = self.pass_bytes <= MOVE_SEAL_BYTES
             && self.unconfirmed.len() * MOVE_PIECE_BYTES <= MOVE_SEAL_BYTES;
         // The older the last pass, the more changes have accumulated.
         let is_fresh = now_tick - self.pass_tick <= MOVE_HEARD_TICKS;
-        // A target of a lower level answers and stages nothing: the slots would be sealed in vain.
+        // Require an acknowledged chunk of this feature level: a target below it answers but stores nothing.
         let is_staging = self.next - self.unconfirmed.len() as u64 > self.level_from;
         let is_there = is_staging && self.is_heard(now_tick);
         self.passes > 0 && self.is_pass_over() && is_small && is_fresh && is_there
     }
 
-    /// The next piece of the stream, if there is anything to send.
+    /// Encodes the next chunk of the stream, if there is anything to send.
     fn next_piece(
         &mut self,
         id: MoveId,
@@ -152,7 +152,7 @@ impl OutgoingStream {
         from: GroupId,
         bytes_max: usize,
     ) -> Option<Bytes> {
-        // A long element fills thousands of pieces, so its rest is not moved for each.
+        // Compact the buffer only when little is left: a huge element fills thousands of chunks.
         if self.stream.len() - self.cut < bytes_max {
             self.stream.drain(..std::mem::take(&mut self.cut));
         }
@@ -178,7 +178,7 @@ impl OutgoingStream {
         let bytes = &self.stream[self.cut..self.stream.len().min(self.cut + bytes_max)];
         self.cut += bytes.len();
         self.is_made = self.pass_is_last && self.is_pass_over();
-        // A new level is worth an empty piece: the target must have that level before it gets the slots.
+        // After a rise in feature level, send even an empty chunk: the target must confirm that level.
         if bytes.is_empty() && self.next > self.level_from {
             return None;
         }
@@ -197,7 +197,7 @@ impl OutgoingStream {
         Some(Bytes::from(encoded))
     }
 
-    /// The pieces that are to be sent again, since the target has not confirmed them in time.
+    /// Returns the chunks to retransmit, if the target has not acknowledged them in time.
     fn overdue(&mut self, somebody_waits: bool, now_tick: u64, moving: &mut Moving) -> Vec<Bytes> {
         let bandwidth = &mut moving.bandwidth;
         if self.unconfirmed.is_empty() {
@@ -210,8 +210,8 @@ impl OutgoingStream {
             return Vec::new();
         }
         self.progress_tick = now_tick;
-        // Charge only while there is room: a target that is down for an hour would leave a debt that stops
-        // all later moves.
+        // Charge retransmissions only while bandwidth is left. Otherwise a target that is down for an hour
+        // would leave a debt that stops all later moves.
         if bandwidth.has_room() {
             bandwidth.spend(bytes);
         }
@@ -254,7 +254,7 @@ impl MoveDriver {
         }
     }
 
-    /// Whether a stream may stall this node. An election would restart it, and so lead to the same stall.
+    /// Returns whether a move may block this node's event loop. An election would only repeat the stall.
     pub(crate) fn may_stall(&self, now_tick: u64) -> bool {
         self.sources.values().any(|source| {
             source.may_stall
@@ -262,7 +262,6 @@ impl MoveDriver {
         })
     }
 
-    /// The progress of the outgoing moves.
     pub(crate) fn status(&self, executor: &Executor, env: &Env) -> Vec<MoveStatus> {
         let (now_tick, tick_ms) = (env.now_tick, env.config.tick_ms);
         let Some(state) = executor.summary() else {
@@ -288,7 +287,6 @@ impl MoveDriver {
 }
 
 impl Mover<'_> {
-    /// Advances one outgoing move.
     pub(crate) fn drive_source(&mut self, id: MoveId) {
         let out = self.moves().outgoing[&id].clone();
         let source = self.driver.sources.get(&id);
@@ -347,14 +345,14 @@ impl Mover<'_> {
         }
     }
 
-    /// Keeps the window full, and resends pieces that are not confirmed in time.
+    /// Sends new chunks until the window is full, and resends chunks that are not acknowledged in time.
     fn stream(&mut self, id: MoveId, out: &Outgoing, source: &mut OutgoingStream, node: NodeId) {
         let (shard, _) = self.executor.here().expect("moves wait for the shard");
         let keyspace = shard.keyspace_mut();
         let (mut room, level) = (0, keyspace.level());
         for (slot, bytes) in keyspace.memory_by_slot(&out.slots) {
             room += bytes;
-            // Nothing counts long elements. Among many keys, only a restarted stream hints at one.
+            // Element sizes are not tracked, so guess: from a large mean key size, or a restarted stream.
             source.may_stall |= bytes > VALUE_BYTES_MAX as u64
                 && (out.attempt > 1
                     || bytes / keyspace.table().slot_len(slot).max(1) > VALUE_BYTES_MAX as u64 / 8);
@@ -375,7 +373,7 @@ impl Mover<'_> {
             true => MOVE_PIECE_BYTES,
             false => self.moving.bandwidth.piece_bytes_max(),
         };
-        // Leave room in the entry for the piece's header, above all the slot set of the first piece.
+        // Leave space in the entry for the chunk's header, which in the first chunk has the slot set.
         let bytes_max = bytes_max.min(self.env.config.log.entry_bytes_max as usize / 2);
         let mut pieces = source.overdue(somebody_waits, self.env.now_tick, self.moving);
         while source.unconfirmed.len() < MOVE_WINDOW
@@ -383,7 +381,7 @@ impl Mover<'_> {
             && (somebody_waits || self.moving.bandwidth.has_room() && source.fits(self.background))
         {
             if source.is_pass_over() {
-                // Another pass is worth it once the one before has arrived, and if it was not small.
+                // Start another pass only if the previous one is acknowledged, and too large to seal.
                 let has_arrived =
                     source.unconfirmed.is_empty() && source.is_heard(self.env.now_tick);
                 let is_worth_it = has_arrived && !source.may_seal(self.env.now_tick);
@@ -409,14 +407,14 @@ impl Mover<'_> {
                 pieces.push(bytes);
             }
         }
-        // Send the current level: a piece encoded at a lower level is valid at this one too.
+        // Send the current feature level: a chunk encoded at a lower level is valid at this one too.
         for bytes in pieces {
             self.out.counters.move_bytes += bytes.len() as u64;
             self.tell(node, out.to, MoveNote::Piece { level, room, bytes });
         }
     }
 
-    /// Asks the target for its decision, once it has confirmed the whole stream of the sealed slots.
+    /// Requests the target's decision to accept or refuse the slots, once it has acknowledged all chunks.
     pub(crate) fn finish(
         &mut self,
         id: MoveId,
@@ -440,9 +438,9 @@ impl Mover<'_> {
 
     /// Ends a sealed move from A to B if B was retired and can no longer answer:
     ///
-    /// 1. B refuses, tells the shard manager, which closes the move; A, which has sealed, has no primary.
+    /// 1. B refuses and reports that to the shard manager, which closes the move. A, sealed, has no primary.
     /// 2. B has no slots and is removed, and its replicas are deleted.
-    /// 3. A has a primary again, and asks a group that is not there, for ever.
+    /// 3. A has a primary again, and would query the deleted group for ever.
     ///
     /// The manager retired B after closing the move, and closed it on B's own report. So the slots belong to
     /// B, to a group that B gave them to, or still to A. They cannot have returned to A meanwhile, since A's
@@ -502,7 +500,8 @@ impl Mover<'_> {
     }
 }
 
-/// How many times a move's work counts. A step for memory or for a growing range cannot wait for clients.
+/// Returns the multiplier for a move's cost in the background budget. Moves for load or size count more, so
+/// they run slower; those for memory or a growing range are urgent.
 fn factor_of(out: &Outgoing, cluster: Option<&State>) -> u64 {
     let has_first = |slots: &SlotRuns| out.slots.iter().take(1).any(|slot| slots.contains(slot));
     let target = cluster.and_then(|cluster| cluster.shards().get(&out.to));

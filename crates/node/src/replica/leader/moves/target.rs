@@ -1,7 +1,7 @@
-//! The target of a move: its primary logs the pieces and answers the source.
+//! The target side of a slot move: its primary logs the received chunks and answers the source.
 //!
-//! A piece is proposed only if it is next in order and the group's own writes leave room. The source resends
-//! all others. Reports to the source cover *applied* pieces, never merely proposed ones.
+//! A chunk is proposed only if it is next in order and the group's uncommitted backlog is small. The source
+//! resends all others. Reports to the source cover *applied* chunks, never merely proposed ones.
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, MoveId, NodeId, Reader};
@@ -15,7 +15,7 @@ use crate::limits::MOVE_UNCOMMITTED_BYTES;
 #[derive(Debug)]
 pub(crate) struct IncomingStream {
     attempt: u32,
-    /// The number of the next piece to propose. Valid while `last` is not applied.
+    /// The number of the next chunk to propose. Valid while `last` is not applied.
     proposed: u64,
     /// The last entry proposed for this move.
     last: Index,
@@ -62,12 +62,12 @@ impl Mover<'_> {
         let own_level = self.executor.summary().map(|state| state.level());
         if Some(level) > own_level {
             self.peers.level_in_use = self.peers.level_in_use.max(level);
-            // This group's level will rise soon, since all programs support it. Until then the source resends
-            // the piece.
+            // This group's feature level will rise soon, since all binaries support it. Until then the source
+            // resends the chunk.
             return self.tell_progress(node, source, id);
         }
-        // Apply never refuses staged data, since it must equal the source's. So check for room before each
-        // piece: the slots grow while they are sent.
+        // Apply never refuses moved data, since it must equal the source's. So check the memory before each
+        // chunk: the slots grow while they are sent.
         let needed = if number == 0 { room } else { 0 };
         let has_room = self.has_room_for(needed, source);
         let entry = match has_room {
@@ -89,8 +89,8 @@ impl Mover<'_> {
         self.driver.targets.insert(id, target);
     }
 
-    /// Whether every node of this group has room for `bytes` more. A node that also hosts the source may
-    /// exceed its limit a little, since it frees the source's copy afterwards.
+    /// Returns whether every node of this group has memory for `bytes` more. A node that also hosts the
+    /// source may exceed its limit a little, since it frees the source's copy afterwards.
     fn has_room_for(&self, bytes: u64, source: GroupId) -> bool {
         self.raft.membership().nodes.values().all(|node| {
             let mut sources = self.env.topology.nodes_of(source);
@@ -127,7 +127,7 @@ impl Mover<'_> {
         self.tell_progress(node, source, id);
     }
 
-    /// Registers the source for a report as soon as the move progresses.
+    /// Records the source's address, so that it gets a report as soon as the move progresses.
     pub(crate) fn expect(&mut self, id: MoveId, node: NodeId, source: GroupId) {
         let last = self.raft.last_index();
         let target = self.driver.targets.entry(id).or_insert(IncomingStream {
