@@ -1,4 +1,4 @@
-//! Notices a disk that hangs or stays full, so that other nodes take over the primaries.
+//! Detects a disk that hangs or stays full, so that other nodes take over this node's primaries.
 
 use crate::effect::Level;
 use crate::env::Env;
@@ -8,11 +8,11 @@ use crate::turn::Outbox;
 
 #[derive(Default, Debug)]
 pub(super) struct DiskWatch {
-    /// When the log batch in flight was handed to the shell, or began to wait for a segment.
+    /// When the current log write was issued, or began to wait for a new segment.
     append_since_tick: Option<u64>,
-    /// The disk has not answered for an election timeout.
+    /// True if a log write has not completed within an election timeout.
     is_stalled: bool,
-    /// Since when writes are refused for lack of disk space.
+    /// The tick since which writes are refused for lack of disk space.
     full_since_tick: Option<u64>,
 }
 
@@ -36,14 +36,14 @@ impl DiskWatch {
         }
     }
 
-    /// For how long the log has waited for the disk.
+    /// Returns for how many ticks the current log write has been outstanding.
     pub(super) fn waiting_ticks(&self, now_tick: u64) -> u64 {
         self.append_since_tick.map_or(0, |since| now_tick - since)
     }
 
     /// Marks the replicas as unfit to lead if the disk has not answered for an election timeout. Their
     /// heartbeats continue, so they would otherwise lead at the disk's pace for ever. A full disk counts too,
-    /// since other nodes may have room. Returns whether any replica is unfit.
+    /// since other nodes may have space. Returns whether any replica is unfit.
     pub(super) fn tick(&mut self, groups: &mut [Replica], env: &Env, shared: &mut Shared) -> bool {
         let now = env.now_tick;
         let waited = self.waiting_ticks(now);

@@ -1,15 +1,15 @@
-//! Holds an upgrade: no group raises its level, so that every node can go back to its old program.
+//! Holds an upgrade: no group raises its feature level, so that every node can still be downgraded.
 //!
-//! A node holds if it was started so, or if the catalog says so. It tells that in each frame, and no primary
-//! goes beyond the level in use while any node holds. So one node that knows of the hold is enough.
+//! A node holds if it was started with that option, or if the catalog says so. It announces that in each
+//! frame, and no primary exceeds the level in use while any node holds. So one such node is enough.
 //!
 //! After a restart a node's catalog may be old. Without [`Hold::Unsure`] this could happen:
 //!
-//! 1. The operator holds the upgrade. The row is committed, but the logs do not record that yet.
-//! 2. All nodes restart with the new program. None has applied the row.
+//! 1. The operator holds the upgrade. That catalog row is committed, but no log records the commit yet.
+//! 2. All nodes restart with the new binary. None has applied the row.
 //! 3. A shard elects its primary before the shard manager does, and raises its level.
 //!
-//! A majority of the manager's replicas has the row in its logs, and is unsure until it has applied them.
+//! A majority of the manager's replicas has the row in its logs, and reports `Unsure` until they are applied.
 
 use kvorum_base::Index;
 use kvorum_cluster::MANAGER;
@@ -24,7 +24,7 @@ use crate::upgrade::{LEVEL_HOLDS, Order};
 
 #[derive(Debug)]
 pub(crate) struct UpgradeHold {
-    /// The last index that the shard manager's log had at the start, until it is applied. Then zero.
+    /// The last index of the shard manager's log at start-up. Zero once that entry is applied.
     inherited_index: Index,
 }
 
@@ -35,7 +35,7 @@ impl UpgradeHold {
         }
     }
 
-    /// Decides whether this node holds the upgrade. Call this at the start, and at each tick.
+    /// Updates whether this node keeps the feature level from rising. Call this at start-up and on each tick.
     pub(crate) fn follow(
         &mut self,
         known: &Catalog,

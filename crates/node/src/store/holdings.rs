@@ -1,4 +1,4 @@
-//! Tells how full other nodes are. Each node reports the sizes of the groups that its neighbours do not host.
+//! Estimates the memory usage of other nodes. Each node sends a peer the sizes of the groups that it lacks.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::replica::leader::eviction::pressure::Load;
 pub(super) struct Holdings {
     /// Each node's last report on the sizes of groups without a local replica, and its tick.
     heard: BTreeMap<NodeId, (u64, Vec<Holding>)>,
-    /// The holdings that each node with a shared group was last sent, and when.
+    /// The tick and the group sizes of the last report sent to each node that shares a group with this one.
     told: BTreeMap<NodeId, (u64, Vec<Holding>)>,
 }
 
@@ -27,9 +27,9 @@ impl Holdings {
     }
 
     /// Sends each node that shares a group with this one the sizes of the local groups that it does not host.
-    /// No other node evicts for this one.
+    /// Only the primaries on those nodes evict keys to free this node's memory.
     ///
-    /// Hints may be lost, and a receiver forgets them after an election timeout. So unchanged holdings are
+    /// Reports may be lost, and a receiver forgets them after an election timeout. So unchanged sizes are
     /// repeated [`HOLDINGS_REPEATS`] times in that time.
     pub(super) fn tell(
         &mut self,
@@ -66,7 +66,7 @@ impl Holdings {
         }
     }
 
-    /// The loads of the nodes that have a limit, and share a group with this one.
+    /// Returns the memory load of each node that has a memory limit and shares a group with this one.
     pub(super) fn loads(
         &self,
         groups: &Replicas,
@@ -76,7 +76,7 @@ impl Holdings {
     ) -> BTreeMap<NodeId, Load> {
         let mut loads = BTreeMap::<NodeId, Load>::new();
         for group in groups.iter() {
-            // A replica that loads its state may well have victims.
+            // Assume that a replica which is still loading has evictable keys.
             let evictable =
                 (group.evictable_bytes(eviction)).max(group.executor.loads_soon().into());
             for node in group.raft.membership().nodes.values() {

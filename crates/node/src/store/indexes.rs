@@ -1,7 +1,8 @@
-//! Gives the search indexes of all replicas their time and their memory.
+//! Budgets the CPU time and memory for building the search indexes of all replicas.
 //!
-//! They get a short slice of each turn, within the [background](crate::background) budget, and a part of what
-//! a busy turn has applied. A full node stops building them: its searches then scan the remaining slots.
+//! Indexing gets a short slice of each turn, within the [background](crate::background) budget, plus a share
+//! of the turn's apply work. A node that is out of memory stops indexing: its searches then scan the
+//! remaining slots.
 //!
 //! Each long read adds a slice outside the budget. Otherwise scans would crowd out the build that ends them.
 
@@ -21,7 +22,7 @@ use crate::shared::Shared;
 
 #[derive(Default, Debug)]
 pub(crate) struct Indexes {
-    /// HNSW cache files that were read, kept until their shards are back on this thread.
+    /// HNSW cache files that were read, kept until their shards are back from a worker thread.
     graphs: Vec<LoadedGraphs>,
 }
 
@@ -30,7 +31,7 @@ impl Indexes {
         self.graphs.push(loaded);
     }
 
-    /// Runs at the end of a turn, before any shard leaves for another thread.
+    /// Does this turn's indexing work. Call it before any shard is handed to a worker thread.
     pub(crate) fn keep_up(
         &mut self,
         long_reads: usize,
@@ -60,7 +61,7 @@ impl Indexes {
                 restore_graphs(shard.keyspace(), loaded.index, loaded.files);
             }
             if let spent @ 1.. = do_upkeep(shard.keyspace(), *upkeep, &mut jobs) {
-                // Work beyond the budget is that of writers and readers, and must not starve other upkeep.
+                // Cap the charge: extra work caused by clients must not starve other background tasks.
                 let charged = spent.min(2 * budgeted_units(&env.config, shared).min(upkeep.units));
                 shared.background.spend(Chore::Upkeep, charged);
                 shared.out.more_to_do |= spent >= upkeep.units / 2;
@@ -74,8 +75,8 @@ impl Indexes {
     }
 }
 
-/// The position of the replica to serve first. Searches go to primaries, so a primary that still builds its
-/// indexes comes first in three of four ticks.
+/// Returns the position of the replica to index first. Searches go to primaries, so a primary that still
+/// builds its indexes comes first in three of four ticks.
 fn first_to_index(groups: &Replicas, now_tick: u64) -> usize {
     let is_building = |group: &Replica| group.raft.is_leader() && group.lacks_indexes();
     match groups.iter().position(is_building) {

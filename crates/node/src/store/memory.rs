@@ -1,6 +1,6 @@
 //! The memory of a node: reports its usage, finds the full nodes, and has primaries evict for them.
 //!
-//! A cache is always full, so evictable keys count as free memory for moves and for health.
+//! A cache is always full, so evictable keys count as free memory for slot moves and health checks.
 
 use kvorum_base::{NodeId, Prng, SlotSet};
 use kvorum_shard::Summary;
@@ -25,7 +25,7 @@ pub(crate) struct Memory {
     /// Seeds the sampling of keys.
     seed: u64,
     holdings: Holdings,
-    /// A memory limit that was lowered because the process was nearly out of memory, and the tick of that.
+    /// A temporarily lowered memory limit, set when the process was nearly out of memory, and its tick.
     lowered_limit: Option<(u64, u64)>,
 }
 
@@ -97,10 +97,10 @@ impl Memory {
         }
     }
 
-    /// Tells the other nodes how full this one is. Evictable keys count as room for moves and new replicas.
+    /// Reports this node's memory usage and limit to the other nodes. Evictable keys count as free memory.
     ///
-    /// A process that is nearly out of memory says that it has no room. It also lowers its limit by an eighth
-    /// of its cache, repeatedly until the shortage ends.
+    /// A process that is nearly out of memory reports itself as full. It also lowers its limit by an eighth
+    /// of its evictable bytes, repeatedly until the shortage ends.
     fn tell_memory(
         &mut self,
         groups: &Replicas,
@@ -123,7 +123,7 @@ impl Memory {
         peers.set_memory_limit(limit);
         let least = limit.filter(|_| env.is_memory_exhausted).unwrap_or(0);
         peers.set_memory_used((used - evictable).max(least));
-        // The last report of a node that died full must not stop writes for ever.
+        // Estimate a silent node's usage: the last report of one that died full must not block writes.
         for &node in env.config.members.keys() {
             if !env.hears(node, peers) {
                 let hosted = (groups.iter()).filter(|group| group.raft.has_replica_on(node));
@@ -134,7 +134,7 @@ impl Memory {
         }
     }
 
-    /// Has each primary here evict its share.
+    /// Makes each local primary evict its share of keys for nodes that are near their memory limit.
     pub(crate) fn make_room(&self, groups: &mut Replicas, env: &Env, shared: &mut Shared) {
         for (at, node, load) in self.measure_room(groups, env, shared) {
             if !counts_expired(node, groups, &shared.backlogs, env.now_tick) {
@@ -143,8 +143,8 @@ impl Memory {
         }
     }
 
-    /// Measures each primary's room. Returns the positions of the primaries that should evict, each with the
-    /// full node and its load.
+    /// Updates each primary's view of free memory. Returns the positions of the primaries that should evict,
+    /// each with the full node and its load.
     pub(crate) fn measure_room(
         &self,
         groups: &mut Replicas,
@@ -169,7 +169,7 @@ impl Memory {
         full
     }
 
-    /// Has a primary log its share of the victims for a full node.
+    /// Makes the primary at position `at` propose its share of the evictions for a full node.
     fn evict(
         &self,
         at: usize,
@@ -205,7 +205,7 @@ impl Memory {
     }
 }
 
-/// The replicas that are behind in removing expired data.
+/// Returns the replicas that are behind in removing expired data.
 fn with_backlog(groups: &Replicas, now_tick: u64) -> impl Iterator<Item = &Replica> {
     (groups.iter()).filter(move |group| group.executor.has_expiry_backlog(now_tick))
 }
@@ -219,7 +219,7 @@ fn report_backlogs(groups: &Replicas, env: &Env, peers: &mut Peers) {
     }
 }
 
-/// Whether the load of a node counts expired data. A local replica represents its group.
+/// Returns whether a node's memory usage includes expired keys. Trusts a local replica over reports.
 fn counts_expired(node: NodeId, groups: &Replicas, backlogs: &Backlogs, now_tick: u64) -> bool {
     backlogs.on(node).any(|id| {
         let here = groups.by_id(id).filter(|group| group.executor.has_state());

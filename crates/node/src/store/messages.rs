@@ -1,4 +1,4 @@
-//! Hands the messages of other nodes to the replicas and the front end.
+//! Dispatches the messages of other nodes to the replicas and the front end.
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId};
@@ -15,7 +15,6 @@ use crate::format::peer::{self, Ask, PeerMessage};
 use crate::peers::{LEVEL_WITNESSING, is_heartbeat, level_of, message_entries};
 
 impl Store {
-    /// Decodes and dispatches one frame from a peer.
     pub(crate) fn peer_frame(&mut self, from: NodeId, frame: &Bytes, front: &mut Front) {
         self.shared.out.counters.frames_received += 1;
         let Ok((header, messages)) = peer::decode(frame) else {
@@ -26,7 +25,7 @@ impl Store {
         let is_too_new = |message| level_of(message) > level_max.into();
         let reads_report = header.report.is_none() || u32::from(level_max) >= LEVEL_WITNESSING;
         if !reads_report || level_max < LEVEL_MAX && messages.iter().any(is_too_new) {
-            // This node emulates an older program, which could not have read the frame.
+            // This node emulates an older version, which could not have decoded the frame.
             self.shared.out.counters.frames_malformed += 1;
             return;
         }
@@ -38,8 +37,8 @@ impl Store {
         self.env.clocks.heard(from, header.wall, now_tick);
         self.shared.peers.heard(from, &header, now_tick);
         if self.lost.is_some() {
-            // This node's promises are void, so it only replies `Lost`. It does not reply to a frame with
-            // nothing but `Lost`, or two lost nodes would answer each other for ever.
+            // This node has lost its data, so it only replies `Lost`. It does not reply to a frame with
+            // nothing but `Lost`, or two such nodes would answer each other for ever.
             let says_more = |message: &PeerMessage| !matches!(message, PeerMessage::Lost);
             if messages.iter().any(says_more) {
                 (self.shared.peers).push(from, Link::Urgent, PeerMessage::Lost);
@@ -96,7 +95,7 @@ impl Store {
             PeerMessage::Move(message) => self.move_message(from, &message),
             PeerMessage::Loan(message) => self.loan_message(from, message),
             PeerMessage::Asked(ask, wish) => {
-                // A non-member has no state that may be read.
+                // Ignore non-members: their state may be stale, so they must not serve reads.
                 if let Some(group) = groups.with_member(ask.group, ask.replica, from) {
                     group.asked_by_follower(from, ask, wish, env, shared);
                 }
@@ -134,7 +133,7 @@ impl Store {
     ) {
         let group = self.groups.by_id_mut(id);
         let Some(group) = group.filter(|group| group.replica == to) else {
-            // A message never creates a replica.
+            // This node has no such replica, and only the shard manager's order may create one.
             let gone = PeerMessage::Gone {
                 group: id,
                 replica: to,
@@ -191,8 +190,8 @@ impl Store {
         self.shared.peers.forward_published(front, self.is_recent());
     }
 
-    /// Returns a test of whether a node that was heard at a tick takes part in the leases of pub/sub. A node
-    /// that does not serve ignores all messages, so it can neither hold a lease nor give one.
+    /// Returns a predicate: is a node last heard at this tick recent enough for the pub/sub leases? A node
+    /// that is out of service ignores all messages, so it can neither hold a lease nor grant one.
     fn is_recent(&self) -> impl Fn(u64) -> bool + use<> {
         let (serves, now, tick_ms) = (self.serving(), self.env.now_tick, self.env.config.tick_ms);
         move |tick| serves && (now - tick) * tick_ms < CONFIRMATION_MS_MAX

@@ -1,5 +1,5 @@
-//! All replicas of one node. The store's parts own the state, and each names in its signatures the other
-//! parts that it uses.
+//! The store: all replicas of one node. Its state is split into the parts below, and a part's methods take
+//! the other parts that they use as arguments.
 //!
 //! | part | owns |
 //! |---|---|
@@ -63,13 +63,13 @@ use orders::recovery::recover_manager;
 use ranges::tick_ranges;
 use replicas::Replicas;
 
-/// The last snapshot that was stored.
+/// The time and result of the last snapshot, for `INFO` and `LASTSAVE`.
 #[derive(Default, Debug)]
 struct LastSnapshot {
     at: UnixMillis,
     /// How many commands were applied before the snapshot.
     commands: u64,
-    /// A later attempt has failed.
+    /// True if a later snapshot has failed.
     has_failed: bool,
 }
 
@@ -86,21 +86,20 @@ pub(crate) struct Store {
     hold: UpgradeHold,
     pub(crate) waits: Waits,
     pub(crate) maps: EncodedMaps,
-    /// Why this node is out of service for good, if it is. Invariant: it then has no replicas.
+    /// The reason why this node is permanently out of service, if it is. Invariant: it then has no replicas.
     pub(crate) lost: Option<String>,
     /// The tick at which the node began to hand over its leaderships in order to shut down.
     pub(crate) stopping: Option<u64>,
-    /// Maximum size of one encoded command.
     command_bytes_max: usize,
     last_snapshot: LastSnapshot,
-    /// The load as of the last measurement.
+    /// The node's CPU and per-slot load, as last measured.
     load: Option<NodeLoad>,
-    /// Reused between syncs.
+    /// A scratch buffer, reused between syncs.
     durable: Vec<Durable>,
 }
 
 impl Store {
-    /// `groups` are sorted by id. The orders to this node up to `finished` are durably carried out.
+    /// Creates the store. `groups` are sorted by id; the shard manager's orders up to `finished` are done.
     pub(crate) fn new(
         env: Env,
         shared: Shared,
@@ -129,7 +128,7 @@ impl Store {
         }
     }
 
-    /// Whether the node can make and keep promises: its log has started, and it has lost no data.
+    /// Returns whether the node may vote and acknowledge writes: its log is ready, and it has lost no data.
     pub(crate) fn serving(&self) -> bool {
         self.lost.is_none() && self.shared.log.is_started()
     }
@@ -153,14 +152,14 @@ impl Store {
         }
     }
 
-    /// Whether requests may be waiting for a long step here, or for a large value on its way.
+    /// Returns whether requests may be delayed by a slow command on a worker thread, or by a large transfer.
     pub(crate) fn is_busy(&self) -> bool {
         (self.groups.iter()).any(|group| group.executor.pauses_deadlines(self.env.now_tick))
             || (self.shared.hauling_tick)
                 .is_some_and(|tick| self.env.now_tick < tick + LOAN_RETRY_TICKS)
     }
 
-    /// Whether a move has a long element, which the event loop encodes or stores in one step.
+    /// Returns whether a slot move includes a huge element, which blocks the event loop while it is handled.
     pub(crate) fn moves_long_element(&self) -> bool {
         let is_recent = |tick| self.env.now_tick < tick + PART_PATIENCE_TICKS;
         let mut moves = (self.groups.summaries()).flat_map(|state| state.moves().incoming.values());
@@ -181,7 +180,7 @@ impl Store {
         }
     }
 
-    /// Works out the load, and reports it at once: a node under a quota misses most of its ticks.
+    /// Computes the node's load and reports it immediately: a node under a CPU quota misses most ticks.
     pub(crate) fn measure(&mut self, time: ProcessorTime, activity: Activity) {
         let (groups, shared) = (&self.groups, &mut self.shared);
         shared.background.follow_processor(time);
@@ -240,13 +239,13 @@ impl Store {
         }
     }
 
-    /// Exchanges the newest catalog with the front end and the other nodes, and puts its settings in force.
+    /// Shares the newest catalog (users, settings) with the front end and other nodes, and applies it.
     pub(crate) fn follow_catalog(&mut self, front: &mut Front) {
         (self.manager.catalogs).share(front, &self.groups, &mut self.env, &mut self.shared);
         self.follow_policies(front);
     }
 
-    /// Puts the newest eviction policies in force.
+    /// Applies changed eviction policies, and resets the eviction state of all replicas.
     pub(crate) fn follow_policies(&mut self, front: &Front) {
         if self.shared.eviction.follow(front, &self.env.config) {
             for group in self.groups.iter_mut() {
@@ -256,14 +255,14 @@ impl Store {
         }
     }
 
-    /// Decides whether this node holds an upgrade.
+    /// Updates whether this node keeps the cluster's feature level from rising, to allow a downgrade.
     pub(crate) fn follow_hold(&mut self, front: &Front) {
         let (config, peers) = (&self.env.config, &mut self.shared.peers);
         (self.hold).follow(front.catalog(), &self.groups, config, peers);
     }
 
-    /// Pinned views keep the values that clients delete, so they are dropped when the process runs out of
-    /// memory.
+    /// Records whether the process is nearly out of memory. If so, drops the pinned views (as for backups),
+    /// since they keep deleted values in memory.
     pub(crate) fn set_memory_exhausted(&mut self, is_exhausted: bool, effects: &mut Vec<Effect>) {
         self.env.is_memory_exhausted = is_exhausted;
         if is_exhausted {
@@ -283,7 +282,7 @@ impl Store {
             Control::Transfer { group, to } => {
                 if let Some(group) = groups.by_id_mut(*group) {
                     let replica = to.and_then(|to| replicas_on(group, to).next());
-                    // A refusal changes nothing; whether it worked shows in the status.
+                    // A refused transfer is harmless. The operator sees the result in the status.
                     let _ = group.raft.transfer(replica);
                 }
             }
@@ -339,7 +338,7 @@ impl Store {
     }
 }
 
-/// The members of a group that live on a node.
+/// Returns the ids of a group's members that `node` hosts.
 fn replicas_on(group: &Replica, node: NodeId) -> impl Iterator<Item = ReplicaId> {
     let members = group.raft.membership().nodes.iter();
     members.filter_map(move |(replica, on)| (*on == node).then_some(*replica))

@@ -1,12 +1,12 @@
-//! The ranges of ordered databases, as a node deals with them.
+//! A node's handling of the key ranges of ordered databases.
 //!
 //! - `replica/leader/ranges.rs`: a primary splits large and busy ranges, and joins small ones;
 //! - the `cluster` crate's balancer: the shard manager's primary moves ranges from shard to shard.
 //!
-//! Each primary tells all nodes of its ranges, once a second and whenever one changes. That gives every node
-//! a [`RangeTable`]: its front end finds shards by it, a home finds lenders, and the balancer gets sizes and
-//! loads. The table does not go through the shard manager. It decides nothing, and requests must find their
-//! shards while the manager has no primary.
+//! Each primary broadcasts its ranges, once a second and whenever one changes. That gives every node a
+//! [`RangeTable`]: its front end finds shards by it, cross-shard requests find their keys, and the balancer
+//! gets sizes and loads. The table does not go through the shard manager. It decides nothing, and requests
+//! must find their shards while the manager has no primary.
 
 use std::sync::Arc;
 
@@ -31,14 +31,14 @@ impl Store {
         }
     }
 
-    /// The slot of the range at a place. A primary here knows better than the table.
+    /// Returns the slot of the range that contains a key position. Prefers a local primary to the table.
     pub(crate) fn slot_at(&self, place: Place<'_>) -> Option<Slot> {
         let led = self.groups.leaders();
         let mut found = led.filter_map(|group| group.summary()?.range_at(place));
         (found.next().map(|(_, slot)| slot)).or_else(|| self.env.ranges.slot_at(place))
     }
 
-    /// The slot of a key, as well as this node knows it.
+    /// Returns a key's slot: that of its range in an ordered database, as far as known, else its hash slot.
     #[inline]
     pub(crate) fn slot_of_key(&self, name: &[u8]) -> Slot {
         let table: &RangeTable = &self.env.ranges;

@@ -18,17 +18,17 @@ use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::topology::KnownShard;
 
-/// In the slot table: no replica here serves the slot.
+/// The slot table's marker for a slot that no local replica serves.
 const NOWHERE: u16 = u16::MAX;
 
-/// At most one replica of each group. As a slice they are sorted by group id.
+/// The replicas of a node, at most one per group. Dereferences to a slice sorted by group id.
 #[derive(Debug)]
 pub(crate) struct Replicas {
     sorted: Vec<Replica>,
     /// For each slot, the position of the serving replica, so that admission needs one look-up. A replica
     /// without a state serves no slot.
     slot_table: Box<[u16]>,
-    /// The rank and the slots of each replica when the table was built.
+    /// The rank and the slots of each replica when `slot_table` was built, to detect changes.
     made_of: Vec<(Rank, Arc<SlotSet>)>,
 }
 
@@ -52,11 +52,9 @@ fn rank(group: &Replica) -> Rank {
 /// The location of a slot that no local group serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Elsewhere {
-    /// The node to redirect to.
     At(NodeId),
     /// The slot is moving, or its primary is not known yet.
     Unknown,
-    /// No shard owns the slot.
     Nowhere,
 }
 
@@ -135,7 +133,7 @@ impl Replicas {
         self.by_id(id).is_some_and(|own| own.replica == replica)
     }
 
-    /// The local replica of a group, if the group has the member `replica` on the node `on`.
+    /// Returns the local replica of a group, but only if `replica` on the node `on` is a member of the group.
     pub(super) fn with_member(
         &mut self,
         id: GroupId,
@@ -146,7 +144,7 @@ impl Replicas {
             .filter(|group| group.raft.membership().nodes.get(&replica) == Some(&on))
     }
 
-    /// The position of the replica that serves a slot.
+    /// Returns the index, in this list, of the replica that serves a slot.
     #[inline]
     pub(super) fn position_of(&self, slot: Slot) -> Option<usize> {
         let at = self.slot_table[usize::from(slot.get())];
@@ -158,20 +156,19 @@ impl Replicas {
         Some(&self[self.position_of(slot)?])
     }
 
-    /// The replica that serves a slot, if it leads.
     #[inline]
     pub(super) fn leader_of(&self, slot: Slot) -> Option<&Replica> {
         self.by_slot(slot).filter(|group| group.leading())
     }
 
-    /// The position and the state of the replica that has a pinned view. A view stays there, wherever the
-    /// slots go.
+    /// Finds the replica that holds a pinned view (a named snapshot), and returns its index and state. A view
+    /// stays with its replica even if the slots move.
     pub(super) fn holder_of(&self, view: &[u8]) -> Option<(usize, &Summary)> {
         let mut all = (0..self.len()).filter_map(|at| Some((at, self[at].summary()?)));
         all.find(|(_, state)| state.shows(view).is_some())
     }
 
-    /// The groups that have keys: all but the shard manager's.
+    /// Returns the replicas of data shards: all groups but the shard manager's.
     pub(super) fn shards(&self) -> impl Iterator<Item = &Replica> {
         self.iter().filter(|group| group.id != MANAGER)
     }
@@ -184,13 +181,13 @@ impl Replicas {
         self.iter().filter_map(Replica::summary)
     }
 
-    /// Whether a replica has settings that are not in force yet.
+    /// Returns whether a replica has applied a newer catalog than the one whose eviction policies are in use.
     pub(crate) fn has_newer_policies(&self, eviction: &Eviction) -> bool {
         (self.summaries()).any(|state| state.catalog().version() > eviction.catalog_version())
     }
 
-    /// The bytes that count against the memory limit. The file of a state that is loading can be several
-    /// times its size in memory, so that estimate never makes a node full.
+    /// Returns the bytes that count against the memory limit. A loading state counts by its file size, which
+    /// can be several times too high, so that estimate never makes a node full.
     pub(super) fn memory_bytes(&self, config: &Config) -> u64 {
         let loaded: u64 = self.summaries().map(Summary::memory_bytes).sum();
         let loading = self.iter().filter_map(|group| group.executor.loading());
@@ -199,7 +196,7 @@ impl Replicas {
         loaded.max(all.min(limit - limit / LOADING_ROOM_DIVISOR))
     }
 
-    /// About the size of snapshots of all replicas.
+    /// Estimates the total size of snapshots of all replicas.
     pub(super) fn logical_bytes(&self) -> u64 {
         (self.iter().map(|group| group.executor.logical_bytes())).sum()
     }
@@ -208,8 +205,8 @@ impl Replicas {
         (self.shards().map(|group| group.evictable_bytes(eviction))).sum()
     }
 
-    /// The other nodes with a replica of a group here. A new replica knows its group's members only from the
-    /// shard manager until it has a snapshot, while its primary already evicts for it.
+    /// Returns the other nodes that share a group with this one. Includes the shard manager's view, since a
+    /// new replica knows no members before its snapshot, while its primary already evicts for it.
     pub(super) fn neighbours(&self, env: &Env) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
         for group in self.iter() {
@@ -220,8 +217,8 @@ impl Replicas {
         nodes
     }
 
-    /// The shards whose state no local replica has, as the shard manager knows them. A new replica that still
-    /// waits for the state knows less about its group than a node without a replica.
+    /// Returns the shards that have no local replica with a state, as the shard manager knows them. A new
+    /// replica that awaits its snapshot knows less about its group than the manager does.
     pub(super) fn shards_elsewhere<'a>(
         &self,
         env: &'a Env,
@@ -234,7 +231,7 @@ impl Replicas {
     /// Locates a slot that no local group serves.
     pub(super) fn elsewhere(&self, slot: Slot, env: &Env, peers: &Peers) -> Elsewhere {
         let known = (self.summaries()).filter_map(|state| state.moves().whereabouts(slot));
-        // The local logs do not know where later owners have moved the slot.
+        // Local logs miss later moves between other shards, so ignore them if the manager knows a newer one.
         let told = (env.cluster()).map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));
         let newest = known.max().filter(|(id, _)| *id >= told);
         let own = env.config.node;
@@ -251,8 +248,8 @@ impl Replicas {
         node.map_or(Elsewhere::Unknown, Elsewhere::At)
     }
 
-    /// The other node to ask about a shard. Without a known primary, any node with a replica knows more than
-    /// this one. But if a local replica still lacks its state, the request waits for a primary.
+    /// Returns the node to redirect to for a shard: its primary, or else any node with a replica. Returns
+    /// `None` if no primary is known and a local replica still lacks its state; the request then waits.
     fn node_to_ask(&self, group: GroupId, env: &Env, peers: &Peers) -> Option<NodeId> {
         let primary = peers.primary_of(group);
         let member = || env.topology.nodes_of(group).next();

@@ -73,7 +73,6 @@ impl Store {
         }
     }
 
-    /// Whether the disk takes no more data.
     pub(super) fn is_disk_full(&self) -> bool {
         let (log, disk_space) = (&self.shared.log, &self.env.disk_space);
         !log.writable() || log.lacks_room() || disk_space.is_short()
@@ -93,7 +92,7 @@ impl Store {
             .filter(|node| self.env.topology.has_replicas_on(*node))
             .partition(|node| silent_ms(*node) <= down_after_ms);
         let own = (self.env.cluster()).and_then(|cluster| cluster.nodes().get(&config.node));
-        // Nodes at the first level send no frames while idle, so their silence proves nothing.
+        // Nodes at feature level 1 send no frames while idle, so their silence proves nothing.
         let health = if heard.len() < down.len() && shared.peers.level_in_use > LEVEL_FIRST {
             Health::CutOff
         } else if !self.serving()
@@ -121,7 +120,7 @@ impl Store {
         });
     }
 
-    /// Once a second, passes the nodes that the front end cannot reach to the check of fitness.
+    /// Reports the nodes that the front end cannot connect to, once a second, to the health check.
     pub(crate) fn watch_links(&mut self, front: &Front) {
         if !self.env.is_at_full_second() {
             return;

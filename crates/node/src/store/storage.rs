@@ -1,4 +1,4 @@
-//! The log that all replicas share, and their snapshot files: hands work to the disk, and takes its results.
+//! The store's disk I/O, for the shared log and the snapshot files: issues writes and handles their results.
 
 use kvorum_base::GroupId;
 
@@ -61,7 +61,7 @@ impl Store {
         }
     }
 
-    /// Has every group keep the log that its members need, and no more.
+    /// Makes every group retain the log entries that its lagging members need, and release the rest.
     pub(crate) fn retain_logs(&mut self) {
         let bytes_max = (self.groups.logical_bytes()).max(self.env.config.log.target_bytes);
         let allowance = Allowance {
@@ -73,14 +73,14 @@ impl Store {
         }
     }
 
-    /// Frees unneeded segments. A group that blocks the oldest one carries its entries forward, or is due
-    /// for a snapshot.
+    /// Frees unneeded log segments. A group that pins the oldest one copies its live entries to the newest
+    /// segment, or else is scheduled for a snapshot.
     pub(super) fn free_log(&mut self, effects: &mut Vec<Effect>) {
         let (groups, log) = (&mut self.groups, &mut self.shared.log);
         log.free(effects);
         let files = (groups.iter()).map(|group| group.snapshots.file_bytes(&group.executor));
         let snapshots_bytes = files.sum();
-        // Handle the blockers before asking for a segment again: a full disk is what makes groups block.
+        // Unpin old segments before retrying to allocate a new one, which fails on a full disk.
         for blocker in log.blockers() {
             let Some(group) = groups.by_id_mut(blocker.group) else {
                 continue;
@@ -104,7 +104,7 @@ impl Store {
             return;
         };
         match read.result {
-            // The replica that asked may have been replaced by a new one meanwhile.
+            // Ignore entries beyond the commit index: the replica may have been replaced during the read.
             Ok(entries) if read.base.0 + entries.len() as u64 > group.raft.commit() => {}
             Ok(entries) => {
                 shared.out.counters.entries_read += entries.len() as u64;
@@ -135,7 +135,7 @@ impl Store {
         effects: &mut Vec<Effect>,
     ) {
         let group = self.groups.by_id_mut(id);
-        // A patch that is no longer wanted may have lost its base.
+        // Ignore the failure of an abandoned snapshot: its base file may have been deleted.
         if (group.as_ref()).is_some_and(|group| group.snapshots.awaits_file(number)) {
             self.last_snapshot.has_failed = result.is_err();
         }

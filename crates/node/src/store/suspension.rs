@@ -1,5 +1,5 @@
-//! Carries out what the [witness](crate::peers::witness) finds: replicas stand still, and the operator is
-//! told.
+//! Suspends replicas and alerts the operator when the [witness](crate::peers::witness) finds that this node
+//! has lost synced data, as after a restore of an old directory.
 
 use kvorum_base::{GroupId, NodeId};
 
@@ -9,7 +9,7 @@ use crate::format::evidence::SyncReport;
 use crate::format::peer::PeerMessage;
 
 impl Store {
-    /// Takes the report of a frame. Returns whether the frame's messages count.
+    /// Checks a frame's report on synced log positions. Returns false if its messages must be ignored.
     pub(super) fn hear_report(
         &mut self,
         from: NodeId,
@@ -35,7 +35,7 @@ impl Store {
         !report.is_suspended
     }
 
-    /// Suspends this node, since a group may have gone on without committed entries of its replica here.
+    /// Suspends this node to preserve its log: the group's leader may lack entries that were committed here.
     pub(super) fn keep_entries_of(&mut self, id: GroupId) {
         if !self.shared.peers.witness.is_suspended() {
             self.shared.peers.witness.suspend(|| {
@@ -54,7 +54,7 @@ impl Store {
         self.follow_witness();
     }
 
-    /// Acts on a change of the suspension, at once.
+    /// Applies a change in this node's suspension: stops or resumes replicas, logs it, and persists it.
     pub(crate) fn follow_witness(&mut self) {
         self.bar_replicas();
         if let Some(reason) = self.why_suspended() {
@@ -73,7 +73,7 @@ impl Store {
         }
     }
 
-    /// Why some or all replicas here take no part in their groups.
+    /// Returns the reason why some or all local replicas are suspended from Raft, if any are.
     pub(crate) fn why_suspended(&self) -> Option<String> {
         let witness = &self.shared.peers.witness;
         let barred = self.groups.iter().find(|group| witness.bars(group.replica));

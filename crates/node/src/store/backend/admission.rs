@@ -33,14 +33,14 @@ pub(super) const NO_PRIMARY_YET: Admission = Admission::Later(
     0,
 );
 
-/// The last batch of a group that a connection wrote to; 0 for none.
+/// Returns the number of the last batch of `group` that a connection wrote to; 0 for none.
 pub(super) fn last_write(order: Option<&Order>, group: GroupId) -> BatchNumber {
     let found = order.and_then(|order| order.writes.iter().find(|(to, _)| *to == group));
     found.map_or(0, |(_, batch)| *batch)
 }
 
-/// Whether a write would find nothing now. A majority confirms that as for a read, so it needs no entry. A
-/// poll that was held may have been given back for finding something, and does not look again.
+/// Returns whether a write such as `RPOP` would find nothing now. It can then be served by ReadIndex, without
+/// an entry. A retried one is not checked again, since it may have come back for finding something.
 #[inline]
 fn finds_nothing(group: &Replica, request: &Request<'_>, way: Way) -> bool {
     let Operation { spec, args, .. } = *request.operation;
@@ -69,7 +69,7 @@ impl Store {
         if !self.serving() {
             return NO_PRIMARY_YET;
         }
-        // Its home decides, so its members need not be decoded here.
+        // A burst of pipelined commands names the shard that runs it, so it need not be decoded here.
         if request.operation.is_burst() {
             let of_home = || self.slot_of_key(burst::home_of(request.operation.args));
             let slot = request.home.unwrap_or_else(of_home);
@@ -98,8 +98,8 @@ impl Store {
         self.admit_to_slot(request, order, (slot, has_many_slots))
     }
 
-    /// Admits `KVORUM.LINK RECEIPT`, `COPIES` and `FEED`. The last two are reads, which no deposed primary
-    /// answers.
+    /// Admits `KVORUM.LINK RECEIPT`, `COPIES` and `FEED`. The last two go through ReadIndex, so that no
+    /// deposed primary answers them.
     pub(super) fn admit_question(&mut self, request: &Request<'_>) -> Admission {
         let args = request.operation.args;
         match args.len() {
@@ -120,7 +120,7 @@ impl Store {
         }
     }
 
-    /// Admits a speculation's request for a round of reads.
+    /// Admits the request for a ReadIndex round that validates a script run speculatively, outside the log.
     pub(super) fn admit_round(&mut self, request: &Request<'_>) -> Admission {
         let (slot, env) = (request.home.unwrap_or_default(), &self.env);
         let at = self.groups.position_of(slot).filter(|_| self.serving());
@@ -167,7 +167,7 @@ impl Store {
         let way = way_of(group, request, has_many_slots, env, peers);
         let is_logged = is_write || matches!(way, Ok(Way::Gathering));
         let is_wrong_port = is_logged && request.mode == PortMode::Replica;
-        // A follower does not know the outcome of a pending write, and only the primary has wait queues.
+        // A follower cannot order a read behind a pending write, and only the primary queues blocked clients.
         let may_follow =
             request.reads_at_replicas && !is_logged && !request.waits && !is_behind_write;
         if is_wrong_port || !(group.leading() || may_follow && group.follows(own)) {
@@ -226,7 +226,7 @@ impl Store {
         if request.home.is_some() || !state.is_ordered(database_of(name)) {
             return None;
         }
-        // The range table predates a walk and a move. The next report corrects it.
+        // The range table is stale: the key's range has changed and moved. The next report corrects it.
         if !state.serves(name) {
             return Some(Admission::Later(NOT_IN_RANGES, 0));
         }
@@ -234,7 +234,7 @@ impl Store {
         None
     }
 
-    /// Counts the members of a burst as requests of a group, and as load of their ranges.
+    /// Counts each pipelined command of a burst in the request counters, and in the load of its key range.
     fn count_members(&mut self, at: usize, burst: &Operation<'_>) {
         let (group, shared) = (&mut self.groups[at], &mut self.shared);
         if !burst::runs_members(burst.spec, burst.args) {
@@ -254,7 +254,7 @@ impl Store {
         }
     }
 
-    /// Gives an admitted burst to the home of its epoch. Each shard counts its own parts as requests.
+    /// Queues pipelined writes for the next epoch, which merges those of all front ends into one step.
     fn take_for_epoch(&mut self, request: &Request<'_>, at: usize, slot: Slot) -> Admission {
         for slots in epoch::meetings(request.operation.args) {
             self.shared.co_access.count_slots(slots, None);
@@ -269,7 +269,7 @@ impl Store {
         Admission::Taken
     }
 
-    /// Gives an admitted request to its group.
+    /// Queues an admitted request at its group: as a read, in the open batch, or to wait for borrowed keys.
     #[inline]
     fn take(
         &mut self,
@@ -280,7 +280,7 @@ impl Store {
     ) -> Admission {
         let is_write = request.operation.is_write();
         let Operation { spec, args, .. } = *request.operation;
-        // A cluster client's sweep was counted when it was spread.
+        // A cluster client's request on all keys was counted once, before it was split by shard.
         if request.operation.is_burst() {
             self.count_members(at, request.operation);
         } else if request.is_routed
@@ -321,7 +321,7 @@ impl Store {
             group.loans.begin(to, command, &request, &group.raft);
             return Admission::Taken;
         }
-        // A read behind a pending write of its connection takes its place in the log.
+        // A read behind a pending write of its connection goes through the log, to keep their order.
         let mut follows_write = is_behind_write;
         follows_write &= !self.env.config.planted.has(bugs::READ_OVERTAKES_WRITE);
         if is_write && !only_looks || follows_write {
@@ -337,8 +337,8 @@ impl Store {
         Admission::Taken
     }
 
-    /// Adds a command to the open batch of a group. Unanswered reads of its connection must not see it, so
-    /// they take their places before it in the log.
+    /// Adds a command to a group's open batch. Earlier unanswered reads of its connection must not see its
+    /// effect, so they are moved into the log before it.
     fn log(
         &mut self,
         (request, way): (&Request<'_>, Way),

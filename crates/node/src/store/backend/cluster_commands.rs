@@ -1,4 +1,4 @@
-//! The cluster commands: what `CLUSTER` answers, and where redirects point.
+//! Answers the `CLUSTER` commands.
 //!
 //! Cluster-aware clients ask any node for the map, then talk to each slot's primary. Clients cannot handle
 //! one address in two roles (redis-py gives an address the role under which it is named first, and then
@@ -11,10 +11,10 @@
 //! last map named; they then have no node to ask when the only primary dies.
 //!
 //! A node that has failed is marked in `CLUSTER NODES` and `SHARDS`, and its replicas are left out of
-//! `CLUSTER SLOTS`, which has no marks: clients read from every replica that it names.
+//! `CLUSTER SLOTS`, which has no failure flags: clients read from every replica that it names.
 //!
-//! The identity of a primary is soft state: the highest term heard of wins, and nothing is ever decided by
-//! it. A wrong answer costs the client one redirect.
+//! The identity of a primary is soft state: the highest term seen wins, and no decision depends on it. A
+//! wrong answer costs the client one redirect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ struct ShardFacts {
     term: u64,
 }
 
-/// A node as a primary, or one of its replicas, as it is announced.
+/// An address announced to cluster clients: a node in its role as primary, or one of its replicas.
 #[derive(Clone)]
 struct Endpoint<'a> {
     name: String,
@@ -137,7 +137,7 @@ fn shard_facts(groups: &Replicas, env: &Env, peers: &Peers) -> Vec<ShardFacts> {
     facts
 }
 
-/// `CLUSTER COUNTKEYSINSLOT`, or with a limit `GETKEYSINSLOT`: a bounded look at the state of this node.
+/// Answers `CLUSTER COUNTKEYSINSLOT` or `GETKEYSINSLOT` from local state, with at most `KEYS_MAX` keys.
 fn in_slot(groups: &Replicas, args: Args<'_>, replies: &mut Replies<'_>) {
     const KEYS_MAX: i64 = 10_000;
     const SLOTS: i64 = SLOT_COUNT as i64;
@@ -149,7 +149,7 @@ fn in_slot(groups: &Replicas, args: Args<'_>, replies: &mut Replies<'_>) {
             let slot = Slot(slot as u16);
             replies.integer(state(slot).map_or(0, |state| state.slot_len(slot)) as i64);
         }
-        // The front end waits for the keys, but a transaction may then take long to commit.
+        // A worker thread has the keys. The front end waits for them, but not inside a slow `MULTI`.
         Some([0..SLOTS, (0..)]) if groups.iter().any(Replica::hides_keys) => {
             replies.error("TRYAGAIN a shard is busy: send this command outside MULTI");
         }
@@ -166,8 +166,8 @@ fn in_slot(groups: &Replicas, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// `CLUSTER FAILOVER`, at the port for replicas: the primaries of the shards that are followed here are
-/// asked to hand over to this node. As in Redis, `OK` only means that the failover has started.
+/// Runs `CLUSTER FAILOVER` on the replica port: requests the leadership of every shard that this node
+/// follows. As in Redis, `OK` only means that the failover has started.
 fn fail_over(
     groups: &mut Replicas,
     mode: PortMode,
@@ -197,7 +197,6 @@ fn fail_over(
 }
 
 impl<'a> Facts<'a> {
-    /// A node as a primary.
     fn primary(&self, node: NodeId) -> Option<Endpoint<'a>> {
         let member = self.config.members.get(&node)?;
         Some(Endpoint {
@@ -209,13 +208,13 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// The node to name for a shard. Without a known primary it is this node, which can redirect the client
-    /// later.
+    /// Returns the node to announce as a shard's primary. If none is known it is this node, which can
+    /// redirect the client later.
     fn node_of(&self, shard: &ShardFacts) -> NodeId {
         shard.primary.unwrap_or(self.config.node)
     }
 
-    /// The primary of a shard, then its replicas on other nodes.
+    /// Returns the primary of a shard, then its replicas on other nodes.
     fn endpoints(&self, shard: &'a ShardFacts) -> Vec<Endpoint<'a>> {
         let mut endpoints = Vec::from_iter(self.primary(self.node_of(shard)));
         let (cluster, group) = (self.config.cluster.get(), shard.group.get() & 0xffff_ffff);
@@ -234,14 +233,14 @@ impl<'a> Facts<'a> {
         endpoints
     }
 
-    /// Every node as a primary, then all replicas.
+    /// Returns all endpoints: every node as a primary, then all replicas.
     fn all(&self) -> impl Iterator<Item = Endpoint<'a>> {
         let (nodes, shards) = (self.config.members.keys(), self.shards.iter());
         let replicas = shards.flat_map(|shard| self.endpoints(shard).into_iter().skip(1));
         nodes.filter_map(|node| self.primary(*node)).chain(replicas)
     }
 
-    /// The endpoint that answers at this port: the node, or its first replica.
+    /// Returns the endpoint flagged `myself`: this node, or on the replica port its first replica.
     fn myself(&self) -> Endpoint<'a> {
         let own = self.all().filter(|one| one.node == self.config.node);
         let count = if self.mode == PortMode::Replica { 2 } else { 1 };
@@ -252,7 +251,7 @@ impl<'a> Facts<'a> {
         self.shards.iter().map(|shard| shard.term).fold(0, u64::max)
     }
 
-    /// A line of `CLUSTER NODES`: `id host:port@bus flags primary ping pong epoch link slots`.
+    /// Formats a line of `CLUSTER NODES`: `id host:port@bus flags primary ping pong epoch link slots`.
     fn line(&self, one: &Endpoint<'_>) -> String {
         let is_me = one.node == self.config.node && one.name == self.myself().name;
         let myself = if is_me { "myself," } else { "" };
@@ -275,7 +274,7 @@ impl<'a> Facts<'a> {
         line
     }
 
-    /// `CLUSTER REPLICAS`: the lines of the named primary's replicas.
+    /// Answers `CLUSTER REPLICAS` with the `CLUSTER NODES` lines of the named primary's replicas.
     fn replicas(&self, name: &[u8], replies: &mut Replies<'_>) {
         let node = match self.all().find(|one| one.name.as_bytes() == name) {
             Some(one) if one.follows.is_none() => one.node,
@@ -289,7 +288,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// `CLUSTER SLOTS`: ranges with the address and name of their primary, and of their replicas.
+    /// Answers `CLUSTER SLOTS`: slot ranges, with the address and id of their primary and replicas.
     fn slots(&self, replies: &mut Replies<'_>) {
         let mut runs = Vec::new();
         for shard in self.shards {
@@ -309,14 +308,14 @@ impl<'a> Facts<'a> {
                 replies.bulk(one.host.as_bytes());
                 replies.integer(one.port.into());
                 replies.bulk(one.name.as_bytes());
-                // Other names of the node: none.
+                // The map of further hostnames and addresses is empty.
                 replies.map(0);
             }
         }
     }
 
-    /// `CLUSTER SHARDS`: one entry for each primary, since clients index the entries by its address. An entry
-    /// has the slots of all shards that the node leads, and the replicas that hold all of them.
+    /// Answers `CLUSTER SHARDS` with one entry per primary, since clients index the entries by its address.
+    /// An entry has the slots of all shards that the node leads, and the replicas that hold all of them.
     fn shards(&self, replies: &mut Replies<'_>) {
         let mut by_primary: BTreeMap<NodeId, Vec<&ShardFacts>> = BTreeMap::new();
         for shard in self.shards {
@@ -346,7 +345,7 @@ impl<'a> Facts<'a> {
             replies.array(endpoints.len());
             for one in endpoints {
                 let role = one.follows.map_or("master", |_| "replica");
-                // An election in one shard must not take the node's other slots from the clients.
+                // Online if any shard has a primary, or one election would hide the node's other slots.
                 let is_known = led.iter().any(|shard| shard.primary_known) || one.follows.is_some();
                 let is_online = is_known && !self.failed.contains(&one.node);
                 replies.map(7);

@@ -30,7 +30,7 @@ impl Store {
                 "used_memory": dataset,
                 "used_memory_human": human(dataset),
                 "used_memory_dataset": dataset,
-                // Buffers, the log and the allocator.
+                // Everything but the dataset: buffers, the log and allocator overhead.
                 "used_memory_overhead": resident.saturating_sub(dataset),
                 "mem_fragmentation_ratio": format!("{:.2}", resident as f64 / dataset.max(1) as f64),
                 "mem_fragmentation_bytes": resident.saturating_sub(dataset),
@@ -76,7 +76,7 @@ impl Store {
     }
 }
 
-/// At the port for replicas: the primary of the first shard that is followed here, and the applied index.
+/// Returns the primary and applied index of the first shard followed here; `None` unless on the replica port.
 fn followed<'a>(
     groups: &Replicas,
     mode: PortMode,
@@ -88,7 +88,7 @@ fn followed<'a>(
     Some((primary, group.summary()?.applied().get()))
 }
 
-/// The applied index and the followers of the first shard that this node leads.
+/// Returns the applied index and the followers of the first shard that this node leads.
 fn led<'a>(
     groups: &Replicas,
     config: &'a Config,
@@ -132,8 +132,7 @@ fn replication(groups: &Replicas, mode: PortMode, config: &Config, text: &mut St
     }
 }
 
-/// `ROLE`: a primary with the followers of the first shard that it leads; at the port for replicas, a
-/// replica.
+/// Answers `ROLE`: `master` with the followers of the first shard led here, or `slave` on the replica port.
 pub(super) fn role(groups: &Replicas, mode: PortMode, config: &Config, replies: &mut Replies<'_>) {
     if let Some((primary, applied)) = followed(groups, mode, config) {
         replies.array(5);
@@ -164,7 +163,7 @@ fn keyspace(led: &[GroupStatus], text: &mut String) {
     let all: u64 = led.iter().map(|group| group.keys).sum();
     databases.insert(0, all.saturating_sub(databases.values().sum()));
     for (database, keys) in databases.into_iter().filter(|(_, keys)| *keys > 0) {
-        // Deadlines are not counted by database.
+        // Keys with a TTL are not counted per database, so all are reported under db0.
         let counted = led.iter().filter(|_| database == 0);
         let expires: u64 = counted.map(|group| group.expiring_keys).sum();
         info_lines!(text, "db{database}": format!("keys={keys},expires={expires},avg_ttl=0"));

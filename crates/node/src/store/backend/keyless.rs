@@ -1,5 +1,5 @@
-//! Admission of requests that name no key: a range, a pinned view, some slots, all keys, or the shard
-//! manager's catalog.
+//! Admission of requests that name no key, but address a key range, a pinned view, some slots, all keys, or
+//! the shard manager's catalog.
 //!
 //! For a cluster client "all keys" are those of the shards that its port stands for: the shards led here at
 //! the port for primaries, and the shards followed here at the port for replicas.
@@ -26,7 +26,7 @@ fn first_slot(slots: &SlotSet) -> Slot {
     slots.next_from(0).unwrap_or_default()
 }
 
-/// The groups whose keys are "all keys" for the clients of a port mode.
+/// Returns the groups that `KEYS`, `DBSIZE` and the like cover: those led here, or followed (replica port).
 fn covered(groups: &[Replica], mode: PortMode) -> Vec<&Replica> {
     let is_covered = |group: &&Replica| {
         group.executor.has_state()
@@ -36,7 +36,7 @@ fn covered(groups: &[Replica], mode: PortMode) -> Vec<&Replica> {
     groups.iter().filter(is_covered).collect()
 }
 
-/// Whether a group that would be [`covered`] is still loading.
+/// Returns whether a group that `KEYS`, `DBSIZE` and the like should cover ([`covered`]) is still loading.
 fn is_loading(groups: &[Replica], mode: PortMode) -> bool {
     mode == PortMode::Replica && groups.iter().any(|group| group.executor.loads_soon())
 }
@@ -74,7 +74,7 @@ impl Store {
             _ if spec.is_write() && request.mode == PortMode::Replica => {
                 return Admission::Refused(Rejection::unavailable(READONLY));
             }
-            // A one-Redis client's command runs in the same shard, whichever node receives it.
+            // Always use slot 0's shard, so that the result does not depend on which node got the command.
             (_, Spread::One, _) if request.is_routed => (Slot::default(), None),
             (_, Spread::Sum | Spread::Join | Spread::Walk, _)
                 if is_loading(&self.groups, request.mode) =>
@@ -112,8 +112,8 @@ impl Store {
         }
     }
 
-    /// Holds loans and writes back, so that a mark finds the shard standing still. Safety does not depend on
-    /// that: a shard that keeps changing only makes the mark fail.
+    /// Admits a step of taking a mark (a consistent cut of all shards), and pauses loans or writes for it.
+    /// Safety does not depend on the pause: a shard that keeps changing only makes the mark fail.
     fn admit_for_mark(
         &mut self,
         request: &Request<'_>,
@@ -131,7 +131,7 @@ impl Store {
         match wish {
             Wish::NoLoans { ms } => {
                 group.loans.calm(&served, now_tick, ms.div_ceil(tick_ms));
-                // The read waits for locks, but would not see one that is on its way through the log.
+                // Retry later: the read waits for applied locks, but would miss one that is only proposed.
                 if ms > 0 && group.loans.is_lending(&served, &group.executor) {
                     return Admission::Later("TRYAGAIN keys of this shard are being lent", 0);
                 }
@@ -149,7 +149,7 @@ impl Store {
         admission
     }
 
-    /// The redirect names the manager's primary under the first slot; a front end keeps it out of its map.
+    /// Admits a request to the shard manager's group. A redirect names slot 0; front ends do not cache it.
     fn admit_to_manager(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
         let (slot, shared) = (Slot::default(), &self.shared);
         if let Some(at) = self.groups.iter().position(|group| group.id == MANAGER) {
@@ -180,7 +180,7 @@ fn walk(groups: &[&Replica], args: Args<'_>) -> Option<(Slot, Option<ArgsBuf>)> 
         groups.iter().filter_map(|group| of(group.served())).min()
     };
     let Some((cursor, slot)) = kvorum_kv::cursor_in(args) else {
-        // The group refuses a wrong cursor.
+        // The cursor is invalid. Pass the request on, so that the group replies with the error.
         return Some((stretch(0)?.0, None));
     };
     let (first, last) = stretch(slot.get())?;

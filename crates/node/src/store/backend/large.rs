@@ -1,10 +1,10 @@
 //! Admission of a command that is too long for one entry, and so is logged in parts (`replica/propose.rs`).
 //!
-//! Only its long arguments may pass the size of an entry. Bytes are quick to copy, but each of a million
+//! Only its long arguments may exceed the size of an entry. Bytes are quick to copy, but each of a million
 //! short arguments may be a key, which is locked and looked up.
 //!
 //! The front end has checked `proto-max-bulk-len` and its own memory. The other nodes of the group must apply
-//! the command too, and may have less.
+//! the command too, and may have less memory.
 
 use kvorum_front::{Reason, Rejection, human};
 use kvorum_kv::{OUT_OF_MEMORY, Operation, Rule};
@@ -18,7 +18,7 @@ use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 
-/// What decides how long a command in a group's log may be.
+/// The inputs that decide the maximum size of a command in a group's log.
 pub(super) struct CommandLimits<'a> {
     /// See [`crate::config::command_bytes_max`].
     pub(super) bytes_max: usize,
@@ -68,7 +68,7 @@ impl CommandLimits<'_> {
                     human(bytes),
                     human(limit)
                 );
-                // After `TooLarge` a front end splits an MSET, which is of use only if every part then fits.
+                // On `TooLarge` a front end splits an `MSET`, which helps only if every part then fits.
                 let may_split = operation
                     .args
                     .iter()

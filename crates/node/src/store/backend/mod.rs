@@ -1,8 +1,8 @@
-//! The groups of a node as the back end of its front end ([`kvorum_front`]).
+//! Implements the back end that a node's client front end ([`kvorum_front`]) calls to reach the replicas.
 //!
-//! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
+//! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: overload;
 //! - [`reach`]: whether it needs other shards, or may meet a lock; [`large`]: whether it is too long;
-//! - [`questions`]: queries of front ends about logs;
+//! - [`questions`]: queries of front ends about the outcome of writes;
 //! - [`cluster_commands`], [`info`], [`wait_command`]: queries of cluster clients about node and cluster.
 
 mod admission;
@@ -87,7 +87,7 @@ impl Groups for Store {
     }
 
     fn state_for(&mut self, read: &LocalRead<'_>) -> Option<&Keyspace> {
-        // The front end voids the rounds when it learns of new ranges, which may be a tick later.
+        // The front end invalidates local reads when it learns of new key ranges, which may be a tick later.
         if !self.serving() || read.ranges.changes != self.env.ranges.changes {
             return None;
         }
@@ -191,7 +191,7 @@ impl Groups for Store {
         match command {
             NodeCommand::Role => info::role(&self.groups, mode, &self.env.config, replies),
             NodeCommand::Lastsave => replies.integer((self.last_snapshot.at.get() / 1000) as i64),
-            // No majority is asked: a committed entry took the view, and it never changes.
+            // No ReadIndex round is needed: a committed entry pinned the view, and it never changes.
             NodeCommand::ViewRead => match self.groups.holder_of(args.get(2)) {
                 Some((_, state)) => state.read_view(args, replies),
                 None => replies.error(NO_VIEW),

@@ -1,5 +1,5 @@
-//! A primary's answers to front ends about its log: its term, the verdicts on writes, and for `WAIT` the
-//! number of disks that have them.
+//! A primary's answers to front ends that retry writes safely: its current term, and whether a write whose
+//! reply was lost has run.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::log::Log;
 use crate::replica::Replica;
 use crate::replica::requests::receipts::TOO_LATE;
 
-/// The groups that are led here and keep receipts.
+/// Returns the term and slots of each group that this node leads and that caches replies (receipts).
 pub(crate) fn leaderships(groups: &[Replica], log: &Log) -> Vec<Led> {
     let led = |group: &Replica| {
         Some(Led {
@@ -25,7 +25,7 @@ pub(crate) fn leaderships(groups: &[Replica], log: &Log) -> Vec<Led> {
     serving.filter_map(led).collect()
 }
 
-/// Logs a question about the outcome of a write. From now on the group refuses late copies of that write.
+/// Logs a front end's query whether a write has run. From now on the group refuses late copies of the write.
 pub(super) fn log_question(
     groups: &mut [Replica],
     to: ReplyTo,
@@ -51,7 +51,7 @@ pub(super) fn log_question(
     Admission::Taken
 }
 
-/// `None` unless the replica leads, at a level with receipts.
+/// Returns the replica's term and last index, if it leads and its feature level has cached replies.
 #[inline]
 fn leadership(group: &Replica) -> Option<Leadership> {
     (group.raft.is_leader() && group.summary()?.follows(Rule::Receipts)).then(|| Leadership {
@@ -61,7 +61,7 @@ fn leadership(group: &Replica) -> Option<Leadership> {
     })
 }
 
-/// Why this primary must not take a write with this id.
+/// Returns a refusal if a write's id names another group or term, or its outcome was already queried.
 #[inline]
 pub(super) fn refusal_of_id(group: &Replica, id: ReceiptId) -> Option<Rejection> {
     let is_meant = |own: Leadership| own.group == id.group && own.term == id.term;

@@ -1,10 +1,10 @@
 //! Admission of requests that may need the keys of other shards, or meet a lock.
 //!
-//! A step that meets a lock is taken back and runs later, and the log does not know which commands are of one
-//! connection. So a cluster client's request that may meet one goes alone. Otherwise:
+//! A command that finds a key locked is rolled back and runs later, and the log does not know which commands
+//! share a connection. So a cluster client's request that may find a lock is not pipelined. Otherwise:
 //!
-//! 1. The client pipelines `INCR k` and `SET k 5` while `k` is lent. The first is taken back.
-//! 2. The return of `k` stands between the two in the log. The second runs, then the first, and `k` is 6.
+//! 1. The client pipelines `INCR k` and `SET k 5` while `k` is lent. The first is rolled back.
+//! 2. The return of `k` lands between the two in the log. The second runs, then the first, and `k` is 6.
 
 use kvorum_base::SlotSet;
 use kvorum_base::name::database_of;
@@ -29,16 +29,16 @@ use kvorum_kv::limits::NOT_UPGRADED;
 const JUST_STARTING: Admission =
     Admission::Later("TRYAGAIN the shard is just starting; nothing was done", 0);
 
-/// How a request gets to its keys.
+/// The path by which a request reaches its keys, which may be in other shards.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
     /// The request uses only this shard's keys.
     Plain,
     /// The request is logged at once, and may discover at apply that it needs keys of other shards.
     Finding,
-    /// The request waits for its keys before it is logged.
+    /// The request waits until its keys are borrowed or unlocked, and is logged only then.
     Gathering,
-    /// The request is a burst that waits for the next epoch.
+    /// The request is a batch of pipelined writes, to be merged with those of other front ends.
     Epoch,
 }
 
@@ -63,7 +63,7 @@ pub(super) fn way_of(
         };
     }
     if std::ptr::eq(operation.spec, &raw const LOOK) {
-        // Its answer names the keys of other shards.
+        // A blocking command's probe needs no loan: its reply lists the keys that are in other shards.
         return Ok(Way::Plain);
     }
     let level = group.summary().map(Summary::level);
@@ -75,7 +75,7 @@ pub(super) fn way_of(
         // With ranges, a key and the key of the same name in another database may lie in two shards.
         let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
         let is_guarded = || operation.is_write() && group.loans.requests.guards(operation);
-        // A script that uses only its declared keys saves every replica the undo log.
+        // A script that uses only declared keys is never rolled back, so no replica needs an undo log.
         let may_leave = || {
             has_ranges
                 || operation.transaction.is_some()
@@ -96,7 +96,7 @@ pub(super) fn way_of(
     {
         return Err(JUST_STARTING);
     }
-    // Success must not depend on where two keys happen to lie.
+    // Refuse even if this shard has all the slots: success must not depend on slot placement.
     if has_many_slots && **group.served() != SlotSet::all() {
         return Err(Admission::Refused(Rejection::CROSS_SLOT));
     }
@@ -123,7 +123,7 @@ fn way_of_burst(
     if !burst.is_write() {
         return if is_here { Ok(Way::Plain) } else { dissolved };
     }
-    // An older program could not apply such a member. Alone, it is kept out of the log.
+    // An older binary could not apply such a command. Split the burst, so that it is refused alone.
     let level = state.level();
     if level < LEVEL_MAX && burst.has_member(&|member| !member.is_known_at(level)) {
         return dissolved;
@@ -143,8 +143,8 @@ fn way_of_burst(
     }
 }
 
-/// Keeps a request out of the log if an older program could not apply it. A read enters the log only
-/// among the writes of a cluster client, so it goes alone.
+/// Keeps a request out of the log if an older binary could not apply it. A read enters the log only when a
+/// cluster client pipelines it with writes, so such a read waits until it is alone on its connection.
 #[cold]
 fn keep_out_of_log(
     group: &Replica,
@@ -164,20 +164,20 @@ fn keep_out_of_log(
     }
 }
 
-/// Refuses a request for the group's level, once a round of reads has confirmed that level. Otherwise:
+/// Refuses a request as above the group's feature level, once ReadIndex has confirmed that level. Otherwise:
 ///
 /// 1. The primary is paused. The others elect another one, which raises the level.
 /// 2. The old primary wakes and refuses an `MSET`. Its front end splits it, and other clients see half of
 ///    it.
 ///
-/// The placeholder read has the level as a second word. If that has risen, the request is tried again.
+/// A placeholder read has the level as its second argument. If the level has risen, the request is retried.
 pub(super) fn refuse_for_level(
     group: &mut Replica,
     to: ReplyTo,
     rejection: &Rejection,
     env: &Env,
 ) -> Admission {
-    // An empty text stands for the one rejection after which a front end splits the request.
+    // An empty text encodes `CROSSSLOT`, the one refusal after which a front end splits the request.
     let text = (*rejection.reason() != Reason::CrossSlot).then(|| rejection.text());
     let level = group.summary().map_or(0, Summary::level).to_le_bytes();
     let words: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();
@@ -188,8 +188,8 @@ pub(super) fn refuse_for_level(
     Admission::Refused(rejection.clone())
 }
 
-/// A cluster client cannot use the keys of an ordered database, not even as the target of `COPY` or
-/// `MOVE`.
+/// Refuses a cluster client's request if it uses a key of an ordered database, even as the target of `COPY`
+/// or `MOVE`.
 #[inline]
 pub(super) fn refusal_by_order(request: &Request<'_>, env: &Env) -> Option<Admission> {
     let (table, operation) = (&env.ranges, request.operation);
@@ -210,7 +210,7 @@ pub(super) fn refusal_by_order(request: &Request<'_>, env: &Env) -> Option<Admis
     )))
 }
 
-/// The level to which a group is being raised, or may be as soon as the other nodes are heard.
+/// Returns the feature level to which a group is being raised, or may be once the other nodes have reported.
 fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     let level = env.common_level(&group.raft.membership().nodes, peers);
     let level = level.or(env.has_just_begun().then_some(env.config.level_max));
@@ -219,8 +219,8 @@ fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     level.map(u32::from).max(ahead)
 }
 
-/// Whether the cluster follows a rule, or is about to. In doubt it does: admission refuses what a shard does
-/// not know yet, while a front end without bursts, for example, would not keep a connection's order.
+/// Returns whether the cluster has enabled a feature, or is about to. In doubt it returns true: admission
+/// refuses features that a shard lacks, while a front end without bursts, say, would reorder pipelines.
 pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Peers) -> bool {
     let serving = groups.iter().filter(|group| !group.served().is_empty());
     let level = serving.map(|group| group.raft.level()).max();
@@ -233,8 +233,8 @@ pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Pee
     coming.is_some_and(|level| rule.holds_at(level.into()))
 }
 
-/// Whether an operation includes `COPY` or `MOVE`. Their arguments lack the full name of a target key in
-/// another database.
+/// Returns whether an operation includes `COPY` or `MOVE`. Their arguments lack the full name of a target key
+/// in another database.
 fn hides_key(operation: &Operation<'_>) -> bool {
     let is_one = |spec: &Spec| spec.has(Traits::HIDES_TARGET);
     let queued = (operation.transaction.iter()).flat_map(|transaction| transaction.commands());
@@ -244,8 +244,8 @@ fn hides_key(operation: &Operation<'_>) -> bool {
             .any(is_one)
 }
 
-/// Whether a request that goes into the log must be the only one of its connection. `has_reads`: unanswered
-/// reads would go there before it.
+/// Returns whether a request must wait until it is the only one in flight on its connection, since it may
+/// find a key locked. `has_reads`: the connection has unanswered reads, which would be logged before it.
 #[inline]
 pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: bool) -> bool {
     if request.to.origin != Origin::Client || request.is_alone {

@@ -1,13 +1,13 @@
-//! Whether a group has room for another request.
+//! Admission control: whether a group has the disk space, memory and queue capacity for another request.
 //!
 //! A full disk and full memory are lasting conditions, so the write is refused. Overload is transient, so the
-//! request is held, and its connection is not read meanwhile. A refusal would break the order of a pipeline:
+//! request is delayed, and its connection is not read meanwhile. A refusal would reorder a pipeline:
 //!
 //! 1. A cluster client sends two writes of one key. The first is answered with `TRYAGAIN`.
 //! 2. The group catches up and takes the second.
 //! 3. The client sends the first again, and it overwrites the second.
 //!
-//! The front end of a one-Redis client keeps the order itself, so a link is told `TRYAGAIN` at once.
+//! A front end keeps the order of its one-Redis clients itself, so it gets `TRYAGAIN` immediately.
 
 use kvorum_front::{Admission, Origin, Request};
 use kvorum_kv::limits::DIRTY_KEYS_MAX;
@@ -45,13 +45,13 @@ pub(super) fn may_add_data(operation: &Operation<'_>) -> bool {
     operation.needs_memory() || operation.finds_keys() || operation.session.is_some()
 }
 
-/// Holds a request back until the group, which is behind, has caught up.
+/// Delays a request until the overloaded group has caught up. `text` is the error if it times out.
 fn later(group: &Replica, text: &'static str) -> Admission {
     Admission::Later(text, group.executor.applied_tick())
 }
 
 impl Store {
-    /// Delays or refuses a request for which the group has no room. `None` if it may proceed.
+    /// Delays or refuses a request if the group lacks disk space, memory or queue capacity. Otherwise `None`.
     #[inline]
     pub(super) fn turn_away(
         &self,
@@ -74,7 +74,7 @@ impl Store {
             && request.operation.finds_keys()
             && self.cannot_grow(group)
         {
-            // A script of another client may have no key here, and must not fail for this shard's room.
+            // Split the burst: a script with no key in this shard must not fail because this shard is full.
             Some(Admission::Later(DISSOLVED, 0))
         } else if (self.env.disk_space.is_short()
             || (self.env).lacks_space_elsewhere(&group.raft, &self.shared.peers))
@@ -100,8 +100,8 @@ impl Store {
     /// Delays or refuses a write while a node is full and nothing is evicted. `None` if it may proceed.
     fn without_memory(&self, group: &Replica, operation: &Operation<'_>) -> Option<Admission> {
         let eviction = &self.shared.eviction;
-        // A new primary may have a policy in entries that it has yet to apply, and measures its room only at
-        // the end of a turn.
+        // A new primary cannot be sure yet that it has nothing to evict: an eviction policy may be in
+        // unapplied entries, and it measures memory only at the end of a turn.
         let knows_room = group.may_drive()
             && !self.groups.has_newer_policies(eviction)
             && (!eviction.is_on() || group.evictor.has_measured(&group.raft));
@@ -115,8 +115,8 @@ impl Store {
         (operation.needs_memory()).then(|| Admission::error(OUT_OF_MEMORY))
     }
 
-    /// Notes which groups have room, before held requests are tried. Such a group takes all of them: they are
-    /// in memory already, and else the first few connections could take the room every time.
+    /// Records which groups are not overloaded, before delayed requests are retried. Such a group admits them
+    /// all: they are in memory already, and otherwise the first few connections could starve the others.
     pub(crate) fn look_for_room(&mut self) {
         (self.memory).measure_room(&mut self.groups, &self.env, &mut self.shared);
         for group in self.groups.iter_mut() {
@@ -124,15 +124,15 @@ impl Store {
         }
     }
 
-    /// Whether apply would refuse a script that adds data, for lack of disk or memory.
+    /// Returns whether apply would refuse a script that adds data, for lack of disk or memory.
     pub(super) fn cannot_grow(&self, group: &Replica) -> bool {
         self.env.must_not_grow(&group.raft, &self.shared.peers)
             || self.memory_is_full(group) && group.evictor.room().is_none()
     }
 
-    /// Whether any node of the group has reached its memory limit. That node must apply all proposals, and
-    /// would be killed. This check only saves a trip through the log: it does not see writes in flight, so
-    /// each entry carries its own limit.
+    /// Returns whether any node of the group has reached its memory limit. That node must apply all
+    /// proposals, and would be killed. This check only saves a trip through the log: it does not see writes
+    /// in flight, so each entry carries its own limit.
     fn memory_is_full(&self, group: &Replica) -> bool {
         let own = self.env.config.memory_bytes_max;
         let mut members = group.raft.membership().nodes.values();
@@ -142,7 +142,7 @@ impl Store {
     }
 }
 
-/// Without a next segment, the rest of the log is kept for writes that certainly add no data.
+/// Returns whether the log cannot take a write. The last segment is reserved for writes that add no data.
 #[inline]
 fn log_is_full(group: &Replica, operation: &Operation<'_>, log: &Log) -> bool {
     !log.writable()
@@ -153,7 +153,7 @@ fn log_is_full(group: &Replica, operation: &Operation<'_>, log: &Log) -> bool {
                 ))
 }
 
-/// The error text that names the bottleneck, if too many of the group's writes are waiting.
+/// Returns the error text that names the bottleneck, if too many of the group's writes are waiting.
 fn overload(group: &Replica, env: &Env, log: &Log) -> Option<&'static str> {
     let uncommitted = group.requests.batches.unproposed_bytes() + group.raft.uncommitted_bytes();
     let unsynced_bytes_max = env.log_cache_bytes() * UNSYNCED_CACHE_FACTOR;

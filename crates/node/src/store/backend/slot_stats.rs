@@ -14,7 +14,7 @@ use crate::store::replicas::Replicas;
 
 const METRIC: &[u8] = b"key-count";
 
-/// Which slots are asked for.
+/// The slots that a `CLUSTER SLOT-STATS` request selects.
 #[derive(PartialEq, Eq, Debug)]
 enum Asked {
     Range(RangeInclusive<u16>),
@@ -25,8 +25,8 @@ enum Asked {
     },
 }
 
-/// The port for replicas reports the slots of the shards that this node follows, the other port those
-/// that it leads: so all primaries together report each slot once.
+/// Answers `CLUSTER SLOT-STATS`. The replica port reports the slots of the shards that this node follows, the
+/// other port those that it leads. So all primaries together report each slot once.
 pub(super) fn slot_stats(
     groups: &Replicas,
     mode: PortMode,

@@ -1,7 +1,7 @@
 //! `WAIT`: how many replicas have a connection's writes.
 //!
 //! Every acknowledged write is on the disks of a majority already, so `WAIT` is never needed for safety;
-//! programs written for Redis ask it all the same, and get a true answer.
+//! applications written for Redis send it anyway, and get a true answer.
 
 use kvorum_base::GroupId;
 use kvorum_front::{Admission, Front, Order, ReplyTo, Request};
@@ -12,11 +12,10 @@ use crate::replica::Replica;
 use crate::replica::requests::batch::BatchNumber;
 use crate::store::replicas::Replicas;
 
-/// A pending `WAIT` command.
 #[derive(Debug)]
 struct Wait {
     to: ReplyTo,
-    /// The groups that have not been counted, with the connection's last write to each.
+    /// The groups whose followers are not counted yet, each with the connection's last write batch there.
     open: Vec<(BatchNumber, GroupId)>,
     /// The number of followers required, and the lowest count of any group so far.
     wanted: u64,
@@ -40,7 +39,7 @@ impl Waits {
             Ok(numbers) => numbers,
             Err(text) => return Admission::error(text),
         };
-        // A poll that waits among the reads may still find something, and write.
+        // A write such as `RPOP` that is queued as a read may still find data and write, so wait for it.
         let is_polling = |group: &Replica| {
             (group.requests.reads).any_of(request.to.conn, |spec, _| spec.is_write())
         };

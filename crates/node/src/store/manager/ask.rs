@@ -23,11 +23,11 @@ pub(crate) enum Who {
     Planner,
     /// An operator, through this node's shell.
     Operator(u64),
-    /// Another node, with its request number.
+    /// Another node, with the number under which it forwarded the request.
     Peer(NodeId, u64),
 }
 
-/// A request that is in the manager's log and not applied yet.
+/// A request to the shard manager that is proposed and not applied yet.
 #[derive(Debug)]
 struct Proposed {
     index: Index,
@@ -44,14 +44,12 @@ struct WaitingRequest {
     since_tick: u64,
 }
 
-/// Outstanding requests to the shard manager.
 #[derive(Debug, Default)]
 pub(crate) struct Asks {
     held: Vec<WaitingRequest>,
     /// Requests forwarded to another node, by number.
     forwarded: BTreeMap<u64, (NodeId, WaitingRequest)>,
     proposed: Vec<Proposed>,
-    /// Answers to be delivered at the end of the turn.
     answers: Vec<(Who, Answer)>,
     /// The highest request number seen from each node, to detect duplicate frames.
     numbers: BTreeMap<NodeId, u64>,
@@ -67,7 +65,7 @@ impl Asks {
                 (true, true) => reply.take().map_or(Answer::Unknown, Answer::Replied),
                 // Another entry has replaced the request.
                 (true, false) => Answer::NotDone,
-                // A snapshot has skipped the request's index.
+                // A snapshot has skipped the request's index, so it may or may not have been applied.
                 (false, _) => Answer::Unknown,
             };
             self.answers.push((own.who, answer));
@@ -94,7 +92,7 @@ impl Asks {
         }
     }
 
-    /// Whether any proposal of the planner is outstanding.
+    /// Returns whether any proposal of the planner is outstanding.
     pub(super) fn has_open_plan(&self) -> bool {
         self.proposed.iter().any(|own| own.who == Who::Planner)
     }
@@ -153,7 +151,7 @@ impl Asks {
         }
         match held.who {
             Who::Operator(_) => self.held.push(held),
-            // The sender may know better by now who is primary.
+            // Do not hold it here: the sender retries, and may know the primary by then.
             who => self.answers.push((who, Answer::NotDone)),
         }
     }
@@ -166,7 +164,6 @@ impl Asks {
         is_new
     }
 
-    /// Retries the requests that wait for a primary.
     pub(super) fn retry_held(&mut self, groups: &mut Replicas, env: &Env, shared: &mut Shared) {
         for held in std::mem::take(&mut self.held) {
             self.route(held, groups, env, shared);

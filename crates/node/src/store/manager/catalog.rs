@@ -1,4 +1,4 @@
-//! Every node holds the newest catalog that it has heard of, for the users and settings in it.
+//! Distributes the newest catalog (users, settings, functions and index definitions) to every node.
 //!
 //! The catalog is too large to travel with the shard manager's state. A node takes it from its own replicas,
 //! or from any node that has a newer one: each announces its version to all others, and a node that lags asks
@@ -28,10 +28,10 @@ pub(crate) struct Catalogs {
     told: u64,
     /// Earliest tick for the next request for a catalog.
     next_ask_tick: u64,
-    /// The settings in force, and the node's own limits of memory and moves that they replace.
+    /// The cluster-wide settings in force, and the node's own memory and move limits that they override.
     tuning: Tuning,
     given: Option<(Option<u64>, Option<u64>)>,
-    /// For how long the shard manager's primary has not been heard.
+    /// The number of ticks for which the shard manager's primary has been unreachable.
     cut_off_ticks: u64,
 }
 
@@ -67,7 +67,7 @@ impl Catalogs {
         self.newest.has_indexes()
     }
 
-    /// Asks a node for its catalog if the version that it has announced is newer.
+    /// Requests a node's catalog if the version that it has announced is newer than the local one.
     pub(super) fn hear_version(
         &mut self,
         from: NodeId,

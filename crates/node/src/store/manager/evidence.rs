@@ -1,4 +1,4 @@
-//! Reports decisions in the logs of local groups that the shard manager does not know yet.
+//! Reports *evidence* to the shard manager: the outcomes of its orders and moves, from the groups' logs.
 //!
 //! A group's primary reports evidence once it has applied it, and repeats it until the manager's state
 //! reflects it. A duplicate is refused, which is harmless.
@@ -16,7 +16,7 @@ use crate::store::orders::hosting::Hosting;
 use crate::store::orders::recovery::recoveries;
 use crate::store::replicas::Replicas;
 
-/// Limits how often each piece of evidence is reported.
+/// Rate limits for reporting the outcome of each move and order to the shard manager.
 #[derive(Debug, Default)]
 pub(super) struct Evidences {
     moves: Pace<MoveId>,
@@ -26,7 +26,7 @@ pub(super) struct Evidences {
 }
 
 impl Evidences {
-    /// The commands that report the known outcomes of orders, open moves and recoveries, as far as due.
+    /// Returns the commands, due now, that report finished orders, moves and recoveries to the shard manager.
     pub(super) fn take_due(
         &mut self,
         hosting: &Hosting,
@@ -63,7 +63,7 @@ impl Evidences {
     }
 }
 
-/// How a move to this group ended, if its log has decided.
+/// Returns whether this group has received or refused a slot move, once its log has decided.
 fn evidence_as_target(group: &Replica, id: MoveId, planted: Planted) -> Option<Evidence> {
     let (by, at) = (group.id, group.may_drive().then(|| group.raft.applied())?);
     let moves = group.summary()?.moves();

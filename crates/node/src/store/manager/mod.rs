@@ -22,10 +22,10 @@
 //!
 //! No guarantee to clients depends on this module. A node that cannot reach the manager keeps serving.
 //!
-//! A node that hears no primary asks all other nodes, since the primary may have joined while the node was
-//! down. Only this state says which slots a group begins with. An operator's order has an issuer that the
-//! manager knows: a repeated order gets its first answer and changes nothing. So `kvorum ctl` asks again
-//! when an answer is lost.
+//! A node that cannot reach the primary queries all other nodes, since the primary may have joined while the
+//! node was down. Only the manager's state says which slots a group begins with. An operator's orders are
+//! idempotent: the manager knows their issuer, and a repeated order gets its first answer. So `kvorum ctl`
+//! retries when an answer is lost.
 
 pub(crate) mod ask;
 mod catalog;
@@ -66,7 +66,7 @@ pub(crate) struct Manager {
 }
 
 impl Manager {
-    /// Runs the periodic work: evidence, planning, state distribution, reports and timeouts.
+    /// Runs the periodic work for the shard manager: reports, planning, state distribution and timeouts.
     pub(super) fn tick(
         &mut self,
         hosting: &Hosting,
@@ -153,7 +153,7 @@ impl Manager {
             }
             ManagerMessage::WantsState => self.watchers.forget(from),
             ManagerMessage::State(bytes) => {
-                // If the format is too new for this program, keep the old state.
+                // If the format is too new for this binary, keep the old state.
                 if let Ok(state) = State::decode(&bytes) {
                     shared.learn(&state.into(), env);
                 }
@@ -162,7 +162,7 @@ impl Manager {
     }
 }
 
-/// The manager's local replica, if it leads and has applied an entry of its term.
+/// Returns the manager's local replica, if it leads and has applied an entry of its term.
 fn primary(groups: &Replicas) -> Option<&Replica> {
     groups.by_id(MANAGER).filter(|group| group.may_drive())
 }

@@ -1,4 +1,4 @@
-//! The commands that the manager's primary proposes by itself. In this order:
+//! Plans the commands that the shard manager's primary proposes on its own, in this order:
 //!
 //! 1. the health of nodes ([`Reports::health_commands`]);
 //! 2. the next steps towards the desired state ([`next_commands`]): replicas, moves, primaries and bundles;
@@ -32,26 +32,26 @@ use crate::shared::Shared;
 
 #[derive(Debug, Default)]
 pub(crate) struct Planner {
-    /// Since when this node may plan.
+    /// The tick since which this node has been the shard manager's primary.
     since_tick: Option<u64>,
     /// Earliest tick for the next plan.
     not_before_tick: u64,
-    /// The current back-off after a plan was refused entirely.
+    /// The current backoff after a plan was refused entirely.
     pause_ticks: u64,
     /// Whether any command of the last plan succeeded.
     was_done: bool,
-    /// The answers to the last plan are not evaluated yet.
+    /// True until the answers to the last plan's commands are evaluated.
     is_open: bool,
     balancer: Balancer,
-    /// Why slots wait for room, if they do.
+    /// The reason why slot moves wait for free memory or disk space, if they do.
     wait: Option<String>,
-    /// When each shard that could be retired was first seen so.
+    /// The tick at which each emptied shard first became ready to be retired.
     emptied_ticks: BTreeMap<GroupId, u64>,
-    /// The last hand-over that was ordered for each shard, until it succeeds.
+    /// The last leadership transfer that was ordered for each shard, until it succeeds.
     hand_overs: BTreeMap<GroupId, HandOver>,
 }
 
-/// Hand-overs that keep failing back off, since a sick node of an older release does not report itself unfit.
+/// The backoff for a failing leadership transfer: older releases do not report that they are unhealthy.
 #[derive(Debug)]
 struct HandOver {
     to: ReplicaId,
@@ -60,7 +60,7 @@ struct HandOver {
 }
 
 impl Planner {
-    /// The commands to propose now. `primary` is the manager's local replica, if it may act as the primary.
+    /// Returns the shard manager's next commands. `primary` is its local replica, if that leads.
     pub(super) fn plan(
         &mut self,
         primary: Option<&Replica>,
@@ -86,7 +86,7 @@ impl Planner {
             return Some(vec![Command::BeginTogether]);
         }
         let are_complete = reports.are_complete(cluster, since, now);
-        // An upgraded cluster waits for the reports, which bring its ranges.
+        // An upgraded cluster first waits for the nodes' reports, so that its key ranges are known.
         if cluster.balancing().mode == BalanceMode::NotBegun
             && (are_complete || env.config.balances)
             && (primary.summary()).is_some_and(|state| state.level() >= LEVEL_BALANCING)
@@ -123,12 +123,12 @@ impl Planner {
         Some(commands)
     }
 
-    /// Why slots wait for room, if they do and this node is the manager's primary.
+    /// Returns why slot moves wait for free space, if they do and this node is the manager's primary.
     pub(crate) fn wait_for_room(&self) -> Option<String> {
         self.wait.clone()
     }
 
-    /// Why no step is taken for load, if this node is the manager's primary.
+    /// Returns the balancer's reason for not moving load, if this node is the manager's primary.
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         self.since_tick.map(|_| self.balancer.verdict())
     }
@@ -138,7 +138,7 @@ impl Planner {
             if !matches!(reply, Reply::Refused(_)));
     }
 
-    /// Leaves out the retirements that have been possible for fewer than `delay_ticks`.
+    /// Removes the commands that retire a shard which has been empty for fewer than `delay_ticks`.
     fn delay_retirements(&mut self, commands: &mut Vec<Command>, now: u64, delay_ticks: u64) {
         let earlier = std::mem::take(&mut self.emptied_ticks);
         commands.retain(|command| {
@@ -151,7 +151,7 @@ impl Planner {
         });
     }
 
-    /// The second attempt follows the first at once. Then the pause doubles from `attempt_ticks` on.
+    /// Records an ordered leadership transfer. The first retry is immediate, then the backoff doubles.
     fn note_hand_over(&mut self, group: GroupId, to: ReplicaId, now: u64, attempt_ticks: u64) {
         let last = self.hand_overs.get(&group).filter(|last| last.to == to);
         let attempts = last.map_or(0, |last| last.attempts);
@@ -171,7 +171,7 @@ impl Planner {
             let target =
                 (cluster.shards().get(group)).and_then(|shard| shard.replicas.get(&last.to));
             target.is_some_and(|target| {
-                // A node that was away or unfit may have been mended.
+                // Reset the backoff for a silent or unhealthy node: it may be repaired when it returns.
                 let is_ruled_out =
                     reported.silent.contains(&target.node) || reported.unfit.contains(&target.node);
                 !is_ruled_out && reported.primary(*group) != Some(target.node)
@@ -179,7 +179,7 @@ impl Planner {
         });
     }
 
-    /// Updates the back-off from the last plan's answers. Returns whether another plan may be made now.
+    /// Updates the backoff from the last plan's answers. Returns whether another plan may be made now.
     fn is_due(&mut self, now: u64) -> bool {
         if std::mem::take(&mut self.is_open) {
             self.pause_ticks = match std::mem::take(&mut self.was_done) {
@@ -192,7 +192,7 @@ impl Planner {
     }
 }
 
-/// The slots that have an ordered range, or may have had one: a range was always placed alone.
+/// Returns the slots that have a key range, or may have had one: those that were placed individually.
 fn slots_of_ranges(cluster: &State, env: &Env) -> SlotRuns {
     let placed = cluster.together().placed.runs().iter();
     let single = placed.filter(|(first, last)| first == last && env.ranges.ordered() != 0);
@@ -200,7 +200,7 @@ fn slots_of_ranges(cluster: &State, env: &Env) -> SlotRuns {
         .with(&SlotRuns::of_runs(single.copied()))
 }
 
-/// The ordered ranges, or none while the end of one walks.
+/// Returns the key ranges for the balancer, or none while a split or join is in progress.
 fn ranges(env: &Env) -> Ranges {
     let (table, limits) = (&env.ranges, env.range_limits());
     if table.ordered() == 0 || table.notes().any(|note| note.walks) {

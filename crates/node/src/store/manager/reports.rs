@@ -25,16 +25,16 @@ use crate::store::replicas::Replicas;
 /// The slot size above which a move reaches its byte limit before its slot limit.
 const LARGE: u64 = MOVE_BYTES_MAX / MOVE_SLOTS_MAX as u64;
 
-/// For how long a reported load counts.
+/// The number of ticks for which a node's load report stays valid.
 const LOAD_FRESH_TICKS: u64 = 3 * REPORT_TICKS;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     /// Each node's last report to this node as the current or a former primary, and its tick.
     by_node: BTreeMap<NodeId, (Report, u64)>,
-    /// The same for loads.
+    /// Each node's last load report, and its tick.
     loads: BTreeMap<NodeId, (NodeLoad, u64)>,
-    /// The newness of the state that this node last reported as held.
+    /// The version (`State::newness`) of the shard manager's state that this node last acknowledged.
     acknowledged: Index,
 }
 
@@ -72,7 +72,7 @@ impl Reports {
         }
     }
 
-    /// Sends this node's load, once no program is left that could not read it.
+    /// Sends this node's load to the manager's primary, once all nodes run a version that can decode it.
     pub(crate) fn send_load(&mut self, load: NodeLoad, env: &Env, peers: &mut Peers) {
         let has_begun = |cluster: &State| cluster.balancing().mode != BalanceMode::NotBegun;
         match (peers.primary_of(MANAGER)).filter(|_| env.cluster().is_some_and(has_begun)) {
@@ -91,20 +91,20 @@ impl Reports {
         self.by_node.insert(from, (report, now_tick));
     }
 
-    /// The newness of the state that a node holds, if it has reported.
+    /// Returns the version of the manager's state that a node last reported, if it has reported.
     pub(super) fn held_by(&self, node: NodeId) -> Option<Index> {
         self.by_node.get(&node).map(|(report, _)| report.held)
     }
 
-    /// Whether all live nodes have reported since the tick `since`, or had the time to: a plan that knows no
-    /// sizes would put replicas where there is no room for them.
+    /// Returns whether all live nodes have reported since the tick `since`, or have had time to. A plan made
+    /// without shard sizes could place replicas on nodes that lack the memory for them.
     pub(super) fn are_complete(&self, cluster: &State, since: u64, now_tick: u64) -> bool {
         let mut alive = (cluster.nodes().iter()).filter(|(_, node)| node.health == Health::Alive);
         let has_reported = |node| (self.by_node.get(node)).is_some_and(|(_, tick)| *tick >= since);
         now_tick >= since + 2 * REPORT_TICKS || alive.all(|(node, _)| has_reported(node))
     }
 
-    /// The planner's input. `has_indexes`: the catalog has search indexes.
+    /// Builds the planner's input from the nodes' reports. `has_indexes`: the catalog has search indexes.
     pub(super) fn to_state(
         &self,
         cluster: &State,
@@ -119,7 +119,7 @@ impl Reports {
                     reported.hear_sizes(led.group, led.bytes, []);
                 }
             }
-            // A dead node never corrects its report, so moves would wait for room for ever.
+            // Skip a dead node's last report: if it said "full", moves would wait for ever.
             if (cluster.nodes().get(node)).is_none_or(|known| known.health != Health::Alive) {
                 continue;
             }
@@ -132,7 +132,7 @@ impl Reports {
         let is_silent = |node: &NodeId| {
             *node != env.config.node && peers.silent_ticks(*node, now) >= 2 * REPORT_TICKS
         };
-        // An old report may be from before a restart.
+        // Assume that a node without a recent report is indexing: it may have restarted since.
         let may_be_indexing = |node: &NodeId| {
             let last = self.by_node.get(node);
             has_indexes
@@ -171,7 +171,7 @@ impl Reports {
         reported
     }
 
-    /// Commands that report nodes as dead, alive again, or damaged. This node has led since the tick `since`.
+    /// Returns commands that declare nodes dead, alive again, or damaged. This node has led since `since`.
     pub(super) fn health_commands(
         &self,
         cluster: &State,
@@ -203,7 +203,7 @@ impl Reports {
         commands
     }
 
-    /// The primaries that have not heard from a node for long enough to declare it dead.
+    /// Returns the shard primaries that have also had no contact with a node for long enough to call it dead.
     fn witnesses(&self, silent: NodeId, env: &Env) -> Vec<Witness> {
         let dead_ms = env.config.node_dead_ticks * env.config.tick_ms;
         let mut witnesses = Vec::new();
@@ -224,9 +224,9 @@ impl Reports {
     }
 }
 
-/// Makes this primary the witness for each group of a silent node in which most voters are silent.
-/// Otherwise the nodes of a group on dedicated nodes would never be declared dead if all of them failed,
-/// and work that waits for that group would count as making progress.
+/// Lets the manager's primary confirm a node's death for each of its groups whose majority is silent, and
+/// which so has no primary to do that. Otherwise, if all nodes of a group failed, none would be declared
+/// dead, and work that waits for that group would count as making progress.
 fn speaks_for(
     cluster: &State,
     silent: NodeId,
@@ -248,7 +248,7 @@ fn speaks_for(
     shards.map(|(&group, _)| Witness { group, node }).collect()
 }
 
-/// This node's report. `has_indexes`: the catalog has search indexes.
+/// Builds this node's report to the shard manager. `has_indexes`: the catalog has search indexes.
 fn own_report(groups: &Replicas, has_indexes: bool, env: &Env, shared: &Shared) -> Report {
     let (mut led, mut silent) = (Vec::new(), BTreeMap::new());
     for group in groups.leaders() {
@@ -277,7 +277,7 @@ fn own_report(groups: &Replicas, has_indexes: bool, env: &Env, shared: &Shared) 
     }
 }
 
-/// Slots of groups led here that have to move, and are much larger than most; and the heavy ones.
+/// Returns the sizes of unusually large slots of groups led here: those that must move, and `heavy_slots`.
 fn large_slots(groups: &Replicas, cluster: &State) -> Vec<(Slot, u64)> {
     let mut large = Vec::new();
     let wanted = &cluster.newest().slots;
@@ -308,8 +308,8 @@ fn large_slots(groups: &Replicas, cluster: &State) -> Vec<(Slot, u64)> {
     BTreeMap::from_iter(large).into_iter().collect()
 }
 
-/// Large slots with more than twice the usual bytes of their shard, the largest first. When slots are
-/// brought together, the others should go to them. A full node gives them away first.
+/// Returns the large slots with over twice their shard's mean size, the largest first. When slots are
+/// co-located, the smaller ones should move to these. A full node gives these away first.
 fn heavy_slots(groups: &Replicas) -> Vec<(Slot, u64)> {
     let mut heavy = Vec::new();
     for group in groups.leaders() {

@@ -1,14 +1,14 @@
-//! Every node holds the newest state of the shard manager that it has heard of.
+//! Distributes the newest state of the shard manager (the cluster map) to every node.
 //!
 //! A node with a replica of the manager uses that replica's applied state. To all other nodes the primary
 //! sends it when it has changed, at most ten times a second, and again until they report that they hold it.
 //! Of two states the one with more entries in it is newer, unless entries were lost meanwhile
 //! ([`kvorum_cluster::State::newness`]).
 //!
-//! A state grows with the cluster, up to hundreds of kilobytes. So a node of level 4 that was sent the last
-//! state gets only the changes ([`crate::format::changes`]). In any doubt it gets the whole state: from a new
-//! primary, while its link is broken, when it does not report the state in time, and when it cannot apply the
-//! changes, which it reports at once.
+//! A state grows with the cluster, up to hundreds of kilobytes. So a node of feature level 4 that was sent
+//! the last state gets only the changes ([`crate::format::changes`]). In any doubt it gets the whole state:
+//! from a new primary, while its link is broken, when it does not report the state in time, and when it
+//! cannot apply the changes, which it reports immediately.
 
 use std::collections::BTreeMap;
 
@@ -25,16 +25,16 @@ use crate::peers::{LEVEL_SCALED, Peers};
 use crate::replica::Replica;
 use crate::shared::Shared;
 
-/// The newness of the state last sent to each watching node, and the tick.
+/// Tracks which version of the shard manager's state was last sent to each node, and when.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     sent: BTreeMap<NodeId, (Index, u64)>,
-    /// The last state that was sent to any node: its newness and its bytes.
+    /// The version and encoding of the last state sent to any node, as the base for the next delta.
     last: Option<(Index, Bytes)>,
 }
 
 impl Watchers {
-    /// As primary: sends the state to the nodes that have none, or an old one.
+    /// Sends the shard manager's state to nodes that have none or an old one, if this node is its primary.
     pub(super) fn push_state(
         &mut self,
         primary: Option<&Replica>,
@@ -81,13 +81,13 @@ impl Watchers {
         }
     }
 
-    /// The node will be sent the whole state.
+    /// Forgets which state a node was sent, so that it next gets the full state and not a delta.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.sent.remove(&node);
     }
 
-    /// Records a state that is about to be sent. Returns its full encoding and, if shorter, its changes since
-    /// the previous state together with that state's newness.
+    /// Records a state that is about to be sent. Returns its full encoding and, if shorter, the delta from
+    /// the previous state together with that state's version.
     fn encode(&mut self, state: &State) -> (Bytes, Option<(Index, Bytes)>) {
         let newness = state.newness();
         if let Some((_, whole)) = self.last.as_ref().filter(|(last, _)| *last == newness) {
@@ -101,7 +101,7 @@ impl Watchers {
     }
 }
 
-/// Applies changes to the state that is held here, or asks their sender for the whole state.
+/// Applies a delta to the local copy of the manager's state. If that fails, requests the full state.
 pub(super) fn hear_state_changes(
     from: NodeId,
     (old, new): (Index, Index),
@@ -123,7 +123,7 @@ pub(super) fn hear_state_changes(
     }
 }
 
-/// Sends the state to a node that holds an older one and reports here although the primary is elsewhere.
+/// Sends the manager's state to a node whose copy is older, and which reports here in search of the primary.
 pub(super) fn maybe_pass_state_on(to: NodeId, held: Index, env: &Env, peers: &mut Peers) {
     let primary = peers.primary_of(MANAGER);
     if primary.is_some_and(|primary| primary != env.config.node)

@@ -1,4 +1,4 @@
-//! Orders to a node: creates and deletes replicas, and proves the outcomes to the shard manager.
+//! Creates and deletes replicas on this node as the shard manager orders, and reports the outcomes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +19,10 @@ use crate::store::replicas::Replicas;
 /// A node's progress in creating and deleting replicas.
 #[derive(Debug)]
 pub(crate) struct Hosting {
-    /// Orders to this node up to this number are durably finished.
+    /// The number up to which the shard manager's orders to this node are durably finished.
     finished: OrderNumber,
     /// Replicas whose removal is not durable yet, and the snapshot files to delete afterwards.
     leaving: BTreeMap<GroupId, Vec<u64>>,
-    /// Seeds the random generators of new replicas.
     seed: u64,
 }
 
@@ -36,7 +35,7 @@ impl Hosting {
         }
     }
 
-    /// Carries out the unfinished orders to this node, in the order of their numbers.
+    /// Carries out the shard manager's unfinished orders to this node, by ascending number.
     pub(crate) fn carry_out_orders(
         &mut self,
         groups: &mut Replicas,
@@ -129,7 +128,7 @@ impl Hosting {
         }
         let members = founders.iter().map(|(replica, node)| (*replica, *node));
         let membership = if founders.is_empty() {
-            // The replica learns the members from the primary.
+            // A joining replica starts with no members, and learns them from the primary.
             Arc::default()
         } else {
             Arc::new(Membership::initial(members))
@@ -175,8 +174,8 @@ impl Hosting {
         self.finished = upto;
     }
 
-    /// The outstanding orders whose outcome this node can prove, each with that outcome. Evidence stays true,
-    /// since it rests on applied entries and on this node's disk. So it may be reported late or twice.
+    /// Returns the outcomes of the shard manager's open orders that this node knows for certain. They rest on
+    /// applied entries and on this node's disk, so they stay true, and may be reported late or twice.
     pub(crate) fn evidence(&self, groups: &Replicas, env: &Env) -> Vec<(OrderNumber, Outcome)> {
         let Some(cluster) = env.cluster() else {
             return Vec::new();
@@ -196,7 +195,7 @@ impl Hosting {
         evidence
     }
 
-    /// The outcome of a finished order to this node.
+    /// Returns the outcome of a finished order to create, delete or recover a replica on this node.
     fn outcome_here(&self, order: &Order, groups: &Replicas) -> Option<Outcome> {
         let is_here = |replica| groups.hosts(order.group, replica);
         let known_floor = (groups.by_id(order.group)).map(|own| own.raft.membership().floor);
@@ -215,7 +214,7 @@ impl Hosting {
     }
 }
 
-/// Updates the candidacy of local replicas from the shard manager's state.
+/// Updates from the shard manager's state which local replicas may campaign, and which are preferred.
 fn update_candidacies(groups: &mut [Replica], cluster: &State) {
     for group in groups {
         let shard = cluster.shards().get(&group.id);
@@ -229,7 +228,7 @@ fn update_candidacies(groups: &mut [Replica], cluster: &State) {
             None => !cluster.is_gone(group.id),
         };
         group.raft.candidacy.set_wanted(is_wanted);
-        // The group was recovered without this replica, which must serve nobody.
+        // A forced recovery has excluded this replica, so it must stop serving.
         if shard.is_some_and(|shard| shard.has_let_go(group.replica)) && group.raft.is_leader() {
             group.raft.step_down();
         }

@@ -33,11 +33,11 @@
 //! - A new replica knows nothing of its group, not even the members. It answers any node that writes to it,
 //!   and waits for the primary's snapshot. The founders of a new group know each other, and begin with no
 //!   slots.
-//! - A learner becomes a voter when its synced log has reached the commit index of the time of the order,
-//!   and it has shown its state's hash at a later checkpoint. Consensus alone would promote a replica
-//!   without a state, since such a replica acknowledges entries as well as any.
-//! - A node with a full disk makes no replica until it has room, but still deletes replicas. It tells the
-//!   manager, which gives the change up and chooses another node.
+//! - A learner becomes a voter when its synced log has reached the commit index of the time of the order, and
+//!   it has reported the right state hash at a later checkpoint. Raft alone would promote a replica without a
+//!   state, since such a replica acknowledges entries as well as any.
+//! - A node with a full disk creates no replica until it has space, but still deletes replicas. It notifies
+//!   the manager, which abandons the change and chooses another node.
 //! - A removed replica stops standing for election as soon as the manager tells it. It stays until the order
 //!   to delete it.
 

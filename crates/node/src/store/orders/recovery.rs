@@ -1,12 +1,12 @@
-//! A group continues with one replica after an operator declares that its majority is lost for good.
+//! Forced recovery: a group continues with one replica after an operator declares its majority lost for good.
 //!
 //! For a shard, recovery is an ordinary order to the replica's node; for the shard manager, which cannot
 //! order anything without its own majority, the operator asks the node itself. Both come here, and both are
-//! refused while a majority of the voters is heard: nodes that answer are not lost. Raft does the rest
+//! refused while a majority of the voters is reachable: nodes that answer are not lost. Raft does the rest
 //! (`kvorum_raft`, `recovery.rs`): it appends one entry to the replica's log.
 //!
-//! That entry is also the evidence. The group's primary tells the manager of it until the manager's state
-//! has it, whoever had asked; in the manager's own group applying the entry is the record.
+//! That entry also proves the outcome. The group's primary reports it to the manager until the manager's
+//! state has it, whoever requested the recovery. In the manager's own group, applying the entry records it.
 //!
 //! The manager then orders the other replicas deleted, keeps the recovery on record, and adds new replicas. A
 //! recovered group 0 may have forgotten entries that nodes have acted on. So its counters skip many ids, and
@@ -84,7 +84,7 @@ pub(super) fn recover_group(
     }
 }
 
-/// Commands that report the recoveries of local groups which the known state of the manager lacks.
+/// Returns the commands that report forced recoveries of local groups which the manager has not recorded.
 pub(crate) fn recoveries(groups: &Replicas, env: &Env) -> Vec<Command> {
     let Some(cluster) = env.cluster() else {
         return Vec::new();
