@@ -1,12 +1,12 @@
-//! Feeding a follower with entries that have left the leader's memory.
+//! Sending a follower old entries that are no longer in the leader's memory.
 //!
-//! The caller may still have them on its disk. The leader asks for them by [`Effect::EntriesWanted`], and
-//! keeps what it gets in the follower's *backlog* until the follower has acknowledged it. It asks for more as
-//! soon as the backlog is on its way, so the disk reads while the follower syncs. If the caller refuses, the
+//! The caller may still have them on disk. The leader requests them by [`Effect::EntriesWanted`], and keeps
+//! them in the follower's *backlog* until the follower has acknowledged them. The leader requests more as
+//! soon as the backlog is sent, so the disk reads while the follower syncs. If the caller refuses, the
 //! follower gets a snapshot.
 //!
-//! Only applied entries leave the memory, so these are committed. A late answer, also one to an earlier term
-//! of this leader, is therefore as true as a timely one.
+//! Only applied entries leave memory, so backlog entries are committed. A late response from the caller is
+//! therefore still valid, even if the leader made the request in an earlier term.
 
 use std::collections::VecDeque;
 
@@ -17,17 +17,17 @@ use crate::progress::Flow;
 use crate::raft::{Raft, Role};
 use crate::types::Entry;
 
-/// Old entries that were read for one follower.
+/// Old log entries that were read from disk for one lagging follower.
 ///
 /// Invariant: the entries are consecutive, and follow `base`.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    /// The entry before the first one.
+    /// The index and term of the entry before the first of `entries`.
     base: Option<(Index, Term)>,
     entries: VecDeque<Entry>,
-    /// The index after which the caller was asked for entries, until it answers.
+    /// The index after which entries were requested from the caller, while that request is pending.
     asked_after: Option<Index>,
-    /// The term with which the follower has refused an append, until the next question.
+    /// The conflict term from the follower's refusal of an append. The next request for entries consumes it.
     follower_term: Option<Term>,
 }
 
@@ -39,7 +39,7 @@ impl Backlog {
         }
     }
 
-    /// The entries from `first` on; none if that one is not here.
+    /// Returns the entries from index `first` on, or none if the backlog lacks that entry.
     pub(crate) fn starting_at(&self, first: Index) -> impl Iterator<Item = &Entry> {
         let skipped = match self.base {
             Some((base, _)) if base < first => (first - base.next()) as usize,
@@ -48,7 +48,7 @@ impl Backlog {
         self.entries.range(skipped.min(self.entries.len())..)
     }
 
-    /// Drops the entries that the follower has.
+    /// Drops the entries that the follower has acknowledged.
     pub(crate) fn acknowledged(&mut self, matched: Index) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= matched) {
             self.base = Some((entry.index, entry.term));
@@ -59,13 +59,14 @@ impl Backlog {
         (self.base, self.entries, self.follower_term) = (None, VecDeque::new(), None);
     }
 
-    /// The follower's log has this term where it may agree. The caller finds that place in one step.
+    /// Clears the backlog and records the follower's conflict term. With that term, the caller can find in
+    /// one step where the two logs may agree.
     pub(crate) fn refused_with(&mut self, term: Term) {
         self.clear();
         self.follower_term = Some(term);
     }
 
-    /// The question for the entries after an index, unless one is open.
+    /// Returns a request to read the entries after `after` from disk, unless a request is already pending.
     pub(crate) fn maybe_ask(&mut self, to: ReplicaId, after: Index) -> Option<Effect> {
         self.asked_after.is_none().then(|| {
             self.asked_after = Some(after);
@@ -88,11 +89,11 @@ impl Backlog {
 }
 
 impl Raft {
-    /// Hands over what [`Effect::EntriesWanted`] asked for: the entries that follow the one with the index
-    /// and the term of `base`.
+    /// Delivers the entries that [`Effect::EntriesWanted`] requested. `base` is the index and term of the
+    /// entry just before them.
     ///
     /// # Panics
-    /// If there are none, or they have a gap or are not committed.
+    /// If `entries` is empty, has a gap, or is not committed.
     pub fn entries_ready(&mut self, to: ReplicaId, base: (Index, Term), entries: Vec<Entry>) {
         let last = base.0 + entries.len() as u64;
         assert_eq!(entries.last().map(|entry| entry.index), Some(last));
@@ -112,7 +113,8 @@ impl Raft {
         self.send_appends(to);
     }
 
-    /// The entries that [`Effect::EntriesWanted`] asked for are gone, or cost more than a snapshot.
+    /// Reports that the entries requested by [`Effect::EntriesWanted`] are gone, or cost more than a
+    /// snapshot.
     pub fn entries_refused(&mut self, to: ReplicaId) {
         let Role::Leader(leader) = &mut self.role else {
             return;

@@ -5,7 +5,7 @@ kvorum_base::bugs! {
     OF_RAFT:
     /// A reply leaves before the entry is on a majority's disks.
     REPLY_BEFORE_SYNC = "reply-before-sync",
-    /// A vote leaves without having been written.
+    /// A replica sends its vote without writing it to disk.
     VOTE_NOT_SAVED = "vote-not-saved",
     /// An entry of an older term is counted as committed (Raft paper, figure 8).
     OLD_TERM_COMMIT = "old-term-commit",
@@ -15,18 +15,18 @@ kvorum_base::bugs! {
     READ_NUMBER_REUSED = "read-number-reused",
     /// A new leader reads before an entry of its own term is committed.
     READ_BEFORE_OWN_TERM = "read-before-own-term",
-    /// A follower truncates what is committed.
+    /// A follower truncates committed entries.
     COMMITTED_TRUNCATED = "committed-truncated",
     /// Installing a snapshot leaves the old tail in the log.
     RESET_MISSING = "reset-missing",
     /// A delayed duplicate append is written again, and truncates.
     DUPLICATE_APPEND_WRITTEN = "duplicate-append-written",
-    /// A transfer goes on with the pieces of another snapshot.
+    /// A follower continues a snapshot transfer with the chunks of another snapshot.
     FOREIGN_CHUNK_RESUMED = "foreign-chunk-resumed",
     /// A snapshot carries the membership last appended instead of that of its index.
     SNAPSHOT_NEWEST_MEMBERSHIP = "snapshot-newest-membership",
-    /// A primary takes itself and an asking follower for a majority, also of five.
+    /// A leader counts itself and a follower that sent ReadIndex as a quorum, even among five voters.
     ASKER_IS_MAJORITY = "asker-is-majority",
-    /// A learner becomes a voter whatever it holds.
+    /// A learner becomes a voter before it has caught up.
     PROMOTED_TOO_EARLY = "promoted-too-early",
 }

@@ -1,4 +1,4 @@
-//! What must hold after every step, and what can be seen from outside.
+//! The invariants that hold after every step, and the status that a replica reports.
 
 use kvorum_base::{Index, ReplicaId, Term};
 
@@ -6,80 +6,74 @@ use crate::progress::Flow;
 use crate::raft::{Raft, Role};
 use crate::types::Payload;
 
-/// What a replica is in its term.
+/// A replica's Raft role in its current term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RoleName {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether it would win an election.
+    /// Runs a pre-vote, to learn whether it would win an election.
     PreCandidate,
     /// Stands for election.
     Candidate,
-    /// Leads.
+    /// Leads the group.
     Leader,
 }
 
-/// How entries go to a follower.
+/// The mode in which the leader replicates to a follower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FlowName {
-    /// One at a time, to find where the logs agree.
+    /// Sends one append at a time, to find where the logs agree.
     Probe,
-    /// As a stream.
+    /// Pipelines appends without waiting for replies.
     Replicate,
-    /// After a snapshot.
+    /// Sends no entries until the follower has installed a snapshot.
     Snapshot,
 }
 
-/// A replica, as seen from outside.
+/// A replica's Raft state, for operators and tests.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// Who.
     pub id: ReplicaId,
-    /// Its term.
     pub term: Term,
-    /// What it is there.
     pub role: RoleName,
     /// The leader of the term, if known.
     pub leader: Option<ReplicaId>,
-    /// What is committed for all it knows.
+    /// The highest index that this replica knows to be committed.
     pub commit: Index,
-    /// What its state covers.
+    /// The index of the last entry applied to the state machine.
     pub applied: Index,
-    /// Its last entry.
     pub last_index: Index,
-    /// What its disk holds.
+    /// The index up to which the log is durable on this replica's disk.
     pub persisted: Index,
-    /// What is gone from its memory.
+    /// The index of the last entry that was compacted out of memory.
     pub base_index: Index,
     /// The id of the membership in force.
     pub membership: Index,
-    /// The bytes of what is not committed.
+    /// The total size of the uncommitted entries.
     pub uncommitted_bytes: usize,
     /// A leader's followers, in order of their ids.
     pub peers: Vec<PeerStatus>,
 }
 
-/// A follower, as its leader sees it.
+/// A follower's replication progress, as its leader sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerStatus {
-    /// Who.
     pub id: ReplicaId,
-    /// What it is known to hold, synced.
+    /// The highest index that the follower is known to have synced (Raft's `matchIndex`).
     pub matched: Index,
-    /// What is sent to it next.
+    /// The index of the next entry to send to the follower (Raft's `nextIndex`).
     pub next: Index,
-    /// How.
     pub flow: FlowName,
-    /// Appends to it without an answer.
+    /// The number of appends that the follower has not acknowledged yet.
     pub in_flight: usize,
-    /// Whether a snapshot is on its way to it; entries may go beside it.
+    /// True if a snapshot is being sent to the follower. Entries may be sent in parallel.
     pub snapshot: bool,
-    /// Ticks since it was last heard.
+    /// The number of ticks since the last message from the follower.
     pub silent_ticks: u64,
 }
 
 impl Raft {
-    /// A view for operators and tests; makes a list, so not for every request.
+    /// Returns the status for operators and tests. It allocates, so do not call it for every request.
     #[must_use]
     pub fn status(&self) -> Status {
         Status {
@@ -98,7 +92,6 @@ impl Raft {
         }
     }
 
-    /// What this replica is in its term.
     #[must_use]
     pub fn role_name(&self) -> RoleName {
         match &self.role {
@@ -132,11 +125,11 @@ impl Raft {
         peers.collect()
     }
 
-    /// Stops if an invariant is broken. Linear in the log, so for tests and the simulator, after
+    /// Checks all invariants. Takes time linear in the log, so only tests and the simulator call it, after
     /// every step.
     ///
     /// # Panics
-    /// With what is broken.
+    /// If an invariant is broken.
     pub fn check(&self) {
         self.out.check();
         self.log.check();

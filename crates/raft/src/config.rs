@@ -1,4 +1,4 @@
-//! What a replica is told once, when it is made.
+//! The inputs for creating a replica: its settings, and the state restored from disk.
 
 use std::sync::Arc;
 
@@ -10,42 +10,40 @@ use crate::types::{Entry, HardState, Membership, Payload};
 /// The settings of one replica. All replicas of a group should have the same, except for `id`.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This replica.
     pub id: ReplicaId,
-    /// The shortest election timeout in ticks. Also how long a replica that hears a leader refuses
-    /// its vote to others. Should be several heartbeats, or a single lost one starts an election.
+    /// The shortest election timeout in ticks. Also how long after a leader's message a replica refuses to
+    /// vote for others. Should span several heartbeats, or a single lost heartbeat starts an election.
     pub election_ticks_min: u32,
-    /// The longest election timeout in ticks. Each one is drawn anew between the two, so that two
-    /// replicas seldom stand at once; equal bounds make ties, and ties repeat. Also how long a
-    /// leader goes on without hearing a majority.
+    /// The longest election timeout in ticks. Each timeout is random between the two bounds, so that two
+    /// replicas seldom campaign together; equal bounds cause repeated split votes. Also how long a leader
+    /// stays in office without replies from a majority.
     pub election_ticks_max: u32,
     /// Ticks between two heartbeats of a leader.
     pub heartbeat_ticks: u32,
-    /// Entry bytes in one append message; one entry larger than this still travels, alone.
+    /// The most entry bytes in one append message. A larger entry is still sent, alone.
     pub append_bytes_max: usize,
-    /// Appends on the way to one follower before the leader waits for an answer. At least 1.
+    /// The most unacknowledged appends to one follower before the leader waits for a reply. At least 1.
     pub appends_in_flight_max: usize,
-    /// Entry bytes on the way to one follower before the leader waits for an answer; one append is
-    /// always allowed. Everything that may be on the way at once may come out of the leader at once:
-    /// the transport has to take that much per follower, or the largest entry if that is more.
+    /// The most unacknowledged entry bytes to one follower; one append is always allowed. The leader may emit
+    /// all of these bytes together, so the transport must buffer that much per follower, or the largest entry
+    /// if that is more.
     pub bytes_in_flight_max: usize,
-    /// Snapshot pieces on the way to one follower. At least 1.
+    /// The most unacknowledged snapshot chunks to one follower. At least 1.
     pub chunks_in_flight_max: u64,
-    /// Bytes of entries that a leader holds uncommitted before it refuses proposals. One proposal is
-    /// always taken when there are none.
+    /// The most uncommitted bytes that a leader holds before it refuses proposals. If nothing is uncommitted,
+    /// a proposal of any size is accepted.
     pub uncommitted_bytes_max: usize,
     /// Whether the caller answers [`crate::Effect::EntriesWanted`]. Otherwise a follower that needs
     /// compacted entries gets a snapshot.
     pub has_stored_entries: bool,
-    /// Encodes the entries that consensus makes itself: empty ones and memberships.
+    /// Encodes the entries that Raft itself creates: no-op entries and membership changes.
     pub encode: fn(Term, Index, &Payload) -> Bytes,
-    /// A bug on purpose; none outside of the simulator.
+    /// A bug injected on purpose to test the checkers; none outside of the simulator.
     pub planted: Planted,
 }
 
 impl Config {
-    /// The usual settings: for ticks of 10 ms a heartbeat each 100 ms and elections after 500 to
-    /// 1000 ms.
+    /// Returns the defaults: at 10 ms a tick, heartbeats every 100 ms and elections after 500 to 1000 ms.
     #[must_use]
     pub fn new(id: ReplicaId, encode: fn(Term, Index, &Payload) -> Bytes) -> Self {
         Self {
@@ -64,12 +62,12 @@ impl Config {
         }
     }
 
-    /// Entry bytes in one append, if it has more than one entry.
+    /// Returns the size limit of an append that has more than one entry.
     pub(crate) fn append_bytes(&self) -> usize {
         self.append_bytes_max.min(self.bytes_in_flight_max)
     }
 
-    /// Stops where settings contradict each other: they come from our own code.
+    /// Panics if the settings contradict each other. They come from kvorum's own code, so that is a bug.
     pub(crate) fn validate(&self) {
         assert!(self.heartbeat_ticks >= 1, "a heartbeat needs a tick");
         assert!(
@@ -87,29 +85,28 @@ impl Config {
     }
 }
 
-/// What a replica finds on its disk.
+/// The Raft state that a replica restores from its disk at startup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Restored {
-    /// The promises.
+    /// The persisted term and vote.
     pub hard_state: HardState,
-    /// The last entry that the state at hand covers; 0 for an empty state.
+    /// The index of the last entry that the restored snapshot covers; 0 for an empty state.
     pub base_index: Index,
-    /// Its term; 0 for an empty state.
+    /// The term of the entry at `base_index`; 0 for an empty state.
     pub base_term: Term,
-    /// The membership as of `base_index`. For a replica that joins later: the group's first one, of
-    /// which it is no part; or one without voters, if nobody knows that any more. It then learns the
-    /// present one from the log or a snapshot, and can make no snapshot before.
+    /// The membership as of `base_index`. A replica that joins later passes the group's first membership,
+    /// which excludes it, or one without voters if the first is no longer known. Such a replica learns the
+    /// current membership from the log or a snapshot, and can make no snapshot before then.
     pub base_membership: Arc<Membership>,
-    /// The entries from `base_index + 1` on, without gaps. Durable: whoever restores them has made
-    /// sure of it.
+    /// The entries from `base_index + 1` on, without gaps. The caller must have made them durable.
     pub entries: Vec<Entry>,
-    /// An index known to be committed, or 0: only a hint that spares waiting.
+    /// An index known to be committed, or 0. Only a hint, which saves waiting for the leader's commit index.
     pub commit: Index,
 }
 
 impl Restored {
-    /// A replica that starts from nothing in a group whose first members are these, whether it is one
-    /// of them or joins later.
+    /// Returns the empty state of a new replica. `membership` is the group's first one, whether this replica
+    /// is in it or joins later.
     #[must_use]
     pub fn fresh(membership: Membership) -> Self {
         Self {

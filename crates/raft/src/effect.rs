@@ -1,4 +1,4 @@
-//! What the state machine asks of its surroundings, in order.
+//! The effects that Raft asks its caller to carry out, in order.
 
 use std::sync::Arc;
 
@@ -8,60 +8,58 @@ use kvorum_base::{Index, ReplicaId, Term};
 use crate::message::{Message, SnapshotId};
 use crate::types::{Entry, HardState, Membership};
 
-/// Numbers what must become durable, from 1 in every life of the process. The caller says with
-/// `Raft::persisted(seq)` that everything up to there is.
+/// The sequence number of a disk write, from 1 after every restart. The caller reports with
+/// `Raft::persisted(seq)` that all writes up to `seq` are durable.
 pub type PersistSeq = u64;
 
-/// One request. Messages that promise something (a vote, an append ack) are not emitted before what
-/// they promise is durable, so the caller can send whatever it is given.
+/// An action for the caller to carry out. A vote or an acknowledgement is emitted only once the data behind
+/// it is durable, so the caller can send every message immediately.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// Make this durable, in order.
+    /// Write this record to disk, in order, and report when it is durable.
     Persist {
-        /// Its number.
+        /// The number to pass to `Raft::persisted`.
         seq: PersistSeq,
-        /// What.
         what: Persist,
     },
-    /// Send this now.
+    /// Send this message now.
     Send {
-        /// The receiver.
+        /// The receiving replica.
         to: ReplicaId,
-        /// What.
         message: Message,
     },
     /// Reads registered under this number or a lower one may run once `index` is applied.
     ReadConfirmed {
-        /// The read round.
+        /// The number of the confirmed ReadIndex round.
         number: u64,
         /// The commit index when the round began, or later.
         index: Index,
     },
-    /// All unconfirmed reads are void: this replica does not lead any more. They changed nothing.
+    /// All unconfirmed reads have failed, because this replica is no longer the leader. They changed nothing.
     ReadsVoid,
     /// The role or the known leader changed.
     RoleChanged {
-        /// The term.
         term: Term,
         /// The leader of that term, once known.
         leader: Option<ReplicaId>,
         /// Whether this replica is the leader.
         leading: bool,
     },
-    /// Nothing came of a hand-over (`Raft::transfer`): this replica still leads, and takes proposals
-    /// again. If it worked, or the leadership was lost otherwise, [`Effect::RoleChanged`] says so.
+    /// A leadership transfer (`Raft::transfer`) failed: this replica still leads, and accepts proposals
+    /// again. A successful transfer, like any other loss of leadership, is reported by
+    /// [`Effect::RoleChanged`].
     TransferFailed {
-        /// Who did not take over.
+        /// The replica that did not take over.
         to: ReplicaId,
     },
-    /// A follower needs compacted entries: read some and call `Raft::entries_ready`, or else
-    /// `Raft::entries_refused`. One question is open for each follower.
+    /// A follower needs compacted entries: read some from disk and call `Raft::entries_ready`, or else
+    /// `Raft::entries_refused`. At most one such request is pending for each follower.
     EntriesWanted {
         /// The follower.
         to: ReplicaId,
-        /// The entries follow this index, or the last one before it whose term is at most `term_max`.
+        /// Read the entries after this index, or after the last earlier one whose term is at most `term_max`.
         after: Index,
-        /// The follower's own term at `after`, if it has told that.
+        /// The term of the follower's own entry at `after`, if the follower has reported it.
         term_max: Option<Term>,
     },
     /// A follower needs entries that are gone: make a view of the state and call
@@ -70,52 +68,48 @@ pub enum Effect {
         /// The follower.
         to: ReplicaId,
     },
-    /// Hand over a piece of the snapshot by `Raft::chunk_ready`.
+    /// Supply a chunk of the snapshot by calling `Raft::chunk_ready`.
     ChunkWanted {
         /// The follower.
         to: ReplicaId,
-        /// The snapshot.
         snapshot: SnapshotId,
-        /// The piece, from 0: one more than the highest wanted so far, or an earlier one again. One
-        /// is wanted at a time; wanting another replaces it. None after the last is ever wanted.
+        /// The chunk number, from 0: the next new chunk, or an earlier one again. A new request replaces the
+        /// pending one. No chunk past the last is ever requested.
         seq: u64,
     },
-    /// The view made for this follower is not needed any more.
+    /// The snapshot view that was made for this follower can be released.
     SnapshotDone {
         /// The follower.
         to: ReplicaId,
-        /// The snapshot.
         snapshot: SnapshotId,
     },
-    /// Keep this received piece beside the present state. Piece 0 starts anew and drops whatever was
-    /// kept before. After the last one: check the whole, make it durable, then call
-    /// `Raft::install`. At any of them, if it cannot be kept: `Raft::install_failed`.
+    /// Stage this received snapshot chunk, leaving the current state intact. Chunk 0 drops all earlier staged
+    /// chunks. After the last chunk, verify the snapshot, make it durable, and call `Raft::install`. If any
+    /// chunk cannot be stored, call `Raft::install_failed`.
     StageChunk {
-        /// The snapshot.
         snapshot: SnapshotId,
-        /// The membership as of its index.
+        /// The membership as of the snapshot's index.
         membership: Arc<Membership>,
-        /// The piece.
+        /// The chunk number, from 0.
         seq: u64,
-        /// Whether it is the last.
+        /// True for the snapshot's last chunk.
         last: bool,
-        /// The bytes.
         data: Bytes,
     },
 }
 
-/// What must become durable.
+/// A record that the caller must write to disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Persist {
     /// Term and vote.
     HardState(HardState),
-    /// Entries. An append at index i is the truncation of everything from i on.
+    /// Log entries. An append at index i also truncates all old entries from i on.
     Append(Vec<Entry>),
-    /// The log is replaced by a snapshot that is already durable: everything before is void.
+    /// Replaces the log by a snapshot that is already durable. All earlier entries are discarded.
     Reset {
         /// The last entry that the snapshot covers.
         index: Index,
-        /// Its term.
+        /// The term of that entry.
         term: Term,
         /// The membership as of that index.
         membership: Arc<Membership>,

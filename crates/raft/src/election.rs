@@ -1,10 +1,9 @@
 //! Elections (Raft paper, section 5.2), with two additions of the thesis.
 //!
-//! *Pre-vote* (section 9.6): a replica first asks whether it would win. A replica that was cut off
-//! therefore comes back with the term it left in, instead of deposing the leader by a higher one.
-//! *Stickiness* (section 4.2.3): who hears a leader refuses, so that a replica that was removed, or
-//! hears nothing by its own fault, disturbs nobody. And a leader that hears no majority steps down
-//! (section 6.2), so that its clients look elsewhere.
+//! *Pre-vote* (section 9.6): a replica first asks whether it would win. So a partitioned replica returns with
+//! its old term, instead of deposing the leader with a higher one. *Stickiness* (section 4.2.3): a replica in
+//! contact with a leader refuses its vote, so a removed or isolated replica disrupts nobody. And a leader
+//! that loses contact with a majority steps down (section 6.2), so that its clients try elsewhere.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +19,8 @@ use crate::types::Payload;
 
 /// Timers and transitions.
 impl Raft {
-    /// Stands for election now instead of at the timeout, with a pre-vote. For a group that is just
-    /// made, and for a replica that is the only voter. Does nothing where it would not be allowed.
+    /// Starts an election with a pre-vote now, instead of at the timeout. Meant for a new group, and for a
+    /// replica that is the only voter. Does nothing if this replica leads or may not campaign.
     pub fn campaign(&mut self) {
         if !self.is_leader() && self.may_campaign() {
             self.pre_campaign();
@@ -29,7 +28,7 @@ impl Raft {
         self.finish();
     }
 
-    /// Gives the leadership up without naming a successor.
+    /// Gives up the leadership without naming a successor.
     pub fn step_down(&mut self) {
         if self.is_leader() {
             self.become_follower(self.hard_state.term, None);
@@ -37,16 +36,16 @@ impl Raft {
         self.finish();
     }
 
-    /// Ends its present role, and forgets its leader.
+    /// Becomes a follower in the current term, whatever the role was, and forgets the known leader.
     pub fn stand_aside(&mut self) {
         self.become_follower(self.hard_state.term, None);
         self.finish();
     }
 
-    /// The link to a replica was reset: its process is gone or comes back. A leader sends to it anew
-    /// from what is certain. A follower of it need not wait for its timeout: it asks for pre-votes
-    /// soon, in the order of ids, so that two followers seldom stand at once. Nobody's vote is given
-    /// more lightly for it, except that this replica stops to vouch for having heard the leader.
+    /// Handles a reset connection to `replica`, whose process has died or restarted. A leader resends from
+    /// the last acknowledged entry. A follower of `replica` starts a pre-vote before its timeout, staggered
+    /// by id so that two followers seldom campaign together. The voting rules stay the same, except that this
+    /// follower no longer refuses votes on the grounds of recent contact with the leader.
     pub fn link_reset(&mut self, replica: ReplicaId) {
         if self.is_leader() {
             self.restart_sending(replica);
@@ -72,8 +71,8 @@ impl Raft {
         self.election_timeout = self.prng.range(low.into(), high.into()) as u32;
     }
 
-    /// Leader and followers may be silent for so much longer: their hosts are busy. A reset link counts at
-    /// once all the same.
+    /// Lets the leader and the followers stay silent for `ticks` longer before a timeout, for when their
+    /// hosts are busy. A reset connection still takes effect immediately.
     pub fn set_grace(&mut self, ticks: u64) {
         self.grace_ticks = ticks;
     }
@@ -106,13 +105,13 @@ impl Raft {
         }
     }
 
-    /// Whether this replica may stand. One that the newest membership leaves out may still be needed
-    /// until that is committed (Raft thesis, section 4.2.2):
+    /// Returns whether this replica may campaign. A replica that the newest membership removes may still be
+    /// needed until that membership is committed (Raft thesis, section 4.2.2):
     ///
-    /// 1. A leads {A, B}, and appends that B goes on alone; B has not got it when A restarts.
+    /// 1. A leads {A, B}, and appends a membership of B alone. A restarts before B has received it.
     /// 2. B needs A's vote and does not get it: A's log is longer.
-    /// 3. If A did not stand because it is leaving, nobody ever would. It wins by B's vote, and goes
-    ///    when the change is committed.
+    /// 3. If A did not campaign because it is leaving, nobody could ever win. So A wins by B's vote, and
+    ///    steps down when the change is committed.
     pub(crate) fn may_campaign(&self) -> bool {
         let mut memberships = self.history.possible_after(self.log.commit());
         self.can_campaign
@@ -120,14 +119,14 @@ impl Raft {
             && memberships.any(|membership| membership.is_voter(self.config.id))
     }
 
-    /// Whether a leader was heard so lately that nobody should stand against it. A leader counts as
-    /// hearing itself.
+    /// Returns whether this replica leads, or has had a leader's message within the shortest election
+    /// timeout. It then refuses to vote for a challenger.
     pub(crate) fn hears_leader(&self) -> bool {
         let lately = |at: u64| self.now - at < u64::from(self.config.election_ticks_min);
         self.is_leader() || self.leader_heard_at.is_some_and(lately)
     }
 
-    /// Follows `leader` in `term`, or waits for one. Everything of an earlier role is void.
+    /// Becomes a follower of `leader` in `term`, or waits for a leader. Drops all state of the earlier role.
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<ReplicaId>) {
         if term > self.hard_state.term {
             self.set_hard_state(term, None);
@@ -159,13 +158,13 @@ impl Raft {
         self.count_votes();
     }
 
-    /// Stands for election in a new term. The requests leave when the own vote is durable, and it
-    /// counts no earlier either.
+    /// Starts an election in the next term. The candidate's own vote counts, and RequestVote is sent, only
+    /// once that vote is durable.
     pub(crate) fn become_candidate(&mut self, transfer: bool) {
         self.stand_in(self.hard_state.term.next(), transfer);
     }
 
-    /// The same in this term, which is a new one.
+    /// Becomes a candidate in `term`, which must be newer than the current term.
     pub(crate) fn stand_in(&mut self, term: Term, transfer: bool) {
         self.role = Role::Candidate(Candidacy {
             votes: BTreeMap::new(),
@@ -177,8 +176,8 @@ impl Raft {
         self.set_hard_state(term, Some(self.config.id));
     }
 
-    /// Asks the voters that have not answered yet. Repeated with every heartbeat interval: a lost
-    /// request or answer should not cost a whole election timeout.
+    /// Sends PreVote or RequestVote to the voters that have not replied yet. Repeated at every heartbeat
+    /// interval, so that a lost request or reply does not cost a whole election timeout.
     fn ask_voters(&mut self) {
         let (last_index, last_term) = (self.log.last_index(), self.log.last_term());
         let (term, body, votes) = match &self.role {
@@ -208,7 +207,7 @@ impl Raft {
         }
     }
 
-    /// The own vote is durable: it counts, and the others can be asked.
+    /// Counts the candidate's own vote once it is durable, and then requests the other votes.
     pub(crate) fn maybe_vote_for_self(&mut self) {
         if !self.out.hard_state_is_durable() {
             return;
@@ -216,7 +215,7 @@ impl Raft {
         if let Role::Candidate(candidacy) = &mut self.role
             && candidacy.votes.insert(self.config.id, true).is_none()
         {
-            // The others write their votes as well: what this took is not theirs to make up for.
+            // The voters must sync their votes too, so this replica's own sync must not use up the timeout.
             self.reset_election_timer();
             self.ask_voters();
             self.count_votes();
@@ -253,12 +252,12 @@ impl Raft {
         }));
         self.leader = Some(self.config.id);
         self.leader_heard_at = None;
-        // Without an entry of its own term it may not count older ones as committed, so on a quiet
-        // group nothing would ever commit and no read ever run.
+        // Append a no-op. A leader may commit older entries only through one of its own term, so an idle
+        // group would otherwise never commit or serve a read.
         self.append_own(Payload::Empty, None);
     }
 
-    /// Steps down if no quorum was heard for the longest election timeout.
+    /// Steps down if no quorum has replied within the longest election timeout (CheckQuorum).
     pub(crate) fn check_quorum(&mut self) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -278,24 +277,23 @@ impl Raft {
 
 /// Messages.
 impl Raft {
-    /// A message of an older term. Its sender learns the newer one by the answer, which for a deposed
-    /// leader is the only way if nobody else talks to it.
+    /// Replies to a message of an older term, so that its sender learns the current term. A deposed leader
+    /// may have no other way to learn it.
     ///
-    /// The answer says nothing but the term: the sender may lead it by the time the answer arrives,
-    /// in another life even, and must not take it for an answer to what it asked since. With the
-    /// number of the read round in it:
+    /// The reply carries nothing but the term. By the time it arrives, the sender may lead that term, even
+    /// after a restart, and must not mistake it for the reply to a newer request. If it echoed the read
+    /// round:
     ///
-    /// 1. A's heartbeat of term 1 with round 5 is held up. A restarts, counts rounds anew, and leads
-    ///    term 2.
-    /// 2. B, in term 2, answers the old heartbeat: "term 2, round 5". That is held up, too.
+    /// 1. A's heartbeat of term 1 with round 5 is delayed. A restarts, counts rounds anew, and leads term 2.
+    /// 2. B, in term 2, answers the old heartbeat: "term 2, round 5". That reply is delayed too.
     /// 3. A is cut off; C is elected by B and commits x.
-    /// 4. A client reads at A, in round 5 of this life. B's answer arrives, and the read misses x.
+    /// 4. A client reads at A, in the new round 5. B's reply arrives, and the read misses x.
     pub(crate) fn answer_older_term(&mut self, from: ReplicaId, body: &Body) {
         let answer = match body {
             Body::Vote { .. } => Body::VoteReply { granted: false },
             Body::Append { prev_index, .. } => Body::AppendReply {
                 prev_index: *prev_index,
-                // Should its sender lead the present term, it goes back by one entry at most.
+                // If the sender leads the current term by now, this makes it back up by one entry at most.
                 outcome: AppendOutcome::Conflict {
                     index: *prev_index,
                     term: self.hard_state.term,
@@ -311,7 +309,8 @@ impl Raft {
         self.send_in_term(from, answer);
     }
 
-    /// A message of a newer term. Returns whether it is to be looked at.
+    /// Steps down to a message's newer term. Returns `false` if the message must be ignored instead: a
+    /// RequestVote, other than for a transfer, while the leader is alive.
     pub(crate) fn move_to_newer_term(&mut self, from: ReplicaId, term: Term, body: &Body) -> bool {
         let leader = match body {
             Body::Vote { transfer, .. } => {
@@ -329,11 +328,11 @@ impl Raft {
         true
     }
 
-    /// `from` speaks as the leader of the present term. Returns whether that can be.
+    /// Accepts `from` as the leader of the current term. Returns `false` if the term has another leader.
     pub(crate) fn follow(&mut self, from: ReplicaId) -> bool {
         if self.leader == Some(from) && matches!(self.role, Role::Follower) {
             if self.leader_heard_at.is_none() {
-                // The reset of its link had shortened the timer.
+                // A reset of the leader's connection had shortened the election timeout.
                 self.reset_election_timer();
             }
             self.election_elapsed = 0;
@@ -341,7 +340,7 @@ impl Raft {
             return true;
         }
         if self.leader.is_some() {
-            // One term has one leader, so this is not a message of ours.
+            // A term has only one leader, so this message is bogus.
             return false;
         }
         self.become_follower(self.hard_state.term, Some(from));
@@ -359,13 +358,13 @@ impl Raft {
             && term > self.hard_state.term
             && !self.hears_leader()
             && self.log.is_up_to_date(last_index, last_term);
-        // A grant speaks of the asked term, a refusal of the own one: it may be what the sender has
-        // missed.
+        // A grant carries the requested term. A refusal carries this replica's term, which the sender may
+        // have missed.
         let term = if granted { term } else { self.hard_state.term };
         let body = Body::PreVoteReply { granted };
         self.out.send(from, Message { term, body });
-        // The sender may have refused because it still heard the leader. Now it does not, and cannot win
-        // itself.
+        // The sender may have refused our pre-vote while it still had a leader. It has none now, and its log
+        // is too old to win, so ask it again.
         if !self.log.is_up_to_date(last_index, last_term)
             && let Role::PreCandidate(candidacy) = &mut self.role
             && candidacy.votes.get(&from) == Some(&false)
@@ -380,8 +379,7 @@ impl Raft {
             self.become_follower(term, None);
             return;
         }
-        // A late answer to an earlier asking. A grant promised nothing and must fit the asking; a
-        // refusal stays one.
+        // Ignore a late grant from the pre-vote for another term. A late refusal still counts.
         if granted && term != self.hard_state.term.next() {
             return;
         }
@@ -403,7 +401,7 @@ impl Raft {
             }
             self.reset_election_timer();
         }
-        // Leaves once the vote is durable.
+        // The reply is sent only once the vote is durable.
         self.send_in_term(from, Body::VoteReply { granted });
     }
 

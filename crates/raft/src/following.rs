@@ -1,4 +1,4 @@
-//! What a follower does with what its leader says: appends and heartbeats (Raft paper, section 5.3).
+//! How a follower handles its leader's appends and heartbeats (Raft paper, section 5.3).
 
 use kvorum_base::{Index, ReplicaId, Term};
 
@@ -9,8 +9,8 @@ use crate::raft::Raft;
 use crate::types::Entry;
 
 impl Raft {
-    /// Whether a leader's message shows that it lacks an entry that is committed here. That cannot happen
-    /// while all voters keep their promises (leader completeness, section 5.4.3).
+    /// Returns whether a leader's message shows that the leader lacks an entry that is committed here. That
+    /// is impossible unless a voter has lost durable state (leader completeness, section 5.4.3).
     #[must_use]
     pub fn is_contradicted_by(&self, from: ReplicaId, message: &Message) -> bool {
         let (log, commit) = (&self.log, self.log.commit());
@@ -18,7 +18,7 @@ impl Raft {
             let is_newer = || Some(term) > log.term_at(commit);
             index <= commit && log.term_at(index).map_or_else(is_newer, |own| own != term)
         };
-        // A voter that has lost its vote may elect a second leader in one term.
+        // Compare the data too: a voter that has lost its vote may elect a second leader in one term.
         let is_other = |entry: &Entry| {
             let own = log.entry(entry.index).filter(|own| !own.data.is_empty());
             differs(entry.index, entry.term) || own.is_some_and(|own| own.data != entry.data)
@@ -53,7 +53,7 @@ impl Raft {
         if !self.follow(from) {
             return;
         }
-        // What is committed here is the same there, though its term may be forgotten.
+        // A committed entry always matches the leader's, even if its term was compacted away.
         let committed = prev_index <= self.log.commit();
         if !committed && !self.log.matches(prev_index, prev_term) {
             let upto = prev_index.min(self.log.last_index());
@@ -91,14 +91,15 @@ impl Raft {
         self.out.send_after(seq, from, Message { term, body });
     }
 
-    /// Takes the entries that are not here yet. Those that are were written once; writing them again
-    /// would, on the disk, be the truncation of what follows them:
+    /// Appends only the entries that the log lacks. Writing a known entry again would truncate the entries
+    /// after it on disk:
     ///
     /// 1. Entries 6..10 are acknowledged and counted.
-    /// 2. A delayed append of 6 and 7 arrives, is found to be known, and is written all the same.
+    /// 2. A delayed append of 6 and 7 arrives. Both are known, but they are written again.
     /// 3. After a restart the log ends at 7.
     ///
-    /// Returns whether the entries can be what a leader sends: none contradicts a committed one.
+    /// Returns `false` if the entries contradict a committed one, so that no correct leader can have sent
+    /// them.
     fn take_entries(&mut self, mut entries: Vec<Entry>) -> bool {
         let mut held = self.log.count_held(&entries);
         if self.config.planted.has(bugs::COMMITTED_TRUNCATED) {
@@ -131,7 +132,7 @@ impl Raft {
         if !self.follow(from) {
             return;
         }
-        // It was cut to what this replica acknowledged. More than that cannot be from our leader.
+        // The leader caps `commit` at this follower's acknowledged index, so ignore one beyond the log.
         if commit <= self.log.last_index() {
             self.log.commit_to(commit.max(self.log.commit()));
         }

@@ -5,10 +5,10 @@
 //!            <= applied <= commit <= last
 //!                          persisted <= last
 //! ```
-//! `applied` is what the caller's state covers, `commit` what a quorum holds for good, `persisted`
-//! what this replica's disk holds *of the present entries*. Commit may be ahead of the own disk: the
-//! others' disks are enough. The base stays known after its entry is gone, since the entry after it
-//! is sent with its term.
+//! `applied` is the last entry in the caller's state, `commit` the last that a quorum has synced, and
+//! `persisted` the last *of the current entries* on this replica's disk. `commit` may be ahead of
+//! `persisted`, since the other disks suffice. The base's index and term outlive its entry: the next entry's
+//! append needs them.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -18,14 +18,14 @@ use kvorum_base::{Index, Term};
 use crate::effect::PersistSeq;
 use crate::types::Entry;
 
-/// A write on its way to the disk: once durable, the present entries up to `last` are.
+/// A disk write in progress. Once it is durable, so are the current entries up to `last`.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     seq: PersistSeq,
     last: Index,
 }
 
-/// The log.
+/// The in-memory part of the Raft log.
 ///
 /// Invariants: entries are consecutive from `base + 1`, their terms never fall; `base <= applied <=
 /// commit <= last`; `persisted <= last`; `pending` is ordered by number; `uncommitted_bytes` is the
@@ -44,7 +44,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// A log as found on the disk.
+    /// Creates the log from the entries found on disk.
     pub(crate) fn new(
         base_index: Index,
         base_term: Term,
@@ -102,7 +102,7 @@ impl Log {
         self.unapplied_bytes
     }
 
-    /// The bytes of the entries after one index up to another.
+    /// Returns the total size of the entries after `after`, up to and including `upto`.
     fn bytes_between(&self, after: Index, upto: Index) -> usize {
         let entries = self.entries(after.next()..=upto);
         entries.map(|entry| entry.data.len()).sum()
@@ -113,7 +113,7 @@ impl Log {
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// The entries of a range; those that are gone or not there yet are left out.
+    /// Returns the entries of a range, except those that are compacted or not appended yet.
     pub(crate) fn entries(&self, range: RangeInclusive<Index>) -> impl Iterator<Item = &Entry> {
         let (first, last) = range.into_inner();
         let low = (first - self.base_index.next()) as usize;
@@ -122,7 +122,7 @@ impl Log {
         self.entries.range(low.min(high)..high)
     }
 
-    /// The term of the entry there, or of the base; `None` before the base and after the end.
+    /// Returns the term of the entry or the base at `index`; `None` before the base and past the end.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base_index {
             Some(self.base_term)
@@ -131,19 +131,19 @@ impl Log {
         }
     }
 
-    /// Whether the entry there has that term; index 0 agrees with everybody.
+    /// Returns whether the entry at `index` has this term. Index 0 matches in all logs.
     pub(crate) fn matches(&self, index: Index, term: Term) -> bool {
         self.term_at(index) == Some(term)
     }
 
-    /// Whether a log that ends like this has everything that a vote must insist on (Raft paper,
-    /// section 5.4.1).
+    /// Returns whether a candidate's log with this last entry is at least as up to date as this log (Raft
+    /// paper, section 5.4.1).
     pub(crate) fn is_up_to_date(&self, last_index: Index, last_term: Term) -> bool {
         (last_term, last_index) >= (self.last_term(), self.last_index())
     }
 
-    /// The last place at or before `index` with an entry of `term` or older: where two logs of which
-    /// one has that entry may still agree. `None` if it lies before the base.
+    /// Returns the last index at or before `index` whose entry is of `term` or older. This log may agree up
+    /// to there with a log that has `term` at `index`. Returns `None` if that index lies before the base.
     pub(crate) fn last_not_newer(&self, index: Index, term: Term) -> Option<Index> {
         if index < self.base_index || self.base_term > term {
             return None;
@@ -152,7 +152,7 @@ impl Log {
         Some(index.min(self.base_index + not_newer as u64))
     }
 
-    /// How many entries in front are held already with the same term.
+    /// Counts the leading `entries` that the log already has with the same term, or has compacted.
     pub(crate) fn count_held(&self, entries: &[Entry]) -> usize {
         entries
             .iter()
@@ -162,8 +162,8 @@ impl Log {
             .count()
     }
 
-    /// Puts entries in, which is the truncation of everything from the first of them on. `seq` is
-    /// the write that makes them durable.
+    /// Appends entries, after truncating the log from the first one's index on. `seq` is the disk write that
+    /// makes them durable.
     pub(crate) fn append(&mut self, seq: PersistSeq, entries: impl IntoIterator<Item = Entry>) {
         let mut entries = entries.into_iter().peekable();
         let Some(first) = entries.peek().map(|entry| entry.index) else {
@@ -186,9 +186,8 @@ impl Log {
         });
     }
 
-    /// Drops everything from `first` on. A write that is still on its way to the disk then counts for
-    /// what is left of it only: the entries that take the place of the dropped ones come with a write
-    /// of their own.
+    /// Drops all entries from `first` on. A disk write in progress then counts only for the entries that
+    /// remain: their replacements come with a write of their own.
     fn truncate(&mut self, first: Index) {
         let keep = first.prev();
         assert!(
@@ -205,14 +204,14 @@ impl Log {
         for pending in &mut self.pending {
             pending.last = pending.last.min(keep);
         }
-        // Only a planted bug comes here with less than what is committed.
+        // Only a planted bug truncates committed entries.
         if keep < self.commit {
             (self.commit, self.applied) = (keep, self.applied.min(keep));
             self.unapplied_bytes = self.bytes_between(self.applied, self.commit);
         }
     }
 
-    /// Replaces everything by a snapshot's end. `seq` is the write that makes it so on the disk.
+    /// Empties the log and restarts it at a snapshot's last entry. `seq` is the disk write that records this.
     pub(crate) fn reset(&mut self, seq: Option<PersistSeq>, index: Index, term: Term) {
         assert!(
             index > self.commit,
@@ -227,7 +226,7 @@ impl Log {
         self.commit = index;
         self.applied = index;
         match seq {
-            // Until then the disk holds the old log, and nothing of this one.
+            // Until that write is durable, the disk holds the old log and nothing of the new one.
             Some(seq) => {
                 self.persisted = Index::ZERO;
                 self.pending.push_back(Pending { seq, last: index });
@@ -243,7 +242,7 @@ impl Log {
         }
     }
 
-    /// The write that makes everything up to `index` durable; 0 if it is.
+    /// Returns the pending write that makes the log durable up to `index`, or 0 if it already is.
     pub(crate) fn durable_with(&self, index: Index) -> PersistSeq {
         if index <= self.persisted {
             return 0;
@@ -282,7 +281,7 @@ impl Log {
         self.applied = index;
     }
 
-    /// Puts the applied cursor where a newly loaded state ends.
+    /// Sets the applied index to that of a newly loaded snapshot.
     pub(crate) fn state_replaced(&mut self, index: Index) {
         assert!(self.base_index <= index && index <= self.last_index());
         self.commit_to(index);
@@ -290,7 +289,7 @@ impl Log {
         self.unapplied_bytes = self.bytes_between(index, self.commit);
     }
 
-    /// Lets go of the entries up to `upto`.
+    /// Drops the entries up to `upto` from memory.
     pub(crate) fn compact(&mut self, upto: Index) {
         assert!(
             upto <= self.applied,

@@ -1,9 +1,9 @@
-//! Changes of the members: which are allowed, what they look like, and which one is in force where.
+//! Membership changes: which are allowed, how they are built, and which membership is in force at an index.
 //!
-//! A membership is in force as soon as its entry is in the log, committed or not (Raft paper,
-//! section 6), so a truncation can take it back, and a snapshot must carry the one of its own index
-//! and not the newest. Any change of the voters goes through a joint phase; learners come and go in
-//! one step, since they count for nothing.
+//! A membership is in force as soon as its entry is in the log, committed or not (Raft paper, section 6). So
+//! a truncation can undo it, and a snapshot must carry the membership of its own index, not the newest. Any
+//! change of the voters goes through joint consensus. Learners are added and removed in one step, since they
+//! are in no quorum.
 //!
 //! A voter cannot be made a learner: remove it and add a new replica. Replica ids are never reused,
 //! and nobody has needed the short cut.
@@ -19,14 +19,14 @@ use crate::types::Membership;
 /// The members that a change should end with.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Target {
-    /// The voters and where they live.
+    /// The voters, each with its node.
     pub voters: BTreeMap<ReplicaId, NodeId>,
-    /// The learners and where they live.
+    /// The learners, each with its node.
     pub learners: BTreeMap<ReplicaId, NodeId>,
 }
 
 impl Target {
-    /// The members as they are, to be changed a little. In a joint phase: what it leads to.
+    /// Returns the current members as a target to edit. During joint consensus, these are the new members.
     #[must_use]
     pub fn of(membership: &Membership) -> Self {
         let places = |replicas: &BTreeSet<ReplicaId>| {
@@ -42,34 +42,34 @@ impl Target {
     }
 }
 
-/// Why a change of the members was not even proposed. It did not happen.
+/// The reason why a membership change was refused. Nothing was proposed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MembershipRefused {
-    /// Ask the leader.
+    /// Only the leader can change the membership.
     NotLeader,
     /// An earlier change is not finished, or this leader has not committed an entry of its own yet.
     InProgress,
-    /// The plan was made for another membership; this is the present one's id.
+    /// The change was planned for another membership. Holds the id of the current one.
     Stale(Index),
     /// The leadership is being handed over.
     Transferring,
     /// A group cannot be without voters.
     NoVoters,
-    /// A replica cannot be both.
+    /// A replica cannot be both voter and learner.
     VoterAndLearner(ReplicaId),
     /// A replica stays on its node for life.
     Moved(ReplicaId),
-    /// A new voter has to be a learner first, or it would count before it holds anything.
+    /// A new voter must be a learner first, or it would count toward the quorum with an empty log.
     NotLearner(ReplicaId),
     /// A voter cannot become a learner.
     Demoted(ReplicaId),
-    /// The learner does not hold synced what was committed when it was last asked for. Ask again.
+    /// The learner has not synced up to the commit index of the previous promotion attempt. Retry later.
     NotCaughtUp {
         /// The learner.
         replica: ReplicaId,
-        /// What it is known to hold, synced.
+        /// The highest index that the learner is known to have synced.
         matched: Index,
-        /// What it needs to hold at the next asking.
+        /// The index that the learner must have synced by the next attempt.
         needed: Index,
     },
     /// Nothing would change.
@@ -100,8 +100,8 @@ impl fmt::Display for MembershipRefused {
 
 impl std::error::Error for MembershipRefused {}
 
-/// The membership that begins a change, with the id 0 still to be filled in. Whether new voters have
-/// caught up is for the leader to say.
+/// Validates a change and returns its first membership, which is joint if the voters change. The leader must
+/// still fill in the id, and check that new voters have caught up.
 pub(crate) fn begin(
     present: &Membership,
     expected: Index,
@@ -169,7 +169,7 @@ fn with_nodes(
     }
 }
 
-/// The membership that ends a joint phase, with the id 0 still to be filled in.
+/// Returns the membership that ends joint consensus. The leader must still fill in the id.
 pub(crate) fn leave(joint: &Membership) -> Membership {
     let mut next = Membership {
         id: Index::ZERO,
@@ -181,7 +181,7 @@ pub(crate) fn leave(joint: &Membership) -> Membership {
     next
 }
 
-/// Whether a membership from outside is one: the invariants of the type.
+/// Returns whether a membership received from outside satisfies the invariants of [`Membership`].
 pub(crate) fn is_sound(membership: &Membership) -> bool {
     let learners_apart = membership
         .learners
@@ -196,7 +196,7 @@ pub(crate) fn is_sound(membership: &Membership) -> bool {
     !membership.voters.is_empty() && learners_apart && membership.nodes.keys().eq(replicas)
 }
 
-/// Which membership is in force where: the one of the log's base, and those of the entries after it.
+/// The memberships by log index: the one at the log's base, and those of the entries after it.
 ///
 /// Invariants: never empty; indexes rise; all but the first belong to entries of the log.
 #[derive(Debug)]
@@ -211,19 +211,18 @@ impl History {
         }
     }
 
-    /// The one in force for decisions: the newest in the log.
+    /// Returns the membership in force, which is the newest in the log.
     pub(crate) fn newest(&self) -> &Arc<Membership> {
         &self.changes.last().expect("never empty").1
     }
 
-    /// The one as of an index at or after the base.
+    /// Returns the membership as of `index`, which must be at or after the base.
     pub(crate) fn at(&self, index: Index) -> &Arc<Membership> {
         let after = self.changes.partition_point(|(from, _)| *from <= index);
         &self.changes[after.max(1) - 1].1
     }
 
-    /// Those that may be in force once all is known, given what is committed: the one as of there and
-    /// those after it.
+    /// Returns the memberships that may still end up in force: the committed one and all uncommitted ones.
     pub(crate) fn possible_after(&self, commit: Index) -> impl Iterator<Item = &Membership> {
         let after = self.changes.partition_point(|(from, _)| *from <= commit);
         self.changes[after.max(1) - 1..]
@@ -235,13 +234,13 @@ impl History {
         self.changes.push((index, membership));
     }
 
-    /// Takes back those of the entries from `first` on.
+    /// Drops the memberships of the entries from `first` on.
     pub(crate) fn truncate(&mut self, first: Index) {
         let keep = self.changes.partition_point(|(from, _)| *from < first);
         self.changes.truncate(keep.max(1));
     }
 
-    /// Forgets those that were over before `upto`.
+    /// Drops the memberships that were already replaced at index `upto`.
     pub(crate) fn compact(&mut self, upto: Index) {
         let after = self.changes.partition_point(|(from, _)| *from <= upto);
         self.changes.drain(..after.max(1) - 1);

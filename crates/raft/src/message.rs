@@ -1,5 +1,5 @@
-//! What replicas of one group say to each other. Requests are odd-one-out free: every request has at
-//! most one reply, so that a network of calls and replies can carry them as well as one of messages.
+//! The messages between the replicas of one group. Every request has at most one reply, so an RPC transport
+//! can carry them as well as a one-way transport.
 
 use std::sync::Arc;
 
@@ -9,28 +9,27 @@ use kvorum_base::{Index, ReplicaId, Term};
 use crate::membership;
 use crate::types::{Entry, Membership, Payload};
 
-/// Terms and indexes from here on are nonsense: nothing gets there, and one past the largest would
-/// wrap.
+/// Terms and indexes at or above this value are invalid. No group gets that far, and the bound keeps
+/// increments from overflowing.
 const LIMIT: u64 = 1 << 62;
 
-/// Wanted next when no piece of a snapshot is wanted any more: the log here holds everything up to the
-/// snapshot's index, durable, and a lost state was replaced or needs a later snapshot. Not said by
-/// [`AppendOutcome::Matched`], which a follower whose log is whole may say of that index at any time.
-/// The largest number that a message carries.
+/// The `next` of a [`Body::ChunkReply`] when the follower wants no more chunks: its log is durable up to the
+/// snapshot's index, and a lost state was replaced or needs a later snapshot. [`AppendOutcome::Matched`]
+/// cannot signal this, since a follower with an intact log may acknowledge that index at any time. This is
+/// the largest number that a message carries.
 pub const NO_PIECE: u64 = LIMIT;
 
-/// A message. Sender and receiver travel in the envelope that the caller makes.
+/// A Raft message. Sender and receiver travel in the envelope that the caller adds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
-    /// The sender's term; for [`Body::PreVote`] the term that it would stand for.
+    /// The sender's term; for [`Body::PreVote`] the term in which it would campaign.
     pub term: Term,
-    /// What it says.
     pub body: Body,
 }
 
 impl Message {
-    /// Whether a correct replica can have sent this: what does not depend on the receiver's state.
-    /// Everything after this may assume it.
+    /// Returns whether a correct replica can have sent this message, judged without the receiver's state. The
+    /// message handlers rely on this check.
     pub(crate) fn is_plausible(&self) -> bool {
         if self.term.get() >= LIMIT {
             return false;
@@ -73,40 +72,37 @@ fn is_sound(entry: &Entry) -> bool {
     }
 }
 
-/// What a message says.
+/// The type and contents of a Raft message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body {
-    /// Would you vote for me? Changes nothing at the receiver (Raft thesis, section 9.6).
+    /// Asks whether the receiver would grant its vote. Changes nothing there (Raft thesis, section 9.6).
     PreVote {
-        /// The sender's last entry.
+        /// The index of the sender's last entry.
         last_index: Index,
-        /// Its term.
         last_term: Term,
     },
-    /// The answer to a [`Body::PreVote`]; its term is the asked one if granted, else the voter's.
+    /// The reply to a [`Body::PreVote`]. Its term is the requested one if granted, else the voter's.
     PreVoteReply {
-        /// Whether the receiver would vote so.
+        /// True if the voter would grant its vote.
         granted: bool,
     },
-    /// Vote for me (Raft paper, section 5.2).
+    /// RequestVote (Raft paper, section 5.2).
     Vote {
-        /// The sender's last entry.
+        /// The index of the candidate's last entry.
         last_index: Index,
-        /// Its term.
         last_term: Term,
-        /// Sent in a leadership transfer: the receiver does not mind that it has heard a leader.
+        /// True in a leadership transfer: the receiver may vote even though its leader is alive.
         transfer: bool,
     },
     /// The answer to a [`Body::Vote`].
     VoteReply {
-        /// Whether the receiver voted so.
+        /// True if the voter granted its vote.
         granted: bool,
     },
-    /// Entries that follow `prev_index` (Raft paper, section 5.3); empty ones probe.
+    /// AppendEntries (Raft paper, section 5.3). Without entries, it probes whether the logs agree.
     Append {
-        /// The entry before the first one.
+        /// The index of the entry just before `entries`.
         prev_index: Index,
-        /// Its term.
         prev_term: Term,
         /// The entries, consecutive from `prev_index + 1`.
         entries: Vec<Entry>,
@@ -115,78 +111,72 @@ pub enum Body {
     },
     /// The answer to an [`Body::Append`].
     AppendReply {
-        /// The `prev_index` that this answers, so that a late refusal is told from a fresh one.
+        /// The `prev_index` of the append, so that the leader can tell a stale refusal from a fresh one.
         prev_index: Index,
-        /// How it went.
         outcome: AppendOutcome,
     },
-    /// I lead. Also carries the number of the newest read round.
+    /// Asserts the sender's leadership, and carries the number of the newest ReadIndex round.
     Heartbeat {
-        /// The leader's commit index, cut to what the receiver is known to hold.
+        /// The leader's commit index, capped at the receiver's match index.
         commit: Index,
-        /// The newest read round; 0 for none. Never reused within a term. A later life of the leader
-        /// counts anew, in a newer term.
+        /// The newest read round; 0 for none. Never reused within a term. After a restart the leader counts
+        /// anew, in a newer term.
         read: u64,
     },
     /// The answer to a [`Body::Heartbeat`].
     HeartbeatReply {
-        /// The round that it carried; 0 if it was of an older term than this answer.
+        /// The heartbeat's read round, or 0 if the heartbeat was of an older term than this reply.
         read: u64,
     },
-    /// Stand for election at once: the sender hands over (Raft thesis, section 3.10).
+    /// Makes the receiver campaign immediately, for a leadership transfer (Raft thesis, section 3.10).
     TimeoutNow,
-    /// A piece of a snapshot (Raft paper, section 7).
+    /// A chunk of a snapshot: InstallSnapshot (Raft paper, section 7).
     Chunk(Chunk),
-    /// The answer to a [`Body::Chunk`]; to the last one when the snapshot is taken.
+    /// The reply to a [`Body::Chunk`]. The last chunk is answered only once the snapshot is installed.
     ChunkReply {
-        /// Which snapshot.
         snapshot: SnapshotId,
-        /// The piece that is wanted next: one more than the last staged, 0 to start anew, [`NO_PIECE`]
-        /// for no more.
+        /// The chunk wanted next: one past the last staged, 0 to start over, or [`NO_PIECE`] for no more.
         next: u64,
     },
 }
 
-/// How an append went.
+/// A follower's result for an AppendEntries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AppendOutcome {
-    /// Everything up to here is the same as the leader's, and synced.
+    /// The follower's log matches the leader's up to this index, and is synced that far.
     Matched(Index),
     /// The entry at `prev_index` is missing or of another term. The leader may go back to the
     /// last entry that it has of `term` or older, at or below `index` (Raft paper, end of section 5.3).
     Conflict {
-        /// A place at or before which the logs may agree.
+        /// An index at or before which the logs may agree.
         index: Index,
-        /// The term of the receiver's entry there.
+        /// The term of the follower's entry at `index`.
         term: Term,
     },
 }
 
-/// Names one snapshot of one sender. Pieces of different snapshots never mix, though each is valid
-/// by itself.
+/// Identifies one snapshot of one sender, so that a follower never mixes the chunks of different snapshots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SnapshotId {
-    /// The last entry that it covers.
+    /// The index of the last entry that the snapshot covers.
     pub index: Index,
     /// That entry's term.
     pub term: Term,
-    /// Who made it.
     pub sender: ReplicaId,
-    /// Drawn by the sender, never reused by it.
+    /// A number that the sender chooses and never reuses.
     pub number: u64,
 }
 
-/// One piece of a snapshot in transfer.
+/// One chunk of a snapshot in transfer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chunk {
-    /// Which snapshot.
     pub snapshot: SnapshotId,
     /// The membership as of the snapshot's index.
     pub membership: Arc<Membership>,
-    /// Which piece, from 0.
+    /// The chunk number, from 0.
     pub seq: u64,
-    /// Whether it is the last.
+    /// True for the snapshot's last chunk.
     pub last: bool,
-    /// The bytes. Opaque here.
+    /// The chunk's bytes, which Raft does not interpret.
     pub data: Bytes,
 }

@@ -10,14 +10,13 @@
 //!      +-------------- Snapshot <-------------+   (from Probe too)
 //!         installed, caught up
 //! ```
-//! A probe looks for the place where the logs agree, one message at a time. Replication runs ahead
-//! of the answers, within a window of so many appends and so many bytes: without the latter, what a
-//! follower is behind would leave all at once, faster than any link takes it. Losses are noticed by
-//! heartbeats that are answered while an append is not: silence alone is no reason to send again,
-//! since a dead follower does not need it.
+//! Probing searches for the index where the logs agree, one message at a time. Replication pipelines appends
+//! within a window that limits their number and their bytes. Without the byte limit, a follower's whole lag
+//! would be sent in one go, faster than any link can carry it. The leader detects a loss when heartbeats are
+//! answered but an append is not. Silence alone causes no resend, since a dead follower needs none.
 //!
-//! A snapshot on its way is a thing of its own beside the flow. To a follower that lost its state and
-//! not its log it runs along with the entries: its acknowledgements may be what a majority needs.
+//! A snapshot transfer is tracked apart from the flow. A follower that lost its state but not its log gets
+//! the snapshot in parallel with entries, since the quorum may need its acknowledgements.
 
 use std::collections::VecDeque;
 
@@ -29,40 +28,40 @@ use crate::effect::Effect;
 use crate::message::SnapshotId;
 use crate::snapshot::Sending;
 
-/// How entries go to the follower at present.
+/// The mode in which the leader currently replicates to a follower.
 #[derive(Debug)]
 pub(crate) enum Flow {
-    /// One append at a time, until one agrees.
+    /// One append at a time, until the follower accepts one.
     Probe {
-        /// The tick at which the present one left; `None` to send at the next occasion.
+        /// The tick at which the current probe was sent; `None` if one is due.
         sent_at: Option<u64>,
     },
-    /// A stream of appends.
+    /// Appends are pipelined, within a window.
     Replicate(Window),
-    /// Entries wait until a snapshot has come over.
+    /// No entries are sent until the follower has installed a snapshot.
     Snapshot,
 }
 
-/// An append that is not answered yet.
+/// An append that the follower has not acknowledged yet.
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
-    /// Its last entry.
+    /// The index of the append's last entry.
     last: Index,
-    /// What its entries weigh.
+    /// The total size of the append's entries.
     bytes: usize,
-    /// The tick at which it left.
+    /// The tick at which the append was sent.
     sent_at: u64,
 }
 
-/// Appends that are not answered yet.
+/// The flow-control window: the appends that one follower has not acknowledged yet.
 ///
 /// Invariant: `bytes` is the sum over `in_flight`.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
-    /// In the order of their entries.
+    /// The appends, in log order.
     in_flight: VecDeque<InFlight>,
     bytes: usize,
-    /// The tick at which an empty append last asked whether something got lost.
+    /// The tick at which the leader last sent an empty append to check for lost appends.
     asked_at: Option<u64>,
 }
 
@@ -71,8 +70,8 @@ impl Window {
         self.in_flight.len()
     }
 
-    /// How many bytes the next append may have, if it can leave now. `first` is the size of its first
-    /// entry, which always fits when nothing else is on the way.
+    /// Returns how many bytes the next append may have, or `None` if the window is full. `first` is the size
+    /// of the append's first entry, which always fits into an empty window.
     pub(crate) fn room(&self, first: usize, limits: &Config) -> Option<usize> {
         let most = limits.append_bytes();
         if self.in_flight.is_empty() {
@@ -83,7 +82,7 @@ impl Window {
         fits.then_some(most.min(room))
     }
 
-    /// Notes an append that leaves at the tick `now`.
+    /// Records an append that is sent at the tick `now`.
     pub(crate) fn sent(&mut self, last: Index, bytes: usize, now: u64) {
         self.bytes += bytes;
         self.in_flight.push_back(InFlight {
@@ -93,15 +92,15 @@ impl Window {
         });
     }
 
-    /// Drops those whose entries have all arrived.
+    /// Drops the appends that the follower has acknowledged in full.
     fn arrived(&mut self, matched: Index) {
         while let Some(append) = self.in_flight.pop_front_if(|append| append.last <= matched) {
             self.bytes -= append.bytes;
         }
     }
 
-    /// Whether it is time to ask if something got lost: the oldest append, and the last time it was
-    /// asked, are that many ticks ago.
+    /// Returns whether to probe for lost appends now, and records the probe. One is due when both the oldest
+    /// unacknowledged append and the last probe are at least `patience` ticks old.
     pub(crate) fn asks(&mut self, now: u64, patience: u64) -> bool {
         let Some(oldest) = self.in_flight.front().map(|append| append.sent_at) else {
             return false;
@@ -131,36 +130,37 @@ impl Window {
 
 /// What the leader knows about one follower.
 ///
-/// Invariants: `matched < next <= last index + 1`; in `Replicate` the newest append in flight ends
-/// at `next - 1`; `read` is at most the newest round; a snapshot is on its way exactly while entries wait
-/// for it or the state is lost.
+/// Invariants: `matched < next <= last index + 1`; in `Replicate` the newest append in flight ends at
+/// `next - 1`; `read` is at most the newest round; `sending` is set exactly while the flow is `Snapshot` or
+/// the follower's state is lost.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    /// Everything up to here is the same as the leader's, and synced.
+    /// The index up to which the follower's log matches the leader's and is synced (Raft's `matchIndex`).
     pub(crate) matched: Index,
     /// The next entry to send.
     pub(crate) next: Index,
     /// Whether the leader probes, streams entries, or sends a snapshot.
     pub(crate) flow: Flow,
     pub(crate) backlog: Backlog,
-    /// The tick of the last message from it.
+    /// The tick of the last message from the follower.
     pub(crate) heard_at: u64,
-    /// The newest read round that it answered.
+    /// The newest ReadIndex round that the follower has acknowledged.
     pub(crate) read: u64,
-    /// The commit index that it was last told.
+    /// The commit index that was last sent to the follower.
     pub(crate) commit_sent: Index,
-    /// The snapshot on its way to it.
+    /// The snapshot transfer to the follower, if any.
     pub(crate) sending: Option<Sending>,
-    /// It lost its state and needs a snapshot although it has the log.
+    /// True if the follower lost its state machine, and needs a snapshot although its log is intact.
     pub(crate) state_lost: bool,
-    /// What it has to hold before it may become a voter, noted when that was last asked for.
+    /// The index that this learner must reach to become a voter: the commit index at the last refused
+    /// attempt.
     pub(crate) promotion: Option<Index>,
-    /// The tick at which a hand-over to it was last given up.
+    /// The tick at which a leadership transfer to this follower last failed.
     pub(crate) transfer_failed_at: Option<u64>,
 }
 
 impl Progress {
-    /// A follower of which nothing is known, to be sent `next` first.
+    /// Creates the progress of a follower whose log is unknown. Probing starts at `next`.
     pub(crate) fn new(next: Index, now: u64) -> Self {
         Self {
             matched: Index::ZERO,
@@ -177,11 +177,12 @@ impl Progress {
         }
     }
 
-    /// Starts to look for agreement again. A stream goes back to what is certain, and a guess stays:
+    /// Returns to probing. After `Replicate`, `next` goes back to just after `matched`. Otherwise the guess
+    /// in `next` stays, for this reason:
     ///
-    /// 1. A leader is elected while follower B is down, so nothing of B's log is certain.
+    /// 1. A leader is elected while follower B is down, so B's `matched` is 0.
     /// 2. B returns, and its link is reset.
-    /// 3. A probe for the first entry of all would cost a snapshot, however little B has missed.
+    /// 3. Probing from the very first entry would cost a snapshot, however little B has missed.
     pub(crate) fn probe(&mut self) {
         if matches!(self.flow, Flow::Replicate(_)) {
             self.next = self.matched.next();
@@ -189,8 +190,8 @@ impl Progress {
         self.flow = Flow::Probe { sent_at: None };
     }
 
-    /// Holds entries back until a snapshot has come over. Returns the request for one, unless one is on its
-    /// way.
+    /// Pauses appends until the follower has a snapshot. Returns the request for a snapshot, unless a
+    /// transfer has already begun.
     pub(crate) fn wait_for_snapshot(&mut self, id: ReplicaId) -> Option<Effect> {
         self.flow = Flow::Snapshot;
         self.backlog.clear();
@@ -200,7 +201,7 @@ impl Progress {
         })
     }
 
-    /// The snapshot whose pieces are moving: the caller keeps a view for it.
+    /// Returns the snapshot whose chunks are being sent. The caller keeps a view of the state for it.
     pub(crate) fn running(&self) -> Option<SnapshotId> {
         match &self.sending {
             Some(Sending::Running(running)) => Some(running.id),
@@ -208,21 +209,21 @@ impl Progress {
         }
     }
 
-    /// Sends no snapshot any more; entries that waited for one have to find their place. Returns the
-    /// one whose view is not needed any more.
+    /// Ends the snapshot transfer, and returns to probing if appends were paused for it. Returns the snapshot
+    /// whose view the caller can release.
     pub(crate) fn end_sending(&mut self) -> Option<SnapshotId> {
         let running = self.running();
         self.sending = None;
         self.state_lost = false;
         if matches!(self.flow, Flow::Snapshot) {
-            // The follower may have installed it, although no answer says so.
+            // The follower may have installed the snapshot, although no reply has said so.
             self.next = running.map_or(self.next, |snapshot| self.next.max(snapshot.index.next()));
             self.probe();
         }
         running
     }
 
-    /// Notes that the follower holds everything up to `index`; whether that is news.
+    /// Records that the follower has all entries up to `index`. Returns whether `matched` advanced.
     pub(crate) fn advance(&mut self, index: Index) -> bool {
         let news = index > self.matched;
         self.matched = self.matched.max(index);

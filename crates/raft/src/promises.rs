@@ -1,9 +1,9 @@
-//! The way out: effects in order, and the promises that wait for the disk.
+//! The outbox: effects in order, and the messages that wait for a disk sync.
 //!
-//! A message is a promise if somebody may rely on its sender remembering it: "you have my vote", "I
-//! hold these entries". It leaves only when what it promises is durable; that is decided here and
-//! not by the caller, who is simply not given the message earlier. And since every message names its
-//! sender's term, none leaves before that term is durable:
+//! A message is a promise if its receiver relies on the sender to remember it: "you have my vote", "I hold
+//! these entries". It is sent only once the data behind it is durable. This module enforces that by not
+//! giving the caller the message earlier. And since every message names its sender's term, none is sent
+//! before that term is durable:
 //!
 //! 1. B moves to term 6 and tells A so before the term is written; A steps down.
 //! 2. B loses power and comes back in term 5 without its vote of term 6.
@@ -16,16 +16,16 @@ use kvorum_base::ReplicaId;
 use crate::effect::{Effect, Persist, PersistSeq};
 use crate::message::Message;
 
-/// A message that waits.
+/// A message that waits for a disk write to become durable.
 #[derive(Debug)]
 struct WaitingMessage {
-    /// Leaves when everything up to here is durable.
+    /// The message is sent once all writes up to this number are durable.
     seq: PersistSeq,
     to: ReplicaId,
     message: Message,
 }
 
-/// Effects not drained yet, and messages not allowed out yet.
+/// The effects that the caller has not fetched yet, and the messages that still wait for a sync.
 ///
 /// Invariants: `persisted <= issued`, `hard_state <= issued`; every held message waits for a number
 /// in `persisted + 1 ..= issued`, and they are in the order of these numbers.
@@ -44,8 +44,8 @@ impl Outbox {
         self.effects.push(effect);
     }
 
-    /// Asks for a write and returns its number. A vote given in the step that brought its term is one
-    /// write with it.
+    /// Requests a disk write and returns its sequence number. A new term and a vote that directly follows it
+    /// are merged into one write.
     pub(crate) fn persist(&mut self, what: Persist) -> PersistSeq {
         if let Persist::HardState(_) = what
             && let Some(Effect::Persist { seq, what: before }) = self.effects.last_mut()
@@ -65,19 +65,19 @@ impl Outbox {
         self.issued
     }
 
-    /// Sends what promises nothing but its term.
+    /// Sends a message as soon as the current term and vote are durable.
     pub(crate) fn send(&mut self, to: ReplicaId, message: Message) {
         self.send_after(self.hard_state, to, message);
     }
 
-    /// Sends once the write `seq` and the present term are durable.
+    /// Sends a message once the write `seq` and the current term are durable.
     pub(crate) fn send_after(&mut self, seq: PersistSeq, to: ReplicaId, message: Message) {
         let seq = seq.max(self.hard_state);
         if seq <= self.persisted {
             self.effects.push(Effect::Send { to, message });
             return;
         }
-        // From the back: nearly always the newest write is waited for.
+        // Search from the back: a message nearly always waits for the newest write.
         let place = self.held.iter().rposition(|held| held.seq <= seq);
         self.held.insert(
             place.map_or(0, |before| before + 1),
@@ -85,7 +85,7 @@ impl Outbox {
         );
     }
 
-    /// Notes that everything up to `seq` is durable, and lets go what waited for it.
+    /// Records that all writes up to `seq` are durable, and releases the messages that waited for them.
     pub(crate) fn persisted(&mut self, seq: PersistSeq) {
         assert!(
             seq <= self.issued,
@@ -101,7 +101,6 @@ impl Outbox {
         }
     }
 
-    /// Whether the present term and vote are durable.
     pub(crate) fn hard_state_is_durable(&self) -> bool {
         self.hard_state <= self.persisted
     }

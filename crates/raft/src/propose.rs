@@ -1,4 +1,4 @@
-//! What a leader puts into its log: commands, changes of the members, and entries of its own.
+//! How a leader appends to its log: commands, membership changes, and no-op entries.
 
 use std::sync::Arc;
 
@@ -14,12 +14,11 @@ use crate::types::{Entry, Membership, Payload};
 
 impl Raft {
     /// Appends a command. `data` is the whole encoded entry, made for [`Raft::next_index`] and
-    /// [`Raft::term`]. It leaves for the followers and for the own disk at the same time, and is
-    /// committed when [`Raft::commit`] reaches the returned index while the term there is still this
-    /// one.
+    /// [`Raft::term`]. The entry goes to the followers and to the local disk in parallel. It is committed
+    /// when [`Raft::commit`] reaches the returned index and the entry there still has this term.
     ///
     /// # Errors
-    /// If it is not taken; it then certainly never happens.
+    /// If the proposal is refused. The command then certainly never takes effect.
     pub fn propose(&mut self, data: Bytes) -> Result<Index, ProposeRefused> {
         let Role::Leader(leader) = &self.role else {
             return Err(ProposeRefused::NotLeader);
@@ -36,12 +35,12 @@ impl Raft {
         Ok(index)
     }
 
-    /// Begins a change of the members, planned for the membership with the id `expected`. A change
-    /// of voters passes through a joint phase, which the leader ends by itself.
+    /// Begins a membership change that was planned against the membership with the id `expected`. A change of
+    /// voters passes through joint consensus, which the leader ends by itself.
     ///
     /// # Errors
-    /// If it is not proposed; nothing changed then, except that a learner's catching up is measured
-    /// from here.
+    /// If the change is refused. Nothing has changed then, except that a lagging learner's catch-up target is
+    /// now the current commit index.
     pub fn propose_membership(
         &mut self,
         expected: Index,
@@ -56,7 +55,7 @@ impl Raft {
         if leader.transfer.is_some() {
             return Err(MembershipRefused::Transferring);
         }
-        // One change at a time, and none that a predecessor's uncommitted one could cross.
+        // Allow one change at a time, and none that could race with an earlier leader's uncommitted change.
         if !own_term || commit < present.id {
             return Err(MembershipRefused::InProgress);
         }
@@ -77,7 +76,7 @@ impl Raft {
         self.append_own(Payload::Membership(Arc::new(next)), None)
     }
 
-    /// Appends an entry as the leader, with `data` or with our own encoding of the payload.
+    /// Appends and replicates an entry as the leader. Without `data`, `Config::encode` encodes the payload.
     pub(crate) fn append_own(&mut self, payload: Payload, data: Option<Bytes>) -> Index {
         let (term, index) = (self.hard_state.term, self.next_index());
         let data = data.unwrap_or_else(|| (self.config.encode)(term, index, &payload));
@@ -98,8 +97,7 @@ impl Raft {
         index
     }
 
-    /// Puts entries into the log, in place of everything from the first of them on, and asks for
-    /// them to be written.
+    /// Appends entries, replacing any old ones from the first index on, and requests their disk write.
     pub(crate) fn append(&mut self, entries: Vec<Entry>) {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return;
@@ -119,7 +117,7 @@ impl Raft {
         self.log.append(seq, entries);
     }
 
-    /// Makes the leader's list of followers that of the membership in force.
+    /// Updates the leader's list of followers to match the membership in force.
     fn refresh_peers(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;

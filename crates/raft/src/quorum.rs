@@ -1,8 +1,8 @@
 //! The arithmetic of majorities, with nothing of consensus in it.
 //!
-//! In a joint phase a decision needs a majority of the old voters and one of the new (Raft thesis,
-//! section 4.3), so both questions here ask both sets. A set without members never agrees: a
-//! replica that does not know its group yet must not decide anything alone.
+//! During joint consensus a decision needs a majority of the old voters and one of the new (Raft thesis,
+//! section 4.3), so the functions here check both sets. An empty set never agrees: a replica that does not
+//! know its group yet must not decide anything alone.
 
 use std::collections::BTreeSet;
 
@@ -10,20 +10,20 @@ use kvorum_base::ReplicaId;
 
 use crate::types::Membership;
 
-/// How a ballot stands.
+/// The result of an election so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ballot {
     /// A quorum said yes.
     Won,
-    /// So many said no that no quorum can say yes any more.
+    /// Too many voters said no for a quorum to say yes.
     Lost,
-    /// Neither yet.
+    /// Undecided so far.
     Open,
 }
 
-/// The largest number that a quorum has acknowledged, where each replica acknowledges everything up
-/// to its own: the commit index of matches, the newest confirmed read of round numbers, the latest
-/// tick by which a quorum was heard.
+/// Returns the largest value that a quorum has reached, where `by` gives each replica's value. For match
+/// indexes this is the commit index; for read rounds, the newest confirmed one; for ticks of last contact,
+/// the latest by which a quorum had replied.
 pub(crate) fn acknowledged(membership: &Membership, by: impl Fn(ReplicaId) -> u64) -> u64 {
     let first = acknowledged_in(&membership.voters, &by);
     if membership.is_joint() {
@@ -33,8 +33,8 @@ pub(crate) fn acknowledged(membership: &Membership, by: impl Fn(ReplicaId) -> u6
     }
 }
 
-/// The largest of the voters' numbers that a majority reaches. Quadratic without a copy: groups have
-/// three to seven voters, and this runs for every acknowledgement.
+/// Returns the largest value that a majority of `voters` has reached. Quadratic, to avoid an allocation:
+/// groups have three to seven voters, and this runs for every acknowledgement.
 fn acknowledged_in(voters: &BTreeSet<ReplicaId>, by: &impl Fn(ReplicaId) -> u64) -> u64 {
     let majority = voters.len() / 2 + 1;
     let reached_by_majority =
@@ -47,7 +47,7 @@ fn acknowledged_in(voters: &BTreeSet<ReplicaId>, by: &impl Fn(ReplicaId) -> u64)
         .unwrap_or(0)
 }
 
-/// Whether the replicas that `is_in` names are a quorum.
+/// Returns whether the replicas for which `is_in` is true form a quorum.
 pub(crate) fn is_quorum(membership: &Membership, is_in: impl Fn(ReplicaId) -> bool) -> bool {
     let is_majority = |voters: &BTreeSet<ReplicaId>| {
         voters.iter().filter(|id| is_in(**id)).count() > voters.len() / 2
@@ -55,7 +55,7 @@ pub(crate) fn is_quorum(membership: &Membership, is_in: impl Fn(ReplicaId) -> bo
     is_majority(&membership.voters) && (!membership.is_joint() || is_majority(&membership.outgoing))
 }
 
-/// How a ballot stands, given each replica's answer if it gave one.
+/// Tallies an election. `answer` gives each replica's vote, if it has replied.
 pub(crate) fn ballot(
     membership: &Membership,
     answer: impl Fn(ReplicaId) -> Option<bool>,
@@ -110,7 +110,7 @@ mod tests {
             .collect()
     }
 
-    /// All sets that contain a majority of both: the definition, written out.
+    /// Lists the quorums by brute force: every union of a majority of the new voters with one of the old.
     fn quorums(membership: &Membership) -> Vec<BTreeSet<ReplicaId>> {
         let new = majorities(&membership.voters);
         if !membership.is_joint() {

@@ -1,7 +1,7 @@
-//! One replica: its state, and the doors through which everything comes in.
+//! One replica: its state, and its entry points.
 //!
-//! Each door (`tick`, `step`, `persisted`, ...) changes the state and leaves effects, to be taken by
-//! [`Raft::effects`] at any time. What belongs to a role only lives in the role and dies with it.
+//! Each entry point (`tick`, `step`, `persisted`, ...) changes the state and queues effects, which
+//! [`Raft::effects`] fetches at any time. State that only one role needs lives in that role's variant.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,31 +22,31 @@ use crate::snapshot::Incoming;
 use crate::transfer::Transfer;
 use crate::types::{Entry, HardState, Membership, Payload};
 
-/// What a replica is in its term, with what only that role knows.
+/// A replica's Raft role in its term, with the state that only this role has.
 #[derive(Debug)]
 pub(crate) enum Role {
     Follower,
-    /// Asks whether an election would be won, without disturbing anybody.
+    /// Runs a pre-vote, which disturbs no other replica.
     PreCandidate(Candidacy),
     Candidate(Candidacy),
     Leader(Box<Leader>),
 }
 
-/// What a candidate knows.
+/// The state of a candidate or pre-candidate.
 #[derive(Debug, Default)]
 pub(crate) struct Candidacy {
-    /// The answers, its own included.
+    /// The votes received so far, including the candidate's own.
     pub(crate) votes: BTreeMap<ReplicaId, bool>,
-    /// A leader hands over to it.
+    /// True if the election is part of a leadership transfer to this candidate.
     pub(crate) transfer: bool,
 }
 
-/// What a leader knows.
+/// The state that only a leader has.
 #[derive(Debug)]
 pub(crate) struct Leader {
-    /// All replicas but itself.
+    /// The replication progress of every other replica.
     pub(crate) peers: BTreeMap<ReplicaId, Progress>,
-    /// Its first entry: when this is committed, so is everything before it.
+    /// The index of the first entry of this leader's term. Once it is committed, so are all earlier entries.
     pub(crate) first_index: Index,
     pub(crate) heartbeat_elapsed: u32,
     pub(crate) reads: Reads,
@@ -69,13 +69,13 @@ pub struct Raft {
     pub(crate) leader: Option<ReplicaId>,
     /// Ticks since the start.
     pub(crate) now: u64,
-    /// The tick at which the present leader was last heard; `None` also after its link was reset.
+    /// The tick of the last message from the current leader; `None` also after its connection was reset.
     pub(crate) leader_heard_at: Option<u64>,
     pub(crate) election_elapsed: u32,
     pub(crate) election_timeout: u32,
-    /// The newest read round of this life; never goes back. A term is led in one life only, and an
-    /// answer names a round only in the term in which it was asked: so no late answer fits a newer
-    /// round.
+    /// The newest ReadIndex round since the process started; never decreases. A leader never keeps its term
+    /// across a restart, and a reply names a round only in the term of its heartbeat. So no late reply can
+    /// confirm a newer round.
     pub(crate) read_number: u64,
     pub(crate) incoming: Option<Incoming>,
     pub(crate) state_lost: bool,
@@ -84,11 +84,11 @@ pub struct Raft {
     pub(crate) can_campaign: bool,
     pub(crate) can_vote: bool,
     pub(crate) grace_ticks: u64,
-    /// What the caller was last told by [`Effect::RoleChanged`].
+    /// The term, leader and `leading` flag that [`Effect::RoleChanged`] last reported.
     told: (Term, Option<ReplicaId>, bool),
 }
 
-/// This replica does not lead.
+/// The error for a request that only the leader can serve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NotLeader;
 
@@ -100,12 +100,12 @@ impl fmt::Display for NotLeader {
 
 impl std::error::Error for NotLeader {}
 
-/// Why a proposal was not taken. It is not in the log and never will be.
+/// The reason why a proposal was refused. It is not in the log and never will be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProposeRefused {
-    /// Ask the leader.
+    /// Only the leader accepts proposals.
     NotLeader,
-    /// The leadership is being handed over; what came in now would delay that.
+    /// A leadership transfer is in progress, and new entries would delay it.
     Transferring,
     /// Too many bytes are uncommitted.
     Busy,
@@ -124,8 +124,8 @@ impl fmt::Display for ProposeRefused {
 impl std::error::Error for ProposeRefused {}
 
 impl Raft {
-    /// A replica, as a follower, with what was found on its disk. Everything restored must be
-    /// durable: it is promised to others without being written again.
+    /// Creates a replica, as a follower, from the state found on its disk. That state must be durable: the
+    /// replica acknowledges it to others without writing it again.
     ///
     /// # Panics
     /// If the settings contradict each other, or the entries have gaps or falling terms.
@@ -147,7 +147,7 @@ impl Raft {
             }
         }
         let log = Log::new(base_index, base_term, entries, commit);
-        // An entry of a term is a promise of that term too.
+        // A logged entry proves that this replica reached its term, even if the hard state is older.
         let hard_state = if hard_state.term < log.last_term() {
             HardState {
                 term: log.last_term(),
@@ -182,8 +182,8 @@ impl Raft {
         raft
     }
 
-    /// One tick of time has passed. After a pause of the process the missed ticks should come as
-    /// one, and after the messages that waited: else every pause is an election.
+    /// Advances time by one tick. After a pause of the process, the caller should first deliver the queued
+    /// messages, and then a single tick for all missed ones. Otherwise every pause causes an election.
     pub fn tick(&mut self) {
         self.now += 1;
         if matches!(self.role, Role::Leader(_)) {
@@ -194,7 +194,7 @@ impl Raft {
         self.finish();
     }
 
-    /// A message arrived. Messages that make no sense are ignored, whoever sends them.
+    /// Handles a message from another replica. Malformed messages are ignored, whoever sends them.
     pub fn step(&mut self, from: ReplicaId, message: Message) {
         let is_let_go = self.history.newest().has_let_go(from);
         if from == self.config.id || is_let_go || !message.is_plausible() {
@@ -202,7 +202,7 @@ impl Raft {
         }
         let Message { term, body } = message;
         match body {
-            // These two speak of a term that nobody is in yet.
+            // Pre-vote messages carry a future term, so they skip the usual comparison of terms.
             Body::PreVote {
                 last_index,
                 last_term,
@@ -218,7 +218,7 @@ impl Raft {
         self.finish();
     }
 
-    /// A message of the present term.
+    /// Passes a message of the current term to its handler.
     fn dispatch(&mut self, from: ReplicaId, body: Body) {
         match body {
             Body::PreVote { .. } | Body::PreVoteReply { .. } => {}
@@ -249,7 +249,7 @@ impl Raft {
         }
     }
 
-    /// Everything asked for by [`Effect::Persist`] up to this number is durable. May come any number
+    /// Reports that all writes of [`Effect::Persist`] up to `seq` are durable. The report may come any number
     /// of calls later, and may skip numbers.
     pub fn persisted(&mut self, seq: PersistSeq) {
         self.out.persisted(seq);
@@ -259,33 +259,33 @@ impl Raft {
         self.finish();
     }
 
-    /// The caller's state now covers everything up to `index`.
+    /// Reports that the caller has applied all entries up to `index`.
     ///
     /// # Panics
-    /// If that is not committed, or goes back.
+    /// If `index` is not committed, or is below the applied index.
     pub fn applied_to(&mut self, index: Index) {
         self.log.applied_to(index);
     }
 
-    /// Whether a snapshot of the own state at `index` may count: after a restart the log follows it. Only
-    /// what the own disk holds as entries may be covered. (A view for a follower is not meant; that is
-    /// theirs. Nor is a file that nothing refers to yet.) Otherwise:
+    /// Returns whether a local snapshot at `index` may become the one that a restart loads. It may cover only
+    /// entries that are durable in the local log. (This does not restrict a snapshot for a follower, or a
+    /// file that nothing refers to yet.) Otherwise, with entries written as index@term:
     ///
     /// 1. The disk holds 3@1 and 4@1. A new leader replaces them by 3@2; that write hangs.
-    /// 2. The others commit 3@2. It is applied here, and a snapshot of it counts.
+    /// 2. The others commit 3@2. This replica applies it, and adopts a snapshot that includes it.
     /// 3. After a power cut the disk has a snapshot up to 3@2, and 4@1 behind it, which belongs to
     ///    another history: this replica votes by a log that nobody ever had.
     ///
-    /// It may be made before: a leader whose disk is slower than the others' has applied more than it
-    /// holds as long as clients write, and would never find the moment.
+    /// The snapshot may be written earlier. Under steady writes, a leader with a slow disk has always applied
+    /// more than it has synced, so it could otherwise never start one.
     #[must_use]
     pub fn may_count_snapshot(&self, index: Index) -> bool {
         index <= self.log.persisted()
     }
 
-    /// Lets go of the entries up to `upto`, of which the caller has a durable snapshot (see
-    /// [`Raft::may_count_snapshot`]). Followers that need them get them by
-    /// [`Effect::EntriesWanted`], or get a snapshot. See [`Raft::snapshot_floor`].
+    /// Drops the entries up to `upto` from memory. The caller must have a durable snapshot of them (see
+    /// [`Raft::may_count_snapshot`]). A follower that needs them gets them through [`Effect::EntriesWanted`],
+    /// or gets a snapshot. See [`Raft::snapshot_floor`].
     ///
     /// # Panics
     /// If they are not applied, or not durable.
@@ -294,7 +294,7 @@ impl Raft {
         self.history.compact(self.log.base_index());
     }
 
-    /// The last entry that all followers of a leader are known to have; otherwise the last entry.
+    /// Returns the lowest match index among a leader's followers. Other roles return their last index.
     #[must_use]
     pub fn matched_by_all(&self) -> Index {
         let Role::Leader(leader) = &self.role else {
@@ -304,13 +304,12 @@ impl Raft {
         (others.map(|(_, peer)| peer.matched)).fold(self.last_index(), Index::min)
     }
 
-    /// Moves the effects so far to the end of `effects`, in the order in which they must be carried
-    /// out.
+    /// Moves the queued effects to the end of `effects`, in the order in which they must be carried out.
     pub fn effects(&mut self, effects: &mut Vec<Effect>) {
         self.out.drain_into(effects);
     }
 
-    /// Tells the caller if it sees another leader than before.
+    /// Emits [`Effect::RoleChanged`] if the term or the leader has changed since the last report.
     pub(crate) fn finish(&mut self) {
         let now = (self.hard_state.term, self.leader, self.is_leader());
         if now != self.told {
@@ -323,7 +322,7 @@ impl Raft {
         }
     }
 
-    /// Sends a message that promises no more than its term.
+    /// Sends a message with the current term, as soon as that term and its vote are durable.
     pub(crate) fn send_in_term(&mut self, to: ReplicaId, body: Body) {
         let term = self.hard_state.term;
         self.out.send(to, Message { term, body });
@@ -351,116 +350,111 @@ impl Raft {
         }
     }
 
-    /// Whether an entry of this leader's own term is committed, and so all before it.
+    /// Returns whether this leader has committed an entry of its own term, and with it all earlier entries.
     pub(crate) fn commit_is_of_own_term(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if self.log.commit() >= leader.first_index)
     }
 
-    /// Permits or forbids standing for election; a replica whose state is not whole, or whose clock
-    /// is far off, should not lead.
+    /// Permits or forbids campaigning. A replica with an incomplete state or a bad clock should not lead.
     pub fn set_can_campaign(&mut self, can: bool) {
         self.can_campaign = can;
     }
 
-    /// Permits or forbids giving votes and pre-votes; a replica whose disk hangs should not let
-    /// elections wait for it.
+    /// Permits or forbids votes and pre-votes. A replica whose disk hangs should not make elections wait.
     pub fn set_can_vote(&mut self, can: bool) {
         self.can_vote = can;
     }
 }
 
-/// What can be asked without changing anything.
+/// Read-only accessors.
 impl Raft {
-    /// This replica.
     #[must_use]
     pub fn id(&self) -> ReplicaId {
         self.config.id
     }
 
-    /// The present term.
     #[must_use]
     pub fn term(&self) -> Term {
         self.hard_state.term
     }
 
-    /// Term and vote, durable or on the way there.
+    /// Returns the term and vote, which may not be durable yet.
     #[must_use]
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// The leader of the present term, if known.
+    /// Returns the leader of the current term, if known.
     #[must_use]
     pub fn leader(&self) -> Option<ReplicaId> {
         self.leader
     }
 
-    /// Whether this replica believes to lead. Another may lead in a newer term: see [`Raft::read`].
+    /// Returns whether this replica believes that it leads. A newer leader may exist: see [`Raft::read`].
     #[must_use]
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// The last entry that is known to be held by a quorum for good.
+    /// Returns the commit index.
     #[must_use]
     pub fn commit(&self) -> Index {
         self.log.commit()
     }
 
-    /// The last entry that the caller's state covers.
+    /// Returns the index of the last entry that the caller has applied.
     #[must_use]
     pub fn applied(&self) -> Index {
         self.log.applied()
     }
 
-    /// The last entry of the log.
     #[must_use]
     pub fn last_index(&self) -> Index {
         self.log.last_index()
     }
 
-    /// The place that a proposal gets now.
+    /// Returns the index that the next proposal will get.
     #[must_use]
     pub fn next_index(&self) -> Index {
         self.log.last_index().next()
     }
 
-    /// The last entry that is gone from memory; 0 for none.
+    /// Returns the index of the last entry that was compacted out of memory; 0 for none.
     #[must_use]
     pub fn base_index(&self) -> Index {
         self.log.base_index()
     }
 
-    /// The last entry of which the own disk is known to hold it and all before.
+    /// Returns the index up to which the log is durable on the local disk.
     #[must_use]
     pub fn persisted_index(&self) -> Index {
         self.log.persisted()
     }
 
-    /// An entry in memory.
+    /// Returns the entry at `index`, if it is in memory.
     #[must_use]
     pub fn entry(&self, index: Index) -> Option<&Entry> {
         self.log.entry(index)
     }
 
-    /// The entries of a range that are in memory.
+    /// Returns the entries of a range that are in memory.
     pub fn entries(&self, range: RangeInclusive<Index>) -> impl Iterator<Item = &Entry> {
         self.log.entries(range)
     }
 
-    /// The term of an entry in memory or of the base.
+    /// Returns the term at `index`, if that entry is in memory or is the last compacted one.
     #[must_use]
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term_at(index)
     }
 
-    /// The membership in force: the newest in the log.
+    /// Returns the membership in force, which is the newest in the log.
     #[must_use]
     pub fn membership(&self) -> &Arc<Membership> {
         self.history.newest()
     }
 
-    /// The membership as of an index from the base on: what a snapshot of that index carries.
+    /// Returns the membership as of `index`, for a snapshot at that index. `index` must not precede the base.
     #[must_use]
     pub fn membership_at(&self, index: Index) -> &Arc<Membership> {
         if self
@@ -473,19 +467,18 @@ impl Raft {
         self.history.at(index)
     }
 
-    /// The bytes of the entries that are not committed.
     #[must_use]
     pub fn uncommitted_bytes(&self) -> usize {
         self.log.uncommitted_bytes()
     }
 
-    /// The bytes of the entries that are committed and not applied.
+    /// Returns the total size of the entries that are committed but not applied.
     #[must_use]
     pub fn unapplied_bytes(&self) -> usize {
         self.log.unapplied_bytes()
     }
 
-    /// Ticks since the start.
+    /// Returns the number of ticks since this replica started.
     #[must_use]
     pub fn ticks(&self) -> u64 {
         self.now

@@ -1,4 +1,4 @@
-//! Reads that need no clock and no log entry (Raft paper, section 8; thesis, section 6.4).
+//! ReadIndex: linearizable reads without a clock or a log entry (Raft paper, section 8; thesis, section 6.4).
 //!
 //! A leader may have been replaced without knowing it. So a read waits until a quorum has answered a
 //! heartbeat *that left after the read came*, which proves that nobody else was elected before. Each
@@ -10,21 +10,20 @@
 //! 3. A client reads at A; A calls that round 5 again, and B's old answer arrives.
 //! 4. {A, B} looks like a quorum: the read misses x.
 //!
-//! The other half: the index that the read waits for is the commit index, but a fresh leader's may be
-//! behind what its predecessor told clients. It is right once an entry of the own term is committed,
-//! and rounds that begin before take their index then.
+//! A read also waits until the commit index is applied. But a new leader's commit index may be behind the
+//! writes that its predecessor acknowledged. It is correct once an entry of the leader's own term is
+//! committed, so rounds that begin earlier get their index only then.
 //!
 //! A leader that only reads makes thousands of rounds a second, and each wakes every follower. So the first
-//! round of a tick asks all voters, and later ones ask the quorum that answered first. If that stays silent,
-//! the next tick asks the others. While entries are on their way all are asked: any follower may be busy with
-//! its disk.
+//! round of a tick goes to all voters, and later ones only to the quorum that replied first. If that quorum
+//! stays silent, the next tick tries the others. While entries are uncommitted, every round goes to all
+//! voters: any follower may be busy with its disk.
 //!
-//! If both followers answer every round, they take a fifth of the cluster's processor time under reads
-//! alone.
+//! If both followers answered every round, they would use a fifth of the cluster's CPU in a read-only load.
 //!
-//! A follower that asks for a read index names its term. That proves as much as its answer to a heartbeat,
-//! for the reads that it had by then. So if the two are a quorum, those reads need no round. The question
-//! confirms no other read: it may have been on its way since before that read came.
+//! A follower's ReadIndex request names its term. For the reads that the follower had by then, that proves as
+//! much as a heartbeat reply. So if leader and follower are a quorum, those reads need no round. The request
+//! confirms no other read, since it may have been sent before that read arrived.
 
 use std::collections::VecDeque;
 
@@ -35,23 +34,23 @@ use crate::effect::Effect;
 use crate::quorum;
 use crate::raft::{NotLeader, Raft, Role};
 
-/// A round that is not confirmed yet.
+/// A ReadIndex round that no quorum has confirmed yet.
 #[derive(Debug)]
 struct Round {
     number: u64,
-    /// `None` until an entry of the leader's own term is committed.
+    /// The read index; `None` until an entry of the leader's own term is committed.
     index: Option<Index>,
 }
 
-/// The rounds of one leader, in order.
+/// A leader's unconfirmed ReadIndex rounds, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     rounds: VecDeque<Round>,
-    /// One began in this tick.
+    /// True if a round has begun in the current tick.
     has_begun_in_tick: bool,
-    /// The followers that confirmed the last one.
+    /// The followers that were first to confirm the last round. Later rounds of a tick go only to them.
     quick: Vec<ReplicaId>,
-    /// The voters that the newest round has not asked.
+    /// The voters that were sent no heartbeat for the newest round.
     spared: Vec<ReplicaId>,
 }
 
@@ -62,10 +61,9 @@ impl Reads {
 }
 
 impl Raft {
-    /// Begins a round of reads and returns its number; heartbeats that carry it leave at once.
-    /// Everything that the caller registers under it runs after [`Effect::ReadConfirmed`] of this
-    /// number or a higher one, or is void by [`Effect::ReadsVoid`]. Numbers are fresh for each call
-    /// and rise, so the caller should collect reads and ask once for many.
+    /// Begins a ReadIndex round, sends its heartbeats, and returns its number. Reads that the caller
+    /// registers under that number may run after [`Effect::ReadConfirmed`] with this or a higher number, and
+    /// fail at [`Effect::ReadsVoid`]. Each call starts a new round, so the caller should batch its reads.
     ///
     /// # Errors
     /// On every replica but the leader.
@@ -108,7 +106,7 @@ impl Raft {
         Ok(number)
     }
 
-    /// Whether this replica and that one are a quorum.
+    /// Returns whether this replica and `other` alone form a quorum.
     #[must_use]
     pub fn is_quorum_with(&self, other: ReplicaId) -> bool {
         quorum::is_quorum(self.history.newest(), |id| {
@@ -116,22 +114,23 @@ impl Raft {
         }) || self.config.planted.has(bugs::ASKER_IS_MAJORITY)
     }
 
-    /// The index for the reads that a follower had when it asked in this term; `None` if they need a round.
+    /// Returns the read index for a follower's ReadIndex request of `term`, if the request itself proves the
+    /// leadership. Returns `None` if a heartbeat round is needed.
     #[must_use]
     pub fn read_index_for(&self, follower: ReplicaId, term: Term) -> Option<Index> {
         (term == self.term() && self.commit_is_of_own_term() && self.is_quorum_with(follower))
             .then(|| self.log.commit())
     }
 
-    /// The leader of a term has given this read index, so its entry of that term is committed. A follower
-    /// that has the entry need not wait for the next heartbeat to apply it.
+    /// Advances a follower's commit index to a read index from the leader of `term`. That index is committed,
+    /// so a follower that has the entry can apply it without waiting for the next heartbeat.
     pub fn learn_commit(&mut self, index: Index, term: Term) {
         if term == self.term() && !self.is_leader() && self.log.matches(index, term) {
             self.log.commit_to(index);
         }
     }
 
-    /// A tick has passed: asks the voters that an open round has spared.
+    /// Sends heartbeats to the voters that the newest round skipped, if a round is still unconfirmed.
     pub(crate) fn tick_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -144,7 +143,7 @@ impl Raft {
         }
     }
 
-    /// Gives rounds that began too early their index, once it is known.
+    /// Sets the read index of the rounds that began before the leader had committed an entry of its own term.
     pub(crate) fn own_term_committed(&mut self) {
         let commit = self.log.commit();
         if let Role::Leader(leader) = &mut self.role {

@@ -1,26 +1,26 @@
-//! The way out when a majority is lost for good: one replica decides alone from here on.
+//! Forced recovery after a majority is lost for good: one replica continues as the only voter.
 //!
-//! Consensus cannot do that by itself. A replica that hears nobody cannot tell a majority that is gone from
-//! one that works behind a cut cable, and to go on alone is right in the first case only. So an operator
-//! says which it is, and what was acknowledged by the lost ones alone is lost.
+//! Raft cannot do that by itself. An isolated replica cannot tell a dead majority from one that works behind
+//! a partition, and continuing alone is right only in the first case. So an operator decides, and writes that
+//! only the lost replicas had are lost.
 //!
-//! The replica stands in a new term and puts one entry at the end of its log: a membership with itself as the
-//! only voter. Everything before it stays, committed or not: some of it may have been acknowledged. The
-//! entry is in force as soon as it is in the log, so the replica's own vote is a majority; it is durable
-//! with that vote, or neither is. A crash before leaves everything as it was, one after it a lone voter.
+//! The replica campaigns in a new term and appends one entry: a membership with itself as the only voter. All
+//! earlier entries stay, committed or not, since some may have been acknowledged. The membership is in force
+//! as soon as it is in the log, so the replica's own vote is a majority. Entry and vote become durable
+//! together or not at all. A crash before that changes nothing, and a crash after it leaves a single voter.
 //!
-//! Two things keep those who come back from doing harm:
+//! Two things keep lost replicas from doing harm if they come back:
 //!
 //! - The term is far above any that a lost replica can have reached ([`TERMS_SKIPPED`]). So no entry of
 //!   theirs has the term of one of ours, and two logs that agree in index and term agree in all before.
-//! - The membership has a *floor*. Replica ids are given out in rising order and never twice, so every id
-//!   below the floor that is no member was let go. What such a replica says is not heard, by anybody who
-//!   has the membership, and whatever its term:
+//! - The membership has a *floor*. Replica ids are assigned in rising order and never twice, so every
+//!   non-member with an id below the floor was expelled. Every replica that has this membership ignores the
+//!   messages of an expelled replica, whatever their term:
 //!
-//!   1. B and C, given up, come back. Of their own {A, B, C} they are a majority, and B leads in a term
-//!      above A's, since A's answer told it that term.
-//!   2. B's entries arrive at A. If A believed a newer term from anyone, it would take back what it
-//!      has acknowledged since.
+//!   1. The expelled B and C come back. They are a majority of their old {A, B, C}, and B leads in a term
+//!      above A's, since A's reply told it that term.
+//!   2. B's entries arrive at A. If A accepted a newer term from anyone, it would roll back the writes that
+//!      it has acknowledged since the recovery.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,20 +31,20 @@ use kvorum_base::{Index, ReplicaId, Term};
 use crate::raft::{Raft, Role};
 use crate::types::{Entry, Membership, Payload};
 
-/// How many terms a recovery leaves out. A term takes an election, and an election takes time: at one in
-/// ten milliseconds those who were lost would need a year to get there.
+/// The number of terms that a forced recovery skips, so that the lost replicas never reach the new term. Even
+/// at one election every ten milliseconds, they would need a year.
 pub const TERMS_SKIPPED: u64 = 1 << 32;
 
-/// Why a replica does not decide alone. Nothing has changed.
+/// The reason why a replica refuses a forced recovery. Nothing has changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RecoveryRefused {
-    /// A leader is heard, or this replica is one.
+    /// This replica leads, or is in contact with a leader.
     HasLeader,
-    /// Its state is not whole, or being replaced just now.
+    /// The replica has lost its state, or is installing a snapshot.
     NoState,
-    /// It is no member, as far as it knows.
+    /// The replica is not in the newest membership that it knows.
     NoMember,
-    /// Its term is higher than was said: it is not the replica any more that was looked at.
+    /// The replica's term is above the one that the operator gave, so the operator's information is stale.
     NewerTerm(Term),
 }
 
@@ -62,8 +62,7 @@ impl fmt::Display for RecoveryRefused {
 impl std::error::Error for RecoveryRefused {}
 
 impl Membership {
-    /// Whether a replica was let go by a recovery: it may be anywhere and say anything, and counts for
-    /// nothing.
+    /// Returns whether a forced recovery expelled `replica`. All its messages are then ignored.
     #[must_use]
     pub fn has_let_go(&self, replica: ReplicaId) -> bool {
         replica < self.floor && !self.nodes.contains_key(&replica)
@@ -72,11 +71,11 @@ impl Membership {
 
 impl Raft {
     /// Makes this replica the only voter, because an operator says that no majority will ever come back.
-    /// `term` is the highest that he has seen at any replica, and all ids below `floor` may have been given
-    /// out. Returns where the new membership stands in the log.
+    /// `term` is the highest that the operator has seen at any replica, and all ids below `floor` may have
+    /// been assigned. Returns the log index of the new membership.
     ///
     /// # Errors
-    /// If it cannot be, or need not be; nothing has changed then.
+    /// If the recovery is impossible or unnecessary. Nothing has changed then.
     pub fn recover(&mut self, term: Term, floor: ReplicaId) -> Result<Index, RecoveryRefused> {
         let own = self.config.id;
         let newest = self.history.newest();
@@ -92,7 +91,7 @@ impl Raft {
         }
         let above_all = newest.nodes.keys().last().map_or(0, |last| last.get() + 1);
         let floor = floor.max(ReplicaId(above_all)).max(newest.floor);
-        // Pieces of a snapshot that the old leader sent are of no use any more.
+        // Discard any partial snapshot from the old leader.
         self.incoming = None;
         self.stand_in(Term(term.get() + TERMS_SKIPPED), false);
         let index = self.next_index();

@@ -1,5 +1,5 @@
-//! What a leader does: sends entries, repairs what got lost, counts who holds what, and keeps in touch
-//! (Raft paper, sections 5.3 and 5.4).
+//! The leader's side of replication: sending entries and heartbeats, resending after a loss, and advancing
+//! the commit index (Raft paper, sections 5.3 and 5.4).
 
 use kvorum_base::{Index, ReplicaId, Term};
 
@@ -34,9 +34,9 @@ impl Raft {
         self.maybe_hand_over();
     }
 
-    /// Sends a heartbeat to followers that do not know yet what is committed: at most one a tick, so
-    /// that a busy leader says it with its next append, and a follower that serves reads is not a
-    /// whole heartbeat behind.
+    /// Sends a heartbeat to followers that lack the newest commit index, so that a follower that serves reads
+    /// does not lag by a whole heartbeat interval. Runs only once a tick, so a busy leader usually sends the
+    /// index with its next append instead.
     fn tell_commit(&mut self) {
         let commit = self.log.commit();
         let Role::Leader(leader) = &self.role else {
@@ -54,7 +54,7 @@ impl Raft {
         }
     }
 
-    /// Sends a heartbeat to a follower that may not know yet what is committed there.
+    /// Sends the follower a heartbeat if it has committed entries that it was not yet told are committed.
     fn nudge(&mut self, to: ReplicaId) {
         let commit = self.log.commit();
         if let Role::Leader(leader) = &self.role
@@ -72,8 +72,8 @@ impl Raft {
         }
     }
 
-    /// The commit index in it is cut to what the follower is known to hold: its log may go on with
-    /// entries that are not ours.
+    /// Sends a heartbeat. Its commit index is capped at the follower's match index, since the follower's log
+    /// may differ from the leader's beyond that.
     pub(crate) fn send_heartbeat(&mut self, to: ReplicaId) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -96,13 +96,13 @@ impl Raft {
         }
     }
 
-    /// Sends what a follower is owed and its flow allows.
+    /// Sends the follower as many of its missing entries as flow control allows.
     pub(crate) fn send_appends(&mut self, to: ReplicaId) {
         while self.send_one_append(to) {}
     }
 
-    /// Sends the next append, or asks the caller for what it lacks. Returns whether there may be more to
-    /// send.
+    /// Sends the follower its next AppendEntries. If those entries are not in memory, requests them or a
+    /// snapshot from the caller instead. Returns whether there may be more to send.
     fn send_one_append(&mut self, to: ReplicaId) -> bool {
         let (now, last) = (self.now, self.log.last_index());
         let Role::Leader(leader) = &mut self.role else {
@@ -127,7 +127,7 @@ impl Raft {
         };
         let prev_index = peer.next.prev();
         if first_bytes.is_none() {
-            // Old entries and views take memory: none for a follower that may be dead.
+            // Old entries and snapshots cost memory, so request none for a follower that may be dead.
             let is_heard = now - peer.heard_at < u64::from(self.config.election_ticks_max);
             let request = match self.config.has_stored_entries && !peer.state_lost {
                 _ if !is_heard => None,
@@ -211,7 +211,7 @@ impl Raft {
                 peer.next = peer.matched.next();
                 peer.flow = Flow::Replicate(Window::default());
             }
-            // Entries can follow what it has got from elsewhere.
+            // The follower has caught up to the log's base by other means, so appends can resume.
             Flow::Snapshot if peer.matched >= base => {
                 if !peer.state_lost
                     && let Some(snapshot) = peer.end_sending()
@@ -234,8 +234,8 @@ impl Raft {
         }
     }
 
-    /// A refusal. Late ones are told from fresh ones by the place that they answer: at or below what
-    /// is certain, or not that of the present probe.
+    /// Handles a refused append by probing further back. Ignores a stale refusal: one whose `prev_index` is
+    /// at or below the match index, or is not that of the current probe.
     fn on_conflict(&mut self, from: ReplicaId, prev_index: Index, index: Index, term: Term) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -254,7 +254,7 @@ impl Raft {
         let place = index.min(prev_index.prev());
         let next = match self.log.last_not_newer(place, term) {
             Some(agreed) => agreed.next(),
-            // Nothing in memory can agree, so the caller is asked for older entries or for a snapshot.
+            // No entry in memory can match, so the caller must supply older entries or a snapshot.
             None => {
                 peer.backlog.refused_with(term);
                 place.next().min(self.log.base_index())
@@ -282,9 +282,9 @@ impl Raft {
         self.revive_snapshot(from);
     }
 
-    /// A follower is alive: if an append to it is not answered for long, something got lost. The
-    /// question is an empty append, so a follower whose disk is just slow is not sent everything
-    /// twice: it has the entries and answers when they are synced.
+    /// Checks for lost appends when a follower answers heartbeats but leaves an append unanswered for too
+    /// long. The probe is an empty append, so a follower with a slow disk does not get all entries twice: it
+    /// has them, and replies once they are synced.
     fn repair(&mut self, to: ReplicaId) {
         let now = self.now;
         let probe_patience = u64::from(self.config.heartbeat_ticks);
@@ -297,7 +297,7 @@ impl Raft {
         let place = peer.next.prev();
         let term = self.log.term_at(place).or(peer.backlog.term_at(place));
         if !matches!(peer.flow, Flow::Snapshot) && term.is_none() {
-            // The entry that could be asked about is gone.
+            // The entry that the probe would name as `prev_index` is no longer in memory.
             peer.probe();
         }
         match &mut peer.flow {
@@ -317,7 +317,7 @@ impl Raft {
         }
     }
 
-    /// The link to a follower was reset: what was on the way is lost.
+    /// Returns to probing after the connection to a follower was reset, since the appends in flight are lost.
     pub(crate) fn restart_sending(&mut self, to: ReplicaId) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peers.get_mut(&to)
@@ -327,9 +327,9 @@ impl Raft {
         }
     }
 
-    /// Moves the commit index to the last entry that a quorum holds synced, if it is of the own term.
-    /// Counting an older one would be wrong: it may still be overwritten by a leader whose last term
-    /// is newer (Raft paper, figure 8). With one of the own term, all before it are safe too.
+    /// Advances the commit index to the last entry that a quorum has synced, if that entry is of the leader's
+    /// term. An older entry may still be overwritten by a leader whose last term is newer (Raft paper, figure
+    /// 8). An entry of the leader's own term makes all earlier ones safe too.
     pub(crate) fn maybe_commit(&mut self) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -357,7 +357,7 @@ impl Raft {
         self.maybe_leave_office();
     }
 
-    /// Ends a joint phase once it is committed.
+    /// Leaves joint consensus once the joint membership is committed.
     fn maybe_leave_joint(&mut self) {
         let present = self.history.newest();
         if present.is_joint() && present.id <= self.log.commit() {
@@ -366,8 +366,8 @@ impl Raft {
         }
     }
 
-    /// A leader that is not a voter any more goes once that is committed; it did not count itself
-    /// meanwhile. The others are told what is committed, and the best of them not to wait.
+    /// Steps down once a membership without this leader is committed; until then it leads without counting
+    /// itself. First sends all followers the commit index, and the best successor a `TimeoutNow`.
     fn maybe_leave_office(&mut self) {
         let present = self.history.newest();
         let over = !present.is_joint()
@@ -386,7 +386,7 @@ impl Raft {
     }
 }
 
-/// The first entries that fit, and their bytes; the very first in any case.
+/// Returns the leading entries that fit into `bytes_max`, and their size. Always includes the first entry.
 fn take_within<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     bytes_max: usize,

@@ -1,21 +1,20 @@
-//! Bringing a follower over by a snapshot (Raft paper, section 7), piece by piece.
+//! Catching a follower up with a snapshot (Raft paper, section 7), chunk by chunk.
 //!
-//! The leader's side: a follower needs entries that are gone, so the caller is asked for a view of
-//! the state, and then for its pieces, one after another, a few of them on the way at a time. The
-//! follower's side: pieces are staged beside the state it has; it goes on voting with its old log
-//! until the whole is durable, and takes the snapshot by one record.
+//! When a follower needs compacted entries, the leader requests a view of the state from the caller, and then
+//! its chunks in order, with a few in flight at a time. The follower stages the chunks beside its current
+//! state. It keeps voting with its old log until the whole snapshot is durable, and then installs the
+//! snapshot with one log record.
 //!
-//! A piece names its snapshot by index, term, sender and a number that the sender drew. Without that:
+//! A chunk names its snapshot by index, term, sender and a number that the sender chose. Without that:
 //!
-//! 1. B has pieces 0..9 of leader A's snapshot at 500; A dies.
+//! 1. B has chunks 0..9 of leader A's snapshot at 500; A dies.
 //! 2. C leads and sends its snapshot at 520; B says "I have 9 already".
-//! 3. B ends with a mixture of two states, in which every piece is valid by itself.
+//! 3. B ends with a mixture of two states, in which every chunk is valid by itself.
 //!
-//! The end of a transfer is told by a word of its own ([`NO_PIECE`]) and not by an acknowledgement of the
-//! index: a follower that lost its state and kept its log acknowledges entries all the while, also
-//! those around the snapshot's end.
+//! The follower signals the end of a transfer with [`NO_PIECE`], not by acknowledging the snapshot's index. A
+//! follower that lost its state and kept its log acknowledges entries throughout, including that index.
 //!
-//! What the pieces hold is the caller's business, and so is checking the whole.
+//! The caller defines the contents of the chunks, and verifies the whole snapshot.
 
 use std::sync::Arc;
 
@@ -30,47 +29,47 @@ use crate::progress::{Flow, Progress};
 use crate::raft::{Raft, Role};
 use crate::types::Membership;
 
-/// So many of the longest election timeouts may a follower be silent before the view made for it is
-/// given up. It pins memory, but a transfer should outlive a restart of the follower.
+/// How long a follower may be silent before the leader abandons its snapshot transfer, in longest election
+/// timeouts. The snapshot's view pins memory, but a transfer should survive a restart of the follower.
 const PATIENCE_ELECTIONS: u64 = 10;
 
-/// How far a leader is with sending a snapshot.
+/// The state of a leader's snapshot transfer to one follower.
 #[derive(Debug)]
 pub(crate) enum Sending {
-    /// The caller was asked for a view.
+    /// The leader has requested a view of the state from the caller.
     Wanted,
-    /// The caller could not make one at that tick.
+    /// The caller could not make a view at the tick `at`. The leader retries later.
     Refused { at: u64 },
-    /// Pieces are moving.
+    /// Chunks are being sent.
     Running(Running),
 }
 
-/// A transfer.
+/// A snapshot transfer whose chunks are being sent.
 ///
-/// Invariants: `acked <= sent <= sent_max`; what the caller was asked for and has not given is piece
-/// `sent`.
+/// Invariants: `acked <= sent <= sent_max`; a pending request to the caller is always for chunk `sent`.
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(crate) id: SnapshotId,
     membership: Arc<Membership>,
-    /// Pieces below this one have been staged by the follower.
+    /// The number of chunks that the follower has staged.
     acked: u64,
-    /// Pieces below this one were sent since the transfer last went back.
+    /// The next chunk to send. Goes back to `acked` for a retransmission.
     sent: u64,
-    /// Pieces below this one were ever sent.
+    /// The highest value that `sent` has reached.
     sent_max: u64,
-    /// Whether the caller was asked for piece `sent`.
+    /// True while the leader waits for the caller to supply chunk `sent`.
     asked: bool,
-    /// The last piece, once seen.
+    /// The number of the snapshot's last chunk, once known.
     last: Option<u64>,
-    /// The tick of the last step forward, or of starting anew.
+    /// The tick at which the transfer began or `acked` last changed.
     moved_at: u64,
-    /// The tick at which a piece was last sent.
+    /// The tick at which a chunk was last sent.
     sent_at: u64,
 }
 
 impl Running {
-    /// The piece to ask for next, if the window and the end allow.
+    /// Returns the next chunk to request from the caller, unless a request is pending, the window is full,
+    /// or the last chunk was sent.
     fn maybe_ask(&mut self, in_flight_max: u64) -> Option<u64> {
         let ended = self.last.is_some_and(|last| self.sent > last);
         if self.asked || ended || self.sent >= self.acked + in_flight_max {
@@ -80,7 +79,7 @@ impl Running {
         Some(self.sent)
     }
 
-    /// Sends again from what the follower has.
+    /// Rewinds the transfer to resend from the first unacknowledged chunk.
     fn repeat(&mut self, now: u64) {
         self.sent = self.acked;
         self.asked = false;
@@ -92,16 +91,16 @@ impl Running {
 #[derive(Debug)]
 pub(crate) struct Incoming {
     id: SnapshotId,
-    /// The next piece wanted.
+    /// The number of the next expected chunk.
     next: u64,
-    /// The last piece was staged: the caller checks the whole and makes it durable.
+    /// True once the last chunk is staged. The caller then verifies the snapshot and makes it durable.
     complete: bool,
 }
 
 /// The leader's side.
 impl Raft {
-    /// Hands over that a view is ready for a follower. `membership` is [`Raft::membership_at`] of the
-    /// view's index. If nobody needs it any more, [`Effect::SnapshotDone`] answers.
+    /// Reports that the snapshot for a follower is ready to send. `membership` is [`Raft::membership_at`] of
+    /// the snapshot's index. If the snapshot is no longer needed, emits [`Effect::SnapshotDone`].
     pub fn snapshot_ready(
         &mut self,
         to: ReplicaId,
@@ -114,8 +113,8 @@ impl Raft {
             self.log.applied()
         );
         if !membership::is_sound(&membership) {
-            // This replica was fed from the first entry on and has not applied a membership yet: no
-            // follower could use the snapshot.
+            // This replica joined by replaying the log from the start, and has not applied a membership yet.
+            // No follower could use its snapshot.
             self.out.emit(Effect::SnapshotDone { to, snapshot });
             self.snapshot_refused(to);
             return;
@@ -140,13 +139,14 @@ impl Raft {
             return;
         }
         self.out.emit(Effect::SnapshotDone { to, snapshot });
-        // Entries behind the view went away while it was made: another one is needed.
+        // The log was compacted past the snapshot while it was being made, so request a newer one.
         if let Some(Sending::Wanted) = self.sending_mut(to) {
             self.out.emit(Effect::SnapshotWanted { to });
         }
     }
 
-    /// No view can be made, or the one in transfer cannot be read on; asked again after a while.
+    /// Reports that the caller cannot make the snapshot, or cannot read more of it. If the follower's appends
+    /// wait for one, the leader requests it again after an election timeout.
     pub fn snapshot_refused(&mut self, to: ReplicaId) {
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else {
@@ -163,8 +163,7 @@ impl Raft {
         peer.sending = waits.then_some(Sending::Refused { at: now });
     }
 
-    /// Hands over the piece that [`Effect::ChunkWanted`] asked for. One that is not wanted any more
-    /// is ignored.
+    /// Sends the chunk that [`Effect::ChunkWanted`] requested. Ignores a chunk that is no longer wanted.
     pub fn chunk_ready(
         &mut self,
         to: ReplicaId,
@@ -199,11 +198,11 @@ impl Raft {
         self.want_chunk(to);
     }
 
-    /// Sends a snapshot to a follower that has its log but lost its state, beside the entries. To be
-    /// asked again if the follower still needs one later: the view may turn out too
-    /// old for its log, a view may be refused, and a leader's successor does not know.
+    /// Sends a snapshot, in parallel with entries, to a follower that has its log but lost its state. Call it
+    /// again while the follower still needs one: the snapshot may be too old for the follower's log or be
+    /// refused, and a new leader does not know of the request.
     pub fn send_snapshot(&mut self, to: ReplicaId) {
-        // Before that there may be nothing to make a view of, and no way to get there without it.
+        // Until then the leader may have no state to send, and its first commit may need this follower.
         if !self.commit_is_of_own_term() {
             return;
         }
@@ -218,8 +217,9 @@ impl Raft {
         }
     }
 
-    /// The last entry that no receiver of a snapshot in transfer will need. A caller without stored entries
-    /// should not compact those after it, or the transfer ends before the first entry that is left, for ever.
+    /// Returns the highest index that can be compacted without harm to a snapshot transfer. If a caller
+    /// without stored entries compacts further, the follower needs yet another snapshot after each one,
+    /// forever.
     #[must_use]
     pub fn snapshot_floor(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else {
@@ -252,8 +252,8 @@ impl Raft {
                 running.asked = false;
             }
         } else if next < running.acked && now - running.moved_at >= patience {
-            // Old answers arrive late and mean nothing while pieces move. When nothing moves, the
-            // follower has lost what it staged.
+            // While the transfer progresses, a lower `next` is only a late reply. Once it has stalled, it
+            // means that the follower has lost its staged chunks.
             running.acked = next;
             running.moved_at = now;
             running.repeat(now);
@@ -261,8 +261,8 @@ impl Raft {
         self.want_chunk(from);
     }
 
-    /// A follower holds what a snapshot stands for, or has no use for it. It may be the snapshot of a
-    /// former leader that it took.
+    /// Handles a follower's report that it has installed a snapshot, or does not need it. The snapshot may be
+    /// that of a former leader.
     fn on_snapshot_taken(&mut self, from: ReplicaId, snapshot: SnapshotId) {
         if snapshot.index > self.log.last_index() {
             return;
@@ -288,8 +288,8 @@ impl Raft {
         }
     }
 
-    /// A heartbeat was answered by a follower that waits for a snapshot: what stands still is started
-    /// again.
+    /// Restarts a stalled or refused snapshot transfer, when a heartbeat reply shows that the follower is
+    /// alive.
     pub(crate) fn revive_snapshot(&mut self, to: ReplicaId) {
         let patience = u64::from(self.config.election_ticks_min);
         let now = self.now;
@@ -312,7 +312,7 @@ impl Raft {
         }
     }
 
-    /// Gives up transfers and backlogs of followers that have been silent for very long.
+    /// Abandons the snapshot transfers and backlogs of followers that were silent for `PATIENCE_ELECTIONS`.
     pub(crate) fn give_up_snapshots(&mut self) {
         let patience = PATIENCE_ELECTIONS * u64::from(self.config.election_ticks_max);
         let now = self.now;
@@ -352,13 +352,13 @@ impl Raft {
             return;
         }
         if self.wants_state_at(id.index) && id.index < self.log.base_index() {
-            // Entries between that state and the log are gone here: a later view is needed.
+            // The entries just after this snapshot are compacted here, so a later snapshot is needed.
             self.decline_pieces(from, id);
             return;
         }
         let foreign = self.config.planted.has(bugs::FOREIGN_CHUNK_RESUMED);
         match &mut self.incoming {
-            // Whatever it is, the caller is busy with the one before.
+            // Ignore all chunks while the caller is still installing a complete snapshot.
             Some(incoming) if incoming.complete => return,
             Some(incoming) if incoming.id == id || foreign => {
                 incoming.id = id;
@@ -383,7 +383,7 @@ impl Raft {
                 data: chunk.data,
             });
             if chunk.last {
-                // Answered by `install`.
+                // `install` sends the reply to the last chunk.
                 return;
             }
         }
@@ -391,18 +391,18 @@ impl Raft {
         self.send_in_term(from, Body::ChunkReply { snapshot: id, next });
     }
 
-    /// Whether this log has all that a snapshot stands for.
+    /// Returns whether this replica's log already has all entries that the snapshot covers.
     fn holds(&self, id: SnapshotId) -> bool {
         id.index <= self.log.commit() || self.log.matches(id.index, id.term)
     }
 
-    /// The staged snapshot is checked and durable: take it. Returns whether the caller must replace
-    /// its state by it now; `false` if the log has gone further meanwhile, or another snapshot came,
-    /// and what was staged can be thrown away.
+    /// Installs the staged snapshot, which the caller has verified and made durable. Returns `true` if the
+    /// caller must now replace its state by it. Returns `false` if the log has caught up meanwhile or another
+    /// snapshot came; the caller can then discard the staged one.
     ///
-    /// Usually [`Persist::Reset`] follows, and makes the snapshot the base of the log on the disk.
-    /// Without it only a lost state was replaced: the log stays as it is, and the snapshot is like one
-    /// of the own state, see [`Raft::may_count_snapshot`].
+    /// Usually [`Persist::Reset`] follows, and makes the snapshot the base of the log on disk. Without it,
+    /// only a lost state was replaced: the log stays, and the snapshot is treated like a local one, see
+    /// [`Raft::may_count_snapshot`].
     #[must_use]
     pub fn install(&mut self, snapshot: SnapshotId, membership: Arc<Membership>) -> bool {
         // A leader has everything that any snapshot can hold, or it would not have been elected.
@@ -425,15 +425,15 @@ impl Raft {
         taken
     }
 
-    /// What was staged is not a snapshot or cannot be kept, whether all pieces are here or only some:
-    /// the leader is asked for the first piece again.
+    /// Reports that the staged snapshot, complete or partial, is invalid or cannot be stored. The follower
+    /// then requests the first chunk again.
     pub fn install_failed(&mut self, snapshot: SnapshotId) {
         self.incoming.take_if(|incoming| incoming.id == snapshot);
     }
 
-    /// The state is gone or wrong, the log is intact: this replica votes and acknowledges on, takes
-    /// any snapshot that its log can follow, and must not stand for election until it has one. The
-    /// leader is asked for it by [`Raft::send_snapshot`] on its side. A leader steps down.
+    /// Reports that the state machine is lost or corrupt while the log is intact. The replica still votes and
+    /// acknowledges, accepts any snapshot that its log can follow, and does not campaign until it has one.
+    /// The leader's caller must call [`Raft::send_snapshot`]. A leader steps down.
     pub fn state_lost(&mut self) {
         self.state_lost = true;
         self.incoming = None;
@@ -443,8 +443,8 @@ impl Raft {
         self.finish();
     }
 
-    /// The caller cannot apply the entry at this index, and takes a snapshot that includes it. Unlike after
-    /// [`Raft::state_lost`], the replica may stand for election, and the wish can be withdrawn.
+    /// Makes the replica accept a snapshot that includes `index`, because the caller cannot apply that entry.
+    /// Unlike after [`Raft::state_lost`], the replica may campaign. `None` withdraws the request.
     pub fn want_state_from(&mut self, index: Option<Index>) {
         self.state_wanted_from = index;
     }
@@ -453,7 +453,7 @@ impl Raft {
         self.state_lost || self.state_wanted_from.is_some_and(|from| index >= from)
     }
 
-    /// Whether all pieces of a snapshot have come and the caller has not said what became of them.
+    /// Returns whether a snapshot is fully staged, and waits for the caller's `install` or `install_failed`.
     #[must_use]
     pub fn is_installing(&self) -> bool {
         self.incoming
@@ -466,7 +466,8 @@ impl Raft {
         self.incoming.take_if(is_this).is_some()
     }
 
-    /// The log agrees with the snapshot and stays; only the state may have been missing.
+    /// Handles a snapshot that the log already covers. Keeps the log, and returns whether the snapshot
+    /// replaces a lost or stuck state.
     fn take_state_under_log(&mut self, index: Index) -> bool {
         if self.wants_state_at(index) && index >= self.log.base_index() {
             self.log.state_replaced(index);
@@ -477,7 +478,7 @@ impl Raft {
         false
     }
 
-    /// The log ends before the snapshot, or disagrees with it and so was never committed: it goes.
+    /// Discards the log for a snapshot. The log ends before the snapshot, or conflicts with it.
     fn replace_log(&mut self, index: Index, term: kvorum_base::Term, membership: Arc<Membership>) {
         let seq = if self.config.planted.has(bugs::RESET_MISSING) {
             None
@@ -493,7 +494,7 @@ impl Raft {
         (self.state_lost, self.state_wanted_from) = (false, None);
     }
 
-    /// Tells the leader that everything that a snapshot stands for is here, once that is durable.
+    /// Tells the leader to send no more chunks, once the log is durable up to the snapshot's index.
     fn decline_pieces(&mut self, to: ReplicaId, snapshot: SnapshotId) {
         let seq = self.log.durable_with(snapshot.index);
         let next = NO_PIECE;

@@ -1,10 +1,10 @@
-//! Handing the leadership over (Raft thesis, section 3.10).
+//! Leadership transfer (Raft thesis, section 3.10).
 //!
-//! The leader stops taking proposals, brings the successor up to its last entry, and tells it to
-//! stand at once; voters give it their votes although they hear a leader, since the request says
-//! why. If nothing has come of it after an election timeout the leader goes on as before, and says so
-//! to the caller, who may have a reason to try again: the next choice is another one. A late
-//! [`Body::TimeoutNow`] does no harm: it starts an election as any timeout could.
+//! The leader stops accepting proposals, brings the successor up to its last entry, and tells it to campaign
+//! immediately. Voters grant their votes although the leader is alive, since the request is flagged as a
+//! transfer. If nothing has happened after an election timeout, the leader resumes and notifies the caller. A
+//! retry then prefers another successor. A late [`Body::TimeoutNow`] does no harm: it starts an election, as
+//! any timeout could.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -16,25 +16,24 @@ use crate::message::Body;
 use crate::progress::Progress;
 use crate::raft::{Raft, Role};
 
-/// So many of the longest election timeouts one that did not take over is chosen only if all others
-/// did not either.
+/// How long a voter that failed to take over is the last choice as successor, in longest election timeouts.
 const PASSED_OVER_ELECTIONS: u64 = 10;
 
-/// A hand-over under way.
+/// A leadership transfer in progress.
 #[derive(Debug)]
 pub(crate) struct Transfer {
     pub(crate) to: ReplicaId,
     started_at: u64,
 }
 
-/// Why the leadership is not handed over.
+/// The reason why a leadership transfer was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TransferRefused {
-    /// Ask the leader.
+    /// Only the leader can transfer the leadership.
     NotLeader,
     /// The replica is not a voter of the membership in force, or leads already.
     NotVoter(ReplicaId),
-    /// No other voter was heard lately.
+    /// No other voter has replied within the shortest election timeout.
     Nobody,
 }
 
@@ -51,9 +50,9 @@ impl fmt::Display for TransferRefused {
 impl std::error::Error for TransferRefused {}
 
 impl Raft {
-    /// Hands the leadership to a voter; `None` for the one that holds most, of those that have not
-    /// failed to take over lately. [`Effect::RoleChanged`] or [`Effect::TransferFailed`] says how it
-    /// ended. A second call replaces the first.
+    /// Transfers the leadership to a voter. `None` picks the most up-to-date voter that has not failed a
+    /// transfer recently. [`Effect::RoleChanged`] or [`Effect::TransferFailed`] reports the result. A second
+    /// call replaces the first.
     ///
     /// # Errors
     /// If this replica does not lead or nobody can take over.
@@ -76,15 +75,14 @@ impl Raft {
         Ok(())
     }
 
-    /// Whether the leadership is being handed over.
     #[must_use]
     pub fn transferring(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.transfer.is_some())
     }
 
-    /// The voter that holds most, of those heard lately. One that needs a snapshot could not stand yet;
-    /// one that should have taken over and did not
-    /// comes last for a while, whatever the reason: asking it again and again would be no hand-over.
+    /// Returns the most up-to-date voter among those that replied recently. A voter that needs a snapshot
+    /// ranks last, since it could not campaign yet. One that recently failed to take over ranks low too, so
+    /// that retries do not keep choosing it.
     pub(crate) fn best_successor(&self) -> Option<ReplicaId> {
         let Role::Leader(leader) = &self.role else {
             return None;
@@ -109,8 +107,7 @@ impl Raft {
             .map(|(id, _)| *id)
     }
 
-    /// Tells the successor to stand, once it holds everything. Repeated at heartbeats, since a
-    /// message may be lost.
+    /// Sends `TimeoutNow` once the successor has all entries. Repeated at each heartbeat, in case it is lost.
     pub(crate) fn maybe_hand_over(&mut self) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -129,7 +126,7 @@ impl Raft {
         }
     }
 
-    /// Gives a hand-over up after an election timeout, or when its successor left.
+    /// Abandons a leadership transfer after an election timeout, or when the successor has left the group.
     pub(crate) fn tick_transfer(&mut self) {
         let patience = u64::from(self.config.election_ticks_max);
         let now = self.now;

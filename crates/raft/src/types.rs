@@ -1,4 +1,4 @@
-//! The values that consensus is about: entries, memberships and what must survive a restart.
+//! The basic types of Raft: entries, memberships, and the state that must survive a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_base::{Index, NodeId, ReplicaId, Term};
 
-/// What an entry is for. Consensus looks at memberships only; everything else is the caller's.
+/// The kind of a log entry. Raft interprets only memberships; commands are opaque to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Payload {
     /// The empty entry that every leader appends first: without an entry of its own term it may not
@@ -21,17 +21,15 @@ pub enum Payload {
 
 /// One entry of the replicated log.
 ///
-/// Invariants: `index` is at least 1; `data` is the whole encoded entry, made once by whoever
-/// proposed it, so that the same bytes lie in the log, on the disk and on the wire.
+/// Invariants: `index` is at least 1; `data` is the whole entry, encoded once by its proposer, so that the
+/// same bytes are in memory, on disk and on the wire.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The position in the log.
     pub index: Index,
     /// The term of the leader that appended it.
     pub term: Term,
-    /// What it is for.
     pub payload: Payload,
-    /// The encoded entry. Opaque here.
+    /// The encoded entry, which Raft does not interpret.
     pub data: Bytes,
 }
 
@@ -46,40 +44,40 @@ impl fmt::Debug for Entry {
     }
 }
 
-/// The promises that a restart must not forget (Raft paper, figure 2, "persistent state").
+/// The term and vote, which must survive a restart (Raft paper, figure 2, "persistent state").
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct HardState {
     /// The highest term this replica has seen.
     pub term: Term,
-    /// Who got its vote in that term.
+    /// The candidate that this replica voted for in `term`.
     pub vote: Option<ReplicaId>,
 }
 
-/// Who takes part in a group.
+/// The voters and learners of a group (Raft's configuration).
 ///
 /// Invariants: `voters` is never empty; `outgoing` is empty except in a joint phase (Raft thesis,
 /// section 4.3), in which every decision needs a majority of both; learners are in neither; `nodes`
 /// has exactly the replicas of the three sets.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Membership {
-    /// The index of the entry that brought this membership; 0 for the first one. A change names the
-    /// id it expects, so that two plans cannot mix.
+    /// The index of the entry that introduced this membership; 0 for the first one. A change names the id
+    /// that it expects, so that two concurrent plans cannot mix.
     pub id: Index,
     /// The voters; in a joint phase the new ones.
     pub voters: BTreeSet<ReplicaId>,
     /// The old voters in a joint phase; else empty.
     pub outgoing: BTreeSet<ReplicaId>,
-    /// Replicas that receive the log and count for nothing.
+    /// The replicas that receive the log but neither vote nor count toward a quorum.
     pub learners: BTreeSet<ReplicaId>,
-    /// Where each replica lives.
+    /// The node that hosts each replica.
     pub nodes: BTreeMap<ReplicaId, NodeId>,
-    /// Ids below it that are not among the replicas were let go by a recovery (`recovery.rs`) and are
-    /// not heard any more; 0 if there never was one. It never goes back.
+    /// Non-members with an id below this one were expelled by a forced recovery (`recovery.rs`), and their
+    /// messages are ignored. 0 if there was no recovery. Never decreases.
     pub floor: ReplicaId,
 }
 
 impl Membership {
-    /// The first membership of a group: these voters and nobody else.
+    /// Returns the first membership of a group: these voters and no learners.
     #[must_use]
     pub fn initial(voters: impl IntoIterator<Item = (ReplicaId, NodeId)>) -> Self {
         let nodes: BTreeMap<ReplicaId, NodeId> = voters.into_iter().collect();
@@ -90,19 +88,19 @@ impl Membership {
         }
     }
 
-    /// Whether two majorities are needed.
+    /// Returns whether the group is in joint consensus, where every decision needs two majorities.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether this replica's vote counts in either set.
+    /// Returns whether `replica` is among the new or the outgoing voters.
     #[must_use]
     pub fn is_voter(&self, replica: ReplicaId) -> bool {
         self.voters.contains(&replica) || self.outgoing.contains(&replica)
     }
 
-    /// Everyone that receives the log, in order.
+    /// Returns all voters and learners, in order of their ids.
     pub fn replicas(&self) -> impl Iterator<Item = ReplicaId> + '_ {
         self.nodes.keys().copied()
     }
