@@ -1,29 +1,31 @@
-//! Replies that are kept before they are sent.
+//! Replies that are buffered before they are sent.
 
 use kvorum_resp::Replies;
 use kvorum_resp::limits::REPLY_BYTES_MAX;
 
 use crate::limits::RECEIPT_REPLY_BYTES_MAX;
 
-/// The room of a burst, and as much for the replies of its trials, which no guard sees.
+/// The smallest size limit of a draft. It fits a burst's own replies, and as many bytes for the replies that
+/// other shards computed for it (trials), which the step's reply limit does not count.
 const DRAFT_BYTES_MIN: usize = 32 << 20;
 
-/// A reply that is not sent at once: its step may be taken back, or it is kept as a receipt.
+/// A buffered reply. It is not sent yet, because its command may be rolled back or it is kept as a receipt.
 #[derive(Clone, Debug)]
 pub struct Draft {
-    /// The reply in the stored form.
+    /// The reply in its stored encoding, from which RESP2 or RESP3 is produced.
     pub stored: Vec<u8>,
-    /// The reply was too long to keep.
+    /// True if the reply was too long to keep, and is truncated.
     pub is_cut: bool,
-    /// It has passed the limit of all replies, and not only that of free memory.
+    /// True if the reply exceeds `REPLY_BYTES_MAX`, and not only the free memory.
     pub is_too_long: bool,
-    /// The bytes are the same in RESP2 and RESP3.
+    /// True if the bytes are the same in RESP2 and RESP3.
     pub is_plain: bool,
 }
 
 impl Draft {
-    /// Records the reply that `write` produces. `room` is the reply limit of a guard, which stops the step
-    /// before the draft is truncated. The guard only estimates the length, so the draft gets a little more.
+    /// Records the reply that `write` produces. `room` is the reply size at which the command is stopped and
+    /// rolled back. That check only estimates the size, so the draft allows a little more before it
+    /// truncates.
     pub fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(
             room.map_or(REPLY_BYTES_MAX, |room| {

@@ -1,7 +1,8 @@
-//! Applies an epoch: runs the home's parts, confirms the lenders' trials, and cuts the replies by burst.
+//! Applies an epoch: the pipelined commands (bursts) of all front ends, which one home shard runs together.
+//! Runs the home's commands, confirms the lenders' tentative runs (trials), and splits the replies by burst.
 //!
-//! One command does all three. If the receipts came later, a failover could separate them from the
-//! confirmation: a front end would hear "not run", and send its writes again.
+//! One log command does all three. If the receipts came later, a failover could separate them from the
+//! confirmation: a front end would be told "not run", and send its writes again.
 
 use kvorum_base::receipt::ReceiptId;
 use kvorum_base::{Reader, Term};
@@ -12,13 +13,14 @@ use crate::bugs;
 use crate::draft::Draft;
 use crate::format::loans::{EpochBurst, EpochStep};
 
-/// Home and lender count the same pieces. If they did not, apply could still not fail.
+/// The reply for a command whose trial returned too few replies. It should not occur, but apply cannot fail.
 const MISSING: &[u8] = b"-UNKNOWN it may or may not have happened: its reply is missing\r\n";
 
 /// The reply to each burst of an epoch, with the id of its receipt.
 pub type EpochReplies = Vec<(Option<ReceiptId>, Draft)>;
 
-/// Applies an epoch in an entry of `term`. `None`: nothing has changed, and the loans will end unconfirmed.
+/// Applies an epoch in an entry of `term`. Returns `None` if it cannot run: nothing has changed then, and the
+/// loans end without their trials being confirmed.
 pub(crate) fn apply_epoch(
     keyspace: &mut Keyspace,
     epoch: &EpochStep<'_>,
@@ -39,7 +41,7 @@ pub(crate) fn apply_epoch(
     Some(replies)
 }
 
-/// The replies of the lenders' trials, unless one has failed or holds no longer.
+/// Returns the replies of each lender's tentative run (trial), or `None` if one has failed or expired.
 fn trials_of<'a>(keyspace: &'a Keyspace, epoch: &EpochStep<'_>) -> Option<Vec<Reader<'a>>> {
     let trial = |id| {
         let mut result = Reader::new(keyspace.loans().trial_replies(id)?);
@@ -48,7 +50,7 @@ fn trials_of<'a>(keyspace: &'a Keyspace, epoch: &EpochStep<'_>) -> Option<Vec<Re
     epoch.trials.iter().copied().map(trial).collect()
 }
 
-/// Takes a burst's replies from the front of the trials. They are stored replies already.
+/// Builds one burst's reply from the next replies of its trials, which are already in the stored encoding.
 fn reply_to(burst: &EpochBurst, trials: &mut [Reader<'_>]) -> Draft {
     let count: u64 = burst.parts.iter().map(|(_, count)| count).sum();
     let (mut stored, mut is_plain) = (format!("*{}\r\n", count + 2).into_bytes(), true);

@@ -12,29 +12,29 @@ use crate::moves::Whereabouts;
 /// The result of executing a command.
 #[derive(Debug)]
 pub enum Executed {
-    /// The command needs no step, and has not run yet: the caller knows where its reply goes.
+    /// The command has not run yet, and cannot need a rollback. The caller runs it and directs its reply.
     Plain,
-    /// The command has run as a step.
+    /// The command has run as a step, which can be rolled back.
     Ran(Ran),
-    /// The command exceeds [`Runner::patience_units`], and has had no effect.
+    /// The command needs more work than [`Runner::patience_units`] allows, and has had no effect.
     Long,
     /// The command's slot is not served here.
     NotServed(NotServed),
-    /// The command's receipt id names another term.
+    /// The command has not run, because its receipt id names another term than its entry.
     TooLate,
-    /// The shard is closed to its clients.
+    /// The command was refused, because the shard is closed to clients.
     Closed,
-    /// The command asks for a receipt.
+    /// The command is a front end's query for the stored reply (receipt) of an earlier write.
     Asked(Box<Question>),
     /// The number of evicted keys.
     Evicted(u64),
-    /// The first step of this loan was applied. Its keys are locked, unless they were not free.
+    /// The lender has applied this loan's `Lend` step. The keys are locked, unless they were unavailable.
     Lent(LoanId),
-    /// The replies of an epoch; `None` if it has not run.
+    /// The replies of an epoch (the joined pipelines of all front ends); `None` if it has not run.
     Epoch(Option<EpochReplies>),
-    /// The command stands for the next burst of that epoch.
+    /// The command is a placeholder that receives the reply of the preceding epoch's next burst.
     EpochReply,
-    /// Another step of a loan was applied.
+    /// A loan step without a result was applied: borrow, close, return or forget.
     LoanStep,
 }
 
@@ -47,21 +47,21 @@ pub struct NotServed {
     pub whose: Option<Whereabouts>,
 }
 
-/// The result of running a command as a step.
+/// The result of running a command as a step, which can be rolled back.
 #[derive(Debug)]
 pub enum Ran {
     /// No reply was kept, since no local client awaits it.
     Unseen,
     /// The reply, for a client or a receipt.
     Replied(Draft),
-    /// A read that goes on in later turns.
+    /// A long read that has begun, and continues in later turns of the event loop.
     Begun(Box<dyn Work>),
-    /// The step has left no trace.
+    /// The command was rolled back, and has left no trace.
     TakenBack(TakenBack),
 }
 
 impl Ran {
-    /// Whether the step must run again outside the event loop.
+    /// Returns whether the command was rolled back as too slow, and must run again outside the event loop.
     pub fn is_long(&self) -> bool {
         matches!(self, Self::TakenBack(TakenBack::Long))
     }

@@ -17,31 +17,31 @@ use crate::format::loans::{command_in, is_step};
 use crate::moves::{Moves, Whereabouts};
 use crate::steps::{apply_step, may_meet_lock, run_as_step, run_for_draft};
 
-/// Bytes to prefetch for a group of small commands. Each length in an entry tells where the next one is, so a
-/// decoder would wait for one cache line after the other.
+/// The number of entry bytes to prefetch for a group of small commands. Each command's length locates the
+/// next command, so the decoder would otherwise wait for one cache miss after another.
 const WARM_BYTES: usize = 128 * WARM_KEYS_MAX;
 
-/// The keys of a longer command are not prefetched.
+/// The size of the largest command whose keys are prefetched.
 const WARMED_BYTES_MAX: usize = 64 << 10;
 
-/// One command of an entry.
+/// One decoded command of a log entry.
 #[derive(Default)]
 pub struct Logged<'a> {
-    /// The id under which replicas keep the reply.
+    /// The receipt id under which replicas keep the reply, so that a front end can fetch it after a failover.
     pub id: Option<ReceiptId>,
-    /// The bytes after the id.
+    /// The encoded command, without the receipt id.
     pub bytes: &'a [u8],
-    /// The client's command that the bytes are or carry.
+    /// The client's command in `bytes`; `None` for an internal command.
     pub command: Option<Command<'a>>,
 }
 
-/// The context of an entry's commands, beside the keyspace.
+/// Executes the commands of one entry. Holds the context that they need beside the keyspace.
 pub struct Runner<'a> {
     /// The term and index of the entry.
     pub at: LockedAt,
-    /// The moves as of the entry.
+    /// The state of slot moves as of the entry.
     pub moves: &'a Moves,
-    /// A command that takes more units is [`Executed::Long`].
+    /// The most work units for one command. A command that needs more ends as [`Executed::Long`].
     pub patience_units: u64,
 }
 
@@ -58,7 +58,7 @@ impl<'a> Logged<'a> {
 }
 
 impl Runner<'_> {
-    /// Runs one command, unless it is [plain](Executed::Plain).
+    /// Checks and runs one command. A [plain](Executed::Plain) command is left for the caller to run.
     #[inline(always)]
     pub fn execute(
         &self,
@@ -139,8 +139,8 @@ impl Runner<'_> {
     }
 }
 
-/// Calls `each` with the commands in order, for as long as it returns true. Their keys are fetched into the
-/// cache some commands ahead.
+/// Calls `each` with the commands in order, until it returns false. Prefetches their keys into the CPU cache
+/// a few commands ahead.
 #[inline]
 pub fn each_logged(
     mut commands: Commands<'_>,
@@ -184,8 +184,8 @@ fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
     table.warm_slots();
 }
 
-/// Ownership is decided here and nowhere else: the slot may have been sealed between admission and this
-/// entry, and writes that the source acknowledged after that would be lost.
+/// Returns a refusal if this shard does not serve the command's slots. Only this check at apply is decisive:
+/// a move may have sealed a slot since admission, and a write acknowledged after the seal would be lost.
 #[inline]
 fn refusal_of(
     moves: &Moves,
@@ -198,7 +198,7 @@ fn refusal_of(
     }
     let gone = match reach {
         Reach::Shard => command.slot_not_served(keyspace),
-        // Keys can be borrowed, but the record of a session lies with the first one.
+        // Keys can be borrowed, but a session's record lives in the first key's slot, which must be here.
         Reach::Cluster if !matches!(command.spec().keys, Keys::Wrapped { .. }) => None,
         Reach::Cluster => command
             .keys()

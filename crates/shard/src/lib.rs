@@ -7,7 +7,7 @@
 //! | `shard` | the state, and `apply` |
 //! | `summary` | the part of the state that stays readable while another thread applies |
 //! | `execution`, `move_steps`, `precautions` | one command; one entry of a move; apply after a crash |
-//! | `steps` | the steps of loans, and commands that can be taken back |
+//! | `steps` | the steps of loans, and commands that can be rolled back |
 //! | `executed` | the results of a command |
 //! | `epoch` | the step that runs the bursts of all front ends |
 //! | `format`, `draft` | entries, snapshots and replies as bytes |

@@ -1,7 +1,7 @@
 //! The limits and costs of applying entries, each with its reason.
 
-/// An entry is closed when its small commands reach this many bytes. Larger entries make the pipeline
-/// coarse: replies of the first command wait for the last.
+/// The size at which the primary closes an entry of small commands. Larger entries add latency: the reply to
+/// the first command waits for the last.
 pub const ENTRY_BYTES_TARGET: usize = 1 << 20;
 
 /// The fixed cost of an entry besides its commands, in work units of about a nanosecond.
@@ -10,21 +10,21 @@ pub const ENTRY_UNITS: u64 = 1_000;
 /// The cost of each byte of an entry, in addition to [`ENTRY_UNITS`].
 pub const ENTRY_UNITS_PER_BYTE: u64 = 4;
 
-/// Bytes of replies that are written in one work unit.
+/// The number of reply bytes whose writing costs one work unit.
 pub const TOLD_BYTES_PER_UNIT: u64 = 4;
 
 /// The most work units that a step of a loan is assumed to take for each of its bytes.
 pub const LOAN_UNITS_PER_BYTE: u64 = 40;
 
-/// A longer reply is not kept in its receipt.
+/// The size of the largest reply that replicas keep for a front end to fetch after a failover.
 pub const RECEIPT_REPLY_BYTES_MAX: usize = RECEIPTS_BYTES_MAX / 2;
 
-/// The expired keys that every entry removes at its end, and as many fields and session rows. This and the
-/// next two numbers decide the state, so another value needs a level.
+/// The number of expired keys that every entry removes at its end, and likewise of fields and session rows.
+/// This and the next two constants affect the replicated state, so changing one needs a new level.
 pub const EXPIRED_PER_ENTRY: usize = 64;
 
-/// The expired keys that an entry removes before its commands: about a millisecond. A million keys that are
-/// due at once must not stop the event loop.
+/// The number of expired keys that an entry removes before its commands: about a millisecond of work. A
+/// million keys that expire together must not stall the event loop.
 pub const EXPIRED_FIRST: usize = 1024;
 
 /// Beyond [`EXPIRED_FIRST`], an entry removes one more expired key per this number of its bytes.
@@ -33,9 +33,9 @@ pub const ENTRY_BYTES_PER_EXPIRED: usize = 64;
 /// Work units for removing one expired key.
 pub const EXPIRED_UNITS: u64 = 500;
 
-/// Bytes of the receipts of one replica. Beyond it the front end with the most loses its oldest ones, and is
-/// told "unknown" if it asks for them.
+/// The total size of the stored replies (receipts) of one replica. Beyond it, the front end with the most
+/// loses its oldest ones, and gets "unknown" if it queries them.
 pub const RECEIPTS_BYTES_MAX: usize = 16 << 20;
 
-/// The work of recording a command after a crash, which is a system call.
+/// The work units for recording which command runs, a precaution after a crash. It takes a system call.
 pub(crate) const RECORDING_UNITS: u64 = 2_000;

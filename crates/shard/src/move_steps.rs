@@ -21,7 +21,7 @@ impl Moves {
         self.moving_slots().any(|others| others.meets(slots))
     }
 
-    /// Applies an entry. Returns whether it matched the move's phase.
+    /// Applies one logged step of a slot move. Returns `false` if it does not fit the move's phase.
     pub(crate) fn apply(
         &mut self,
         keyspace: &mut Keyspace,
@@ -207,7 +207,7 @@ impl Moves {
                 self.outgoing.remove(&id);
             }
             None if self.is_over(id) => return false,
-            // The move never began here, and never will.
+            // The move has not begun here. Record the cancellation, so that it never will.
             None => {}
         }
         self.ended.insert(id, Ended::Cancelled);
@@ -227,7 +227,7 @@ impl Moves {
         true
     }
 
-    /// Forgets how moves ended that are over everywhere.
+    /// Forgets the outcomes of the moves below this id, which are finished everywhere.
     fn forget(&mut self, below: MoveId) -> bool {
         let open = self.outgoing.keys().chain(self.incoming.keys()).min();
         if below <= self.floor || open.is_some_and(|open| *open < below) {
@@ -239,7 +239,7 @@ impl Moves {
     }
 }
 
-/// Whether the first block of a stream goes on in later pieces. A long element fills thousands of them.
+/// Returns whether the stream's first block is still incomplete. A long element spans thousands of chunks.
 fn lacks_rest(stream: &Rope) -> bool {
     let head = Vec::from_iter(stream.bytes().take(VARINT_BYTES_MAX));
     let mut reader = Reader::new(&head);
@@ -247,7 +247,7 @@ fn lacks_rest(stream: &Rope) -> bool {
         .is_ok_and(|len| len > (stream.len() - reader.position()) as u64)
 }
 
-/// The next block of a stream, if all of it is there.
+/// Reads the stream's next block if it is complete, and otherwise consumes nothing.
 fn whole_block<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     let mut ahead = reader.clone();
     let block = ahead.block("change").ok()?;

@@ -1,10 +1,10 @@
 //! The replicated state of a group's slot moves.
 //!
-//! A move takes slots from a source group A to a target group B. It is named by a number that the shard
-//! manager gave it and never gives again. Nothing about it is decided by a message, a timer or a map: each
-//! transition is an entry in the log of A or of B, and is checked *where it is applied* against exactly the
-//! move, the attempt and the phase it is for. Entries come late and twice (new primaries repeat, uncommitted
-//! copies survive); an entry that does not match is a no-op.
+//! A move takes slots from a source group A to a target group B. The shard manager gives it a unique number.
+//! No message, timer or map decides anything about it: each transition is an entry in the log of A or of B,
+//! and is checked *where it is applied* against exactly the move, the attempt and the phase it is for.
+//! Entries can come late and twice (new primaries repeat them, uncommitted copies survive); one that does not
+//! match is a no-op.
 //!
 //! ```text
 //! A:  sending(k) -> sealed -> dropped                 B:  staging(k) -> received | refused
@@ -16,13 +16,12 @@
 //!   sealed: then the slots are frozen, and only the stream restarts.
 //! - *sealed*: from this entry on no command on the slots applies at A. A waits for B's decision, however
 //!   long: B may have received them.
-//! - *received* is the commit point. It is applied only if every piece of the attempt is staged and the hash
+//! - *received* is the commit point. It is applied only if every chunk of the attempt is staged and the hash
 //!   is the one that A computed when it sealed. From here on B serves.
 //! - *refused* is B's other decision, and final: the move can never be received after it.
 //! - *dropped*, *returned*: A knows B's decision, and frees the slots, or serves them again.
 //!
-//! A piece from a source whose level is above the target's is not staged, since the target may not understand
-//! it.
+//! A chunk from a source at a higher level (feature version) is not staged: the target may not understand it.
 //!
 //! Staged data lies in hidden slots of B's keyspace: so it is in snapshots and counted as memory, and making
 //! it visible costs nothing.
@@ -46,12 +45,12 @@ pub struct Outgoing {
     pub sealed: Option<Sealed>,
 }
 
-/// The state of a move's slots at the seal.
+/// The hash and clock of a move's slots when the source sealed them, and so stopped serving them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sealed {
     /// The additive hash of the slots' contents.
     pub hash: u64,
-    /// The logged clock at the seal: the target's must not be behind it.
+    /// The source's logged clock at the seal. The target advances its own clock at least that far.
     pub clock: UnixMillis,
 }
 
@@ -62,9 +61,9 @@ pub struct Incoming {
     pub from: GroupId,
     /// The attempt number of the staged stream.
     pub attempt: u32,
-    /// The number of the next expected piece.
+    /// The number of the next expected chunk.
     pub next: u64,
-    /// The beginning of a change of which the rest is in the next piece.
+    /// The first bytes of a change that continues in the next chunk.
     pub partial: Rope,
     /// The staged stream is complete but does not match the sealed slots, so the source must restart it.
     pub broken: bool,
@@ -99,9 +98,9 @@ pub struct Moves {
     pub ended: BTreeMap<MoveId, Ended>,
     /// Moves below this id are finished everywhere. Further entries about them are stale.
     pub floor: MoveId,
-    /// Slots that this group had once: the move that took them, and where to.
+    /// The slots that this group has given away, each with its move and the receiving group.
     pub given: BTreeMap<Slot, (MoveId, GroupId)>,
-    /// Whether any slot was ever sealed. Until then every admitted command may be applied.
+    /// True if a move has ever sealed a slot here. Until then, apply need not check slot ownership.
     pub has_sealed: bool,
 }
 
@@ -115,24 +114,24 @@ pub enum Whereabouts {
 }
 
 impl Moves {
-    /// Whether slots of this group are sealed: a command that changes all of its keys would miss them.
+    /// Returns whether an open move has sealed slots here. `FLUSHALL` and the like would miss their keys.
     #[must_use]
     pub fn is_sealing(&self) -> bool {
         self.outgoing.values().any(|out| out.sealed.is_some())
     }
 
-    /// The slots that are on their way to another group.
+    /// Returns the slots that are being moved to another group.
     pub fn leaving(&self) -> SlotSet {
         SlotSet::of_runs(self.outgoing.values().flat_map(|out| out.slots.runs()))
     }
 
-    /// The slots of each open move.
+    /// Returns the slots of each open move, outgoing or incoming.
     pub(crate) fn moving_slots(&self) -> impl Iterator<Item = &SlotSet> {
         let outgoing = self.outgoing.values().map(|out| &out.slots);
         outgoing.chain(self.incoming.values().map(|into| &into.slots))
     }
 
-    /// Where to look for a slot that is not served here, and the move that says so.
+    /// Returns the owner of a slot that is not served here, according to the newest move that involves it.
     #[must_use]
     pub fn whereabouts(&self, slot: Slot) -> Option<(MoveId, Whereabouts)> {
         let sealed = self.outgoing.iter().filter(|(_, out)| out.sealed.is_some());
@@ -146,7 +145,7 @@ impl Moves {
         sealed.chain(incoming).chain(self.given_away(slot)).max()
     }
 
-    /// Where a slot has gone from here for good, and by which move.
+    /// Returns the move that gave this slot away, and the group that received it.
     pub fn given_away(&self, slot: Slot) -> Option<(MoveId, Whereabouts)> {
         self.given
             .get(&slot)

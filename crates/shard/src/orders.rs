@@ -8,7 +8,7 @@ use kvorum_raft::Membership;
 pub struct Taken {
     /// The order's number; 0 before the first. Orders with lower numbers are finished.
     pub order: OrderNumber,
-    /// Whether the order will not be carried out.
+    /// True if the group refused the order.
     pub refused: bool,
 }
 
@@ -21,7 +21,7 @@ impl Taken {
     }
 }
 
-/// The members as reported to the shard manager, without the outgoing voters of a joint configuration.
+/// Returns the members as reported to the shard manager, without the outgoing voters of joint consensus.
 pub fn members_of(membership: &Membership) -> Members {
     Members {
         id: membership.id,

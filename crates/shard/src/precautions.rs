@@ -1,8 +1,8 @@
-//! Apply after a crash: it notes which command runs, and passes over those that an operator has skipped.
+//! Careful apply after a crash: records which command runs, and omits those that an operator has skipped.
 //!
-//! The kernel gives a process that it kills no time for an effect. So this is the one place where a core
-//! calls its shell, through a [`Recorder`]. Nothing comes back, and the state is the same with and without
-//! it.
+//! A process that the kernel kills has no time to carry out an effect. So this is the one place where a core
+//! calls its shell directly, through a [`Recorder`]. The callback returns nothing, so it cannot affect the
+//! state.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,59 +23,60 @@ use crate::format::moves::MoveEntry;
 use crate::format::short::outline;
 use crate::steps::step_of;
 
-/// One command in a log. Places of one group are ordered as they are applied.
+/// The position of one command in a group's log. Within a group, positions sort in the order of apply.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Place {
     pub group: GroupId,
     pub index: Index,
     pub term: Term,
-    /// Where the command begins in the payload. The entry's own work is at 0 before its commands, and at
-    /// `u32::MAX` after them.
+    /// The command's offset in the entry's payload. The entry's own work, such as expiry, is at 0 before its
+    /// commands and at `u32::MAX` after them.
     pub offset: u32,
 }
 
-/// Keeps the place that a group is applying where the next process finds it.
+/// Records which command a group is applying, so that after a crash the next process can find the culprit.
 pub trait Recorder: Debug + Send + Sync {
-    /// Work at a place begins. `logged` is the command, or empty for the entry's own work.
+    /// Records that work at this log position begins. `logged` is the command; empty for the entry's own
+    /// work.
     fn begin(&self, place: Place, logged: &[u8]);
 
-    /// The group's work has returned.
+    /// Records that the group's work has returned without a crash.
     fn end(&self, group: GroupId);
 }
 
-/// The effect of a node's earlier crashes on apply. Usually there is none.
+/// The precautions that apply takes because of the node's earlier crashes. Usually there are none.
 #[derive(Clone, Default, Debug)]
 pub struct Precautions {
-    /// The entries that are recorded, by group.
+    /// For each group, the entries whose commands are recorded before they run.
     pub watched: BTreeMap<GroupId, RangeInclusive<Index>>,
-    /// Records them.
+    /// The recorder for the commands of the watched entries.
     pub recorder: Option<Arc<dyn Recorder>>,
-    /// The places before which replicas are paused at the start.
+    /// The log positions of suspect commands, before which replicas pause after startup.
     pub paused: BTreeSet<Place>,
-    /// The commands that no replica runs.
+    /// The log positions of the commands that an operator has skipped. No replica runs them.
     pub skipped: BTreeSet<Place>,
 }
 
-/// An entry whose commands run one at a time. Its recording ends when this is dropped.
+/// An entry whose commands run one at a time, to be recorded or skipped. Dropping it ends the recording.
 pub(crate) struct CarefulEntry<'a> {
     start: Place,
     precautions: &'a Precautions,
 }
 
-/// A command, for the operator.
+/// The description of a logged command for the operator, after a crash.
 #[derive(Debug)]
 pub struct Description {
-    /// Its name, and those of the commands in it.
+    /// The command's name, and the names of any commands inside it.
     pub name: String,
-    /// The names of its keys.
+    /// The names of the command's keys.
     pub keys: Vec<Vec<u8>>,
-    /// Whether its sender copes with its loss, as with a refusal. Other commands finish what another shard
-    /// has decided.
+    /// True if the command can be skipped safely: to its sender that is like a refusal. False for a command
+    /// that completes another shard's decision.
     pub is_skippable: bool,
 }
 
 impl Precautions {
-    /// The places of one group in [`Self::paused`].
+    /// Returns one group's positions in [`Self::paused`].
     #[must_use]
     pub fn paused_in(&self, group: GroupId) -> BTreeSet<Place> {
         self.paused
@@ -85,8 +86,8 @@ impl Precautions {
             .collect()
     }
 
-    /// Whether a skipped command may follow this entry. A recovery can cut it from the log, and raises
-    /// the term.
+    /// Returns whether a skipped command may come after this entry. One of an older term cannot: a forced
+    /// recovery, which raises the term, has cut it from the log.
     #[must_use]
     pub fn skips_after(&self, group: GroupId, index: Index, term: Term) -> bool {
         self.skipped
@@ -94,7 +95,7 @@ impl Precautions {
             .any(|place| place.group == group && place.index > index && place.term >= term)
     }
 
-    /// `None` for an ordinary entry.
+    /// Returns a handle for careful apply if the entry is watched or has a skipped command, and else `None`.
     #[inline]
     pub(crate) fn for_entry(&self, group: GroupId, entry: &Entry) -> Option<CarefulEntry<'_>> {
         let (index, term) = (entry.index, entry.term);
@@ -146,7 +147,7 @@ impl Drop for CarefulEntry<'_> {
 }
 
 impl Description {
-    /// Describes the argument of [`Recorder::begin`].
+    /// Describes a logged command, as passed to [`Recorder::begin`].
     #[must_use]
     pub fn of(logged: &[u8]) -> Self {
         let bytes = ReceiptId::split(logged).1;
@@ -192,7 +193,7 @@ impl Description {
     }
 }
 
-/// Whether applying an entry may bring keys of another shard.
+/// Returns whether applying an entry may borrow keys from another shard.
 #[must_use]
 pub fn may_borrow(entry: &Entry) -> bool {
     match entry::content(&outline(entry)) {
@@ -204,8 +205,8 @@ pub fn may_borrow(entry: &Entry) -> bool {
     }
 }
 
-/// Whether applying an entry, from a place on, gives keys or results to another shard. A command that may use
-/// any key does that only if its shard `has_borrowed` some.
+/// Returns whether applying an entry, from the position `from` on, gives keys or results to another shard. A
+/// cross-shard command does that only if its shard `has_borrowed` keys.
 #[must_use]
 pub fn concerns_other_shards(entry: &Entry, from: Place, has_borrowed: bool) -> bool {
     match entry::content(&outline(entry)) {

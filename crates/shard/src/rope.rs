@@ -1,12 +1,12 @@
 //! Bytes that arrive entry by entry, and are used only when all are there.
 //!
-//! They are a part of a shard's header, which every snapshot, summary and tick copies. So each piece is
-//! shared.
+//! They are a part of a shard's header, which every snapshot, summary and tick clones. So the chunks are
+//! reference-counted.
 
 use bytes::Bytes;
 use kvorum_base::cursor::put_varint;
 
-/// A sequence of bytes in shared pieces. Where they were cut makes no difference.
+/// A byte string stored as shared chunks, so that it is cheap to clone. Equality ignores chunk boundaries.
 #[derive(Clone, Default, Debug)]
 pub struct Rope {
     pieces: Vec<Bytes>,
@@ -14,7 +14,7 @@ pub struct Rope {
 }
 
 impl Rope {
-    /// A copy of these bytes.
+    /// Creates a rope with a copy of `bytes`.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         let mut rope = Self::default();
         rope.push(Bytes::copy_from_slice(bytes));
@@ -26,13 +26,11 @@ impl Rope {
         self.pieces.extend((!piece.is_empty()).then_some(piece));
     }
 
-    /// The number of its bytes.
     #[inline]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it has no bytes.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -42,7 +40,7 @@ impl Rope {
         self.pieces.iter().flat_map(|piece| piece.iter().copied())
     }
 
-    /// Appends its bytes.
+    /// Appends the rope's bytes to `out`.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.reserve(self.len);
         for piece in &self.pieces {
@@ -50,7 +48,7 @@ impl Rope {
         }
     }
 
-    /// Appends its length and its bytes, as [`kvorum_base::cursor::put_block`] does.
+    /// Appends the rope's length and bytes to `out`, as [`kvorum_base::cursor::put_block`] does.
     pub(crate) fn put_block(&self, out: &mut Vec<u8>) {
         put_varint(out, self.len as u64);
         self.put(out);

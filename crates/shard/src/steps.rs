@@ -18,13 +18,13 @@ use crate::executed::{Executed, Ran};
 use crate::format::loans::{LoanStep, is_step, read_step};
 use crate::limits::LOAN_UNITS_PER_BYTE;
 
-/// Decodes a logged step. That cannot fail: entries have a checksum, and the level keeps steps away from
-/// programs that do not know them.
+/// Decodes a logged step of a loan. That cannot fail: entries have a checksum, and the group's level keeps
+/// steps away from binaries that do not know them.
 pub fn step_of(logged: &[u8]) -> LoanStep<'_> {
     read_step(logged).unwrap_or_else(|error| panic!("a logged step: {error}"))
 }
 
-/// Applies a step of a loan, unless it would take more than `patience` units.
+/// Applies a step of a loan, unless it would take more than `patience` work units.
 pub(crate) fn apply_step(
     keyspace: &mut Keyspace,
     logged: &[u8],
@@ -52,7 +52,7 @@ pub(crate) fn apply_step(
             keyspace.lend(id, since, wants.into_owned(), run_trial);
             return Executed::Lent(id);
         }
-        // A later primary has told the lender that nothing came of this loan.
+        // Ignore a borrow of an earlier term: a later primary has told the lender that the loan is void.
         LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
         LoanStep::Borrow(id, lock, piece) => keyspace.borrow(id, lock, &piece),
         LoanStep::Close(id) => keyspace.close_loan(id),
@@ -65,8 +65,8 @@ pub(crate) fn apply_step(
     Executed::LoanStep
 }
 
-/// Whether slots may be sealed. A move would lose their locks. And a shard keeps its last slots until its
-/// lenders have everything back, so a retired home owes nothing.
+/// Returns whether a move may seal these slots. None may have a lent key, since the move would lose the lock.
+/// And a shard keeps its last slots until it has returned all borrowed keys, so a retired shard owes nothing.
 pub fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
     let mut is_free = !keyspace.table().locks_any_of(slots);
     let mut may_leave = keyspace.loans().borrowed().is_empty() || **keyspace.served() != *slots;
@@ -75,7 +75,7 @@ pub fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
     is_free && may_leave
 }
 
-/// Whether a plain command has to run as a step that can be taken back.
+/// Returns whether a plain command may touch a lent key, and so must run as a step that can be rolled back.
 #[inline]
 pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool {
     let loans = keyspace.loans();
@@ -86,7 +86,7 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
     meets_lock && !(keyspace.has_planted(bugs::MARK_PASSES_LOCKS) && is_of_marks(command.spec()))
 }
 
-/// Runs a command of the log as a step. A command with a receipt id has a reply on every replica.
+/// Runs a logged command as a step that can be rolled back. With a receipt id, every replica keeps its reply.
 pub(crate) fn run_as_step(
     keyspace: &mut Keyspace,
     (logged, command): (&[u8], &Command<'_>),
@@ -107,8 +107,8 @@ pub(crate) fn run_as_step(
     let tried = trials
         .iter()
         .map(|id| keyspace.loans().trial_replies(*id).map(<[u8]>::to_vec));
-    // A command on all keys runs as a step only if there are locks. Do not start it: pinning a view could not
-    // be taken back.
+    // A command on all keys gets here only while keys are locked. Do not start it: pinning a view could not
+    // be rolled back.
     let Some(tried) = tried
         .collect::<Option<Vec<_>>>()
         .filter(|_| !meets_all_locks(command.spec()))
@@ -128,7 +128,8 @@ pub(crate) fn run_as_step(
     ran
 }
 
-/// Runs a command, with the replies of its trials, and keeps its reply if a client or a receipt needs that.
+/// Runs a command, and buffers its reply if a client or a receipt needs it. `tried` holds the replies that
+/// other shards have computed for it.
 pub(crate) fn run_for_draft(
     keyspace: &mut Keyspace,
     (command, tried): (&Command<'_>, &[Vec<u8>]),
@@ -138,7 +139,7 @@ pub(crate) fn run_for_draft(
     if is_awaited && let Some(work) = command.begin(keyspace) {
         return Ran::Begun(work);
     }
-    // Replies that clients have not read may have taken the entry's headroom since it was proposed.
+    // Unread replies to other clients may have used up the free memory that was logged in the entry.
     let free = keyspace.own_headroom().reply_bytes;
     let room = (keyspace.reply_room(1)).map(|room| (room as u64).min(free) as usize);
     let mut apply = |replies: &mut Replies<'_>| match command.is_burst() && !tried.is_empty() {
@@ -156,7 +157,7 @@ pub(crate) fn run_for_draft(
     }
 }
 
-/// Runs a read as a step. A reply of more than `bytes_max` is cut.
+/// Runs a read as a step, which stops at a lock or a limit. A reply of more than `bytes_max` is truncated.
 pub fn look(
     keyspace: &Keyspace,
     (spec, args): (&Spec, Args<'_>),
@@ -172,7 +173,7 @@ pub fn look(
             Some(bytes_max) => Draft::within(bytes_max, write),
             None => Draft::of(keyspace.reply_room(1), write),
         };
-        // A draft that is thrown away must count too, or one turn could make any number of them.
+        // Charge for the reply even if it is discarded, or one turn could build any number of them.
         keyspace.meter().on_own_copy(draft.stored.len());
         ran = Ran::Replied(draft);
     };
@@ -181,7 +182,7 @@ pub fn look(
         .map_or_else(Ran::TakenBack, |()| ran)
 }
 
-/// The parcel that this end of a loan sends; `None` if the loan is gone.
+/// Serializes the keys that this shard sends for a loan, as lender or on return; `None` if the loan is gone.
 pub fn pack(keyspace: &Keyspace, (id, since): (LoanId, LockedAt)) -> Option<Bytes> {
     let (locks, borrowed) = (keyspace.loans().locks(), keyspace.loans().borrowed());
     if let Some(lock) = locks.get(&id).filter(|lock| lock.since == since) {

@@ -1,7 +1,7 @@
 //! The part of a shard that a node can read at any time, also while another thread has the shard.
 //!
-//! A [`Shard`](crate::Shard) is a summary that can also apply and read. So a function that takes a
-//! [`Summary`] works in both cases, and reaches keys only through [`Summary::keys`].
+//! A [`Shard`](crate::Shard) dereferences to its summary. So a function that takes a [`Summary`] works
+//! whichever thread has the shard, and reaches keys only through [`Summary::keys`].
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub struct Summary {
     pub(crate) shows_keys: bool,
 }
 
-/// The queries that a summary answers as the real keyspace does, each with its path from the keyspace.
+/// Defines `Summary` methods that forward to the keyspace. The path after `=` is the chain of calls on it.
 macro_rules! queries {
     ($(fn $name:ident($($argument:ident: $kind:ty),*) -> $result:ty = $first:ident $(.$next:ident)*;)*) => {$(
         #[doc = concat!("See `", stringify!($first $(.$next)*), "` of [`Keyspace`].")]
@@ -36,7 +36,7 @@ macro_rules! queries {
 }
 
 impl SnapshotHeader {
-    /// The last entry that is applied whole.
+    /// Returns the group, term and index of the last fully applied entry.
     pub fn point(&self) -> Point {
         Point {
             group: self.group,
@@ -81,65 +81,67 @@ impl Summary {
         fn has_views() -> bool = has_views;
     }
 
-    /// The keyspace to look keys up in; `None` while a parallel step hides them.
+    /// Returns the keyspace for key lookups, or `None` while another thread has the shard and hides its keys.
     #[inline]
     pub fn keys(&self) -> Option<&Keyspace> {
         self.shows_keys.then_some(&self.keyspace)
     }
 
-    /// The keyspace, in which no key may be looked up: a parallel step may hide them.
+    /// Returns the keyspace for its metadata only. Its keys may be missing while another thread has the
+    /// shard.
     #[inline]
     pub fn outline(&self) -> &Keyspace {
         &self.keyspace
     }
 
-    /// The state beside the keyspace, as of the last entry that is applied whole.
+    /// Returns the state other than the keyspace, as of the last fully applied entry.
     #[inline]
     pub fn header(&self) -> &SnapshotHeader {
         &self.header
     }
 
-    /// The index of the last entry that is applied whole.
+    /// Returns the index of the last fully applied entry.
     #[inline]
     pub fn applied(&self) -> Index {
         self.header.index
     }
 
-    /// The replicated state of slot moves.
+    /// Returns the replicated state of slot moves.
     #[inline]
     pub fn moves(&self) -> &Arc<Moves> {
         &self.header.moves
     }
 
-    /// The loans for which this shard has locked keys.
+    /// Returns the loans for which this shard has locked keys.
     #[inline]
     pub fn lent(&self) -> impl Iterator<Item = &LoanId> {
         self.keyspace.loans().locks().keys()
     }
 
-    /// The loans that this shard has borrowed, each with its lender and phase.
+    /// Returns the loans under which this shard has borrowed keys, each with its lender and phase.
     pub fn borrowed(&self) -> impl Iterator<Item = (LoanId, GroupId, Phase)> {
         let loans = self.keyspace.loans().borrowed().iter();
         loans.map(|(id, loan)| (*id, loan.lender, loan.phase))
     }
 
-    /// Whether the shard lends or borrows any key.
+    /// Returns whether the shard lends or borrows any key.
     #[inline]
     pub fn has_loans(&self) -> bool {
         !self.keyspace.loans().is_empty()
     }
 
-    /// Whether a key is lent.
+    /// Returns whether a key is locked because it is lent to another shard.
     pub fn is_locked(&self, name: &[u8]) -> bool {
         self.keyspace.loans().lock_on(name).is_some()
     }
 
-    /// The next deadline. While the shard is away, only those of pinned views are known.
+    /// Returns the next expiry time. While another thread has the shard, only those of pinned views are
+    /// known.
     pub fn next_known_deadline(&self) -> Option<UnixMillis> {
         self.keyspace.next_deadline()
     }
 
-    /// About every `spacing`th key; none while the keys are hidden.
+    /// Samples about every `spacing`th key. Returns none while the keys are hidden from this summary.
     pub fn sample_visible(&self, spacing: u64, prng: &mut Prng) -> Vec<Resident<'_>> {
         self.keyspace.table().sample_residents(spacing, prng)
     }
@@ -159,12 +161,12 @@ impl Summary {
         kvorum_kv::read_view(&self.keyspace, args, replies);
     }
 
-    /// Takes the keys of all pinned views, to be freed. A shard that is away keeps its own view contents.
+    /// Removes the contents of all pinned views, to be freed. A shard on another thread keeps its own copy.
     pub fn take_view_contents(&mut self) -> impl Send + use<> {
         self.keyspace.views_mut().take_contents()
     }
 
-    /// Takes the view of a move, to be freed in steps or with the summary.
+    /// Releases the frozen view of a slot move. It is freed incrementally, or together with the summary.
     pub fn let_go(&mut self, view: Frozen) {
         self.keyspace.let_go(view);
     }

@@ -1,8 +1,8 @@
-//! A group's whole state as a stream of pieces: a snapshot file, a snapshot on its way to a follower,
-//! and whatever else needs a consistent copy.
+//! A group's whole state as a stream of chunks: for a snapshot file, a snapshot sent to a follower, or any
+//! other consistent copy.
 //!
-//! The state is a sequence of items, as a view of the keyspace gives them, behind a header.
-//! [`pieces`](super::pieces) carry them. Each item is a kind and its fields.
+//! The state is a header and a sequence of items, in the order in which a view of the keyspace yields them.
+//! The chunks of [`pieces`](super::pieces) carry them. Each item is a kind and its fields.
 //!
 //! | kind | item | fields |
 //! |---|---|---|
@@ -15,27 +15,26 @@
 //! | 3 | slot | slot 2, version, last removal, sessions, keys (varints), hash 8 |
 //! | 4 | session | id, end, last sequence, count (varints), per reply: sequence varint, hash 8, block |
 //! | 5 | string | version varint, key block, value block |
-//! | 6 | string with a deadline | the same with the deadline (varint) behind the version |
+//! | 6 | string with a TTL | the same with the expiry time (varint) after the version |
 //! | 7 | end | items before it varint, hash 8: the sum of the slots' hashes |
 //! | 10 | collection | version varint, type 1 (list 1, set 2, sorted set 3, hash 4, stream 5), key block |
-//! | 11 | collection with a deadline | the same with the deadline (varint) behind the version |
+//! | 11 | collection with a TTL | the same with the expiry time (varint) after the version |
 //! | 12 | elements | block: some of the last collection's, as below |
 //! | 17 | catalog | block, as in the `keyspace` crate; behind the meta item, if there is one |
 //! | 18 | ranges | block, as in the `keyspace` crate; behind those two, if a database is ordered |
-//! | 19 | chunk | offset varint, block: of the last string, which is empty in its own item if it has chunks |
+//! | 19 | string part | offset varint, block: of the last string, whose own item is empty if it has parts |
 //!
-//! Kinds 8, 9 and 13 to 16 are those of changes ([`delta`](super::delta)) and of a [`patch`](super::patch).
-//! An element is the deadline of a field, if it has one, the lengths of its key and its value (varints), its
-//! key, its value; the keyspace defines their meaning. Items of elements are short, or one long element: no
-//! item is as large as a collection can be.
+//! Kinds 8, 9 and 13 to 16 belong to changes ([`delta`](super::delta)) and to a [`patch`](super::patch). An
+//! element is a field's expiry time, if it has one, the lengths of its key and its value (varints), its key,
+//! and its value; the keyspace defines their meaning. An elements item is short, or holds one long element,
+//! so no item is as large as a collection can be.
 //!
-//! Corruption is detected in three ways. A flipped bit: the checksum of its piece. A piece left out,
-//! repeated, or of another snapshot, however valid by itself: its number, and the checksum of the piece
-//! before it. An end that is missing: the last piece says that it is the last, and the end item says how many
-//! items there were. That the state is the right one is then proved by the hashes of the slots, which the
-//! keyspace computes anew while it loads.
+//! Corruption is detected in three ways. A chunk's checksum catches a flipped bit. Its number and the
+//! previous chunk's checksum catch a chunk that is missing, repeated or from another snapshot. The flag of
+//! the last chunk and the count in the end item catch truncation. Finally, the keyspace recomputes the slots'
+//! hashes while it loads, which proves that the state is the right one.
 //!
-//! Assumed of the disk: nothing. A file is read back whole before the log refers to it.
+//! The format assumes nothing of the disk: a file is read back in full before the log refers to it.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
@@ -65,21 +64,20 @@ use crate::rope::Rope;
 /// The state in a snapshot other than the keyspace.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotHeader {
-    /// The group that the snapshot belongs to.
     pub group: GroupId,
-    /// The last entry that was applied.
+    /// The index of the last applied entry.
     pub index: Index,
     /// The term of the entry at `index`.
     pub term: Term,
     /// The members as of `index`, not as last appended.
     pub membership: Arc<Membership>,
-    /// The order that the group took or refused last.
+    /// The shard manager's last membership order that the group accepted or refused.
     pub taken: Taken,
     /// The replicated state of slot moves.
     pub moves: Arc<Moves>,
-    /// The shard manager's state, in its own group.
+    /// The shard manager's state; `None` in all groups but the manager's.
     pub manager: Option<Arc<kvorum_cluster::State>>,
-    /// The applied parts of a long entry whose last part is still to come.
+    /// The parts so far of a batch that spans several entries, while its last part is still to come.
     pub parts: Rope,
     /// The scripts that [`short`](super::short) entries name by number.
     pub texts: KeptTexts,
@@ -100,7 +98,7 @@ pub(super) struct ItemWriter {
     pub(super) is_ended: bool,
 }
 
-/// The class of an item, by which a patch looks for it in its base.
+/// The class of a snapshot item, which tells a patch writer how to search for it in the base snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Subject {
     Key {
@@ -156,7 +154,7 @@ impl ItemWriter {
     }
 }
 
-/// Makes the pieces of a snapshot out of a view, one at a time, on whatever thread has time.
+/// Serializes a view into snapshot chunks, one at a time. It can run on any thread.
 #[derive(Debug)]
 pub struct ChunkWriter {
     items: ItemWriter,
@@ -164,10 +162,10 @@ pub struct ChunkWriter {
 }
 
 impl ChunkWriter {
-    /// A writer that cuts this view into pieces of `piece_bytes`. The last piece may be shorter.
+    /// Creates a writer that cuts this view into chunks of `piece_bytes`. The last chunk may be shorter.
     ///
     /// # Panics
-    /// If a piece of that size has no room beyond its header.
+    /// If a chunk of that size has no room beyond its header.
     #[must_use]
     pub fn new(header: SnapshotHeader, view: View, piece_bytes: usize) -> Self {
         Self {
@@ -176,13 +174,13 @@ impl ChunkWriter {
         }
     }
 
-    /// Whether the last piece has been made.
+    /// Returns whether the last chunk has been produced.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.pieces.is_done()
     }
 
-    /// The next piece; `None` after the last.
+    /// Returns the next chunk, or `None` after the last.
     pub fn next_piece(&mut self) -> Option<Vec<u8>> {
         while !self.items.is_ended && !self.pieces.is_full() {
             self.items.advance();
@@ -333,13 +331,13 @@ pub struct Loaded {
     /// The state other than the keyspace.
     pub header: SnapshotHeader,
     pub keyspace: Keyspace,
-    /// The total size of the pieces read.
+    /// The total size of the chunks read.
     pub bytes: u64,
-    /// For a patch, the file number of its base.
+    /// For a patch (an incremental snapshot), the file number of its base snapshot.
     pub base: Option<u64>,
 }
 
-/// Rebuilds a state from the pieces of a snapshot.
+/// Rebuilds a state from the chunks of a snapshot.
 #[derive(Debug)]
 pub struct ChunkReader {
     items: ItemReader,
@@ -360,7 +358,7 @@ struct Building {
 }
 
 impl ChunkReader {
-    /// A reader for a snapshot of `group`. `secret` is the cluster's hash key.
+    /// Creates a reader for a snapshot of `group`. `secret` is the cluster's hash key.
     #[must_use]
     pub fn new(group: GroupId, secret: [u8; 16]) -> Self {
         let state = Building {
@@ -379,13 +377,13 @@ impl ChunkReader {
         }
     }
 
-    /// The memory of the state so far.
+    /// Returns the memory that the state loaded so far uses.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.state.loader.memory_bytes()
     }
 
-    /// Takes the next bytes: a piece, or a part of a file, wherever it was cut.
+    /// Loads the snapshot's next bytes, which need not end at a chunk boundary.
     ///
     /// # Errors
     /// If the bytes are damaged or out of order. Nothing can be fed after that.
@@ -395,13 +393,13 @@ impl ChunkReader {
         self.load_items()
     }
 
-    /// The number of the file whose next bytes a patch needs before it can go on.
+    /// Returns the file number of the base snapshot, if a patch needs more of its bytes to continue.
     #[must_use]
     pub fn wanted_base(&self) -> Option<u64> {
         self.patching.wanted_base()
     }
 
-    /// Takes the next bytes of the file that [`Self::wanted_base`] names.
+    /// Loads the next bytes of the base snapshot that [`Self::wanted_base`] names.
     ///
     /// # Errors
     /// As [`Self::feed`]; also if `bytes` is empty.
@@ -428,10 +426,10 @@ impl ChunkReader {
         }
     }
 
-    /// The state, once all pieces are in.
+    /// Returns the loaded state, after all chunks have been fed.
     ///
     /// # Errors
-    /// If pieces are missing, or their contents are inconsistent.
+    /// If chunks are missing, or their contents are inconsistent.
     pub fn finish(self) -> Result<Loaded, ChunkError> {
         let is_whole = self.items.has_all_pieces() && self.wanted_base().is_none();
         let Some(header) = self.state.header.filter(|_| is_whole) else {
@@ -584,7 +582,7 @@ pub(super) fn read_session(reader: &mut Reader<'_>) -> Result<SessionRow, Malfor
     Ok(row)
 }
 
-/// The fields of a string, with a deadline or without.
+/// Reads a string item. `timed` says whether it has an expiry time.
 pub(super) fn read_string<'a>(
     reader: &mut Reader<'a>,
     timed: bool,
@@ -598,7 +596,7 @@ pub(super) fn read_string<'a>(
     })
 }
 
-/// The fields of a collection, without its elements.
+/// Reads a collection item, without its elements. `timed` says whether it has an expiry time.
 pub(super) fn read_collection<'a>(
     reader: &mut Reader<'a>,
     timed: bool,
@@ -617,7 +615,7 @@ pub(super) fn read_collection<'a>(
 /// Fuzz target: any bytes decode or are refused, and a decoded snapshot survives a round trip.
 pub fn fuzz(bytes: &[u8]) {
     const SECRET: [u8; 16] = [3; 16];
-    // The checksum would reject nearly all inputs, so also try the bytes wrapped in one valid piece.
+    // The checksum would reject nearly all inputs, so also try the bytes wrapped in one valid chunk.
     let piece = PieceWriter::only_piece(LEVEL_FIRST, bytes);
     for input in [bytes, &piece] {
         let mut reader = ChunkReader::new(GroupId(1), SECRET);

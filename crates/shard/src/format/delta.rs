@@ -10,18 +10,18 @@
 //! | 4 | session | id, end, last sequence, count (varints), per reply: sequence varint, hash 8, block; |
 //! | | | slot 2 |
 //! | 5 | string | version varint, key block, value block |
-//! | 6 | string with a deadline | the same with the deadline (varint) behind the version |
+//! | 6 | string with a TTL | the same with the expiry time (varint) after the version |
 //! | 8 | key gone | key block |
 //! | 9 | session gone | slot 2, id varint |
 //! | 10 | collection, without elements | version varint, type 1, key block |
-//! | 11 | the same with a deadline | the same with the deadline (varint) behind the version |
+//! | 11 | the same with a TTL | the same with the expiry time (varint) after the version |
 //! | 13 | collection that is kept | version varint, key block |
-//! | 14 | the same with a deadline | the same with the deadline (varint) behind the version |
-//! | 15 | splice of a collection | key block, place, removed (varints), block: elements |
+//! | 14 | the same with a TTL | the same with the expiry time (varint) after the version |
+//! | 15 | splice of a collection | key block, position, removed (varints), block: elements |
 //! | 16 | fence | end varint, name block, number varint |
 //! | 17 | catalog | block |
 //! | 18 | ranges | block |
-//! | 19 | chunk of a string | offset varint, block, key block |
+//! | 19 | part of a string | offset varint, block, key block |
 //!
 //! Kinds 1, 2, 7 and 12 occur only in snapshots, and are refused here. The decoder checks that slot numbers
 //! are in range. Apply checks whether a keyspace can hold the rest, and whether the slot is hidden.
@@ -36,7 +36,7 @@ use kvorum_kv::{Change, Item};
 use super::chunk::{put_item, read_collection, read_session, read_slot, read_string};
 use super::{put_version, read_version};
 
-/// Appends a change.
+/// Appends the encoding of one change in a moving slot.
 pub fn put_change(out: &mut Vec<u8>, change: &Change<'_>) {
     match change {
         Change::Slot(item) => put_item(out, Item::Slot(*item)),

@@ -2,8 +2,8 @@
 //!
 //! The proposer builds these bytes while it reads the commands, and from then on they are only shared: the
 //! leader's log on disk, the frames to all followers, their logs, their memory and apply use the same
-//! encoding. The checksum is computed once and checked by everyone who receives or re-reads the entry, so it
-//! covers the way from the proposer to apply, at rest too.
+//! encoding. The checksum is computed once and verified whenever the entry is received or read back, so it
+//! protects the entry end to end, on disk too.
 //!
 //! | offset | size | field | |
 //! |---|---|---|---|
@@ -23,26 +23,26 @@
 //! | 4 | checkpoint: every replica notes the hash of its state here | - |
 //! | 6 | move: of slots, to or from this group | as in `moves` |
 //! | 7 | request to the shard manager, in its own group only | as in the `cluster` crate |
-//! | 8 | order: the group takes an order to change its members, or refuses it | number 8, refused 1 |
-//! | 9 | level: what later entries mean is decided by this level | 2 bytes, from 2 on |
+//! | 8 | order: the group accepts or refuses an order to change its members | number 8, refused 1 |
+//! | 9 | level: the feature version by which later entries are applied | 2 bytes, from 2 on |
 //! | 10 | part of a long entry, from level 5 on | ceiling 4, offset 4, flags 1, maybe headroom 8, bytes |
 //! | 11 | commands with a headroom, from level 6 on | as 2, then headroom 8 |
 //! | 12 | the same with each script's text once, from level 6 on | as in [`short`](super::short) |
 //!
 //! A part's flags are 1 if it is the last, 2 if its entry has steps, and 4 if it has a headroom.
 //!
-//! The ceiling is how many logical bytes the keyspace may have for these commands, in pages of 4 KiB; all
-//! bits set for no limit. Every replica has the same ceiling at the same position in the log, so all of them
-//! refuse the same commands for lack of memory, however much their own machines have by then. The
-//! [`Headroom`] is two such numbers: for a step, and for its reply.
+//! The ceiling is the memory limit for these commands: the logical bytes that the keyspace may have, in pages
+//! of 4 KiB; all bits set for no limit. Every replica has the same ceiling at the same log index, so all of
+//! them refuse the same commands for lack of memory, however much their own machines have free. The
+//! [`Headroom`] is two more sizes in pages: the free memory for one command's work, and for its reply.
 //!
-//! Commands that are too long for one entry are cut into *parts*, wherever the cut falls. The offset says
-//! where a part's bytes stand among the commands. Apply collects the parts, and runs the commands at the last
-//! one, with its index, clock and limits ([`join`]).
+//! A batch that is too long for one entry is cut into *parts*, without regard to command boundaries. The
+//! offset is a part's position in the batch. Apply collects the parts, and runs the commands at the last one,
+//! with its index, clock and limits ([`join`]).
 //!
-//! The format has no version of its own: its carriers (log, peer frame) have. A kind that older programs do
-//! not know is proposed only once every node of the cluster knows it; kind 9 is the first of them, and makes
-//! sure that an older program cannot take part by mistake. Kind 5 was never written.
+//! The format has no version of its own; the log and the peer frames that carry it do. A new kind is proposed
+//! only once every node of the cluster knows it. Kind 9 was the first such kind, and keeps an older binary
+//! from taking part by mistake. Kind 5 was never written.
 //!
 //! Commands are opaque bytes here. Some are steps of [`loans`](super::loans). From level 3 on, a command may
 //! begin with a `ReceiptId`, or be a `Question`.
@@ -65,10 +65,10 @@ use super::moves::{self, MoveEntry};
 use crate::orders::Taken;
 use crate::rope::Rope;
 
-/// The bytes before the payload.
+/// The size of an entry's header, which precedes the payload.
 pub const HEADER_BYTES: usize = 33;
 
-/// Size of the ceiling field, which precedes an entry's commands.
+/// The size of the ceiling (memory limit) field, which precedes an entry's commands.
 const CEILING_BYTES: usize = 4;
 const CEILING_PAGE_BYTES: u64 = 4096;
 const NO_CEILING: u32 = u32::MAX;
@@ -92,24 +92,23 @@ const PART: u8 = 10;
 pub(super) const COMMANDS_WITH_HEADROOM: u8 = 11;
 pub(super) const SHORT: u8 = 12;
 
-/// The bytes of an entry of commands before the first one.
+/// The offset of the first command in an entry.
 const COMMANDS_AT: usize = HEADER_BYTES + CEILING_BYTES;
 
-/// The flags of a part.
+/// The flag bits of a part of a long entry.
 const IS_LAST: u8 = 1;
 const HAS_STEPS: u8 = 2;
 const HAS_HEADROOM: u8 = 4;
 
-/// A batch of commands that becomes one entry. The header is left open until the place in the log is
-/// known.
+/// A batch of commands that becomes one entry. The header stays blank until the term and index are known.
 #[derive(Debug)]
 pub struct EntryBuilder {
     bytes: Vec<u8>,
     count: usize,
-    /// How many bytes the last command's length took. Commands of one batch are much alike, so the
-    /// next command is written behind a gap of that size and hardly ever has to be moved.
+    /// The size of the last command's length prefix. Commands of one batch are alike, so the next command is
+    /// written after a gap of that size, and seldom has to be moved.
     length_bytes: usize,
-    /// It is written into the entry, or into each of its parts.
+    /// The free memory that each command may use. It is written into the entry, or into each of its parts.
     pub headroom: Option<Headroom>,
 }
 
@@ -120,7 +119,6 @@ impl Default for EntryBuilder {
 }
 
 impl EntryBuilder {
-    /// An entry without commands.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -131,8 +129,7 @@ impl EntryBuilder {
         }
     }
 
-    /// Appends the command that `write` appends to the vector it is given. If it fails, the entry is
-    /// as before.
+    /// Adds one command, which `write` appends to the given buffer. If `write` fails, the entry is unchanged.
     ///
     /// # Errors
     /// Any error that `write` returns.
@@ -168,40 +165,40 @@ impl EntryBuilder {
         Ok(())
     }
 
-    /// The current size of the entry, header included.
+    /// Returns the current size of the entry, header included.
     #[must_use]
     #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The number of commands added so far.
+    /// Returns the number of commands added so far.
     #[must_use]
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// Fills in the header and the ceiling, rounded down to whole pages, and returns the encoded entry.
+    /// Fills in the header and the memory limit `ceiling`, rounded down to pages, and returns the entry.
     #[must_use]
     pub fn seal(self, term: Term, index: Index, clock: UnixMillis, ceiling: Option<u64>) -> Bytes {
         let (bytes, kind) = self.finish(ceiling);
         seal(bytes, term, index, clock, kind)
     }
 
-    /// The entry with an open header, and its kind.
+    /// Returns the entry's bytes, with the header still blank, and its kind.
     pub(super) fn finish(mut self, ceiling: Option<u64>) -> (Vec<u8>, u8) {
         self.bytes[HEADER_BYTES..COMMANDS_AT].copy_from_slice(&pages_of(ceiling).to_le_bytes());
         let kind = end_commands(&mut self.bytes, self.headroom);
         (self.bytes, kind)
     }
 
-    /// The size of the commands, which [`Self::part`] cuts.
+    /// Returns the total size of the commands, which [`Self::part`] cuts into ranges.
     #[must_use]
     pub fn commands_bytes(&self) -> usize {
         self.bytes.len() - COMMANDS_AT
     }
 
-    /// The part that has these bytes of the commands.
+    /// Returns one part of a batch that is too long for one entry: this byte range of its commands.
     #[must_use]
     pub fn part(&self, range: Range<usize>, ceiling: Option<u64>) -> Part<'_> {
         let all = &self.bytes[COMMANDS_AT..];
@@ -224,23 +221,23 @@ impl EntryBuilder {
     }
 }
 
-/// A part of a long entry.
+/// One part of a batch of commands that is too long for a single entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Part<'a> {
     ceiling: Option<u64>,
     headroom: Option<Headroom>,
-    /// The bytes of the earlier parts.
+    /// The part's offset in the batch: the total size of the earlier parts.
     pub offset: u32,
-    /// Whether the commands run at this part.
+    /// True for the last part, at which the commands run.
     pub is_last: bool,
-    /// Of the last part: whether any of the commands is a step of a loan.
+    /// True in the last part if any command of the batch is a step of a loan between shards.
     pub has_steps: bool,
-    /// Its bytes of the commands. They end the entry.
+    /// This part's slice of the encoded commands. It comes last in the entry.
     pub bytes: &'a [u8],
 }
 
 impl<'a> Part<'a> {
-    /// Encodes it as an entry.
+    /// Encodes the part as a log entry.
     #[must_use]
     pub fn seal(&self, term: Term, index: Index, clock: UnixMillis) -> Bytes {
         let flags = u8::from(self.is_last) * IS_LAST
@@ -284,8 +281,8 @@ impl<'a> Part<'a> {
     }
 }
 
-/// The entry of commands that all parts make, in the place of the last one. It is only for apply, and has
-/// neither its length nor its checksum.
+/// Joins the parts of a long batch into one entry, with the last part's term and index. The result is only
+/// for apply: its length and checksum fields are invalid.
 pub(crate) fn join(parts: &Rope, last: &Entry, part: &Part<'_>) -> Entry {
     let mut bytes = Vec::with_capacity(COMMANDS_AT + parts.len() + HEADROOM_BYTES);
     bytes.extend_from_slice(&last.data[..COMMANDS_AT]);
@@ -297,7 +294,7 @@ pub(crate) fn join(parts: &Rope, last: &Entry, part: &Part<'_>) -> Entry {
     }
 }
 
-/// Appends the headroom to an entry's commands, and returns the entry's kind.
+/// Appends the headroom (free memory for each command), if any, and returns the entry's kind.
 fn end_commands(bytes: &mut Vec<u8>, headroom: Option<Headroom>) -> u8 {
     let Some(headroom) = headroom else {
         return COMMANDS;
@@ -335,7 +332,7 @@ fn is_logged_step(logged: &[u8]) -> bool {
 
 pub(crate) const VARINT_BYTES_MAX: usize = 10;
 
-/// A varint on the stack: its bytes and how many of them count.
+/// Encodes a varint without allocating. Returns the buffer and the number of bytes used.
 #[inline]
 fn varint(value: usize) -> ([u8; VARINT_BYTES_MAX], usize) {
     let mut bytes = [0; VARINT_BYTES_MAX];
@@ -352,13 +349,13 @@ fn varint(value: usize) -> ([u8; VARINT_BYTES_MAX], usize) {
     }
 }
 
-/// An entry at which every replica notes the hash of its state, to be compared.
+/// Encodes a checkpoint: an entry at which every replica records its state hash, for comparison.
 #[must_use]
 pub fn encode_checkpoint(term: Term, index: Index, clock: UnixMillis) -> Bytes {
     seal(vec![0; HEADER_BYTES], term, index, clock, CHECKPOINT)
 }
 
-/// An entry that raises the group's level.
+/// Encodes an entry that raises the group's level, the feature version by which it applies entries.
 #[must_use]
 pub fn encode_level(term: Term, index: Index, clock: UnixMillis, level: u16) -> Bytes {
     let mut bytes = vec![0; HEADER_BYTES];
@@ -366,7 +363,7 @@ pub fn encode_level(term: Term, index: Index, clock: UnixMillis, level: u16) -> 
     seal(bytes, term, index, clock, LEVEL)
 }
 
-/// An entry about a move of slots.
+/// Encodes an entry with one step of a slot move.
 #[must_use]
 pub fn encode_move(term: Term, index: Index, clock: UnixMillis, entry: &MoveEntry<'_>) -> Bytes {
     let mut bytes = vec![0; HEADER_BYTES];
@@ -374,7 +371,7 @@ pub fn encode_move(term: Term, index: Index, clock: UnixMillis, entry: &MoveEntr
     seal(bytes, term, index, clock, MOVE)
 }
 
-/// An entry that takes an order, or refuses it.
+/// Encodes an entry that accepts or refuses the shard manager's order to change the membership.
 #[must_use]
 pub fn encode_order(term: Term, index: Index, clock: UnixMillis, taken: Taken) -> Bytes {
     let mut bytes = vec![0; HEADER_BYTES];
@@ -382,7 +379,7 @@ pub fn encode_order(term: Term, index: Index, clock: UnixMillis, taken: Taken) -
     seal(bytes, term, index, clock, ORDER)
 }
 
-/// Appends the order that a group took or refused last: number 8, refused 1.
+/// Appends the group's last decision on a membership order: its number (8 bytes) and a refused flag.
 pub(crate) fn put_taken(out: &mut Vec<u8>, taken: Taken) {
     out.extend_from_slice(&taken.order.get().to_le_bytes());
     out.push(u8::from(taken.refused));
@@ -394,7 +391,7 @@ pub(crate) fn read_taken(reader: &mut Reader<'_>) -> Result<Taken, Malformed> {
     Ok(Taken { order, refused })
 }
 
-/// A request to the shard manager.
+/// Encodes an entry with a request to the shard manager.
 #[must_use]
 pub fn encode_request(term: Term, index: Index, clock: UnixMillis, request: &Request) -> Bytes {
     let mut bytes = vec![0; HEADER_BYTES];
@@ -402,7 +399,7 @@ pub fn encode_request(term: Term, index: Index, clock: UnixMillis, request: &Req
     seal(bytes, term, index, clock, MANAGER)
 }
 
-/// An entry that Raft creates by itself. It carries no clock.
+/// Encodes an entry that Raft creates by itself: a no-op or a membership. It carries no clock.
 ///
 /// # Panics
 /// If the payload is a command: those are made by [`EntryBuilder`] and the functions beside it.
@@ -438,7 +435,8 @@ pub(super) fn seal(
     bytes[KIND_AT] = kind;
     let checksum = checksum(&bytes).to_le_bytes();
     bytes[CHECKSUM_AT..TERM_AT].copy_from_slice(&checksum);
-    // A log cache counts lengths, and a vector may hold twice as much. The allocator would not shrink it.
+    // Copy to drop spare capacity, which may double the size: the log cache counts only lengths, and the
+    // allocator would not shrink the vector in place.
     match bytes.capacity() - bytes.len() > bytes.len() / 4 {
         true => Bytes::copy_from_slice(&bytes),
         false => Bytes::from(bytes),
@@ -449,10 +447,10 @@ fn checksum(bytes: &[u8]) -> u32 {
     crc32c_from(crc32c(&bytes[..CHECKSUM_AT]), &bytes[TERM_AT..])
 }
 
-/// The length of the entry that starts here, from its first four bytes.
+/// Returns the length of the entry at the start of `bytes`, from its first four bytes.
 ///
 /// # Errors
-/// If fewer than four are left, or no entry has that length.
+/// If there are fewer than four bytes, or the length is below the header's size.
 pub fn peek_len(bytes: &[u8]) -> Result<usize, Malformed> {
     let mut reader = Reader::new(bytes);
     let len = reader.u32("entry length")? as usize;
@@ -538,19 +536,19 @@ pub enum Content<'a> {
     Empty,
     /// Commands, in order; maybe none.
     Commands(Commands<'a>),
-    /// Commands that lack the texts of their scripts.
+    /// Commands whose script texts are replaced by numbers, to be expanded before apply.
     Short(ShortForm<'a>),
-    /// A part of commands that are too long for one entry.
+    /// One part of a batch that is too long for one entry.
     Part(Part<'a>),
-    /// A membership, which consensus has already taken note of.
+    /// A membership change, which Raft has already put in force.
     Membership,
     /// A checkpoint, at which replicas record their state hash.
     Checkpoint,
-    /// The level from here on.
+    /// The group's new level: the feature version by which later entries are applied.
     Level(u16),
     /// A step of a move of slots.
     Move(MoveEntry<'a>),
-    /// An order to change the members is taken, or refused.
+    /// The group accepts or refuses the shard manager's order to change its members.
     Order(Taken),
     /// A request to the shard manager.
     Request(Box<Request>),
@@ -592,7 +590,7 @@ pub fn content(entry: &Entry) -> Content<'_> {
     }
 }
 
-/// The level that this entry raises its group to, if it does.
+/// Returns the new level (feature version) of the group, if this entry raises it.
 ///
 /// # Panics
 /// If its data is not an encoded entry.
@@ -602,7 +600,7 @@ pub fn level(entry: &Entry) -> Option<u32> {
     (entry.data[KIND_AT] == LEVEL).then(|| u32::from(u16::from_le_bytes([payload[0], payload[1]])))
 }
 
-/// The clock that this entry carries; zero if it has none.
+/// Returns the entry's timestamp, or zero if it has none.
 ///
 /// # Panics
 /// If its data is not an encoded entry.
@@ -613,7 +611,7 @@ pub fn clock(entry: &Entry) -> UnixMillis {
     UnixMillis(u64::from_le_bytes(bytes))
 }
 
-/// The commands of this entry; none if it is of another kind.
+/// Returns the commands of this entry, or none if it is of another kind.
 ///
 /// # Panics
 /// If its data is not an encoded entry.
@@ -629,7 +627,7 @@ pub fn commands(entry: &Entry) -> Commands<'_> {
     }
 }
 
-/// Whether applying this entry may run a step of a loan.
+/// Returns whether applying this entry may run a step of a loan between shards.
 #[must_use]
 pub fn has_steps(entry: &Entry) -> bool {
     match content(&super::short::outline(entry)) {
@@ -672,19 +670,19 @@ impl<'a> Commands<'a> {
         Ok(())
     }
 
-    /// The free memory for each of these commands.
+    /// Returns the free memory that each of these commands may use, as logged by the primary.
     #[must_use]
     pub fn headroom(&self) -> Headroom {
         self.headroom.unwrap_or_default()
     }
 
-    /// The limit on the keyspace's logical bytes for these commands; `None` for no limit.
+    /// Returns the limit on the keyspace's logical bytes for these commands; `None` for no limit.
     #[must_use]
     pub fn ceiling(&self) -> Option<u64> {
         self.ceiling
     }
 
-    /// The offset of the next command in the payload. Never zero.
+    /// Returns the offset of the next command in the payload. Never zero.
     #[inline]
     pub fn place(&self) -> usize {
         self.reader.position()
@@ -696,7 +694,7 @@ impl<'a> Commands<'a> {
         skipped.expect("a place of this entry");
     }
 
-    /// The next command, and `self` without the commands after it.
+    /// Returns the next command, and an iterator over only that command. Does not advance `self`.
     pub(crate) fn only_next(&self) -> Option<(&'a [u8], Self)> {
         let mut after = self.clone();
         let logged = after.next()?;
@@ -704,7 +702,7 @@ impl<'a> Commands<'a> {
         Some((logged, Self { reader, ..*self }))
     }
 
-    /// The encoded commands that are left.
+    /// Returns the encoded commands that are left.
     #[inline]
     pub fn rest(&self) -> &[u8] {
         self.reader.rest()

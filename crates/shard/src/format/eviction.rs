@@ -29,13 +29,14 @@ const MARK: [u8; 2] = [255, 252];
 /// An eviction command: the keys to evict.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Victims<'a> {
-    /// A shard with a newer catalog evicts none of the keys: a policy may have changed.
+    /// The catalog version whose eviction policies chose the keys. A shard with a newer catalog evicts none
+    /// of them, since a policy may have changed.
     pub catalog_version: u64,
     /// The name and version of each key.
     pub keys: Vec<(&'a [u8], u64)>,
 }
 
-/// Whether a command of an entry is an eviction.
+/// Returns whether a logged command is an eviction.
 #[must_use]
 #[inline]
 pub fn is_eviction(logged: &[u8]) -> bool {
@@ -72,22 +73,22 @@ impl<'a> Victims<'a> {
     }
 }
 
-/// A key, for how many ticks it has been idle, and the count of its uses.
+/// A key's usage for LRU and LFU eviction: its hash, its idle time in ticks, and its use count.
 pub type UsageCell = (KeyHash, u32, u8);
 
-/// A group with its bytes, and how many of them are evictable.
+/// A group's memory: its id, its total bytes, and its evictable bytes.
 pub type Holding = (GroupId, u64, u64);
 
-/// An advisory message between nodes. It may be lost.
+/// An advisory message between nodes about key usage and memory. It may be lost.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Hint {
     /// The sender has just served reads of these keys.
     KeysRead(Vec<KeyHash>),
-    /// The sender's groups that the receiver lacks.
+    /// The memory use of the sender's groups that the receiver does not host.
     Holdings(Vec<Holding>),
-    /// The sender does not know how the keys of this group were used.
+    /// A request for the LRU and LFU data of this group's keys, which the sender lacks.
     UsageWanted(GroupId),
-    /// A part of the answer to `UsageWanted`. While no policy evicts: keys that were just read.
+    /// A part of the reply to `UsageWanted`. While no policy evicts, it lists the keys that were just read.
     Usage(GroupId, Vec<UsageCell>),
     /// The sender's replica of this group has more expired data than its entries have removed.
     ExpiryBacklog(GroupId),
@@ -96,7 +97,7 @@ pub enum Hint {
 }
 
 impl Hint {
-    /// An upper bound of the encoded length.
+    /// Returns an upper bound on the encoded size of the hint's list.
     pub fn bytes_max(&self) -> usize {
         match self {
             Self::KeysRead(all) => 10 * all.len(),

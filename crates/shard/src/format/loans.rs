@@ -1,16 +1,16 @@
 //! Loans between shards: their steps in a log, and the messages between primaries. From level 2 on.
 //!
-//! A step stands among the commands of an entry. It begins with the bytes 255, 255, which are no command's
-//! operation. Numbers are varints. A loan is home, term, number; a lock is the term and index of its entry; a
-//! piece is stream, offset, last (1 byte) and a block. Wanted keys and parcels are the `keyspace` crate's.
+//! A step is logged among the commands of an entry. It begins with the bytes 255, 255, which are no command's
+//! opcode. Numbers are varints. A loan is home, term, number; a lock is the term and index of its entry; a
+//! chunk is stream, offset, last (1 byte) and a block. The `keyspace` crate encodes wanted keys and parcels.
 //!
 //! | kind | step | fields |
 //! |---|---|---|
 //! | 1 | run | fixed 1, if so clock and seed; count and loans of trials; a command to the end |
 //! | 2 | lend | loan, wanted keys |
-//! | 3 | borrow | loan, lender, lock, piece |
+//! | 3 | borrow | loan, lender, lock, chunk |
 //! | 4 | close | loan |
-//! | 5 | return | loan, lock, piece |
+//! | 5 | return | loan, lock, chunk |
 //! | 6 | forget | loans to the end |
 //! | 7 | epoch | count and loans of trials; the home's trial, a block; bursts to the end |
 //! | 8 | reply | - |
@@ -24,9 +24,9 @@
 //! |---|---|---|
 //! | 1 | ask | age (stamp, group), knows sizes 1, wanted keys |
 //! | 2, 3 | not here, too large | - |
-//! | 4 | offer | lock, piece |
+//! | 4 | offer | lock, chunk |
 //! | 5 | recall | age |
-//! | 6 | return | lock, piece |
+//! | 6 | return | lock, chunk |
 //! | 7 | returned | lock |
 //! | 8 | more | stream, offset |
 //! | 9 | large | count, per key: name block, bytes |
@@ -46,43 +46,44 @@ use super::{put_numbers, read_count, read_flag};
 
 const MARK: [u8; 2] = [255, 255];
 
-/// A step in the log of a lender or a home.
+/// One logged step of a loan, in which a lender shard locks keys for the home shard that runs a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanStep<'a> {
-    /// A command that may use any key of the cluster, and rests on the trials of these loans.
+    /// Runs a command that may use any key of the cluster. It depends on the tentative runs (trials) at the
+    /// lenders of the listed loans.
     Run(Option<Fixed>, Vec<LoanId>, &'a [u8]),
-    /// The lender locks keys.
+    /// The lender locks the wanted keys for the home shard.
     Lend(LoanId, Cow<'a, Wants>),
-    /// The home takes in a piece of this lender's keys.
+    /// The home shard stores a chunk of the keys that it borrows from this lender.
     Borrow(LoanId, (GroupId, LockedAt), ParcelPiece),
-    /// The home stops using the loan's keys.
+    /// The home shard stops using the borrowed keys.
     Close(LoanId),
-    /// The lender takes in a piece of the home's changes.
+    /// The lender applies a chunk of the home shard's changes to the lent keys.
     Return(LoanId, LockedAt, ParcelPiece),
-    /// The home forgets these loans, whose return is confirmed.
+    /// The home shard forgets these loans, whose return the lenders have confirmed.
     Forget(Vec<LoanId>),
-    /// The home runs the bursts of several front ends, whole or not at all.
+    /// The home shard runs the pipelined commands (bursts) of several front ends, all or none.
     Epoch(EpochStep<'a>),
-    /// Changes nothing. It stands for the next burst of the epoch before it, which is in the same entry: each
-    /// waiting client needs a command of its own.
+    /// A no-op that receives the reply of the next burst of the preceding `Epoch` in the same entry. Each
+    /// waiting client needs a logged command of its own.
     Reply,
 }
 
-/// The bursts of an epoch, as the home logs them.
+/// A logged epoch: the pipelined commands (bursts) of several front ends, which one home shard runs together.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EpochStep<'a> {
-    /// The loans whose trials have the lenders' parts.
+    /// The loans under which the other shards have tentatively run their share of the commands.
     pub trials: Vec<LoanId>,
-    /// The home's parts, in the form of a trial.
+    /// The home shard's own share of the commands, encoded like a lender's trial.
     pub own: &'a [u8],
     pub bursts: Vec<EpochBurst>,
 }
 
-/// Where the replies of one burst of an epoch are.
+/// The map from one burst (pipelined commands) of an epoch to its replies in the shards' results.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EpochBurst {
     pub id: Option<ReceiptId>,
-    /// For each part: its trial, where 0 is the home's and 1 the first loan's, and its number of replies.
+    /// For each part of the burst: its shard (0 is the home, 1 the first loan's) and its number of replies.
     pub parts: Vec<(u64, u64)>,
 }
 
@@ -103,23 +104,23 @@ pub struct LoanMessage {
 /// The body of a [`LoanMessage`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanNote {
-    /// The home wants keys, for a request of this age; and whether it knows that values are large.
+    /// The home shard requests keys, for a request of this age. The flag says that it knows the large sizes.
     Ask(Age, bool, Arc<Wants>),
-    /// These values are large, so the home may want to do without them.
+    /// The lender reports the keys with large values and their sizes, so the home can avoid copying them.
     Large(Vec<(Name, u64)>),
     /// The lender does not serve all wanted keys.
     NotHere,
     /// The wanted keys or values exceed the size limit of a loan.
     TooLarge,
-    /// The lender has locked the keys. A repeated offer asks for the loan's outcome.
+    /// The lender has locked the keys, and sends a chunk of them. A repeat asks for the loan's outcome.
     Offer(LockedAt, ParcelPiece),
-    /// A request of this age waits for the keys at the lender.
+    /// The lender wants its keys back, because a request of this age waits for them there.
     Recall(Age),
-    /// The home returns the keys.
+    /// The home shard returns the keys, with a chunk of its changes.
     Return(LockedAt, ParcelPiece),
     /// The lender has applied the return.
     Returned(LockedAt),
-    /// The receiver of a parcel has applied this number of bytes of this stream.
+    /// Requests the next chunk of keys: the sender has applied this number of bytes of this stream.
     More(Term, u64),
 }
 
@@ -249,14 +250,14 @@ pub fn put_step(out: &mut Vec<u8>, step: &LoanStep<'_>) {
     }
 }
 
-/// Whether a command of an entry is a step, rather than a plain command.
+/// Returns whether a logged command is a step of a loan, rather than a plain command.
 #[must_use]
 #[inline]
 pub fn is_step(logged: &[u8]) -> bool {
     logged.starts_with(&MARK)
 }
 
-/// The client command, if any, inside a logged command whose receipt id is already stripped.
+/// Returns the client command, if any, inside a logged command whose receipt id is already stripped.
 #[must_use]
 #[inline]
 pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
@@ -271,7 +272,7 @@ pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Reads a step.
+/// Decodes a logged step of a loan.
 ///
 /// # Errors
 /// If the bytes are not exactly one step.
@@ -306,7 +307,7 @@ pub fn read_step(bytes: &[u8]) -> Result<LoanStep<'_>, Malformed> {
     reader.end("step").map(|()| step)
 }
 
-/// An upper bound on a message's encoded size.
+/// Returns an upper bound on a message's encoded size.
 pub fn message_bytes(message: &LoanMessage) -> usize {
     const NUMBERS_BYTES: usize = 128;
     NUMBERS_BYTES

@@ -24,7 +24,7 @@ const HAS_FLOOR: u16 = 1 << 15;
 /// The most replicas that a membership can have here. Far above any practical group size.
 pub const REPLICAS_MAX: usize = 1024;
 
-/// Appends the membership.
+/// Appends the encoding of a membership.
 ///
 /// # Panics
 /// If it has more than [`REPLICAS_MAX`] replicas, or one without a role or with contradicting ones.
@@ -56,7 +56,7 @@ pub fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
     }
 }
 
-/// How many bytes [`put_membership`] appends.
+/// Returns the number of bytes that [`put_membership`] appends.
 #[must_use]
 pub fn membership_len(membership: &Membership) -> usize {
     let has_floor = membership.floor > ReplicaId::default();

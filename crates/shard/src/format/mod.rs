@@ -1,16 +1,16 @@
 //! The byte layouts of a shard's entries and state.
 //!
-//! - [`entry`]: one entry of a group's log. Encoded once by whoever proposes it; the same bytes lie
-//!   in memory, in the log, on the wire and before apply;
+//! - [`entry`]: one entry of a group's log. Its proposer encodes it once; the same bytes serve in memory, on
+//!   disk, on the wire and for apply;
 //! - [`chunk`]: a group's whole state, in [`pieces`]; `jobs` has its pinned views and fences;
 //! - [`patch`]: a state as its changes since an earlier file;
 //! - [`moves`]: slots that go to another group; [`delta`]: one change in such a slot;
 //! - [`loans`]: keys that one shard lends to another; [`eviction`]: keys evicted for lack of memory;
 //! - [`membership`]: the members of a group, a part of several of the above.
 //!
-//! Each file holds the byte table, the encoder and the strict decoder of one format, and a `fuzz`
-//! function that must not panic on any input. All integers are little-endian. A decoder takes
-//! exactly one encoding of a value, so that decoding and encoding again gives the same bytes.
+//! Each file holds the byte table, the encoder and the strict decoder of one format, and a `fuzz` function
+//! that must not panic on any input. All integers are little-endian. A decoder accepts exactly one encoding
+//! of a value, so that decoding and encoding again gives the same bytes.
 //!
 //! A format opens with its version. A reader refuses versions it does not know; a change that old
 //! readers cannot follow gets a new version, and a new writer goes on writing the old one until
@@ -32,8 +32,8 @@ use kvorum_base::cursor::put_varint;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Index, Malformed, Reader, SlotSet, Term, UnixMillis};
 
-/// No term or index of a real log comes near this; larger ones from outside are refused, so that
-/// arithmetic inside cannot overflow.
+/// The largest term, index or count that decoders accept, so that later arithmetic cannot overflow. No real
+/// log comes near it.
 pub const NUMBER_MAX: u64 = 1 << 62;
 
 /// Refuses a number above [`NUMBER_MAX`].
@@ -51,13 +51,13 @@ pub fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
     }
 }
 
-/// A term in eight bytes.
+/// Reads a term of eight bytes, and refuses one above [`NUMBER_MAX`].
 pub fn read_term(reader: &mut Reader<'_>) -> Result<Term, Malformed> {
     let number = reader.u64("term")?;
     bounded(number, reader, "term").map(Term)
 }
 
-/// An index in eight bytes.
+/// Reads a log index of eight bytes, and refuses one above [`NUMBER_MAX`].
 pub fn read_index(reader: &mut Reader<'_>) -> Result<Index, Malformed> {
     let number = reader.u64("index")?;
     bounded(number, reader, "index").map(Index)
@@ -78,8 +78,7 @@ pub fn read_flag(reader: &mut Reader<'_>, what: &'static str) -> Result<bool, Ma
     }
 }
 
-/// A set of slots: how many runs it has, a varint, and of each the first and the last slot, two bytes
-/// each.
+/// Appends a set of slots: the number of runs (a varint), then each run's first and last slot, 2 bytes each.
 pub(crate) fn put_slots(out: &mut Vec<u8>, slots: &SlotSet) {
     put_varint(out, slots.runs().count() as u64);
     for (first, last) in slots.runs() {
@@ -104,7 +103,7 @@ pub(crate) fn read_slots(reader: &mut Reader<'_>) -> Result<SlotSet, Malformed> 
     Ok(SlotSet::of_runs(runs))
 }
 
-/// Appends `kind`, plus one if there is a deadline, then the version and any deadline.
+/// Appends `kind`, plus one if the key has an expiry time, then the key's version and any expiry time.
 pub(super) fn put_version(out: &mut Vec<u8>, kind: u8, version: u64, deadline: Option<UnixMillis>) {
     out.push(kind + u8::from(deadline.is_some()));
     put_varint(out, version);
@@ -113,7 +112,7 @@ pub(super) fn put_version(out: &mut Vec<u8>, kind: u8, version: u64, deadline: O
     }
 }
 
-/// Reads the version and, if `timed`, the deadline that [`put_version`] wrote after the kind.
+/// Reads the version and, if `timed`, the expiry time that [`put_version`] wrote after the kind.
 pub(super) fn read_version(
     reader: &mut Reader<'_>,
     timed: bool,

@@ -1,16 +1,16 @@
 //! The encoding of slot moves in log entries, messages and snapshots.
 //!
-//! An entry of kind 6 is a kind and its fields. Numbers are varints, unless a size is given; a set of
-//! slots is how many runs it has, and of each the first and the last slot, 2 bytes each. The changes of a
-//! move are one stream of blocks, each as in `delta`, cut into pieces wherever the cut falls: one large
-//! value does not make one large entry.
+//! An entry of kind 6 is a kind and its fields. Numbers are varints, unless a size is given. A set of slots
+//! is its number of runs, then each run's first and last slot, 2 bytes each. The changes of a move are one
+//! stream of blocks, each as in `delta`. The stream is cut into chunks without regard to block boundaries, so
+//! one large value does not make one large entry.
 //!
 //! | kind (1 byte) | | |
 //! |---|---|---|
 //! | 1 | sending | move, attempt, target group, slots |
-//! | 2 | stage | move, attempt, number of the piece, source group, slots (in piece 0), bytes to the end |
+//! | 2 | stage | move, attempt, number of the chunk, source group, slots (in chunk 0), bytes to the end |
 //! | 3 | sealed | move, attempt |
-//! | 4 | received | move, attempt, pieces, hash 8, clock 8 |
+//! | 4 | received | move, attempt, chunks, hash 8, clock 8 |
 //! | 5 | refused | move |
 //! | 6 | returned | move |
 //! | 7 | cancelled | move |
@@ -23,19 +23,19 @@
 //!
 //! | kind (1 byte) | | |
 //! |---|---|---|
-//! | 1 | piece | bytes of the slots, block: a piece as in kind 2 above |
+//! | 1 | chunk | bytes of the slots, block: a chunk as in kind 2 above |
 //! | 2 | finish | as kind 4 above |
 //! | 3 | ask | move, 1 byte: refuse? |
 //! | 4 | state | move, 1 byte: unknown 0; staging 1, then attempt, next; broken 2, then attempt; |
 //! | | | received 3; refused 4 |
-//! | 5 | piece, of a source whose level is above 1 | the level, then as kind 1 |
+//! | 5 | chunk, of a source whose level is above 1 | the level, then as kind 1 |
 //!
 //! All moves of a group, in the header of a snapshot:
 //!
 //! | field | |
 //! |---|---|
 //! | outgoing: count, per move | move, target group, attempt, slots, 1 byte: sealed?, then hash 8, clock 8 |
-//! | incoming: count, per move | move, source group, attempt, next piece, 1 byte: broken?, slots, |
+//! | incoming: count, per move | move, source group, attempt, next chunk, 1 byte: broken?, slots, |
 //! | | block: the beginning of a change |
 //! | ended: count, per move | move, 1 byte: received 1, refused 2, cancelled 3, dropped 4, returned 5 |
 //! | floor | move |
@@ -55,19 +55,19 @@ use super::{put_numbers, put_slots, read_flag, read_slots};
 use crate::moves::{Ended, Incoming, Moves, Outgoing, Sealed};
 use crate::rope::Rope;
 
-/// A piece of the stream from the source to the target.
+/// A chunk of the data stream from the source of a slot move to its target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Piece<'a> {
-    /// The level of the source when it made the piece: a target of a lower one does not understand it.
+    /// The source's level (feature version) when it made the chunk. A target below it cannot read the chunk.
     pub level: u32,
     pub id: MoveId,
     pub attempt: u32,
-    /// The number of the piece in the stream, from 0.
+    /// The number of the chunk in the stream, from 0.
     pub number: u64,
     pub from: GroupId,
-    /// The slots of the move; only in the first piece.
+    /// The slots of the move; only in the first chunk.
     pub slots: Option<SlotSet>,
-    /// This piece's part of the stream.
+    /// This chunk's bytes of the stream.
     pub bytes: &'a [u8],
 }
 
@@ -76,7 +76,7 @@ pub struct Piece<'a> {
 pub struct StreamSummary {
     pub id: MoveId,
     pub attempt: u32,
-    /// The number of pieces in the stream.
+    /// The number of chunks in the stream.
     pub pieces: u64,
     /// The hash of the slots at the source.
     pub hash: u64,
@@ -94,17 +94,17 @@ pub enum MoveEntry<'a> {
         to: GroupId,
         slots: SlotSet,
     },
-    /// The target stages a piece.
+    /// The target stages a chunk.
     Stage(Piece<'a>),
     /// The source stops serving the slots.
     Sealed { id: MoveId, attempt: u32 },
-    /// The target serves the slots, if all of the stream is there.
+    /// The target starts serving the slots, if it has staged the whole stream. This commits the move.
     Received(StreamSummary),
-    /// The target will never get the slots by this move.
+    /// The target refuses the move for good.
     Refused { id: MoveId },
     /// The target has refused: the source serves the slots again.
     Returned { id: MoveId },
-    /// The source has ended the move before it sealed anything.
+    /// The source cancels the move before it has sealed the slots.
     Cancelled { id: MoveId },
     /// The target has the slots, so the source frees its copy.
     Dropped { id: MoveId },
@@ -143,7 +143,8 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
     }
 }
 
-/// A piece of the first level has a kind of its own, and no level.
+/// Appends a chunk's kind and its source's level (feature version). The first level has a kind of its own,
+/// without a level field.
 fn put_kind_and_level(out: &mut Vec<u8>, (first, later): (u8, u8), level: u32) {
     match level {
         LEVEL_FIRST => out.push(first),
@@ -174,7 +175,7 @@ fn read_whole(reader: &mut Reader<'_>) -> Result<StreamSummary, Malformed> {
     })
 }
 
-/// Appends a piece to an entry or a message. The caller encodes the level before it.
+/// Appends a chunk to an entry or a message. The caller encodes the level before it.
 pub fn put_piece(out: &mut Vec<u8>, piece: &Piece<'_>) {
     let Piece {
         level: _,
@@ -192,7 +193,7 @@ pub fn put_piece(out: &mut Vec<u8>, piece: &Piece<'_>) {
     out.extend_from_slice(bytes);
 }
 
-/// Reads a piece of a source with this level, up to the reader's end.
+/// Reads a chunk up to the reader's end. `level` is its source's feature version, which the caller has read.
 pub fn read_piece<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Piece<'a>, Malformed> {
     let id = read_move(reader)?;
     let attempt = read_attempt(reader)?;
@@ -214,7 +215,7 @@ pub fn read_piece<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Piece<'a>, 
     })
 }
 
-/// Reads an explicit level. The first level is never encoded.
+/// Reads a level (feature version) field. The first level is invalid here, since it is never encoded.
 fn read_level(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
     match u32::try_from(reader.varint("level")?) {
         Ok(level) if level > LEVEL_FIRST => Ok(level),
@@ -275,13 +276,13 @@ pub struct MoveMessage {
 /// The body of a [`MoveMessage`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MoveNote {
-    /// The next piece of the stream.
+    /// The next chunk of the stream.
     Piece {
-        /// The level of the source.
+        /// The source's level (feature version).
         level: u32,
-        /// The total size of the move's slots, for which the target needs room.
+        /// The total size of the move's slots, for which the target needs free memory.
         room: u64,
-        /// The piece, encoded.
+        /// The encoded chunk.
         bytes: Bytes,
     },
     /// The stream is complete.
@@ -295,7 +296,7 @@ pub enum MoveNote {
     /// The target reports its progress.
     State {
         id: MoveId,
-        /// Covers only applied entries.
+        /// The move's progress at the target, counting only applied entries.
         progress: Progress,
     },
 }
@@ -305,10 +306,10 @@ pub enum MoveNote {
 pub enum Progress {
     /// The target has no record of the move.
     Unknown,
-    /// Pieces are staged.
+    /// The target has staged some chunks.
     Staging {
         attempt: u32,
-        /// The number of the next expected piece.
+        /// The number of the next expected chunk.
         next: u64,
     },
     /// A whole stream was staged and does not match the source's data.
@@ -319,7 +320,7 @@ pub enum Progress {
     Refused,
 }
 
-/// A close upper bound on a message's encoded size.
+/// Returns a close upper bound on a message's encoded size.
 #[must_use]
 pub fn message_bytes(message: &MoveMessage) -> usize {
     const NUMBERS_BYTES: usize = 64;

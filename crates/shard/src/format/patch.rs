@@ -1,4 +1,4 @@
-//! A snapshot file that holds only the changes since an earlier whole one, its *base*.
+//! A patch: an incremental snapshot file, with only the changes since an earlier full one, its *base*.
 //!
 //! A patch has the items of [`chunk`](super::chunk), except for runs of items that the base has too. Only a
 //! keyspace above the first level has patches.
@@ -6,11 +6,11 @@
 //! | kind | item | fields |
 //! |---|---|---|
 //! | 64 | base, once, before all others | the number of its file, varint |
-//! | 65 | kept | how many items of the base to pass over, and how many to take then (varints) |
+//! | 65 | kept | how many items of the base to skip, and how many to copy then (varints) |
 //!
-//! The writer reads the base beside the view, and keeps an item only if its bytes are equal. Versions of keys
-//! merely say where to look: a wrong guess costs bytes, never data. So each patch also proves that the base
-//! is still readable. A collection that changed is written whole.
+//! The writer reads the base alongside the view, and reuses an item only if its bytes are equal. Key versions
+//! only say where to look: a wrong guess costs bytes, never data. So each patch also proves that the base is
+//! still readable. A collection that changed is written in full.
 
 use kvorum_base::{Malformed, Reader, Slot};
 use kvorum_kv::{Versions, View};
@@ -28,20 +28,20 @@ const SLOT: u8 = 3;
 pub enum Progress {
     /// The next bytes of the file.
     Piece(Vec<u8>),
-    /// The writer needs the next bytes of the group's file with this number.
+    /// The writer needs the next bytes of the base snapshot, the group's file with this number.
     WantsBase(u64),
     /// The file is complete.
     Done,
 }
 
-/// A run of the base's items.
+/// A stretch of the base snapshot: `passed` items to skip, then `kept` items to reuse.
 #[derive(Clone, Copy, Default, Debug)]
 struct Run {
     passed: u64,
     kept: u64,
 }
 
-/// Makes the pieces of a patch.
+/// Writes the chunks of a patch: a snapshot with only the changes since a base snapshot.
 #[derive(Debug)]
 pub struct PatchWriter {
     items: ItemWriter,
@@ -56,7 +56,8 @@ pub struct PatchWriter {
 }
 
 impl PatchWriter {
-    /// A writer for this view, over the base with the given file number and slot versions.
+    /// Creates a writer for this view, against the base snapshot with the given file number and slot
+    /// versions.
     #[must_use]
     pub fn new(
         header: SnapshotHeader,
@@ -78,7 +79,7 @@ impl PatchWriter {
         }
     }
 
-    /// Continues until a piece is full, or the bytes of the base are used up.
+    /// Continues writing until a chunk is full, or more bytes of the base snapshot are needed.
     ///
     /// # Errors
     /// If the base is malformed.
@@ -103,7 +104,7 @@ impl PatchWriter {
             .map_or(Progress::Done, Progress::Piece))
     }
 
-    /// Takes the next bytes of the base.
+    /// Supplies the next bytes of the base snapshot.
     ///
     /// # Errors
     /// If `bytes` is damaged or empty.
@@ -160,12 +161,12 @@ fn feed(base: &mut ItemReader, bytes: &[u8]) -> Result<(), ChunkError> {
     }
 }
 
-/// The reader's position in the base, if the snapshot is a patch.
+/// The reader's position in the base snapshot, if the file being read is a patch.
 #[derive(Debug, Default)]
 pub(super) struct Patching {
     number: Option<u64>,
     base: ItemReader,
-    /// The remainder of the current run.
+    /// The base items that are still to be skipped and reused for the patch's last `KEPT` item.
     run: Run,
 }
 
@@ -187,7 +188,7 @@ impl Patching {
         Ok(true)
     }
 
-    /// The next kept item of the current run, if its bytes have been fed.
+    /// Returns the next item that the patch reuses from the base snapshot, if its bytes have been fed.
     pub(super) fn next_kept(&mut self) -> Result<Option<&[u8]>, Malformed> {
         if self.run.kept == 0 {
             return Ok(None);
@@ -213,7 +214,7 @@ impl Patching {
     }
 }
 
-/// Makes the bytes of a snapshot file, piece by piece, on whatever thread has time.
+/// Produces a full or incremental snapshot file, chunk by chunk. It can run on any thread.
 #[derive(Debug)]
 pub enum SnapshotWriter {
     /// Writes the whole state.
@@ -223,7 +224,7 @@ pub enum SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Does at most about 1 MiB of the work.
+    /// Continues writing the snapshot, for at most about 1 MiB.
     ///
     /// # Errors
     /// If the base of a patch is damaged.
@@ -234,7 +235,7 @@ impl SnapshotWriter {
         }
     }
 
-    /// Takes the bytes that [`Progress::WantsBase`] has asked for.
+    /// Supplies the bytes of the base snapshot that [`Progress::WantsBase`] requested.
     ///
     /// # Errors
     /// If `bytes` is damaged or empty.

@@ -1,20 +1,20 @@
-//! The pieces that carry the items of a snapshot.
+//! The chunks that carry the items of a snapshot.
 //!
-//! Each item is a varint length and that many bytes. All items are one stream, cut into pieces of equal size
-//! wherever the cut falls, so that one large value does not make one large piece: a piece is the unit of disk
-//! writes and of frames to a follower. A file is the concatenation of its pieces.
+//! Each item is a varint length and that many bytes. All items are one stream, cut into chunks of equal size
+//! without regard to item boundaries, so one large value does not make one large chunk. A chunk is the unit
+//! of disk writes and of frames to a follower. A file is the concatenation of its chunks.
 //!
-//! | offset | size | field of a piece | |
+//! | offset | size | field of a chunk | |
 //! |---|---|---|---|
 //! | 0 | 4 | magic | `KVSN` |
 //! | 4 | 1 | version | 1, or 2 of a keyspace whose level is above 1 |
 //! | 5 | 1 | oldest | the oldest version whose readers understand this: the same |
-//! | 6 | 1 | last | 1 in the last piece, else 0 |
+//! | 6 | 1 | last | 1 in the last chunk, else 0 |
 //! | 7 | 1 | reserved | 0 |
-//! | 8 | 4 | length | of the whole piece |
+//! | 8 | 4 | length | of the whole chunk |
 //! | 12 | 4 | checksum | CRC32C of all other bytes: 0 to 12, then 16 to the end |
-//! | 16 | 8 | number | of the piece, from 0 |
-//! | 24 | 4 | previous | the checksum of the piece before; 0 in the first |
+//! | 16 | 8 | number | of the chunk, from 0 |
+//! | 24 | 4 | previous | the checksum of the chunk before; 0 in the first |
 //! | 28 | - | bytes | of the stream |
 
 use std::fmt;
@@ -27,33 +27,33 @@ use kvorum_kv::limits::{KEPT_REPLY_BYTES_MAX, SESSION_WINDOW};
 use kvorum_kv::{LEVEL_FIRST, LoadError};
 
 const MAGIC: &[u8; 4] = b"KVSN";
-/// The version of the pieces of a keyspace with this level. Programs that know only the first level would
-/// read a state of a higher one, and misinterpret the following entries, so they must refuse it.
+/// Returns the chunk format version for a keyspace of this level (feature version). A binary that knows only
+/// the first level must refuse a later state: it could load it, but would misinterpret the following entries.
 fn version_at(level: u32) -> u8 {
     if level == LEVEL_FIRST { 1 } else { 2 }
 }
 
-/// The bytes of a piece before its part of the stream.
+/// The size of a snapshot chunk's header.
 pub const PIECE_HEADER_BYTES: usize = 28;
 
 /// The maximum size of an item: a session's row with all the replies that it may keep, with room to spare.
 const ITEM_BYTES_MAX: u64 = (SESSION_WINDOW + 1) * (KEPT_REPLY_BYTES_MAX as u64 + (1 << 20));
 
-/// Why pieces are not a snapshot.
+/// The reason why a snapshot cannot be loaded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChunkError {
     /// The bytes violate the format.
     Malformed(Malformed),
-    /// A piece that does not follow the one before.
+    /// A chunk that does not follow the one before.
     OutOfOrder {
-        /// The number of the expected piece.
+        /// The number of the expected chunk.
         expected: u64,
-        /// The number of the piece that arrived.
+        /// The number of the chunk that arrived.
         found: u64,
     },
-    /// The last piece is missing.
+    /// The last chunk is missing.
     Truncated,
-    /// The items are not a keyspace.
+    /// The items do not form a valid keyspace.
     Keyspace(LoadError),
 }
 
@@ -78,13 +78,13 @@ impl From<Malformed> for ChunkError {
     }
 }
 
-/// Cuts items into pieces.
+/// Cuts a snapshot's items into checksummed chunks.
 #[derive(Debug)]
 pub(super) struct PieceWriter {
     version: u8,
-    /// The bytes of the stream in one piece.
+    /// The number of payload bytes in a full chunk.
     room: usize,
-    /// Encoded items; those before `given` are in pieces already.
+    /// The encoded items. The bytes before `given` have already been emitted in chunks.
     stream: Vec<u8>,
     given: usize,
     number: u64,
@@ -109,7 +109,7 @@ impl PieceWriter {
         }
     }
 
-    /// Wraps arbitrary bytes in a single valid piece, for fuzzing.
+    /// Wraps arbitrary bytes in a single valid chunk, for fuzzing.
     pub(super) fn only_piece(level: u32, stream: &[u8]) -> Vec<u8> {
         let mut writer = Self {
             stream: stream.to_vec(),
@@ -123,7 +123,7 @@ impl PieceWriter {
         put_block(&mut self.stream, item);
     }
 
-    /// Whether there is enough for a piece.
+    /// Returns whether enough bytes are buffered for a full chunk.
     pub(super) fn is_full(&self) -> bool {
         self.stream.len() - self.given >= self.room
     }
@@ -132,7 +132,7 @@ impl PieceWriter {
         self.finished
     }
 
-    /// The next piece; `None` after the last. `is_ended`: no further item comes.
+    /// Returns the next chunk, or `None` after the last. `is_ended` says that no more items will be pushed.
     pub(super) fn take(&mut self, is_ended: bool) -> Option<Vec<u8>> {
         if self.finished {
             return None;
@@ -160,8 +160,8 @@ fn checksum(piece: &[u8]) -> u32 {
     crc32c_from(crc32c(&piece[..12]), &piece[16..])
 }
 
-/// The length of the piece at the start of `bytes`; `None` if more bytes are needed. For cutting a file into
-/// its pieces.
+/// Returns the length of the chunk at the start of `bytes`, or `None` if more bytes are needed. Used to split
+/// a snapshot file into its chunks.
 ///
 /// # Errors
 /// If the magic or the length is invalid.
@@ -181,7 +181,7 @@ pub fn piece_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     Ok(Some(len))
 }
 
-/// Checks that pieces are whole and in order, without decoding their items: enough to read a file back.
+/// Checks that chunks are intact and in order, without decoding their items. Used to verify a written file.
 #[derive(Debug, Default)]
 pub struct PieceChecker {
     next: u64,
@@ -190,22 +190,21 @@ pub struct PieceChecker {
 }
 
 impl PieceChecker {
-    /// A checker that expects the first piece.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether the last piece has been checked.
+    /// Returns whether the snapshot's last chunk has been checked.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.finished
     }
 
-    /// Checks the next piece, and returns its part of the stream.
+    /// Checks the next chunk, and returns its part of the stream.
     ///
     /// # Errors
-    /// If the bytes are not exactly one piece, or not the next one.
+    /// If the bytes are not exactly one chunk, or not the next one.
     pub fn check<'a>(&mut self, piece: &'a [u8]) -> Result<&'a [u8], ChunkError> {
         let mut reader = Reader::new(piece);
         if piece_len(piece)? != Some(piece.len()) {
@@ -240,19 +239,19 @@ impl PieceChecker {
     }
 }
 
-/// Finds the items in pieces.
+/// Verifies a snapshot's chunks and extracts the items from them.
 #[derive(Debug, Default)]
 pub(super) struct ItemReader {
     checker: PieceChecker,
-    /// The bytes of an incomplete piece.
+    /// The bytes of an incomplete chunk.
     partial: Vec<u8>,
-    /// The items before `at` were handed out.
+    /// The payload of the verified chunks. The items before `at` have been consumed.
     stream: Vec<u8>,
     at: usize,
 }
 
 impl ItemReader {
-    /// Takes the next bytes of the pieces, wherever they were cut.
+    /// Buffers the snapshot's next bytes, which need not end at a chunk boundary.
     pub(super) fn feed(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
         self.stream.drain(..std::mem::take(&mut self.at));
         let mut bytes = bytes;
@@ -272,7 +271,7 @@ impl ItemReader {
         Ok(())
     }
 
-    /// The next whole item, or `None` if more bytes are needed.
+    /// Returns the next complete item without consuming it, or `None` if more bytes are needed.
     pub(super) fn peek(&self) -> Result<Option<&[u8]>, Malformed> {
         Ok(self.find()?.map(|item| &self.stream[item]))
     }
@@ -301,7 +300,7 @@ impl ItemReader {
         self.checker.is_finished() && self.partial.is_empty()
     }
 
-    /// The number of buffered stream bytes not consumed yet.
+    /// Returns the number of buffered stream bytes not consumed yet.
     pub(super) fn bytes_left(&self) -> usize {
         self.stream.len() - self.at
     }

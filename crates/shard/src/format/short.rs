@@ -1,11 +1,11 @@
-//! Entries that have the text of each script once in a term.
+//! Short entries, which log each script's text only once per term and then refer to it by number.
 //!
-//! The payload is the [short form](kvorum_base::texts) of the payload of commands with a headroom. The
-//! receiver's table is a part of the shard's state, and so of each snapshot. Apply expands the entry before
-//! it runs or skips any command, so commands know nothing of this.
+//! The payload is the [short form](kvorum_base::texts) of a payload of kind 11 (commands with a headroom).
+//! The table of known texts is a part of the shard's state, and so of each snapshot. Apply expands the entry
+//! before it runs or skips any command, so commands know nothing of this.
 //!
-//! A primary starts each term with an empty table. Whoever applies one of its entries has applied all earlier
-//! ones of that term, so the two tables agree without a look at the state.
+//! A primary starts each term with an empty table. A replica that applies one of its entries has applied all
+//! earlier ones of that term, so the two tables agree without the primary reading the state.
 
 use std::borrow::Cow;
 
@@ -22,8 +22,8 @@ use super::entry::{
 };
 use super::loans::command_in;
 
-/// Like [`EntryBuilder::seal`], but leaves out the texts that the shard will have by then. Unless the entry
-/// enters the log, `sent` must be dropped. A short form with new texts is up to a quarter longer.
+/// Like [`EntryBuilder::seal`], but omits the script texts that earlier entries of the term have logged. If
+/// the entry is not appended, `sent` must be dropped. New texts make the entry up to a quarter longer.
 #[must_use]
 pub fn seal_short(
     builder: EntryBuilder,
@@ -47,11 +47,11 @@ pub fn seal_short(
     seal(short, term, index, clock, SHORT)
 }
 
-/// The entry of commands that a short one stands for. It is only for apply, and has neither its length nor
-/// its checksum.
+/// Restores the script texts that a short entry refers to by number. The result is only for apply: its length
+/// and checksum fields are invalid.
 ///
 /// # Panics
-/// If the state lacks a text. To go on would change the order of a pipeline.
+/// If the state lacks a text. Continuing without the command would change the order of a pipeline.
 pub(crate) fn expand(entry: &Entry, short: ShortForm<'_>, kept: &mut KeptTexts) -> Entry {
     with_payload(entry, |out| {
         if let Err(error) = kept.expand(short, out) {
@@ -60,7 +60,7 @@ pub(crate) fn expand(entry: &Entry, short: ShortForm<'_>, kept: &mut KeptTexts) 
     })
 }
 
-/// An entry for a reader without the state. A short one becomes commands with zeros in place of known texts.
+/// Makes an entry's commands readable without the shard's table of scripts: omitted texts become zeros.
 #[must_use]
 pub fn outline(entry: &Entry) -> Cow<'_, Entry> {
     match content(entry) {

@@ -1,14 +1,14 @@
 //! Applies a committed entry.
 //!
 //! Apply is deterministic and cannot fail: it sees only the entry and the state, and a refusal is a reply
-//! like any other. It depends on the shard's level and never on the program's version, so replicas that run
-//! two versions keep one state.
+//! like any other. It depends on the shard's logged level and never on the binary's version, so replicas that
+//! run two versions keep one state.
 //!
 //! # Expiry
 //!
-//! Expired keys, fields and session rows are invisible, but count as memory until they are removed. A fixed
-//! number for each entry would let a client add them faster than they are removed. So from
-//! [`Rule::ExpiryKeepsPace`] on:
+//! Expired keys, fields and session rows are invisible, but count as memory until they are removed. If each
+//! entry removed a fixed number, a client could add them faster than that. So from [`Rule::ExpiryKeepsPace`]
+//! on:
 //!
 //! 1. An entry first removes a number that grows with its size. Usually no more have expired.
 //! 2. After its commands it removes more, until the shard is no larger than before them. So a shard does not
@@ -43,7 +43,7 @@ use crate::summary::Summary;
 /// The part of a shard that commands run on.
 pub type CommandState<'a> = (&'a mut Keyspace, &'a Moves);
 
-/// Takes the results of commands as they arise, so that a reply goes straight into its client's output.
+/// Receives the results of apply as they arise, so that a reply goes straight into its client's output.
 pub trait Host {
     /// Runs some commands with a [`Runner`], takes them out of `commands`, and charges the budget.
     fn run(&mut self, state: CommandState<'_>, commands: &mut Commands<'_>, budget: &mut u64);
@@ -51,7 +51,7 @@ pub trait Host {
     /// Collects the events and changes that removing `keys` expired keys has recorded.
     fn expired(&mut self, keyspace: &mut Keyspace, keys: u64);
 
-    /// Called after a step of a move. Unless the step `fits` the move's phase, it has changed nothing.
+    /// Reports an applied step of a slot move. If `fits` is false, the step was stale and had no effect.
     fn moved(&mut self, state: &mut Summary, step: &MoveEntry<'_>, fits: bool);
 }
 
@@ -60,23 +60,24 @@ pub trait Host {
 pub enum Decision {
     /// A term has opened, or the members have changed.
     Nothing,
-    /// Commands or a step of a move have run, or the level has risen.
+    /// Commands or a step of a move have run, or the level (feature version) has risen.
     Changed,
     /// An operator has recovered the group from one replica.
     Recovered,
     /// The hash of the state at a checkpoint.
     Checkpoint(u64),
-    /// An order to change the members was taken or refused.
+    /// The group has accepted or refused the shard manager's order to change its members.
     Order(Taken),
     /// The shard manager's reply to a request.
     Managed(Reply),
 }
 
-/// The host of an entry for which no client waits.
+/// A [`Host`] that discards all results, for replaying an entry for which no client waits.
 struct Unobserved(LockedAt);
 
 impl Shard {
-    /// Applies the next entry within a budget of units. After `None`, call it again with the same entry.
+    /// Applies the next entry within a budget of work units. If it returns `None`, the entry is unfinished:
+    /// call it again with the same entry.
     pub fn apply(
         &mut self,
         entry: &Entry,
@@ -147,11 +148,11 @@ impl Shard {
         Some(decision)
     }
 
-    /// Keeps a part of a long entry, and joins all of them at the last one.
-    /// A short entry is joined with its texts.
+    /// Collects the parts of a batch that spans several entries, and joins them at the last one. Also
+    /// restores the script texts of a short entry.
     ///
-    /// A primary proposes the parts in order, within its term, and no commands between them. So another term,
-    /// other commands or another first part mean that it has given up, and the write has not happened.
+    /// A primary proposes the parts in order, within its term, with no commands between them. So another
+    /// term, other commands or another first part mean that it abandoned the batch, which then never runs.
     #[inline]
     fn collect_part(&mut self, entry: &Entry, content: &Content<'_>) {
         let header = &mut self.state.header;
@@ -179,7 +180,8 @@ impl Shard {
         }
     }
 
-    /// The host sees one command at a time, since it would decode the next ones ahead.
+    /// Runs commands one at a time, recording each before it is decoded. The host would otherwise decode
+    /// ahead, and a crash could be blamed on the wrong command.
     #[cold]
     fn run_singly(
         &mut self,
@@ -206,7 +208,7 @@ impl Shard {
         careful.begin(usize::MAX, &[]);
     }
 
-    /// Applies an old entry whole, and drops its results.
+    /// Applies an old entry to completion, and discards its results.
     pub fn replay(&mut self, entry: &Entry, precautions: &Precautions) {
         let (mut budget, mut host) = (u64::MAX, Unobserved((entry.term, entry.index)));
         let is_whole = self
@@ -215,7 +217,7 @@ impl Shard {
         assert!(is_whole, "entry {} without a limit", entry.index);
     }
 
-    /// Whether expired data is left for further entries to remove.
+    /// Returns whether expired data is left for further entries to remove.
     pub fn has_expiry_backlog(&self) -> bool {
         self.follows(Rule::ExpiryKeepsPace) && self.keyspace.has_expired()
     }
@@ -262,8 +264,8 @@ impl Shard {
         }
     }
 
-    /// The shard manager records its own recovery with the same entry: it must issue no id or order in
-    /// between.
+    /// Applies a membership. If it is a forced recovery of the shard manager's own group, the manager records
+    /// that in the same entry, so that it issues no id or order in between.
     fn apply_members(&mut self, membership: &Arc<Membership>) -> Decision {
         let header = &mut self.header;
         let old = std::mem::replace(&mut header.membership, Arc::clone(membership));

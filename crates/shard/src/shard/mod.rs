@@ -1,8 +1,8 @@
 //! The replicated state of a group. All of it is in every snapshot.
 //!
 //! An entry may have more commands than a turn has time for, and continues in the next. Reads in between are
-//! correct: each command is a step of its own, and committed. But such a state has no index. So code that
-//! compares, stores or sends a state takes it from [`Shard::whole`].
+//! correct, since each command is atomic and committed. But such a state corresponds to no log index. So code
+//! that compares, stores or sends a state takes it from [`Shard::whole`].
 
 pub(crate) mod apply;
 pub(crate) mod offload;
@@ -26,14 +26,14 @@ pub struct Shard {
     state: Summary,
     /// The offset in the next entry up to which its commands are applied, or zero.
     begun: usize,
-    /// The logical bytes before the commands of the entry that is being applied.
+    /// The keyspace's logical size before the commands of the entry that is being applied.
     bytes_before: u64,
-    /// If that entry is short, or the last part of a long one: the whole of it.
+    /// The full form of the entry that is being applied, if it omits script texts or ends a multi-part batch.
     joined: Option<Entry>,
     planted: Planted,
 }
 
-/// A shard that is exactly at its applied index.
+/// A shard that is exactly at its applied index, with no entry applied in part.
 #[derive(Clone, Copy, Debug)]
 pub struct Whole<'a>(&'a Shard);
 
@@ -55,19 +55,20 @@ impl Shard {
         })
     }
 
-    /// The keyspace, for reads.
+    /// Returns the keyspace, for reads.
     #[inline]
     pub fn keyspace(&self) -> &Keyspace {
         &self.state.keyspace
     }
 
-    /// The keyspace, for recorded side effects, views and upkeep. Only [`Self::apply`] may write keys.
+    /// Returns the keyspace, for side effects, views and upkeep. Only [`Self::apply`] may write keys.
     #[inline]
     pub fn keyspace_mut(&mut self) -> &mut Keyspace {
         &mut self.state.keyspace
     }
 
-    /// A summary to keep while another thread has the shard. If it `shows_keys`, each write costs a copy.
+    /// Returns a summary for the event loop to read while another thread has the shard. With `shows_keys` it
+    /// shares the keys copy-on-write, so each write costs a copy.
     pub fn summarize(&self, shows_keys: bool) -> Box<Summary> {
         Box::new(Summary {
             header: self.header.clone(),
@@ -76,7 +77,7 @@ impl Shard {
         })
     }
 
-    /// The slot of a request's keys, if it is not served here (any more): then the request must not be run.
+    /// Returns a slot that the request needs and this shard does not serve. Such a request must not run.
     #[inline]
     pub fn slot_not_served(&self, spec: &Spec, args: Args<'_>) -> Option<Slot> {
         let has_all = !self.moves().has_sealed && self.keyspace.ranges().ordered() == 0;
@@ -90,12 +91,12 @@ impl Shard {
         swept.or_else(|| slots.find(is_elsewhere))
     }
 
-    /// The shard as of its applied index; `None` while the next entry is applied in part.
+    /// Returns the shard as of its applied index, or `None` while the next entry is applied in part.
     pub fn whole(&self) -> Option<Whole<'_>> {
         (self.begun == 0).then_some(Whole(self))
     }
 
-    /// The inverse of [`Self::new`]; `None` while the next entry is applied in part.
+    /// Splits the shard into the inputs of [`Self::new`]; `None` while the next entry is applied in part.
     pub fn into_snapshot(self) -> Option<(SnapshotHeader, Keyspace)> {
         (self.begun == 0).then_some((self.state.header, self.state.keyspace))
     }
@@ -118,12 +119,12 @@ impl DerefMut for Shard {
 }
 
 impl<'a> Whole<'a> {
-    /// The contents of a snapshot.
+    /// Returns the header and the keyspace, which together make a snapshot.
     pub fn snapshot(self) -> (SnapshotHeader, &'a Keyspace) {
         (self.0.header.clone(), &self.0.keyspace)
     }
 
-    /// The hash that replicas compare.
+    /// Returns the state hash that replicas compare at checkpoints.
     pub fn hash(self) -> u64 {
         let (header, mut moves) = (&self.0.header, Vec::new());
         put_moves(&mut moves, &header.moves);

@@ -15,27 +15,28 @@ use crate::format::entry::{self, Content};
 use crate::limits::TOLD_BYTES_PER_UNIT;
 use crate::precautions::Precautions;
 
-/// The next commands of the entry that is being applied.
+/// A job for another thread: apply the next commands of the current entry.
 #[derive(Debug)]
 pub struct ApplyJob {
-    /// The entry that the shard has begun.
+    /// The entry that the shard has begun to apply.
     pub entry: Entry,
     /// For each remaining command, whether a local client awaits its reply.
     pub awaited: Vec<bool>,
-    /// The work units after which no further command begins, and the most units for one command.
+    /// Two limits in work units: the total after which no further command begins, and the most for one
+    /// command.
     pub bounds: (u64, u64),
-    /// The precautions with which the entry was begun.
+    /// The crash precautions with which the shard began to apply the entry.
     pub precautions: Arc<Precautions>,
 }
 
 /// The results of an [`ApplyJob`].
 #[derive(Default, Debug)]
 pub struct Applied {
-    /// One for each command that has run.
+    /// The result of each command that has run, in order.
     pub results: Vec<CommandResult>,
-    /// The job has stopped before a long command.
+    /// True if the job stopped before a command that exceeds the work limit for one command.
     pub is_next_long: bool,
-    /// The work that the commands took.
+    /// The work units that the commands took.
     pub units: u64,
 }
 
@@ -44,14 +45,14 @@ pub struct Applied {
 pub struct CommandResult {
     /// The reply or refusal.
     pub executed: Executed,
-    /// The changed keys, if a feed follows them.
+    /// The changed keys, if a front end follows them for client tracking.
     pub changes: Option<Changes>,
-    /// The calls of scripts, if a monitor follows them.
+    /// The commands that scripts have called, if a `MONITOR` client follows them.
     pub calls: Vec<ScriptCall>,
 }
 
 impl ApplyJob {
-    /// Runs the commands. The shard's next [`Host`](crate::Host) must pass the results on, and skip them.
+    /// Runs the commands. The next [`Host`](crate::Host) must deliver their results, not rerun them.
     pub fn run(&self, shard: &mut Shard) -> Applied {
         let keyspace = &mut shard.state.keyspace;
         let entry = shard.joined.as_ref().unwrap_or(&self.entry);
