@@ -1,15 +1,17 @@
-//! What the state remembers of balancing: its settings, who has placed what, and the last steps.
+//! The replicated state of balancing: its settings, the placements to preserve, and the last steps.
 //!
-//! The balancer chooses a [`Step`], and [`Command::Balance`] carries it out. Two other
-//! parties place things too, and none may undo the work of another:
+//! The balancer chooses a [`Step`], and [`Command::Balance`] carries it out. Two other parties place slots
+//! and replicas too, and none may undo the work of another:
 //!
-//! - **An operator.** Its slots (`together.rs`) and primaries stay until it asks for a rebalancing.
-//! - **The evening by count.** It leaves the primaries, replicas and slots alone that were placed for load.
-//!   It counts such a primary or replica at the node that it came from. Otherwise that node would seem to
-//!   have too few, and would get other work in exchange.
+//! - **An operator.** The slots (`together.rs`) and primaries that an operator places stay until the operator
+//!   requests a rebalancing.
+//! - **Balancing by count**, which gives each node equally many replicas and primaries, and each shard
+//!   equally many slots. It skips those that were placed for load, and counts such a primary or replica at
+//!   the node that it came from. Otherwise that node would seem to have too few, and would get other work in
+//!   exchange.
 //!
-//! Release 0.4.0 knows none of this. Until [`Command::BeginBalancing`], proposed once no such program
-//! is left, nothing is remembered, and the state has the bytes and the hash that it had there.
+//! Release 0.4.0 knows none of this. Until [`Command::BeginBalancing`], proposed once no node runs that
+//! release, nothing is recorded, and the state's bytes and hash are the same as in 0.4.0.
 //!
 //! [`Command::Balance`]: crate::Command::Balance
 //! [`Command::BeginBalancing`]: crate::Command::BeginBalancing
@@ -29,47 +31,44 @@ use crate::together::Mode;
 /// Whether the cluster is balanced by load.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum BalanceMode {
-    /// Not yet: a node may run a program that knows nothing of it.
+    /// Not enabled yet, because a node may still run a version without balancing.
     #[default]
     NotBegun,
     /// The cluster was upgraded, and no operator has decided. Only ordered ranges are balanced.
     Undecided,
-    /// It is.
+    /// The balancer moves primaries, slots and replicas to even out CPU load.
     On,
-    /// An operator has said no. Only a lack of memory, or the size of shards, still moves anything.
+    /// An operator has turned it off. Only a lack of memory, or the size of shards, still moves anything.
     Off,
 }
 
-/// What a step does.
+/// The change that one step of the balancer makes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// Hands a shard's primary over.
+    /// Transfers a shard's leadership to another of its replicas.
     HandOver {
-        /// The shard.
         group: GroupId,
-        /// The node that leads.
+        /// The node of the current primary.
         from: NodeId,
-        /// The node that is to lead.
+        /// The node of the new primary.
         to: NodeId,
     },
-    /// Moves slots, with whole bundles.
+    /// Moves slots to another shard. A bundle (a group of co-accessed slots) moves only as a whole.
     MoveSlots {
-        /// The slots.
         slots: SlotRuns,
-        /// The shard that has them.
+        /// The source shard.
         from: GroupId,
-        /// The shard that gets them.
+        /// The target shard.
         to: GroupId,
     },
     /// Replaces a shard's replica by one on another node.
     MoveReplica {
-        /// The shard.
         group: GroupId,
-        /// The node that has the replica.
+        /// The node that loses its replica.
         from: NodeId,
-        /// The node that gets one.
+        /// The node that gets the new replica.
         to: NodeId,
-        /// Whether the new replica is to lead.
+        /// True if the new replica should become the primary.
         leads: bool,
     },
     /// Adds shards.
@@ -79,35 +78,32 @@ pub enum Action {
     },
 }
 
-/// Why a step was taken.
+/// The reason why the balancer took a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
-    /// A node was busy.
+    /// A node's CPU was busy.
     Load {
-        /// The node.
         node: NodeId,
-        /// The percentage of its capacity that it used.
+        /// The percentage of its CPU capacity that the node used.
         percent: u8,
-        /// The percentage that it would use for the same requests after the step.
+        /// The predicted CPU percentage for the same requests after the step.
         expected_percent: u8,
     },
     /// Most writes of the only shard entered at one node.
     Writes {
-        /// The node.
         node: NodeId,
-        /// Its percentage of all writes.
+        /// The percentage of all client writes that arrived at this node.
         percent: u8,
     },
     /// A node's memory was nearly full.
     Memory {
-        /// The node.
         node: NodeId,
-        /// The percentage of its limit that it used.
+        /// The percentage of its memory limit that the node used.
         percent: u8,
     },
     /// The shards were too large to be rebuilt quickly.
     Size {
-        /// Their mean size, or that of the largest.
+        /// The mean size of the shards, or the size of the oversized one.
         bytes: u64,
     },
     /// The requests to ordered ranges were uneven.
@@ -121,15 +117,13 @@ pub enum Cause {
 /// One step of balancing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
-    /// Steps are numbered from 1 on.
+    /// The step's sequence number, from 1 on.
     pub number: u64,
-    /// What it does.
     pub action: Action,
-    /// Why.
     pub cause: Cause,
 }
 
-/// A primary that the evening by count leaves alone.
+/// A primary that an operator or the balancer has placed. Balancing by primary count leaves it alone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PlacedPrimary {
     /// The replica that leads whenever it can.
@@ -138,45 +132,45 @@ pub struct PlacedPrimary {
     pub from: Option<NodeId>,
 }
 
-/// What is remembered of balancing.
+/// The replicated state of the balancer: its settings, placements and recent steps.
 ///
-/// Invariants: all is empty while the mode is `NotBegun`; placed primaries and replicas exist.
+/// Invariants: all fields are empty while the mode is `NotBegun`; placed primaries and replicas exist.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Balancing {
     /// Whether the cluster is balanced by load.
     pub mode: BalanceMode,
-    /// `--shards auto`: shards are added for load and size.
+    /// True with `--shards auto`: the balancer adds shards for load and size.
     pub adds_shards: bool,
-    /// The slots that were moved for load.
+    /// The slots that the balancer has moved to even out CPU load.
     pub slots: SlotRuns,
     /// The primaries that an operator or the balancer has placed.
     pub primaries: BTreeMap<GroupId, PlacedPrimary>,
     /// The replicas that the balancer has placed, each with the node from which it came.
     pub replicas: BTreeMap<ReplicaId, NodeId>,
-    /// The last steps, the newest last.
+    /// The most recent steps of the balancer, oldest first.
     pub steps: Vec<Step>,
 }
 
 impl Balancing {
-    /// The number of steps that were ever taken.
+    /// Returns the number of steps that the balancer has ever taken.
     #[must_use]
     pub fn steps_taken(&self) -> u64 {
         self.steps.last().map_or(0, |step| step.number)
     }
 
-    /// Whether an operator has placed a shard's primary.
+    /// Returns whether an operator has chosen this shard's primary.
     #[must_use]
     pub fn is_pinned(&self, group: GroupId) -> bool {
         self.pinned(group).is_some()
     }
 
-    /// The replica that an operator has made a shard's primary.
+    /// Returns the replica that an operator has made this shard's primary.
     pub(crate) fn pinned(&self, group: GroupId) -> Option<ReplicaId> {
         let placed = self.primaries.get(&group)?;
         placed.from.is_none().then_some(placed.replica)
     }
 
-    /// Whether a replica was placed, or is a primary that was.
+    /// Returns whether the balancer has placed this replica, or anyone has placed it as the primary.
     pub(crate) fn has_placed(&self, group: GroupId, replica: ReplicaId) -> bool {
         let primary = self.primaries.get(&group);
         self.replicas.contains_key(&replica) || primary.is_some_and(|it| it.replica == replica)
@@ -187,7 +181,8 @@ impl Balancing {
         self.primaries.retain(|_, placed| placed.replica != replica);
     }
 
-    /// An operator's rebalancing frees its primaries. What was placed for load stays while balancing is on.
+    /// Unpins the operator's primaries for a rebalancing. Also forgets the balancer's placements, unless
+    /// balancing by load is on.
     pub(crate) fn release(&mut self) {
         self.primaries.retain(|_, placed| placed.from.is_some());
         if self.mode != BalanceMode::On {
@@ -199,7 +194,7 @@ impl Balancing {
 }
 
 impl State {
-    /// The settings and the last steps of balancing.
+    /// Returns the balancer's settings, placements and recent steps.
     #[must_use]
     pub fn balancing(&self) -> &Balancing {
         &self.balancing
@@ -258,7 +253,7 @@ impl State {
         Ok(reply)
     }
 
-    /// A primary that moves again still counts where it first came from.
+    /// Records a placed primary. If the balancer moves it again, it still counts at its original node.
     fn remember_primary(&mut self, group: GroupId, replica: ReplicaId, from: Option<NodeId>) {
         let primaries = &mut self.balancing.primaries;
         let first = primaries.get(&group).and_then(|placed| placed.from);
@@ -266,7 +261,7 @@ impl State {
         primaries.insert(group, PlacedPrimary { replica, from });
     }
 
-    /// Takes a step, if it is the next one and the mode still allows it.
+    /// Applies a step of the balancer, if it has the next number and the mode still allows it.
     pub(crate) fn balance(&mut self, step: &Step) -> Result<Reply, Refusal> {
         self.check_begun()?;
         let is_for_load = matches!(step.cause, Cause::Load { .. } | Cause::Writes { .. });
@@ -315,7 +310,7 @@ impl State {
         }
     }
 
-    /// Refuses slots that an operator has placed, and parts of bundles.
+    /// Refuses slots that an operator has placed, and sets that would split a bundle of co-accessed slots.
     fn check_movable(&self, slots: &SlotRuns) -> Result<(), Refusal> {
         self.slots_exist(slots)?;
         if let Some(slot) = (slots.slots()).find(|slot| self.together.placed.contains(*slot)) {
@@ -384,8 +379,8 @@ impl State {
         Ok(Reply::Joined { config, groups })
     }
 
-    /// Adds the slots that were moved for load to those that a rebalancing over these shards keeps, as far as
-    /// each shard's share allows. Short runs come first, since those are the hot slots.
+    /// Adds the slots that the balancer moved for load to `kept`, so that a rebalancing leaves them in place,
+    /// up to each shard's even share. Short runs come first, since those are the hot slots.
     pub(crate) fn keep_loaded_slots(&mut self, shards: &BTreeSet<GroupId>, kept: &mut Kept) {
         let share = u32::from(self.slots.slot_count()) / shards.len().max(1) as u32;
         let mut room: BTreeMap<GroupId, u32> = shards.iter().map(|shard| (*shard, share)).collect();

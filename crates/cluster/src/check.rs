@@ -1,4 +1,4 @@
-//! The invariants of the state, asked for by tests and simulations after every step.
+//! The invariants of the state, which tests and simulations check after every step.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::State;
 
 impl State {
-    /// Whether all invariants hold.
+    /// Checks all invariants of the state.
     ///
     /// # Errors
-    /// What is wrong.
+    /// A description of the first broken invariant.
     pub fn check(&self) -> Result<(), String> {
         self.configs.check()?;
         self.check_ids()?;

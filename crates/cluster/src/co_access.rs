@@ -1,11 +1,12 @@
-//! Which slots to bring together next, and where.
+//! Plans which co-accessed slots to move to one shard next, and to which shard.
 //!
-//! Homes tell which two slots meet. The plan joins these pairs and the bundles that there are to *circles*,
-//! the most urgent pair first, and brings a whole circle to one shard with one command. It sees what all
-//! homes have told, so two that pull in opposite directions make one circle.
+//! Shards that run cross-shard requests report pairs of slots that are used together. The planner merges
+//! these pairs and the existing bundles into connected components (*circles*), the most urgent pair first,
+//! and moves a whole circle to one shard with one command. It sees all reports, so two shards that pull in
+//! opposite directions produce one circle.
 //!
-//! A circle goes to that one of its shards to which the least has to move, unless a slot of it was placed by
-//! an operator. It stays apart if no such shard may have more bundles (`together.rs`) or more bytes.
+//! A circle goes to whichever of its shards needs the least data moved, unless an operator has placed one of
+//! its slots. It stays apart if none of its shards may have more bundled slots (`together.rs`) or more bytes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,13 +21,13 @@ use crate::shards::Stage;
 use crate::state::State;
 use crate::together::{Mode, Reason};
 
-/// Slots that meet, with each other or by way of others.
+/// A set of slots that requests use together, directly or through other slots.
 #[derive(Default)]
 struct Circle {
     slots: Vec<Slot>,
-    /// The shard on which an operator has placed some of them.
+    /// The shard on which an operator has placed some of these slots.
     placed_on: Option<GroupId>,
-    /// The greatest reason of two that are on different shards.
+    /// The most urgent reason among the pairs whose slots are on different shards.
     reason: Option<Reason>,
 }
 
@@ -36,7 +37,7 @@ struct Circles<'a> {
     by_slot: BTreeMap<Slot, usize>,
 }
 
-/// The command that brings the most urgent circle together, of those that can be.
+/// Returns the command that moves the most urgent feasible set of co-accessed slots to one shard.
 pub(crate) fn bringing_together(state: &State, reported: &ReportedState) -> Option<Command> {
     if state.together().mode != Mode::On || reported.meetings.is_empty() {
         return None;
@@ -76,7 +77,7 @@ impl Circles<'_> {
         at
     }
 
-    /// Makes one circle of those of two slots, unless it could be no bundle.
+    /// Merges the sets of two co-accessed slots, unless the result is too large or is pinned to two shards.
     fn join(&mut self, pair: (Slot, Slot), reason: Reason) {
         let [at, other_at] = [pair.0, pair.1].map(|slot| match self.by_slot.get(&slot) {
             Some(at) => *at,
@@ -101,7 +102,7 @@ impl Circles<'_> {
     }
 }
 
-/// Where these slots can come together now. While some of them move, what is heard of them is old.
+/// Chooses the shard on which to colocate these slots. `None` while any of them moves: its reports are stale.
 fn shard_for(state: &State, reported: &ReportedState, slots: &SlotRuns) -> Option<GroupId> {
     let shards: Option<BTreeSet<GroupId>> = slots.slots().map(|slot| state.wanted(slot)).collect();
     let shards = shards?;
@@ -131,12 +132,12 @@ fn shard_for(state: &State, reported: &ReportedState, slots: &SlotRuns) -> Optio
         state.may_bring(slots, *to).is_ok() && has_room(state, reported, *to, moving(*to))
     });
     let to = able.min_by_key(cost)?;
-    // The sizes of shards do not show yet what is on its way to them.
+    // Large slots wait until earlier bundles have arrived: shard sizes do not include data in transit.
     let mut bundles = state.together().bundles.iter();
     (cost(&to).0 == 0 || bundles.all(|bundle| state.have_arrived(&bundle.slots))).then_some(to)
 }
 
-/// Whether a shard stays near the mean with the bytes of these slots, and its nodes can hold them.
+/// Returns whether a shard stays near the mean size with these slots added, and its nodes can hold them.
 fn has_room(
     state: &State,
     reported: &ReportedState,

@@ -2,30 +2,31 @@
 //!
 //! # Layout
 //!
-//! Everything is made of four things; `layout.rs` says which in which order.
+//! Everything is made of the following elements; `layout.rs` lists each type's fields in order.
 //!
 //! | what | bytes |
 //! |---|---|
 //! | number, id | varint (LEB128, shortest form) |
 //! | flag | 1: 0 or 1 |
-//! | choice | 1: which; then the fields of that one |
+//! | choice | 1: the variant's tag; then that variant's fields |
 //! | text | varint length, UTF-8 |
 //! | list, set, map | varint count, then the items (key, value), rising where the order is not given |
 //! | slots of a set | varint count of runs; of each, first slot less the last before it, slots less one |
-//! | slots of a table | per run of equal cells: varint length less one, the cell; until all slots are told |
+//! | slots of a table | per run of equal cells: varint length less one, the cell; until all are covered |
 //!
-//! A file of it is: version (1 byte, now 2), body, CRC32C of both (4 bytes, little-endian). A state of a
-//! thousand shards with no two slots in a row alike takes about 200 KiB.
+//! An encoded value is: version (1 byte, now 2), body, CRC32C of both (4 bytes, little-endian). A state of a
+//! thousand shards with no two adjacent slots alike takes about 200 KiB.
 //!
-//! Bytes from outside are checked whole before they are believed: order, ranges, UTF-8, no byte left over,
-//! and for a state all of its invariants. One value has one encoding, so that equal states are equal
-//! bytes and a hash of the bytes is a hash of the state.
+//! Bytes from outside are fully validated: order, ranges, UTF-8, no byte left over, and for a state all of
+//! its invariants. One value has one encoding, so equal states are equal bytes, and a hash of the bytes is a
+//! hash of the state.
 //!
 //! # Versions
 //!
-//! A change of the layout raises the version; a reader of version n reads n only. What must survive an
-//! upgrade is read by the old layout, kept beside the new one. What only a later level writes needs no
-//! version: new choices, and the end of the state (`together.rs`, `balancing.rs`).
+//! A change of the layout raises the version; a reader of version n reads n only. Data that must survive an
+//! upgrade is read by the old layout, kept beside the new one. Additions that are written only after all
+//! nodes are upgraded need no version: new variants, and the end of the state (`together.rs`,
+//! `balancing.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,25 +44,25 @@ use crate::state::State;
 /// The version of the layout.
 pub const VERSION: u8 = 2;
 
-/// What can be written and read.
+/// A value that can be serialized in the shard manager's format.
 pub(crate) trait Wire: Sized {
-    /// Appends its bytes.
+    /// Appends the value's encoding.
     fn put(&self, out: &mut Vec<u8>);
-    /// Reads them back.
+    /// Decodes one value.
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
 
 impl State {
-    /// The state as bytes.
+    /// Serializes the state.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         seal(self)
     }
 
-    /// The state that these bytes are.
+    /// Deserializes a state, and checks its invariants.
     ///
     /// # Errors
-    /// If they are none, or one that cannot be.
+    /// If the bytes are malformed, or the state breaks an invariant.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let state: Self = open(bytes)?;
         match state.check() {
@@ -73,8 +74,8 @@ impl State {
         }
     }
 
-    /// A hash of the state, for comparing replicas at the same entry: FNV-1a over its bytes, eight at
-    /// a time, and mixed at the end. Not for secrets.
+    /// Returns a hash of the state, for comparing replicas at the same entry: FNV-1a over its bytes, eight at
+    /// a time, and mixed at the end. Not cryptographic.
     #[must_use]
     pub fn hash(&self) -> u64 {
         let mut body = Vec::new();
@@ -92,22 +93,22 @@ impl State {
 }
 
 impl Request {
-    /// The request as bytes: the body of an entry of the shard manager's log.
+    /// Serializes the request, as the body of an entry of the shard manager's log.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         seal(self)
     }
 
-    /// The request that these bytes are.
+    /// Deserializes a request.
     ///
     /// # Errors
-    /// If they are none.
+    /// If the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         open(bytes)
     }
 
-    /// Whether its bytes can be read back. What cannot must not come into a log: no replica could apply it,
-    /// and none could start with it.
+    /// Returns whether the request survives encoding and decoding. One that does not must never enter the
+    /// log: no replica could apply it, or restart with it.
     #[must_use]
     pub fn reads_back(&self) -> bool {
         Self::decode(&self.encode()).as_ref() == Ok(self)
@@ -115,26 +116,25 @@ impl Request {
 }
 
 impl Reply {
-    /// The reply as bytes.
+    /// Serializes the reply.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         seal(self)
     }
 
-    /// The reply that these bytes are.
+    /// Deserializes a reply.
     ///
     /// # Errors
-    /// If they are none.
+    /// If the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         open(bytes)
     }
 }
 
-/// Reads these bytes as the body of everything that has a layout: whatever reads at all has to read
-/// whole, and to be written as the same bytes again.
+/// Fuzz target: tries the bytes as a request, a reply and a state. A decoded value encodes to the same bytes.
 ///
 /// # Panics
-/// If not.
+/// If it does not, or if planning on a valid state breaks an invariant.
 pub fn fuzz(bytes: &[u8]) {
     fn one<T: Wire>(bytes: &[u8]) -> Option<T> {
         let mut reader = Reader::new(bytes);
@@ -149,7 +149,7 @@ pub fn fuzz(bytes: &[u8]) {
     if let Some(state) = one::<State>(bytes)
         && state.check().is_ok()
     {
-        // What is believed can be asked and planned with.
+        // A state that passes validation must also be safe to plan with.
         let commands = next_commands(&state, &ReportedState::default());
         let index = state.applied().next();
         for command in commands {
@@ -160,7 +160,7 @@ pub fn fuzz(bytes: &[u8]) {
     }
 }
 
-/// Version, body, CRC.
+/// Encodes a value with a version byte before it and a CRC32C after it.
 pub(crate) fn seal<T: Wire>(value: &T) -> Vec<u8> {
     let mut out = vec![VERSION];
     value.put(&mut out);
@@ -188,8 +188,7 @@ pub(crate) fn open<T: Wire>(bytes: &[u8]) -> Result<T, Malformed> {
     Ok(value)
 }
 
-/// A count of items that each take at least a byte: never more than bytes are left, so that a lie
-/// reserves no memory.
+/// Reads an item count. Refuses one above the number of bytes left, so a false count allocates no memory.
 fn read_count(reader: &mut Reader<'_>) -> Result<usize, Malformed> {
     let count = reader.varint("count")?;
     match usize::try_from(count) {
@@ -351,7 +350,7 @@ impl Wire for SlotRuns {
             let len = u16::read(reader)?;
             let first = end.checked_add(gap);
             let last = first.and_then(|first| first.checked_add(len));
-            // Runs that touch would be one run.
+            // Refuse adjacent runs: the only valid encoding merges them.
             let (Some(first), Some(last), true) = (first, last, place == 0 || gap > 1) else {
                 return Err(reader.malformed("run of slots"));
             };

@@ -1,9 +1,9 @@
 //! Commands: everything that changes the shard manager's state.
 //!
-//! A command is a fact or a decision, made by whoever proposed it: which nodes were chosen for a shard,
-//! which slots a move takes along, who was not heard. So applying it needs no clock and no chance.
-//! What a command was decided on may have changed before it is applied; each says what it expects, is
-//! checked at apply, and is refused as a whole if that does not hold any more.
+//! A command carries its proposer's decisions: which nodes were chosen for a shard, which slots a move
+//! includes, which node was silent. So applying it needs no clock and no randomness. The state may change
+//! between proposal and apply. So each command states what it expects, and is refused as a whole if that no
+//! longer holds.
 
 use kvorum_base::{ClusterId, GroupId, Index, NodeId, ReplicaId, Term};
 
@@ -16,292 +16,268 @@ use crate::runs::SlotRuns;
 use crate::shards::Members;
 use crate::together::Reason;
 
-/// A shard, as an operator or a program names it.
+/// A reference to a shard in a command, by id or by name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ShardRef {
-    /// By its group.
+    /// The shard with this group id.
     Group(GroupId),
-    /// By its name, among the shards of the newest config.
+    /// The shard with this name in the newest config.
     Name(String),
 }
 
-/// A shard to be.
+/// The specification of a shard to create.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewShard {
-    /// Its name; no other shard of the newest config may have it.
+    /// The shard's name, which must be unique in the newest config.
     pub name: String,
-    /// Where its replicas go, each on another node; the first is its preferred primary. May be fewer
-    /// than wanted: then it starts under-replicated.
+    /// The distinct nodes for the shard's replicas; the first gets the preferred primary. With fewer than
+    /// `wanted`, the shard starts under-replicated.
     pub nodes: Vec<NodeId>,
-    /// How many replicas it should have.
+    /// The number of replicas that the shard should have.
     pub wanted: u8,
 }
 
-/// A primary that has not heard a node for as long as makes one dead. Where most voters of a group are as
-/// silent nobody can speak for it as its primary, and the shard manager's own primary does.
+/// A group's primary that confirms that a node has been silent for long enough to count as dead. If most of a
+/// group's voters are silent, the group has no primary, and the shard manager's primary testifies for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Witness {
-    /// The group that it is primary of; one that has a replica on the silent node.
+    /// The group for which the witness speaks. It must have a replica on the silent node.
     pub group: GroupId,
-    /// The node that the one who speaks for it is on.
+    /// The node on which the witness runs.
     pub node: NodeId,
 }
 
-/// What can be set while the cluster works.
+/// The shard manager's concurrency limits, which can be changed at run time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// How many moves may be open at once, those of groups without a majority not counted.
+    /// The most slot moves that may be open concurrently. Those of groups without a majority do not count.
     pub moves_open_max: u32,
-    /// How many groups may change their replicas at once, those without a majority not counted.
+    /// The most groups that may change their replicas concurrently. Groups without a majority do not count.
     pub changes_open_max: u32,
 }
 
 impl Settings {
-    /// The highest limits for the cluster. With either of them the plan limits that work for each node
-    /// instead, so a larger cluster does more at once.
+    /// The highest cluster-wide limits. At either value the planner limits that work per node instead, so a
+    /// larger cluster does more in parallel.
     pub const PER_NODE: Self = Self {
         moves_open_max: crate::limits::MOVES_OPEN_MAX,
         changes_open_max: crate::limits::SHARDS_MAX as u32,
     };
 }
 
-/// A change of the state.
+/// A change of the shard manager's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// A data directory becomes a node. The same directory gets the same id, however often it asks.
+    /// Registers a data directory as a node. Idempotent: the same directory always gets the same node id.
     RegisterNode {
-        /// The cluster that it was told to join.
+        /// The cluster that the node was configured to join.
         cluster: ClusterId,
-        /// The directory's number; not 0.
+        /// The random id of the node's data directory; not 0.
         directory: u64,
-        /// Where it is reached.
         addresses: Addresses,
-        /// What it can hold.
         capacity: Capacity,
     },
-    /// A node was started again, perhaps elsewhere.
+    /// Records the addresses and capacity of a node that has restarted.
     UpdateNode {
-        /// The node.
         node: NodeId,
-        /// Its directory's number.
+        /// The random id of the node's data directory, which proves its identity.
         directory: u64,
-        /// Where it is reached now.
         addresses: Addresses,
-        /// What it can hold.
         capacity: Capacity,
     },
-    /// A node was silent for long. The proposer, the shard manager's primary, says so of itself, and
-    /// brings witnesses: a majority of the primaries of the groups that have a replica there. One
-    /// partition between two machines is no death.
+    /// Declares a silent node dead. The shard manager's primary proposes it, with witnesses: a majority of
+    /// the primaries of the groups with a replica there. So a partition between two machines is not enough.
     ReportDead {
-        /// The node.
         node: NodeId,
-        /// Who else has not heard it.
+        /// The primaries that have lost contact with the node too.
         witnesses: Vec<Witness>,
     },
-    /// A node that was called dead is heard.
+    /// Reports that a node that was declared dead responds again.
     ReportAlive {
-        /// The node.
         node: NodeId,
-        /// Its directory's number.
+        /// The random id of the node's data directory, which proves its identity.
         directory: u64,
     },
-    /// A node says that it has lost promises.
+    /// Reports that a node has lost synced data, such as votes or acknowledged entries.
     ReportDamaged {
-        /// The node.
         node: NodeId,
-        /// Its directory's number.
+        /// The random id of the node's data directory, which proves its identity.
         directory: u64,
     },
-    /// A node should give its replicas away and get no more, or may have some again.
+    /// Starts or stops draining a node. A draining node gives its replicas away and gets no new ones.
     DrainNode {
-        /// The node.
         node: NodeId,
-        /// Whether it should.
+        /// True to start draining, false to stop.
         draining: bool,
     },
-    /// A node that is draining, dead or damaged and has no replica any more is removed for ever.
+    /// Permanently removes a node that is draining, dead or damaged, and has no replicas left.
     RemoveNode {
-        /// The node.
+        /// The node to remove.
         node: NodeId,
     },
-    /// Adds shards, and makes the next config.
+    /// Adds shards, and creates the next config with the slots rebalanced.
     Join {
-        /// The shards.
+        /// The shards to create.
         shards: Vec<NewShard>,
     },
-    /// Takes shards away, and makes the next config. They go on serving what they have until it
-    /// has moved away.
+    /// Removes shards from the next config. They keep serving their slots until those have moved away.
     Leave {
-        /// The shards.
+        /// The shards to remove.
         shards: Vec<ShardRef>,
     },
-    /// Wants slots in a shard, and makes the next config. The wish holds until the next one of
-    /// `Join`, `Leave` and `Rebalance`. (The course's "Move".)
+    /// Assigns slots to a shard in the next config. The assignment holds until the next `Join`, `Leave` or
+    /// `Rebalance`. (The 6.824 course's "Move".)
     Assign {
-        /// The slots.
         slots: SlotRuns,
-        /// The shard.
+        /// The shard that should own the slots.
         shard: ShardRef,
     },
-    /// Evens the slots out; makes the next config if they are not even.
+    /// Creates the next config with the slots spread evenly, unless they already are.
     Rebalance,
-    /// No node is left that cannot read the next three commands, or the state with what they leave in it.
+    /// Enables the next three commands, which colocate slots. Proposed once every node's version knows them.
     BeginTogether,
-    /// Says whether more slots are to be brought together.
+    /// Turns the automatic colocation of co-accessed slots on or off.
     SetTogether {
-        /// Whether they are.
+        /// True to turn it on.
         is_on: bool,
     },
-    /// Makes one bundle of slots that are apart, and the next config.
+    /// Makes co-accessed slots a bundle, which is kept on one shard, and creates the next config.
     BringTogether {
-        /// The slots: of each bundle that there is, all or none.
+        /// The slots to bundle. They must include each existing bundle completely or not at all.
         slots: SlotRuns,
-        /// Their shard.
+        /// The shard that gets the bundle.
         to: GroupId,
-        /// Why.
         reason: Reason,
     },
-    /// Takes all bundles apart; makes the next config if slots go back.
+    /// Dissolves all bundles of co-accessed slots. Creates the next config if slots move back.
     ForgetTogether,
-    /// No node is left that cannot read the next three commands, or the state with what they leave in it.
+    /// Enables the next three commands, for the balancer. Proposed once every node's version knows them.
     BeginBalancing {
-        /// Whether the cluster is new, and so balances by load from the start.
+        /// True if the cluster is new, and so balances by load from the start.
         is_on: bool,
-        /// Whether it was made with `--shards auto`.
+        /// True if the cluster was created with `--shards auto`.
         adds_shards: bool,
         /// The slots of ordered ranges. Earlier releases moved them as if an operator had placed them.
         ranges: SlotRuns,
     },
-    /// Changes the settings of balancing that are given.
+    /// Changes the balancer's settings. `None` leaves a setting as it is.
     SetBalancing {
         /// Whether the cluster is balanced by load.
         is_on: Option<bool>,
         /// Whether shards are added for load and size.
         adds_shards: Option<bool>,
     },
-    /// An operator's `Transfer`: the voter leads whenever it can, until the next `Rebalance`.
+    /// An operator's `Transfer`, which also pins: the voter leads whenever it can, until the next
+    /// `Rebalance`.
     PlacePrimary {
-        /// The group.
         group: GroupId,
-        /// The voter.
+        /// The voter that should be the primary.
         to: ReplicaId,
     },
-    /// Takes the next step of balancing.
+    /// Applies the balancer's next step.
     Balance(Step),
-    /// Deletes a shard that had to leave and has no slots left.
+    /// Deletes a shard that has left the config and has no slots left.
     Retire {
-        /// Its group.
+        /// The shard to delete.
         group: GroupId,
     },
-    /// Opens a move. Its id is the index of this command, far higher after a recovery of the manager.
+    /// Opens a slot move. Its id is this command's log index, plus a large offset after a forced recovery.
     OpenMove {
-        /// Who has the slots; none only if nobody ever had.
+        /// The shard that owns the slots; `None` only if they never had an owner.
         from: Option<GroupId>,
-        /// Who should have them by the newest config.
+        /// The shard that should own the slots according to the newest config.
         to: GroupId,
-        /// The slots.
         slots: SlotRuns,
     },
-    /// Asks that a move ends without moving. If it does, the slots are wanted where they are.
+    /// Requests that a slot move be cancelled. If that succeeds, the slots are assigned back to their source.
     CancelMove {
-        /// The move.
+        /// The move to cancel.
         id: MoveId,
     },
-    /// Closes a move by what a group's log says of it.
+    /// Closes a slot move with the outcome that its source's or target's log has committed.
     CloseMove {
-        /// The move.
         id: MoveId,
-        /// The proof.
+        /// The logged decision that ended the move.
         evidence: Evidence,
     },
-    /// Begins to put a replica on a node, to take one away, or the one in the place of the other.
+    /// Begins to add a replica to a group, to remove one, or to replace one by another.
     ChangeReplicas {
-        /// The group.
         group: GroupId,
-        /// The id of the members that this was decided on.
+        /// The id of the membership against which the change was planned.
         expected: Index,
-        /// Where a replica is to be made.
+        /// The node on which to create a replica.
         add: Option<NodeId>,
-        /// The replica that is to go.
+        /// The replica to remove.
         remove: Option<ReplicaId>,
     },
-    /// Asks that a change of replicas ends without having happened.
+    /// Requests that a group's replica change in progress be abandoned.
     AbandonChange {
-        /// The group.
+        /// The group whose change is abandoned.
         group: GroupId,
     },
     /// Sets how many replicas a shard should have.
     SetReplicas {
-        /// The group.
         group: GroupId,
-        /// How many.
+        /// The number of replicas that the shard should have.
         wanted: u8,
     },
-    /// Makes a voter the preferred primary, and orders the hand-over to it.
+    /// Makes a voter the preferred primary, and orders a leadership transfer to it.
     Transfer {
-        /// The group.
         group: GroupId,
-        /// The voter.
+        /// The voter that should be the primary.
         to: ReplicaId,
     },
-    /// Closes an order by what became of it.
+    /// Closes an outstanding order with its reported outcome.
     CloseOrder {
-        /// The order.
         order: OrderNumber,
-        /// The evidence.
+        /// The result that the node or group has reported.
         outcome: Outcome,
     },
-    /// A group has newer members than are known, and is not carrying out a change: what it says after
-    /// it refused an order that was made for other members.
+    /// Updates the manager's stale record of a group's members, while no replica change is open. A group
+    /// sends this after it refused an order that was planned for another membership.
     ReportMembers {
-        /// The group.
         group: GroupId,
-        /// Its members.
+        /// The membership that the group has committed.
         members: Members,
     },
-    /// A shard lost its majority for good, and an operator accepts the loss: one of its replicas is to decide
-    /// alone.
+    /// Forces the recovery of a shard that lost its majority for good. The operator accepts the data loss,
+    /// and one replica continues as the only voter.
     Recover {
-        /// The shard.
         group: GroupId,
-        /// The replica.
+        /// The replica that continues alone.
         replica: ReplicaId,
-        /// The highest term that was seen at any of its replicas.
+        /// The highest term that the operator saw at any of the shard's replicas.
         term: Term,
     },
-    /// A group was recovered: its log says that this replica is its only member. Records it; a change that
-    /// was under way is given up, and all other replicas are let go.
+    /// Records a completed forced recovery: the group's log has only one member left. Abandons any replica
+    /// change in progress, and expels all other replicas.
     RecordRecovery {
-        /// The group.
         group: GroupId,
-        /// Its members now.
+        /// The membership after the recovery.
         members: Members,
-        /// Ids below it, other than the member's, are let go.
+        /// All replica ids below this one are expelled, except the remaining member's.
         floor: ReplicaId,
     },
-    /// Sets what can be set.
+    /// Replaces the limits on concurrent moves and replica changes.
     Configure {
-        /// All settings.
+        /// The new values of all settings.
         settings: Settings,
     },
-    /// Issues a block of ids for clients' sessions, to be given out by a node.
+    /// Allocates a block of client session ids for a node to hand out.
     IssueSessions {
-        /// How many.
+        /// The number of ids in the block.
         count: u64,
     },
-    /// Lets somebody number its commands; the reply has its id.
+    /// Registers an issuer: a client that numbers its commands to make retries safe. The reply has its id.
     OpenIssuer,
 }
 
-/// A command as it stands in the log.
+/// A command as it is stored in the shard manager's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Request {
-    /// Who numbered it, and its number: applied at most once, and repeated with the same reply. An
-    /// issuer has one command outstanding, and numbers rise. Without it a command that is
-    /// repeated is applied again.
+    /// The issuer and sequence number that make the command idempotent: a retry gets the same reply. An
+    /// issuer has one command outstanding, and its numbers rise. With `None`, a retry is applied again.
     pub once: Option<(IssuerId, u64)>,
-    /// The command.
     pub command: Command,
 }
 

@@ -1,17 +1,17 @@
-//! Numbered configs: which shard should have which slot, now and in the past.
+//! Numbered configs: which shard should own which slot, now and in the past.
 //!
-//! Config 0 is the first; each change of the shards or of the wish makes the next. A config is a
-//! wish: it stands the moment it is made, and data follows it slot by slot (`maps.rs`).
+//! Config 0 is the first, and each change of the shards or of the assignment makes the next. A config is the
+//! desired state: it holds immediately, and data follows it slot by slot (`maps.rs`).
 //!
 //! - Shards that join or leave rebalance: as even as can be, with the fewest slots moved
 //!   (`rebalance.rs`).
 //! - A rebalancing keeps bundles whole (`together.rs`).
-//! - An explicit assignment does not rebalance, and holds until shards join or leave or somebody
-//!   asks for balance.
+//! - An explicit assignment does not rebalance, and holds until shards join or leave or an operator requests
+//!   a rebalancing.
 //!
-//! Only the newest config is kept whole. Of the older ones the oldest is kept, and from there what each
-//! changed: since a plan moves few slots, thousands of configs cost little. Beyond the limits the
-//! oldest are forgotten, and a question about them is told so.
+//! The newest and the oldest config are stored in full, and those between as deltas. Since a change moves few
+//! slots, thousands of configs cost little. Beyond the limits the oldest are dropped, and a query for one of
+//! them gets an error.
 //!
 //! The number of slots is a parameter: 16384 in production, 10 in the course's scenarios.
 
@@ -25,51 +25,48 @@ use crate::numbers::ConfigNumber;
 use crate::rebalance::{Kept, rebalance, rebalance_around};
 use crate::runs::{SlotRuns, SlotTable};
 
-/// What a config says of a shard: how it came to be. It never changes, so it is right for all
-/// configs that have the shard.
+/// A shard's name and initial nodes. They never change, so they are valid in every config with that shard.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Founding {
-    /// What operators call it. A label: it may be used again once the shard has left.
+    /// The shard's name for operators. It may be reused once the shard has left.
     pub name: String,
-    /// On which nodes its first replicas were placed, in the order that was asked for.
+    /// The nodes of the shard's first replicas, in the requested order.
     pub nodes: Vec<NodeId>,
 }
 
-/// A config.
+/// One numbered version of the desired assignment of slots to shards.
 ///
 /// Invariants: a slot's shard is one of `shards`; with shards, every slot has one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
-    /// Its number.
     pub number: ConfigNumber,
-    /// Its shards.
     pub shards: BTreeMap<GroupId, Founding>,
-    /// Which shard should have which slot.
+    /// The shard that should own each slot.
     pub slots: SlotTable<Option<GroupId>>,
 }
 
-/// What a config changed in the one before.
+/// The delta between a config and the previous one.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ConfigChange {
     pub(crate) joined: BTreeMap<GroupId, Founding>,
     pub(crate) left: BTreeSet<GroupId>,
-    /// Runs that have another shard now, in order.
+    /// The slot ranges whose shard has changed, in order: first slot, last slot, new shard.
     pub(crate) slots: Vec<(u16, u16, Option<GroupId>)>,
 }
 
 impl ConfigChange {
-    /// What it costs to keep.
+    /// Returns the delta's size, as counted against `CONFIG_ITEMS_KEPT_MAX`.
     fn items(&self) -> usize {
         self.slots.len() + self.joined.len() + self.left.len()
     }
 }
 
-/// Why there is no such config to be seen.
+/// The reason why a requested config is not available.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NoConfig {
-    /// It was forgotten; this is the oldest that is known.
+    /// The config was dropped from the history. Holds the number of the oldest one kept.
     Forgotten(ConfigNumber),
-    /// It is not made yet; this is the newest.
+    /// The config does not exist yet. Holds the number of the newest one.
     Future(ConfigNumber),
 }
 
@@ -82,7 +79,7 @@ impl fmt::Display for NoConfig {
     }
 }
 
-/// All configs that are kept.
+/// The history of configs, as far as it is kept.
 ///
 /// Invariants: `newest` is `oldest` with all of `changes` made in order, and its number is that of
 /// `oldest` plus their count; the limits hold unless one change alone breaks them.
@@ -90,7 +87,7 @@ impl fmt::Display for NoConfig {
 pub struct Configs {
     pub(crate) oldest: Config,
     pub(crate) changes: VecDeque<ConfigChange>,
-    /// Runs and shards in all changes.
+    /// The total number of slot ranges and shards in `changes`.
     changed_items: usize,
     newest: Config,
 }
@@ -107,7 +104,7 @@ impl Config {
         }
     }
 
-    /// The slots of a shard.
+    /// Returns the slots that this config assigns to a shard.
     #[must_use]
     pub fn slots_of(&self, shard: GroupId) -> SlotRuns {
         self.slots.slots_where(|owner| *owner == Some(shard))
@@ -115,7 +112,7 @@ impl Config {
 }
 
 impl Configs {
-    /// Config 0 without shards: nobody has any slot.
+    /// Creates a history with only config 0, which has no shards and assigns no slots.
     #[must_use]
     pub fn new(slot_count: u16) -> Self {
         Self::starting_with(Config {
@@ -125,7 +122,7 @@ impl Configs {
         })
     }
 
-    /// A history that begins with this config.
+    /// Creates a history that begins with this config.
     pub(crate) fn starting_with(oldest: Config) -> Self {
         Self {
             newest: oldest.clone(),
@@ -135,22 +132,21 @@ impl Configs {
         }
     }
 
-    /// The newest config.
     #[must_use]
     pub fn newest(&self) -> &Config {
         &self.newest
     }
 
-    /// The number of the oldest config that is kept.
+    /// Returns the number of the oldest config that is kept.
     #[must_use]
     pub fn oldest_number(&self) -> ConfigNumber {
         self.oldest.number
     }
 
-    /// A config by its number.
+    /// Returns the config with this number.
     ///
     /// # Errors
-    /// If it is not kept any more, or not made yet.
+    /// If the config is no longer kept, or does not exist yet.
     pub fn query(&self, number: ConfigNumber) -> Result<Config, NoConfig> {
         if number > self.newest.number {
             return Err(NoConfig::Future(self.newest.number));
@@ -185,7 +181,7 @@ impl Configs {
         });
     }
 
-    /// Takes shards away and rebalances.
+    /// Removes shards, and rebalances their slots among the others.
     pub(crate) fn leave(&mut self, left: BTreeSet<GroupId>, kept: &Kept) {
         let mut shards = self.shard_ids();
         shards.retain(|shard| !left.contains(shard));
@@ -197,13 +193,13 @@ impl Configs {
         self.push(change);
     }
 
-    /// Rebalances; says whether anything had to change.
+    /// Rebalances the slots among the shards. Returns whether anything changed.
     pub(crate) fn even_out(&mut self, kept: &Kept) -> bool {
         let slots = self.balanced(&self.shard_ids(), kept);
         self.push_slots(slots)
     }
 
-    /// Gives slots to a shard; says whether any of them had another.
+    /// Assigns slots to a shard. Returns whether that changed any slot's assignment.
     ///
     /// # Panics
     /// If there is no such shard or slot.
@@ -215,7 +211,7 @@ impl Configs {
         self.push_slots(changed)
     }
 
-    /// Gives each of these slots to its shard.
+    /// Assigns each slot in the map to the shard that the map gives for it.
     pub(crate) fn assign_each(&mut self, slots: &Kept) {
         let before = self.newest.slots.cells();
         let mut after = before.to_vec();
@@ -225,7 +221,8 @@ impl Configs {
         self.push_slots(differences(before, &after));
     }
 
-    /// The slots that were assigned since the last rebalancing, as far as the kept configs show it.
+    /// Returns the slots that were explicitly assigned since the last rebalancing, as far as the history
+    /// shows.
     pub(crate) fn assigned(&self) -> SlotRuns {
         let reshapes = |change: &ConfigChange| !change.joined.is_empty() || !change.left.is_empty();
         let reshaped = self.changes.iter().rposition(reshapes);
@@ -268,7 +265,7 @@ impl Configs {
         differences(before, &rebalance_around(before, shards, kept))
     }
 
-    /// Makes the next config, and forgets what is beyond the limits.
+    /// Appends the next config, and drops the oldest ones beyond the limits.
     pub(crate) fn push(&mut self, change: ConfigChange) {
         self.newest.change(&change);
         self.changed_items += change.items();
@@ -282,10 +279,10 @@ impl Configs {
         }
     }
 
-    /// Whether the invariants hold.
+    /// Checks the invariants of the config history.
     ///
     /// # Errors
-    /// What is wrong.
+    /// A description of the first broken invariant.
     pub fn check(&self) -> Result<(), String> {
         let rebuilt = self.query(self.newest.number);
         if rebuilt.as_ref() != Ok(&self.newest) {
@@ -302,7 +299,7 @@ impl Configs {
     }
 }
 
-/// The runs in which two maps differ, with what the second has.
+/// Returns the slot ranges in which two maps differ, each with its shard in `after`.
 fn differences(
     before: &[Option<GroupId>],
     after: &[Option<GroupId>],
@@ -394,7 +391,7 @@ mod tests {
         let newest = configs.newest().number.get();
         let kept = newest - configs.oldest_number().get();
         assert_eq!(kept as usize, CONFIG_ITEMS_KEPT_MAX / 4096);
-        // The newest is in pieces, the one before it is in one, and so on back.
+        // The configs alternate between fragmented and a single run, and the newest is fragmented.
         let oldest = configs.query(configs.oldest_number()).expect("kept");
         let as_newest = kept.is_multiple_of(2);
         assert_eq!(oldest.slots.runs().count() > 1, as_newest);

@@ -1,7 +1,7 @@
-//! How a cluster begins: from a plan that whoever makes it hands to every node of the shard manager.
+//! Bootstrapping a cluster from a plan, which its creator hands to every node of the shard manager.
 //!
-//! All of them make the same state of it, before the first entry. The groups of the plan are founded by
-//! the plan, so there are no orders yet, and their slots are theirs from the beginning, in even and
+//! All of these nodes derive the same state from the plan, before the first entry. The plan itself creates
+//! its groups, so there are no orders yet, and the shards own their slots from the start, in even and
 //! contiguous runs. Config 0 has no shards, config 1 has those of the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,56 +26,51 @@ use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::{Counters, State};
 use crate::together::Together;
 
-/// A node of a plan.
+/// A node of a new cluster's bootstrap plan.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlannedNode {
-    /// The number of its data directory; not 0.
+    /// The random id of the node's data directory; not 0.
     pub directory: u64,
-    /// Where it is reached.
     pub addresses: Addresses,
-    /// What it can hold.
     pub capacity: Capacity,
 }
 
-/// A group of a plan.
+/// A Raft group of a new cluster's bootstrap plan.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlannedGroup {
     /// The shard's name; ignored for the shard manager.
     pub name: String,
-    /// Its replicas, each on another node.
+    /// The group's initial replicas, each on a different node.
     pub replicas: BTreeMap<ReplicaId, NodeId>,
     /// The replica that should lead.
     pub preferred: Option<ReplicaId>,
-    /// How many replicas it should have; at least as many as it begins with.
+    /// The number of replicas that the group should have; at least as many as it begins with.
     pub wanted: u8,
 }
 
-/// A cluster to be made.
+/// The bootstrap plan of a new cluster: its nodes, groups and settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
-    /// Its id, drawn at random.
+    /// The cluster's id, chosen at random.
     pub cluster: ClusterId,
-    /// How many slots there are: 16384, or fewer in tests.
+    /// The number of slots: 16384, or fewer in tests.
     pub slot_count: u16,
-    /// Whether all shards may leave, so that the slots are wanted nowhere. The course's
-    /// scenarios want it; a cluster with data does not.
+    /// True if even the last shard may leave, so that the slots are unassigned. The scenarios of the 6.824
+    /// course need that; a cluster with data must not allow it.
     pub last_shard_may_leave: bool,
-    /// What can be set.
     pub settings: Settings,
-    /// The nodes.
     pub nodes: BTreeMap<NodeId, PlannedNode>,
     /// The shard manager's group.
     pub manager: PlannedGroup,
-    /// The shards.
     pub shards: BTreeMap<GroupId, PlannedGroup>,
 }
 
 impl State {
-    /// The state in which a cluster begins.
+    /// Builds the first state of a new cluster from its bootstrap plan.
     ///
     /// # Errors
-    /// If the plan is none: no nodes, doubled directories or names, replicas on nodes that it does not
-    /// have, or two of a group on one.
+    /// If the plan is invalid: no nodes, duplicate directories or names, replicas on unknown nodes, or two
+    /// replicas of a group on one node.
     pub fn initial(plan: &Plan) -> Result<Self, Refusal> {
         if plan.slot_count == 0 || plan.slot_count > SLOT_COUNT {
             return Err(Refusal::BadSlots);

@@ -1,9 +1,9 @@
-//! Issuers: what makes a repeated command happen once.
+//! Issuers: client sessions that make retried commands idempotent.
 //!
-//! An issuer opens by a command, gets an id that is never given out twice, and numbers its commands, one
-//! at a time. The last number and its reply are remembered. The table is bounded: beyond the limit
-//! the issuer that was silent longest is forgotten. That executes nothing twice, because an unknown id
-//! is not a new one: its commands are refused, and the issuer learns that it was forgotten.
+//! A client opens an issuer by a command, gets a unique id, and numbers its commands, one at a time. The
+//! state keeps the last number and its reply. The table is bounded: beyond the limit, the least recently used
+//! issuer is evicted. That executes nothing twice, because commands with an unknown id are refused, and so
+//! the client learns of the eviction.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,18 @@ use crate::limits::ISSUERS_MAX;
 use crate::numbers::IssuerId;
 use crate::reply::{Refusal, Reply};
 
-/// What is remembered of an issuer.
+/// The deduplication record of one client of the shard manager.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Issuer {
-    /// The number of its last command; 0 before the first.
+    /// The sequence number of the client's last command; 0 before the first.
     pub(crate) sequence: u64,
-    /// The reply to it.
+    /// The reply to that command, for a retry.
     pub(crate) reply: Reply,
-    /// The entry that it was heard with last.
+    /// The index of the client's last logged command, for LRU eviction.
     pub(crate) heard: Index,
 }
 
-/// All issuers that are remembered.
+/// The deduplication records of all clients that number their commands.
 ///
 /// Invariant: at most [`ISSUERS_MAX`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct Issuers {
 }
 
 impl Issuers {
-    /// Opens one, with the index of the entry as its id.
+    /// Registers a new issuer, with the entry's index as its id. Evicts the least recently used if full.
     pub(crate) fn open(&mut self, index: Index) -> IssuerId {
         if self.known.len() >= ISSUERS_MAX {
             let silent = self.known.iter().min_by_key(|(_, issuer)| issuer.heard);
@@ -50,7 +50,8 @@ impl Issuers {
         id
     }
 
-    /// Whether a command has to be answered without being applied.
+    /// Returns the reply for a command that must not be applied: a duplicate, stale, or from an unknown
+    /// issuer.
     pub(crate) fn answered(&mut self, id: IssuerId, sequence: u64, index: Index) -> Option<Reply> {
         let Some(issuer) = self.known.get_mut(&id) else {
             return Some(Reply::Refused(Refusal::NoSuchIssuer));
@@ -64,8 +65,8 @@ impl Issuers {
         }
     }
 
-    /// Remembers the reply to a new command. An issuer that the command itself pushed out stays
-    /// forgotten.
+    /// Stores the reply to a new command, for retries. Does nothing if the command has evicted its own
+    /// issuer.
     pub(crate) fn remember(&mut self, id: IssuerId, sequence: u64, reply: &Reply) {
         if let Some(issuer) = self.known.get_mut(&id) {
             issuer.sequence = sequence;
@@ -87,7 +88,7 @@ mod tests {
         let second = issuers.open(Index(3));
         for index in 0..ISSUERS_MAX as u64 - 1 {
             if index == 500 {
-                // The first one speaks now and then, the second never.
+                // Use the first issuer again, so that the second is the least recently used.
                 let again = issuers.answered(first, 1, Index(9999));
                 assert_eq!(again, Some(Reply::Done));
             }

@@ -1,8 +1,7 @@
-//! The layout of every type, field by field: what stands here is the format (`codec.rs` has the bytes).
+//! The serialized layout of every type, field by field. `codec.rs` encodes the primitive values.
 //!
-//! A line names all fields in their order. The macros take the value apart and put it together
-//! without a rest, so a field that is added to a type and not to its line does not compile. Each choice has
-//! its number; numbers are never given to something else.
+//! A line names all fields in their order. The macros destructure and build values exhaustively, so a field
+//! that is added to a type and not to its line does not compile. Each enum variant has a tag, never reused.
 
 use kvorum_base::{ClusterId, Epoch, GroupId, Index, Malformed, NodeId, Reader, ReplicaId, Term};
 
@@ -250,8 +249,8 @@ choices! {
     }
 }
 
-/// The end of a state: nothing at all before it has begun, as in the first release. Then whether it is on,
-/// the placed slots, the bundles.
+/// Follows the first release's fields of the state, and is empty until `BeginTogether`, so that release can
+/// read it. Afterwards: the on/off flag, the placed slots, the bundles.
 impl Wire for Together {
     fn put(&self, out: &mut Vec<u8>) {
         let Self {
@@ -279,7 +278,7 @@ impl Wire for Together {
     }
 }
 
-/// After that: nothing at all before balancing has begun, as in release 0.4.0.
+/// Comes last in the state, and is empty until `BeginBalancing`, so that release 0.4.0 can read the state.
 impl Wire for Balancing {
     fn put(&self, out: &mut Vec<u8>) {
         let Self {
@@ -319,7 +318,7 @@ impl Wire for Balancing {
     }
 }
 
-/// The runs of a change: first slot, slots less one, the shard.
+/// Encodes each changed slot range as its first slot, its length minus one, and its shard.
 impl Wire for ConfigChange {
     fn put(&self, out: &mut Vec<u8>) {
         let Self {
@@ -359,7 +358,7 @@ impl Wire for ConfigChange {
     }
 }
 
-/// The oldest config that is kept, and what changed since. The newest is made of them.
+/// Encodes the oldest kept config and the deltas since. Decoding rebuilds the newest config from them.
 impl Wire for Configs {
     fn put(&self, out: &mut Vec<u8>) {
         self.oldest.put(out);

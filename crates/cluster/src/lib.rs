@@ -1,10 +1,10 @@
 //! The shard manager's replicated state, as a pure value.
 //!
 //! Group 0 of a cluster is its shard manager. Its log holds [`Command`]s, its replicas apply them to a
-//! [`State`], and everybody else holds a copy and watches. The state says which nodes there are, which groups
-//! with which replicas, who should have each slot, who has it, and what is ordered to be done about the
-//! difference. The cluster never needs it in order to serve: what happens to a slot or a replica is
-//! decided by the log of the group that has it, and the manager records it, with evidence.
+//! [`State`], and all other nodes keep a copy. The state lists the nodes, the groups and their replicas, the
+//! desired and the actual owner of each slot, and the orders that close the gap. The cluster never needs it
+//! in order to serve: the log of a slot's or replica's own group decides what happens to it, and the manager
+//! only records that, on evidence.
 //!
 //! ```text
 //! operators ─ Join, Leave, Assign ─► numbered configs: the desired map
@@ -20,22 +20,21 @@
 //!            replicas of each group ◄────┴─────────────── CloseOrder ◄────────────┘
 //! ```
 //!
-//! For whoever holds it:
+//! To use this crate:
 //!
 //! 1. Begin with [`State::initial`], the same plan on every node, or with a snapshot ([`State::decode`]).
 //! 2. Apply entries by [`State::apply`], in order. It is deterministic and cannot fail; compare
 //!    [`State::hash`] at checkpoints.
-//! 3. As primary, propose what [`next_commands`] says whenever the state has changed, and now and then.
-//!    If that is nothing, ask the [`Balancer`].
-//!    What it was told by nodes beside the log it keeps as [`ReportedState`].
-//! 4. As primary of any group, take [`State::orders_for`] it in the order of their numbers, write the
-//!    highest into the group's log, refuse lower ones, and propose [`Command::CloseOrder`] with what the
-//!    group committed. Moves have an order to begin them and are closed by [`Command::CloseMove`].
-//! 5. As a node, carry out [`State::orders_for_node`]: nothing else ever makes or deletes a replica.
-//! 6. Show clients [`State::owners`]; what was encoded for them stays right while [`State::epoch`] stays.
+//! 3. As primary, propose the result of [`next_commands`] whenever the state has changed, and periodically.
+//!    If that is empty, query the [`Balancer`]. Keep the nodes' unlogged reports in a [`ReportedState`].
+//! 4. As primary of any group, carry out [`State::orders_for`] it by rising number, write the highest into
+//!    the group's log, refuse lower ones, and propose [`Command::CloseOrder`] with the committed outcome.
+//!    Moves have an order to begin them and are closed by [`Command::CloseMove`].
+//! 5. As a node, carry out [`State::orders_for_node`]: nothing else ever creates or deletes a replica.
+//! 6. Show clients [`State::owners`]. A cached encoding stays valid until [`State::epoch`] changes.
 //!
-//! Commands from people and programs are numbered by an issuer ([`Request::once`]), so that one that is
-//! sent again happens once.
+//! Commands from operators and tools carry a sequence number ([`Request::once`]), so that a retry is applied
+//! only once.
 //!
 //! ```
 //! use kvorum_base::{ClusterId, GroupId, Index, NodeId, ReplicaId};
@@ -76,14 +75,14 @@
 //! assert_eq!(state.newest().slots_of(GroupId(2)).len(), 8192);
 //! assert_eq!(state.slots_of(GroupId(2)).len(), 0);
 //!
-//! // Its replica is ordered to be made. Once it is, slots can move.
+//! // A node gets the order to create its replica. Once that is done, slots can move.
 //! let (order, _) = state.orders_for_node(NodeId(1)).next().expect("one order");
 //! let made = Command::CloseOrder { order, outcome: Outcome::Created };
 //! assert_eq!(state.apply(Index(2), &made.into()), Reply::Done);
 //! let plan = next_commands(&state, &ReportedState::default());
 //! assert_eq!(state.apply(Index(3), &plan[0].clone().into()), Reply::MoveOpened(MoveId(3)));
 //!
-//! // The target's log has the slots: that, and nothing else, makes it their owner.
+//! // Only evidence from the target's log makes the target the owner of the slots.
 //! let evidence = Evidence::Received { by: GroupId(2), at: Index(40) };
 //! state.apply(Index(4), &Command::CloseMove { id: MoveId(3), evidence }.into());
 //! assert_eq!(state.slots_of(GroupId(2)).len(), 64);
@@ -92,19 +91,19 @@
 //!
 //! # Where to read
 //!
-//! - [`config`], `rebalance.rs`: who should have which slot; [`maps`], `moving.rs`: who has it;
+//! - [`config`], `rebalance.rs`: the desired owner of each slot; [`maps`], `moving.rs`: the actual owner;
 //! - [`nodes`], `registry.rs`; [`shards`], `replicas.rs`; [`orders`];
 //! - `together.rs`, `co_access.rs`: slots that are used together, and so kept on one shard;
-//! - `recovery.rs`: what is done when a majority is lost for good;
-//! - [`command`], [`reply`], `state.rs`: the way in, the way out, and all that is kept;
-//! - `plan.rs`, `placement.rs`, `primaries.rs`: what should be done next, from state and [`reported`];
+//! - `recovery.rs`: forced recovery, when a majority is lost for good;
+//! - [`command`], [`reply`], `state.rs`: input, output, and the whole state;
+//! - `plan.rs`, `placement.rs`, `primaries.rs`: the next commands to propose, from state and [`reported`];
 //! - `balancer/`: steps for memory, ordered ranges and load (`load.rs`); `balancing.rs`: what they placed;
 //! - `check.rs`: the invariants; `codec.rs`, `layout.rs`: the bytes; [`limits`].
 //!
 //! # Not built
 //!
-//! Weights that an operator gives to nodes or shards. Users are rows of the catalog, not of this state.
-//! What a group does to carry an order out is the group's business, and not here.
+//! Weights that an operator gives to nodes or shards. Users are rows of the catalog, not of this state. The
+//! code with which a group carries out an order is not in this crate.
 
 mod balancer;
 mod balancing;

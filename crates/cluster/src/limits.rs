@@ -3,181 +3,183 @@
 
 use kvorum_base::slot::SLOT_COUNT;
 
-/// How many slots one move takes along. A move is started again as a whole, is sealed as a whole,
-/// and its data is held twice: small moves keep all three short.
+/// The most slots in one move. A move restarts as a whole, blocks its slots as a whole while sealed, and its
+/// data is held twice. Small moves keep all three costs low.
 pub const MOVE_SLOTS_MAX: u32 = 64;
 
-/// How many bytes of data one move should take along, where sizes are known; a single slot that has
-/// more is moved alone.
+/// The most bytes of data in one slot move, where sizes are known. A single larger slot is moved alone.
 pub const MOVE_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// How many moves may be open at once, whatever the settings say. Each holds memory at its target.
+/// The most slot moves that may be open concurrently, whatever the settings. Each holds memory at its target.
 pub const MOVES_OPEN_MAX: u32 = 1024;
 
-/// While the cluster as a whole has no lower limit: how many open moves have a replica on one node.
+/// The most open slot moves that involve one node's replicas. Applies unless a cluster-wide limit is set.
 pub const MOVES_PER_NODE: u32 = 4;
 
-/// The same for the replicas that one node receives at once.
+/// The most new replicas that one node receives concurrently. Applies unless a cluster-wide limit is set.
 pub const NEW_REPLICAS_PER_NODE: usize = 4;
 
-/// With `--shards auto` a cluster gets further shards when its shards have more bytes on average.
-/// A shard is copied and loaded as a whole, and this much takes under a minute.
+/// The mean shard size above which `--shards auto` adds shards. A shard is copied and loaded as a whole, and
+/// this much takes under a minute.
 pub const SHARD_BYTES_TARGET: u64 = 4 << 30;
 
-/// How many moves are open at once in a cluster that was made before limits for each node.
+/// The most concurrent slot moves in a cluster that was created before the per-node limits existed.
 pub const MOVES_OPEN_DEFAULT: u32 = 4;
 
-/// How many groups change their replicas at once in such a cluster. Each change copies a whole shard.
+/// The most concurrent replica changes in a cluster from before per-node limits. Each copies a whole shard.
 pub const CHANGES_OPEN_DEFAULT: u32 = 4;
 
-/// How many configs are kept for questions about the past. Each costs what it changed.
+/// The most configs that are kept for queries about the past. Each is stored as a delta.
 pub const CONFIGS_KEPT_MAX: usize = 4096;
 
-/// How many changed runs of slots, and shards that joined or left, all kept configs have together: a
-/// quarter of a megabyte encoded, if names are short. Configs that change everything push out older ones.
+/// The most changed slot ranges and joined or left shards in all kept configs together: a quarter of a
+/// megabyte encoded, if names are short. Configs with large changes push out older ones.
 pub const CONFIG_ITEMS_KEPT_MAX: usize = 65_536;
 
-/// How many nodes there may be.
+/// The most nodes in a cluster.
 pub const NODES_MAX: usize = 1024;
 
-/// How many shards there may be: beyond that some could have no slot at all.
+/// The most shards in a cluster. With more, some could have no slot at all.
 pub const SHARDS_MAX: usize = SLOT_COUNT as usize;
 
-/// How many shards one command adds or takes away.
+/// The most shards that one command adds or removes.
 pub const SHARDS_AT_ONCE_MAX: usize = 1024;
 
-/// How many replicas a shard has at most. More only slow its writes.
+/// The most replicas of one shard. More only slow its writes.
 pub const REPLICAS_MAX: usize = 9;
 
 /// The longest name of a shard and the longest address of a node, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// How many issuers of numbered commands are remembered. The one that was silent longest is
-/// forgotten first, and is told so when it comes back.
+/// The most clients whose last numbered command is kept for deduplication. The least recently used one is
+/// evicted first, and its next command is refused.
 pub const ISSUERS_MAX: usize = 1024;
 
-/// How many recoveries are kept to be shown. An operator who did more has other records.
+/// The most forced recoveries that the state keeps for display. An operator who did more has other records.
 pub const RECOVERIES_KEPT_MAX: usize = 64;
 
-/// How many session ids are issued at once.
+/// The most session ids that one command allocates.
 pub const SESSION_BLOCK_MAX: u64 = 1 << 20;
 
-/// How many slots one bundle has at most. All of its requests are the work of one primary.
+/// The most slots in one bundle (co-accessed slots kept on one shard). One primary serves all its requests.
 pub const BUNDLE_SLOTS_MAX: u32 = 64;
 
-/// How many slots all bundles have at most. Each may cut a run of the map in three, and every client holds
-/// the map. Beyond it slots stay apart.
+/// The most slots in all bundles together; further co-accessed slots stay apart. Each bundled slot may cut a
+/// run of the slot map in three, and every client holds the map.
 pub const BUNDLED_SLOTS_MAX: u32 = 1024;
 
-/// The bundles of a shard have at most its share of the slots divided by this, or as many as one bundle may.
+/// Limits a shard's bundled slots to its even share of slots divided by this, or one full bundle if more.
 pub const BUNDLED_SHARE_DIVISOR: u32 = 16;
 
-/// Slots are not brought to a shard that would have more bytes than the mean of all, the mean divided by
-/// this, and [`BYTES_OVER_MEAN_FREE`].
+/// Limits the size of a shard that receives co-accessed slots: the mean size, plus the mean divided by this,
+/// plus [`BYTES_OVER_MEAN_FREE`].
 pub const BYTES_OVER_MEAN_DIVISOR: u64 = 4;
 
-/// In a small cluster any large value is far from the mean. This has room for a few that cannot be lent.
+/// The extra bytes above the mean that a shard may gain by colocating slots. In a small cluster any large
+/// value is far from the mean; this fits a few values that are too large to lend between shards.
 pub const BYTES_OVER_MEAN_FREE: u64 = 512 << 20;
 
 const _: () = assert!(MOVES_OPEN_DEFAULT <= MOVES_OPEN_MAX);
 const _: () = assert!(SHARDS_AT_ONCE_MAX <= SHARDS_MAX);
 const _: () = assert!(CONFIG_ITEMS_KEPT_MAX > SLOT_COUNT as usize);
 
-/// From this percentage of its memory limit on, a node is nearly full, and the plan takes data off it.
+/// The percentage of its memory limit at which a node is nearly full, so that the planner moves data away.
 pub const NEARLY_FULL_PERCENT: u64 = 85;
 
 /// A new replica fills a node to at most this percentage of its limit. Its shards must still take writes.
 pub const NEW_REPLICA_PERCENT_MAX: u64 = 90;
 
-/// Data is moved for room only if that gains so many percent, so that it does not swing.
+/// The fewest percentage points of memory that a move must gain, so that data does not move back and forth.
 pub const RELIEF_PERCENT_MIN: u64 = 5;
 
-/// A node with both shards of a move has the slots twice for a moment. For that it may pass its limit by the
-/// limit divided by this; otherwise no slot could move in a full cluster.
+/// A node that hosts both shards of a move briefly holds the slots twice. For that it may exceed its memory
+/// limit by the limit divided by this; otherwise no slot could move in a full cluster.
 pub const MOVE_OVERDRAFT_DIVISOR: u64 = 8;
 
-/// A primary reports the size of each slot that has to move and has more than so many times the mean.
+/// A primary reports the size of a slot that has to move if it exceeds the mean slot size by this factor.
 pub const REPORTED_SLOT_FACTOR: u64 = 8;
 
-/// Nodes report their load as the mean over so many milliseconds.
+/// The window over which nodes average the load that they report.
 pub const LOAD_WINDOW_MS: u64 = 5_000;
 
-/// The load of slots that are not hot is reported in buckets of so many slots.
+/// The number of slots whose load is reported as one sum. Hot slots are reported singly.
 pub const BUCKET_SLOTS: u16 = 64;
 
-/// From this percentage of its capacity on, a node is busy. Below it, requests hardly wait for the processor.
+/// The CPU utilization at which a node counts as busy. Below it, requests hardly wait for the CPU.
 pub const BUSY_PERCENT: u8 = 70;
 
-/// A key is hot if its slot takes this percentage of a busy node's capacity.
+/// A key is hot if its slot takes this percentage of a busy node's CPU capacity.
 pub const HOT_KEY_PERCENT: u8 = 40;
 
-/// How many steps of balancing are kept to be shown.
+/// The most steps of the balancer that the state keeps for display.
 pub const STEPS_KEPT_MAX: usize = 32;
 
-/// Milliseconds between two looks of the balancer. Nodes report as often.
+/// The interval between two checks of the balancer. Nodes report their load equally often.
 pub const LOOK_MS: u64 = 1_000;
 
-/// So long after a change, the reported load shows it in full.
+/// The time after a change until the reported load shows it in full.
 pub const SETTLE_MS: u64 = LOAD_WINDOW_MS + 2 * LOOK_MS;
 
-/// For how long a step must have been useful before it is taken. A burst is over before a move would help.
+/// How long a balancing step must stay useful before it is taken. A spike is over before a move would help.
 pub const LASTING_MS: u64 = 15_000;
 
-/// The same within [`FOLLOW_UP_MS`] of another step, whose load has lasted already. Not for new shards.
+/// Replaces [`LASTING_MS`] within [`FOLLOW_UP_MS`] of another step, since that load has lasted already. Does
+/// not apply to adding shards.
 pub const FOLLOW_UP_LASTING_MS: u64 = 5_000;
 
-/// See [`FOLLOW_UP_LASTING_MS`].
+/// The time after a balancing step in which the next one needs only [`FOLLOW_UP_LASTING_MS`] of observation.
 pub const FOLLOW_UP_MS: u64 = 60_000;
 
-/// After so many steps for one node within [`STEPS_REMEMBERED_MS`], each further one waits twice as long.
+/// The balancing steps for one node within [`STEPS_REMEMBERED_MS`] before backoff doubles each further wait.
 pub const STEPS_PER_NODE_FREE: usize = 6;
 
-/// See [`STEPS_PER_NODE_FREE`].
+/// The window in which a node's balancing steps count toward [`STEPS_PER_NODE_FREE`].
 pub const STEPS_REMEMBERED_MS: u64 = 1_800_000;
 
-/// The percentage points of its capacity that a node must gain from a step.
+/// The fewest percentage points of CPU that a balancing step must save the busy node.
 pub const GAIN_PERCENT_MIN: f64 = 10.0;
 
-/// The same for new shards, which are never merged again.
+/// The fewest percentage points of CPU that adding shards must save. Higher, since shards are never merged.
 pub const SPLIT_GAIN_PERCENT_MIN: f64 = 20.0;
 
-/// Shards are added only for a node that is so busy. One shard serves most loads faster than several.
+/// The CPU utilization that a node needs before shards are added. One shard serves most loads faster.
 pub const SPLIT_BUSY_PERCENT: f64 = 85.0;
 
-/// Less than this percentage of a node's capacity is within the error of the figures.
+/// The percentage of a node's CPU below which a change is measurement noise.
 pub const NOISE_PERCENT: f64 = 2.0;
 
-/// A request whose keys come to lie in several shards is expected to cost this many times its work more: it
-/// needs a loan, with two commits in each shard.
+/// The expected extra cost of a request whose keys end up in several shards, as a multiple of its work. It
+/// then needs a loan, with two commits in each shard.
 pub const SPANNING_COST: f64 = 3.0;
 
 /// Work is expected to grow by this factor in a new shard, since its batches are smaller.
 pub const NEW_SHARD_FACTOR: f64 = 1.15;
 
-/// How many shards one step adds for load, and from how many it takes slots.
+/// The most shards that one balancing step adds for load, and the most from which it takes slots.
 pub const NEW_SHARDS_MAX: usize = 16;
 
-/// For how many busy nodes one look seeks a step. It bounds the time of a look in a large cluster.
+/// The most busy nodes for which one check of the balancer seeks a step. Bounds its time in a large cluster.
 pub const BUSY_NODES_TRIED_MAX: usize = 16;
 
-/// The same for a node's shards, and for the shards that could take their slots.
+/// The most shards of a busy node that the balancer tries to relieve, and the most targets it tries for each.
 pub const SHARDS_TRIED_MAX: usize = 3;
 
-/// Once the map has so many runs, only very hot slots move singly.
+/// The number of runs in the slot map beyond which the balancer moves only very hot slots singly.
 pub const MAP_RUNS_MAX: usize = 1024;
 
-/// The writes per second at one node from which on the only shard's primary goes there.
+/// The fewest writes per second that must arrive at a node before the only shard's primary moves there.
 pub const FOLLOWED_WRITES_MIN: u32 = 20;
 
 /// For how long writes must enter at a node without a replica before the only shard is copied there.
 pub const WRITES_COPY_LASTING_MS: u64 = 300_000;
 
-/// A shard that is added for load also gets this part of all slots from the cold ones. An ordered range can
-/// split only into a free slot of its own shard.
+/// A shard that is added for load also gets cold slots: the number of all slots divided by this. An ordered
+/// range can split only into a free slot of its own shard.
 pub const COLD_SLOTS_DIVISOR: u16 = 64;
 
-/// So long after a move, the sizes and requests of ordered ranges show it.
+/// The pause after a move until the reported sizes and request rates of ordered ranges reflect it.
 pub const RANGE_PAUSE_MS: u64 = 3_000;
 
-/// A range is small and quiet below this part of both limits. Two such ranges together are far from either.
+/// An ordered range is small and quiet below its size and request limits divided by this. Two such ranges
+/// together are far from either limit.
 pub const RANGE_SMALL_DIVISOR: u64 = 8;

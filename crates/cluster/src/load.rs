@@ -1,6 +1,6 @@
 //! The load that nodes report: the input of the balancer.
 //!
-//! All figures are processor time in microseconds per second, averaged over [`LOAD_WINDOW_MS`].
+//! All figures are CPU time in microseconds per second, averaged over [`LOAD_WINDOW_MS`].
 //!
 //! [`LOAD_WINDOW_MS`]: crate::limits::LOAD_WINDOW_MS
 
@@ -10,20 +10,19 @@ use kvorum_base::{GroupId, Slot};
 
 use crate::limits::{BUSY_PERCENT, HOT_KEY_PERCENT};
 
-/// Processor time that a shard or a slot takes on one node.
+/// The CPU time that a shard or a slot takes on one node.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Work {
-    /// The part that every replica pays: logging and applying writes. Also the reads that stay with this
-    /// replica when the primary moves: those of its node's one-Redis clients, and all reads at a follower.
+    /// The CPU time that every replica pays: logging and applying writes. Also the reads that stay here when
+    /// the primary moves: those of the node's non-cluster (one-Redis) clients, and all reads at a follower.
     pub replicated: u32,
-    /// The part that follows the primary: requests, reads and replication.
+    /// The CPU time that moves with the primary: requests, reads and replication.
     pub primary: u32,
 }
 
-/// A slot with much work.
+/// A slot that takes much CPU time.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct HotSlot {
-    /// The slot's work.
     pub work: Work,
     /// The key that causes most of that work, if there is one: its stored name, with the database.
     pub key: Option<Vec<u8>>,
@@ -32,45 +31,43 @@ pub struct HotSlot {
 /// The load of one replica.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ShardLoad {
-    /// All work: that of `hot_slots`, of `buckets`, and of requests without keys.
+    /// The replica's total CPU time: that of `hot_slots`, of `buckets`, and of requests without keys.
     pub work: Work,
     /// The slots with the most work.
     pub hot_slots: BTreeMap<Slot, HotSlot>,
-    /// The work of the shard's other slots, by the number of the slot divided by
+    /// The CPU time of the slots that are not hot, keyed by the slot number divided by
     /// [`BUCKET_SLOTS`](crate::limits::BUCKET_SLOTS).
     pub buckets: BTreeMap<u16, Work>,
-    /// The percentage of the work for requests with keys in several slots. A split makes these dearer.
+    /// The percentage of the work for requests with keys in several slots. A split makes these more
+    /// expensive.
     pub multi_slot_percent: u8,
 }
 
 /// The load of one node.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct NodeLoad {
-    /// The processor time that the node can get: one core, or less under a quota.
+    /// The CPU time that the node can get: one core, or less under a quota.
     pub capacity: u32,
-    /// The processor time that it has spent, also on work that belongs to no shard.
+    /// The CPU time that the node has spent, also on work that belongs to no shard.
     pub used: u32,
-    /// The writes per second that its one-Redis clients have sent. Other clients follow the primary.
+    /// The writes per second from the node's non-cluster (one-Redis) clients. Others follow the primary.
     pub entering_writes: u32,
-    /// Its replicas of shards that had work.
+    /// The load of each of the node's replicas that had work.
     pub shards: BTreeMap<GroupId, ShardLoad>,
 }
 
 /// A single key that keeps a busy node busy. No placement can divide its work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HotKey<'a> {
-    /// The key's shard.
     pub group: GroupId,
-    /// The key's slot.
     pub slot: Slot,
     /// The key's stored name.
     pub key: &'a [u8],
-    /// The percentage of the node's capacity that the slot takes.
+    /// The percentage of the node's CPU capacity that the key's slot takes.
     pub percent: u8,
 }
 
 impl Work {
-    /// Both parts together.
     #[must_use]
     pub fn total(self) -> u32 {
         self.replicated.saturating_add(self.primary)
@@ -78,19 +75,19 @@ impl Work {
 }
 
 impl NodeLoad {
-    /// The percentage of the node's capacity that so much processor time is, up to 100.
+    /// Converts CPU time to a percentage of the node's capacity, capped at 100.
     #[must_use]
     pub fn percent_of(&self, time: u32) -> u8 {
         (u64::from(time) * 100 / u64::from(self.capacity.max(1))).min(100) as u8
     }
 
-    /// The percentage of its capacity that the node uses.
+    /// Returns the node's CPU utilization in percent.
     #[must_use]
     pub fn busy_percent(&self) -> u8 {
         self.percent_of(self.used)
     }
 
-    /// The hot keys of this node's replicas. A node that is not busy has none.
+    /// Returns the hot keys of this node's replicas. A node that is not busy has none.
     pub fn hot_keys(&self) -> impl Iterator<Item = HotKey<'_>> {
         let slots = self.shards.iter().flat_map(move |(&group, shard)| {
             shard.hot_slots.iter().filter_map(move |(&slot, hot)| {

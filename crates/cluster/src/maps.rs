@@ -1,15 +1,14 @@
-//! The two maps: which shard should have a slot, and which has it.
+//! The two slot maps: which shard should own a slot, and which does.
 //!
-//! The *desired* map is the newest config. The *actual* map says who really has each slot, as far as the
-//! shard manager was told with evidence, and by which move it came there. Where they differ, slots
-//! have to move, a few at a time: each [`Move`] has one source and one target and takes along at most
-//! 64 slots, so that a restart, a seal and the doubled memory stay small.
+//! The *desired* map is the newest config. The *actual* map has each slot's real owner, as far as the shard
+//! manager has evidence, and the move that brought it there. Where they differ, slots have to move, a few at
+//! a time. Each [`Move`] has one source, one target and at most 64 slots, so that a restart, a seal and the
+//! doubled memory stay small.
 //!
-//! A slot has at most one open move, and its next begins only when that one was closed. The shard
-//! manager does not decide how a move ends. The target's log does: `received` or `refused`; or, while it
-//! is still sending, the source's: `cancelled`. The manager closes a move on proof of one of the three
-//! and never for lack of news, since the decision may have fallen. Why cancelling is only a
-//! request:
+//! A slot has at most one open move. The shard manager does not decide how a move ends. The target's log does
+//! (`received` or `refused`), or the source's while it is still sending (`cancelled`). The manager closes a
+//! move on proof of one of the three, and never on a timeout, since the decision may already have been made.
+//! That is why cancelling is only a request. Otherwise:
 //! 1. the operator cancels; the manager writes "the source keeps the slots";
 //! 2. the source has sealed long ago, the target commits `received`;
 //! 3. two shards own the slots.
@@ -22,62 +21,61 @@ use kvorum_base::{GroupId, Index};
 use crate::numbers::{MoveId, OrderNumber};
 use crate::runs::SlotRuns;
 
-/// Who has a slot.
+/// A slot's actual owner, and the moves that involve the slot.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Owned {
-    /// The shard that has it; none if nobody ever had.
+    /// The shard that owns the slot; `None` if it never had an owner.
     pub owner: Option<GroupId>,
-    /// The move that brought it there; 0 if it was there from the beginning.
+    /// The move that brought the slot to its owner; 0 if it was there from the beginning.
     pub by: MoveId,
-    /// The move that it is open in; 0 if none.
+    /// The open move that includes the slot; 0 if none.
     pub open: MoveId,
 }
 
-/// An open move. How far it is, is only reported (`reported.rs`).
+/// An open slot move. Its progress is not replicated, only reported (`reported.rs`).
 ///
 /// Invariant: the slots belong to `from` in the actual map, and name this move as open.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Move {
-    /// The slots.
     pub slots: SlotRuns,
-    /// Who has them; none if nobody ever had.
+    /// The source shard; `None` if the slots never had an owner.
     pub from: Option<GroupId>,
-    /// Who gets them.
+    /// The target shard.
     pub to: GroupId,
-    /// The order that began it.
+    /// The order that started the move.
     pub order: OrderNumber,
-    /// Whether an operator asked to end it without moving. A request: it may be too late.
+    /// True if an operator has requested cancellation. The request may come too late.
     pub cancel_requested: bool,
 }
 
-/// How a move ended, and whose log says so, where. Without it nothing is closed.
+/// The proof of how a slot move ended: the deciding group and its log index. Closing a move requires it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Evidence {
     /// The target applied `received`: it has the slots.
     Received {
-        /// The target.
+        /// The target shard.
         by: GroupId,
-        /// The index in its log.
+        /// The index of that entry in the target's log.
         at: Index,
     },
-    /// The target applied `refused`: it never gets them by this move.
+    /// The target applied `refused`: it will never get the slots by this move.
     Refused {
-        /// The target.
+        /// The target shard.
         by: GroupId,
-        /// The index in its log.
+        /// The index of that entry in the target's log.
         at: Index,
     },
-    /// The source applied `cancelled`, before it sealed.
+    /// The source applied `cancelled`, before it sealed the slots.
     Cancelled {
-        /// The source.
+        /// The source shard.
         by: GroupId,
-        /// The index in its log.
+        /// The index of that entry in the source's log.
         at: Index,
     },
 }
 
 impl Evidence {
-    /// Whether it is of a group that may give it for a move.
+    /// Returns whether the evidence comes from the group that may make this decision for the move.
     #[must_use]
     pub fn fits(&self, of: &Move) -> bool {
         match self {
@@ -88,7 +86,7 @@ impl Evidence {
         }
     }
 
-    /// Whether the slots have moved.
+    /// Returns whether the slots have changed their owner.
     #[must_use]
     pub fn moved(&self) -> bool {
         matches!(self, Self::Received { .. })

@@ -1,4 +1,4 @@
-//! Moves are opened, asked to end, and closed on proof.
+//! Opening, cancelling and closing slot moves in the shard manager's state.
 
 use kvorum_base::{GroupId, Index, Slot};
 
@@ -12,8 +12,8 @@ use crate::shards::Stage;
 use crate::state::State;
 
 impl State {
-    /// Opens a move under the index of the command, if every slot is where it is said to be, is
-    /// wanted where it is to go, and is in no other move.
+    /// Opens a move with `index` as its id, if `from` owns every slot, the newest config assigns it to `to`,
+    /// and it is in no other move.
     pub(crate) fn open_move(
         &mut self,
         index: Index,
@@ -66,8 +66,8 @@ impl State {
         Ok(Reply::MoveOpened(id))
     }
 
-    /// How many open moves get on: those of groups that have their majorities. The others wait, and must
-    /// not keep everybody else waiting.
+    /// Counts the open moves whose groups have a majority. The others are stuck, and must not use up the
+    /// limit.
     pub(crate) fn moves_at_work(&self) -> usize {
         let decides = |group: &GroupId| self.can_decide(&self.shards[group]);
         let works = |open: &&Move| open.from.iter().chain([&open.to]).all(decides);
@@ -112,8 +112,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// After a cancelled move its slots are wanted where they are, or the next plan would move them
-    /// again; unless they are wanted elsewhere by now, or their shard has to give everything away.
+    /// Assigns a cancelled move's slots back to their source, or the next plan would move them again. Skips
+    /// slots that were reassigned meanwhile, and a source that is leaving.
     fn leave_where_they_are(&mut self, ended: &Move) {
         let Some(from) = ended.from.filter(|from| self.is_member(*from)) else {
             return;

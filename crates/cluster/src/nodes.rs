@@ -1,23 +1,21 @@
-//! Nodes: who they are, where they are reached, and whether replicas may live on them.
+//! Nodes: their identities, their addresses, and whether they may host replicas.
 //!
-//! A node's id dies with its data directory. The directory has a number of its own, drawn when it was
-//! made; a node is believed to be itself only with the right one. So an empty directory with an old
-//! node's flags and addresses is always a new node, and cannot vote with an empty memory under an old
-//! id. Addresses are only where a node is reached just now: they change with restarts, the node is
-//! the same.
+//! A node's id dies with its data directory. The directory gets a random id when it is created, and a node
+//! must present that to keep its node id. So an empty directory with an old node's flags and addresses is
+//! always a new node, and cannot vote with an empty log under an old id. Addresses are not a part of the
+//! identity, and may change with a restart.
 //!
-//! A dead node is one that was silent for long; its replicas are put elsewhere, and if it comes back
-//! first, it is simply there again. A damaged one has lost promises: it never comes back under its
-//! id. A node that was removed is gone, and is told so whenever it asks.
+//! A dead node has been silent for long. Its replicas are replaced, but if it comes back first, it simply
+//! rejoins. A damaged node has lost synced data, and never comes back under its id. A removed node is gone,
+//! and its requests are refused with that reason.
 
 use std::fmt;
 
 /// A host name or address, and a port.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Address {
-    /// Host name or address, as others can use it.
+    /// The host name or IP address, as other machines can use it.
     pub host: String,
-    /// The port.
     pub port: u16,
 }
 
@@ -31,24 +29,24 @@ impl fmt::Display for Address {
     }
 }
 
-/// Where a node is reached: what it announces, which may differ from what it listens on.
+/// The addresses that a node announces. They may differ from those on which it listens.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Addresses {
-    /// For clients: the node as primary.
+    /// The client address of the node in its role as a primary.
     pub client: Address,
-    /// For clients that read from replicas. A port of its own, since clients cannot understand one
-    /// address in two roles.
+    /// The address for clients that read from replicas. It has a port of its own, since Redis clients cannot
+    /// handle one address in two roles.
     pub replica: Address,
-    /// For the other nodes.
+    /// The address for connections from other nodes.
     pub peer: Address,
     /// The HTTP interface.
     pub http: Address,
-    /// Texts that say where the node stands: `zone=NAME` and `host=NAME` (`zones.rs`).
+    /// The node's failure domains: `zone=NAME` and `host=NAME` (`zones.rs`).
     pub labels: Vec<String>,
 }
 
 impl Addresses {
-    /// All texts in it, for the limit on their length.
+    /// Returns all host names and labels, so that their lengths can be checked.
     pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
         [&self.client, &self.replica, &self.peer, &self.http]
             .into_iter()
@@ -57,7 +55,7 @@ impl Addresses {
     }
 }
 
-/// What a node can hold, as it reports it.
+/// A node's memory and disk capacity, as the node reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Capacity {
     /// Memory for keys in bytes; 0 for no limit.
@@ -66,49 +64,46 @@ pub struct Capacity {
     pub disk_bytes: u64,
 }
 
-/// Whether a node is heard.
+/// Whether a node is alive, dead or damaged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Health {
-    /// As far as is known it works.
+    /// The node works, as far as the shard manager knows.
     Alive,
-    /// It was not heard for long, by the shard manager and by most of those who talk to it.
+    /// The shard manager and most of the primaries that talk to the node have had no contact for long.
     Dead,
-    /// Its disk lost what was synced: it has lost promises and never comes back under its id.
+    /// The node's disk has lost synced data, such as votes. The node never comes back under its id.
     Damaged,
 }
 
-/// A node.
+/// The shard manager's record of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Node {
-    /// The number of its data directory, drawn when that was made.
+    /// The random id that the node's data directory got when it was created.
     pub directory: u64,
-    /// Where it is reached.
     pub addresses: Addresses,
-    /// What it can hold.
     pub capacity: Capacity,
-    /// Whether it is heard.
     pub health: Health,
-    /// Whether an operator wants it empty.
+    /// True if an operator wants all replicas moved off this node.
     pub draining: bool,
 }
 
-/// What a node is to the cluster.
+/// A node's status in the cluster, combining its health with draining and removal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum NodeState {
-    /// It holds replicas and may get more.
+    /// The node is in service: it holds replicas and may get more.
     In,
-    /// It works, gives its replicas away and gets no more.
+    /// The node works, but gives its replicas away and gets no new ones.
     Draining,
-    /// Its replicas are put elsewhere; it may come back before that is done.
+    /// The node is unreachable and its replicas are being replaced. It may come back before that is done.
     Dead,
-    /// Its replicas are put elsewhere; it never comes back.
+    /// The node has lost synced data. Its replicas are being replaced, and it never comes back.
     Damaged,
-    /// It was a node once, and is not any more.
+    /// The node was removed from the cluster.
     Gone,
 }
 
 impl Node {
-    /// What it is to the cluster.
+    /// Returns the node's status, from its health and whether it is draining.
     #[must_use]
     pub fn state(&self) -> NodeState {
         match (self.health, self.draining) {
@@ -119,7 +114,7 @@ impl Node {
         }
     }
 
-    /// Whether replicas may be put on it.
+    /// Returns whether the node is in service (alive and not draining), and so may get replicas.
     #[must_use]
     pub fn is_in(&self) -> bool {
         self.state() == NodeState::In

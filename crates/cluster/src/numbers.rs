@@ -1,18 +1,18 @@
-//! Numbers of the shard manager as types of their own. None of them is ever given out twice.
+//! Newtypes for the shard manager's counters. No value is ever assigned twice.
 
 use kvorum_base::counter;
 
 pub use kvorum_base::MoveId;
 
 counter!(
-    /// A config: which shard should have which slot. The first is 0, each change makes the next.
+    /// The version of the desired slot map (a config). The first is 0, and each change makes the next.
     ConfigNumber
 );
 counter!(
-    /// An order to a group or node. Grows with every order, whoever it is for.
+    /// The number of an order to a group or node. One counter serves all addressees.
     OrderNumber
 );
 counter!(
-    /// Who numbers its commands: the index of the entry that opened the issuer.
+    /// The id of a client that numbers its commands: the index of the entry that registered it.
     IssuerId
 );

@@ -1,17 +1,15 @@
-//! Orders: what the shard manager wants a group or a node to do.
+//! Orders: the shard manager's instructions to a group or a node.
 //!
-//! Every order is made by an entry of the shard manager's log and has a number that grows. A group
-//! takes the orders for it in the order of their numbers, writes the highest it has taken into its
-//! own log, and refuses lower ones. Why:
-//! 1. the manager orders "put a replica on node 4 in the place of the one on node 3", and the message
-//!    is held up;
+//! An entry of the shard manager's log creates each order, with a rising number. A group carries out its
+//! orders by number, writes the highest that it has accepted into its own log, and refuses lower ones. Why:
+//! 1. the manager orders "replace the replica on node 3 by one on node 4", and the message is delayed;
 //! 2. the manager learns that node 3 is back, withdraws the order and gives another;
-//! 3. the late message arrives. Its number is below the one that the group has taken: nothing happens.
+//! 3. the late message arrives. Its number is below the one that the group has accepted: nothing happens.
 //!
-//! An order is outstanding until it is closed by evidence of what became of it; silence closes
-//! nothing. An order that should not be carried out any more is marked as withdrawn. That asks the group
-//! to refuse it, also if it has taken it and waits for something, such as a learner that never catches up
-//! because its node died. Done or refused is for the group's log to decide, once.
+//! An order is outstanding until evidence of its outcome closes it; a timeout never does. An order that is no
+//! longer wanted is marked as withdrawn. That asks the group to refuse it, even if the group has accepted it
+//! and waits, say for a learner whose node has died. The group's log decides once whether it is done or
+//! refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,115 +19,107 @@ use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term};
 use crate::numbers::MoveId;
 use crate::shards::Members;
 
-/// Who has to carry an order out.
+/// The group or node that has to carry out an order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Addressee {
-    /// A group, by its log.
+    /// A group, which carries out the order through its Raft log.
     Group(GroupId),
-    /// A node, beside any group.
+    /// A node, which acts outside of any group's log.
     Node(NodeId),
 }
 
-/// What is to be done.
+/// The action that an order of the shard manager requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Task {
-    /// Make a replica, once. The only thing that ever makes one.
+    /// Create a replica, at most once. Nothing else ever creates one.
     CreateReplica {
-        /// The replica.
         replica: ReplicaId,
-        /// Where.
         node: NodeId,
-        /// The first voters of a new group, this one among them; empty if the group is there
-        /// already and will send what it has.
+        /// The first voters of a new group, including this replica. Empty if the group exists already, and
+        /// will send the replica its state.
         founders: BTreeMap<ReplicaId, NodeId>,
     },
-    /// Take a replica in as a learner.
+    /// Add a replica to the group as a learner.
     AddLearner {
-        /// The replica.
         replica: ReplicaId,
-        /// Where it lives.
         node: NodeId,
-        /// The id of the members that the order was made for.
+        /// The id of the membership against which the order was planned.
         expected: Index,
     },
-    /// Make a learner a voter once it has caught up, and another no voter, in one change.
+    /// Make a learner a voter once it has caught up, and optionally remove another voter in the same change.
     Promote {
-        /// The learner.
+        /// The learner to promote.
         replica: ReplicaId,
-        /// Who goes.
+        /// The voter that the learner replaces.
         removing: Option<ReplicaId>,
-        /// The id of the members that the order was made for.
+        /// The id of the membership against which the order was planned.
         expected: Index,
     },
-    /// Take a voter or learner out.
+    /// Remove a voter or learner from the group.
     Remove {
-        /// The replica.
         replica: ReplicaId,
-        /// The id of the members that the order was made for.
+        /// The id of the membership against which the order was planned.
         expected: Index,
     },
-    /// Hand the primary's role over. Comes to nothing if something is in the way.
+    /// Transfer the group's leadership. This is best effort, and may have no effect.
     TransferPrimary {
-        /// To whom.
+        /// The voter that should become the primary.
         to: ReplicaId,
     },
-    /// Begin an open move: for its source, or, where nobody ever had the slots, for its target.
+    /// Start an open slot move. Goes to the source, or to the target if the slots never had an owner.
     StartMove {
-        /// The move.
+        /// The move to start.
         id: MoveId,
     },
-    /// Delete a replica, and remember that it is gone. Given only after its group committed members
-    /// without it, or is retired as a whole.
+    /// Delete a replica, and remember that it is gone. Ordered only after its group has committed a
+    /// membership without it, or is retired as a whole.
     DeleteReplica {
-        /// The replica.
         replica: ReplicaId,
-        /// Where it lives.
+        /// The node that hosts the replica.
         node: NodeId,
     },
-    /// Decide alone from now on, since an operator says that the majority is lost for good. To the replica's
-    /// node; it is refused where a majority is heard. What the group's log then says ends it
-    /// (`RecordRecovery`).
+    /// Make a replica the only voter, since an operator says that the majority is lost for good. Goes to the
+    /// replica's node, which refuses if it reaches a majority. `RecordRecovery` closes the order.
     Recover {
-        /// The replica.
+        /// The replica that continues alone.
         replica: ReplicaId,
-        /// The highest term that was seen at any replica.
+        /// The highest term that the operator saw at any replica.
         term: Term,
-        /// Ids below it, other than this replica's, are let go.
+        /// All replica ids below this one are expelled, except that of `replica`.
         floor: ReplicaId,
     },
 }
 
-/// An order that is outstanding.
+/// An outstanding instruction of the shard manager to a group or a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Order {
-    /// Who has to carry it out.
+    /// The group or node that has to carry out the order.
     pub to: Addressee,
-    /// The group that it is about.
+    /// The group that the order concerns.
     pub group: GroupId,
-    /// What is to be done.
     pub task: Task,
-    /// Whether it should not be carried out any more.
+    /// True if the shard manager no longer wants the order carried out.
     pub withdrawn: bool,
 }
 
-/// What became of an order: the evidence that closes it.
+/// The reported result of an order, which lets the shard manager close it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The node made the replica, durably.
+    /// The node has durably created the replica.
     Created,
     /// The node deleted the replica, and remembers that it is gone.
     Deleted,
     /// The group committed these members.
     Members(Members),
-    /// The replica leads.
+    /// The chosen replica has become the primary.
     Transferred,
-    /// The order was not and will not be carried out: the group's log has refused it or taken a higher
-    /// one before it, or the node has the replica deleted.
+    /// The order was not and will not be carried out: the group's log has refused it or accepted a higher one
+    /// first, or the node has already deleted the replica.
     Refused,
 }
 
 impl Task {
-    /// For a change of a group's members: the id of the members that it starts from.
+    /// Returns the id of the membership that the task expects, if the task changes a group's members.
     #[must_use]
     pub fn expected(&self) -> Option<Index> {
         match self {
@@ -140,7 +130,7 @@ impl Task {
         }
     }
 
-    /// Whether these members, which must not be a joint configuration, fulfil the task.
+    /// Returns whether these members, which must not be in joint consensus, fulfil the task.
     #[must_use]
     pub fn is_done(&self, voters: &BTreeSet<ReplicaId>, learners: &BTreeSet<ReplicaId>) -> bool {
         let is_gone = |replica| !voters.contains(replica) && !learners.contains(replica);

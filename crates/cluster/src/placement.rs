@@ -1,17 +1,17 @@
-//! On which nodes replicas live: for new shards, after a loss, before a removal, with a new node.
+//! Chooses the nodes for replicas: for new shards, after a loss, before a removal, and when a node joins.
 //!
 //! Replicas of one group live on different nodes, spread over zones and then over hosts (`zones.rs`). As far
 //! as that allows, every node has as many as every other, give or take one.
 //!
-//! A shard never has fewer replicas than before to come nearer to that: a new one is put
-//! somewhere first. With no node to put it on, the old one stays, dead or draining as its node may be,
-//! since a group of two with one lost is worse than one of three with one lost. A group without a majority
-//! is left alone: it can change nothing until its nodes are back or an operator decides.
+//! A shard never drops a replica to get there: the new one is added first. If no node can take it, the old
+//! one stays, even on a dead or draining node, since a group of two with one lost is worse than one of three
+//! with one lost. A group without a majority is left alone: it can change nothing until its nodes are back or
+//! an operator recovers it.
 //!
-//! In this order: changes that lead nowhere are given up; one node that should be empty is emptied;
-//! missing replicas are added, surplus ones taken away. When nothing of that is left to do, replicas leave
-//! crowded zones and hosts, then nodes that have two replicas more than another, then nodes whose memory is
-//! nearly full. The second kind of step fills no node nearly, and no step crowds a group more. So they end.
+//! The planner first abandons stuck changes, then empties one node that is out of service, then adds missing
+//! replicas and removes surplus ones. After that it moves replicas out of zones and hosts that a group uses
+//! twice, then off nodes with two replicas more than another, then off nodes whose memory is nearly full. The
+//! second kind of move makes no node nearly full, and none concentrates a group more, so the moves converge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +29,8 @@ use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::State;
 use crate::zones::{Crowding, far_apart};
 
-/// Nodes for so many new shards with so many replicas each: far apart, and with the fewest replicas;
-/// first of each the one that is preferred primary of the fewest shards. Fewer if there are not so many.
+/// Chooses `replicas` nodes for each of `shards` new shards, or fewer if the cluster lacks nodes. Prefers
+/// distinct zones and hosts, then few replicas. Each list starts with the node that has the fewest primaries.
 #[must_use]
 pub fn place(state: &State, shards: usize, replicas: usize) -> Vec<Vec<NodeId>> {
     let nothing = ReportedState::default();
@@ -69,7 +69,7 @@ pub fn place(state: &State, shards: usize, replicas: usize) -> Vec<Vec<NodeId>> 
     placed
 }
 
-/// The changes of replicas that should begin or be given up now.
+/// Returns the commands that start or abandon replica changes now.
 pub(crate) fn replica_changes(state: &State, reported: &ReportedState) -> Vec<Command> {
     let mut board = Board::new(state, reported);
     board.give_up();
@@ -85,22 +85,22 @@ pub(crate) fn replica_changes(state: &State, reported: &ReportedState) -> Vec<Co
     board.commands
 }
 
-/// The state with what is being planned.
+/// The planner's working copy of replica placement, including the changes planned so far.
 struct Board<'a> {
     state: &'a State,
     reported: &'a ReportedState,
-    /// Replicas of shards on each node that is in, as they will be.
+    /// The number of shard replicas on each node in service, after the planned changes.
     load: BTreeMap<NodeId, usize>,
     memory: Room<'a>,
-    /// Where a replica is, will be, or is not deleted yet.
+    /// The (node, group) pairs where a replica exists, is planned, or awaits deletion.
     taken: BTreeSet<(NodeId, GroupId)>,
-    /// Groups that are changing, or will be.
+    /// The groups with a replica change that is open or planned.
     changing: BTreeSet<GroupId>,
-    /// How many more may.
+    /// The number of further replica changes that the concurrency limit allows.
     room: usize,
-    /// The node of each replica that is being filled, or will be.
+    /// The node of each new replica that is catching up or planned.
     receiving: Vec<NodeId>,
-    /// A change waits for a busy node. Less urgent ones must not overtake it.
+    /// True if a change waits for a node that is receiving other replicas. Less urgent ones must not pass it.
     has_deferred: bool,
     commands: Vec<Command>,
 }
@@ -152,7 +152,7 @@ impl<'a> Board<'a> {
         board
     }
 
-    /// A replica that was moved for load counts at the node that it came from (`balancing.rs`).
+    /// Returns the node at which a replica is counted: its original node, if the balancer moved it for load.
     fn counts_at(&self, replica: ReplicaId, node: NodeId) -> NodeId {
         let from = self.state.balancing().replicas.get(&replica);
         *from
@@ -166,7 +166,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Groups that could begin a change, with group 0 first: without it nothing can be repaired.
+    /// Returns the groups that could begin a replica change. Group 0 is first, since every repair needs it.
     fn idle(&self) -> Vec<(GroupId, &'a Shard)> {
         self.state
             .shards()
@@ -188,8 +188,9 @@ impl<'a> Board<'a> {
         !is_full && !self.taken.contains(&(node, group)) && self.has_memory_for(node, group)
     }
 
-    /// A node at its limit stops the writes of all its shards, so it keeps headroom. It may only become as
-    /// full as a present node of the group, or a nearly full node could never be replaced.
+    /// Returns whether a node has the memory for a replica. A full node stops the writes of all its shards,
+    /// so it keeps a reserve. It may still get as full as a current node of the group, or that one could
+    /// never be replaced.
     fn has_memory_for(&self, node: NodeId, group: GroupId) -> bool {
         let percent = self.percent_with(node, group);
         let nodes = self.memory.nodes_of(group);
@@ -198,12 +199,12 @@ impl<'a> Board<'a> {
             || percent <= 100 && present.any(|other| percent <= other)
     }
 
-    /// How full a node's memory would be with a replica of a group.
+    /// Returns the percentage of its memory that a node would use with a replica of this group added.
     fn percent_with(&self, node: NodeId, group: GroupId) -> u64 {
         self.memory.percent_with(node, self.memory.size(group))
     }
 
-    /// How near a node is to the replicas of a group, without the one that leaves.
+    /// Counts the group's replicas that share this node's zone and host, ignoring the one that leaves.
     fn crowding(&self, node: NodeId, group: GroupId, leaving: Option<ReplicaId>) -> Crowding {
         let (nodes, replicas) = (self.state.nodes(), &self.state.shards()[&group].replicas);
         let others = replicas.iter().filter(|(id, _)| Some(**id) != leaving);
@@ -212,7 +213,7 @@ impl<'a> Board<'a> {
             .crowding(others.map(|(_, replica)| &nodes[&replica.node].addresses))
     }
 
-    /// The best node for one more replica of a group, or for one in the place of another.
+    /// Returns the best node for a new replica of a group, which may replace the replica `leaving`.
     fn candidate(&self, group: GroupId, leaving: Option<ReplicaId>) -> Option<NodeId> {
         self.load
             .iter()
@@ -229,15 +230,15 @@ impl<'a> Board<'a> {
             .map(|(node, _)| *node)
     }
 
-    /// Whether a node receives as many replicas as it may. Further ones wait for it, since another node would
-    /// be a worse place for good.
+    /// Returns whether a node is receiving its maximum of new replicas. Further ones wait for it, since
+    /// another node would be a permanently worse choice.
     fn is_busy(&self, node: NodeId) -> bool {
         let receiving = self.receiving.iter().filter(|other| **other == node);
         self.state.settings().changes_open_max == Settings::PER_NODE.changes_open_max
             && receiving.count() >= NEW_REPLICAS_PER_NODE
     }
 
-    /// Plans a change, unless the node of the new replica is busy.
+    /// Plans a replica change, or defers it if the target node is receiving too many replicas.
     fn change(
         &mut self,
         group: GroupId,
@@ -270,8 +271,8 @@ impl<'a> Board<'a> {
         });
     }
 
-    /// A change towards a node that is not in any more, or whose disk is full, leads nowhere, and others wait
-    /// for its end.
+    /// Abandons changes whose new replica is on a node that is out of service or has a full disk. They cannot
+    /// finish, and would block other changes.
     fn give_up(&mut self) {
         for (group, shard) in self.state.shards() {
             let Some(change) = shard.change else {
@@ -289,8 +290,8 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Lets a shard manager of five replicas follow a cluster that shrinks to three nodes. Its replicas on
-    /// drained nodes would else have nowhere to go. Dead nodes count, since they may come back.
+    /// Resizes a shard manager group of five replicas when the cluster shrinks to three nodes. Its replicas
+    /// on drained nodes would otherwise have nowhere to go. Dead nodes count, since they may come back.
     fn resize_manager(&mut self) {
         let staying = self.state.nodes().values().filter(|node| !node.draining);
         let (group, now) = (MANAGER, self.state.shards()[&MANAGER].wanted);
@@ -300,8 +301,8 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Begins to replace the replicas of one node: of the one that is being emptied already, or else
-    /// the worst off of which anything can be replaced.
+    /// Plans to replace the replicas of one out-of-service node: the one already being emptied, or else the
+    /// one in the worst state that has a replaceable replica.
     fn empty_a_node(&mut self) {
         let mut nodes: Vec<(NodeState, NodeId)> = match self.state.node_being_replaced() {
             Some(node) => vec![(self.state.nodes()[&node].state(), node)],
@@ -350,8 +351,9 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Takes a replica from each shard that has too many: the most crowded, rather not the preferred
-    /// primary, from the node with the most. Those on nodes that are to be emptied come by another way.
+    /// Removes a replica from each shard that has too many. Prefers one that shares a zone or host, is not
+    /// the preferred primary, and is on the node with the most. `empty_a_node` handles nodes that are out of
+    /// service.
     fn take_away(&mut self) {
         for (group, shard) in self.idle() {
             if shard.replicas.len() <= usize::from(shard.wanted) || !self.has_room() {
@@ -376,7 +378,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Moves one replica of each group to where it is farther from the others.
+    /// Moves one replica of each group to a node that shares a zone or host with fewer of the others.
     fn spread(&mut self) {
         for (group, shard) in self.idle() {
             let steps = shard.replicas.iter().filter_map(|(id, replica)| {
@@ -401,14 +403,14 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Whether a replica can go from its node to another without crowding its group more.
+    /// Returns whether a replica can move to `to` without sharing a zone or host with more of its group.
     fn may_move(&self, (group, replica): (GroupId, ReplicaId), from: NodeId, to: NodeId) -> bool {
         let crowding = |node| self.crowding(node, group, Some(replica));
         self.may_host(to, group) && crowding(to) <= crowding(from)
     }
 
-    /// Moves the largest replica that it can from a nearly full node to one that then has clearly less. Sizes
-    /// are known only while nothing else moves.
+    /// Moves the largest movable replica from a nearly full node to one that stays clearly emptier. Waits
+    /// until nothing else moves, since only then are the sizes accurate.
     fn relieve(&mut self) {
         if !self.changing.is_empty() || !self.state.moves().is_empty() {
             return;
@@ -445,7 +447,7 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Moves replicas from nodes with many to nodes with few, unless that nearly fills their memory.
+    /// Moves replicas from nodes with many to nodes with few, unless that nearly fills the target's memory.
     fn even_out(&mut self) {
         while self.has_room() {
             let step = self.step_to_evenness();
@@ -479,7 +481,7 @@ impl<'a> Board<'a> {
                             < NEARLY_FULL_PERCENT;
                     may.then_some((*group, *shard, replica, *empty))
                 });
-                // Rather one that is not the preferred primary, or that role has to move, too.
+                // Prefer a replica that is not the preferred primary, to avoid a leadership transfer.
                 let all: Vec<_> = movable.collect();
                 let calm = all
                     .iter()

@@ -1,14 +1,13 @@
-//! What should be proposed next: from the state, and what was heard, to commands.
+//! The planner: derives the next commands to propose from the state and the nodes' reports.
 //!
-//! Only the shard manager's primary plans. A plan is a proposal: it is made outside the log, so it may use
-//! reports and may change with the program, and every command of it is checked again when it is
-//! applied. A stale or doubled plan is refused and nothing worse. So nothing here has to be
-//! replicated, and a new primary simply plans from what the state says.
+//! Only the shard manager's primary plans. It does so outside the log, so it may use reports, and its logic
+//! may change between versions. Apply checks every command again, and simply refuses a stale or duplicate
+//! one. So nothing here has to be replicated, and a new primary plans from the state alone.
 //!
 //! A plan moves the state towards four aims: the actual map equals the desired one, every group has its
-//! replicas on living nodes, all is even and fits, and slots that meet are on one shard. Where nothing can be
-//! done, it proposes nothing, and [`State::under_replicated`] says so. The same state and reports give the
-//! same plan.
+//! replicas on living nodes, placement is even and fits in memory, and co-accessed slots are on one shard.
+//! Where nothing can be done, it proposes nothing, and [`State::under_replicated`] shows that. The same state
+//! and reports give the same plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,9 +25,9 @@ use crate::runs::SlotRuns;
 use crate::shards::{MANAGER, Stage};
 use crate::state::State;
 
-/// The commands that bring the state nearer to its aims, to be proposed in this order; none when all
-/// is as it should be or has been ordered. To be asked again when the state has changed, and now
-/// and then, for what was refused or came to nothing.
+/// Returns the commands that bring the actual placement nearer to the desired one, to be proposed in this
+/// order. Empty if all is in place or already ordered. Call it again after each change of the state, and
+/// periodically to retry commands that were refused or had no effect.
 #[must_use]
 pub fn next_commands(state: &State, reported: &ReportedState) -> Vec<Command> {
     let mut commands = replica_changes(state, reported);
@@ -39,7 +38,7 @@ pub fn next_commands(state: &State, reported: &ReportedState) -> Vec<Command> {
     commands
 }
 
-/// Why slots that have to move do not, if no move is open and that is for lack of room.
+/// Returns a message for operators if no move is open and pending slots wait for memory or disk space.
 #[must_use]
 pub fn wait_for_room(state: &State, reported: &ReportedState) -> Option<String> {
     let room = Room::new(state, reported);
@@ -69,7 +68,7 @@ pub fn wait_for_room(state: &State, reported: &ReportedState) -> Option<String> 
     })
 }
 
-/// Shards that had to leave and have nothing left.
+/// Returns the commands that delete shards which have left the config and own no slots.
 fn retirements(state: &State) -> Vec<Command> {
     let owners: BTreeSet<GroupId> = state.owners().filter_map(|(_, _, owner)| owner).collect();
     state
@@ -102,7 +101,7 @@ impl OpenMoves {
             .collect()
     }
 
-    /// A move of a group without a majority keeps no node busy.
+    /// Counts an open move. One whose group lacks a majority is stuck, and does not count for its nodes.
     fn add(&mut self, state: &State, from: Option<GroupId>, to: GroupId) {
         let mut is_at_work = true;
         for group in from.into_iter().chain([to]) {
@@ -125,8 +124,8 @@ impl OpenMoves {
     }
 }
 
-/// Moves to be opened: of those shards first that have the fewest open, so that many work at once; each
-/// in the order of the slots, so that runs stay long.
+/// Plans the slot moves to open. Shards with the fewest open moves go first, so that many work in parallel.
+/// Slots go in order, so that the slot map keeps long runs.
 fn moves(state: &State, reported: &ReportedState) -> Vec<Command> {
     let max = state.settings().moves_open_max as usize;
     let count = max.saturating_sub(state.moves_at_work());
@@ -182,8 +181,8 @@ fn moves(state: &State, reported: &ReportedState) -> Vec<Command> {
 
 type Waiting = BTreeMap<(Option<GroupId>, GroupId), Vec<Slot>>;
 
-/// The slots that are not where they should be, could be moved, and are not moving; by where they
-/// are and should be, the last one first.
+/// Returns the slots that are on the wrong shard, can move and are not moving yet. They are grouped by source
+/// and target, each list in descending order.
 fn misplaced(state: &State) -> Waiting {
     let working: BTreeSet<GroupId> = state
         .shards()
@@ -207,7 +206,7 @@ fn misplaced(state: &State) -> Waiting {
     waiting
 }
 
-/// As many slots from the end as one move takes along. Those that do not fit are dropped from the list.
+/// Pops the slots for one move off the end of `slots`. Discards slots that the target has no room for.
 fn take(
     (from, to): (GroupId, GroupId),
     slots: &mut Vec<Slot>,

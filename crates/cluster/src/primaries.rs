@@ -1,19 +1,19 @@
-//! Who should lead which shard: evenly over the nodes that are in.
+//! Chooses each shard's primary, so that primaries are spread evenly over the nodes in service.
 //!
 //! Leading costs more than following, so primaries are spread before any load is known. Each shard has a
-//! preferred primary; a transfer is ordered where another one leads. The preferences are evened out
-//! with the fewest changes: as long as one node leads two more shards than another, a chain of hand-overs
-//! from the first to the second is looked for, over nodes in between where the two share no shard.
-//! No such chain left means that no even distribution exists with the replicas as they are
-//! (it is the augmenting path of bipartite matching).
+//! preferred primary, and a transfer is ordered if another replica leads. The preferences are evened out with
+//! the fewest changes. While one node leads two more shards than another, the planner searches a chain of
+//! transfers from the first to the second, through other nodes if the two share no shard. If there is no such
+//! chain, no even distribution exists with the current replicas (it is the augmenting path of bipartite
+//! matching).
 //!
 //! A primary that an operator or the balancer has placed stays while its node can lead (`balancing.rs`).
 //!
-//! A node that was not heard lately leads nothing in the plan: it may be dead, and a primary that waits for
-//! it to take over proposes nothing meanwhile.
+//! The plan gives no primary to a recently silent node: it may be dead, and a primary accepts no writes while
+//! it waits for its successor to take over.
 //!
-//! A group that moves slots or changes its replicas is left alone, unless its primary's node is to be
-//! emptied: a hand-over makes both begin again.
+//! A group that moves slots or changes its replicas is left alone, unless its primary's node is draining: a
+//! leadership transfer restarts both operations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ use crate::reported::ReportedState;
 use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::State;
 
-/// The hand-overs that should be ordered now.
+/// Returns the commands for the leadership transfers that are due now.
 pub(crate) fn transfers(state: &State, reported: &ReportedState) -> Vec<Command> {
     let mut leaders = preferred_primaries(state, reported);
     leaders.retain(|group, to| {
@@ -33,7 +33,7 @@ pub(crate) fn transfers(state: &State, reported: &ReportedState) -> Vec<Command>
         let target = shard.replicas[to].node;
         let leads = reported.primary(*group);
         leads.is_some_and(|leads| {
-            // A hand-over that only evens out the load does not go to a node where searches may have to scan.
+            // Delay an optional transfer to a node that still builds search indexes: searches would scan.
             let awaits_indexes = reported.indexing.contains(&target)
                 && state.nodes().get(&leads).is_some_and(Node::is_in);
             let must_wait = awaits_indexes || reported.failed_hand_overs.get(group) == Some(to);
@@ -54,7 +54,7 @@ fn may_hand_over(state: &State, group: GroupId, shard: &Shard, leads: NodeId) ->
     !ordered && (must || calm)
 }
 
-/// The voter of each shard that should lead, where any can.
+/// Returns the voter that should lead each shard. Omits shards with no voter on a suitable node.
 #[must_use]
 pub fn preferred_primaries(
     state: &State,
@@ -114,14 +114,14 @@ pub fn preferred_primaries(
     board.seats.iter().map(replica).collect()
 }
 
-/// Who leads, and who could.
+/// The planner's working assignment of primaries to nodes.
 #[derive(Default)]
 struct Board {
     /// The shards that each node leads.
     leading: BTreeMap<NodeId, BTreeSet<GroupId>>,
-    /// For each shard the nodes that could lead it, and their voters there.
+    /// For each shard, the nodes that could lead it, each with the shard's voter there.
     able: BTreeMap<GroupId, BTreeMap<NodeId, ReplicaId>>,
-    /// Which one does.
+    /// The node chosen to lead each shard.
     seats: BTreeMap<GroupId, NodeId>,
 }
 
@@ -139,8 +139,7 @@ impl Board {
         led.insert(group);
     }
 
-    /// Takes one shard from a node and gives one to another that leads two fewer or less; says whether
-    /// there was such a pair.
+    /// Shifts one primary from a node to another that leads at least two fewer. Returns whether it could.
     fn even_out(&mut self) -> bool {
         let least = self.leading.values().map(BTreeSet::len).min();
         let mut full: Vec<(usize, NodeId)> = self
@@ -161,8 +160,8 @@ impl Board {
         false
     }
 
-    /// The shortest chain of hand-overs from a node to the one that leads fewest, of those that it
-    /// reaches and that lead two fewer or less.
+    /// Finds the shortest chain of leadership transfers from `from` to the reachable node with the fewest
+    /// primaries, if that node has at least two fewer.
     fn chain(&self, from: NodeId) -> Option<Vec<(GroupId, NodeId)>> {
         let mut came_by: BTreeMap<NodeId, (GroupId, NodeId)> = BTreeMap::new();
         let mut seen = vec![from];

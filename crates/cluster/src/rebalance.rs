@@ -1,44 +1,42 @@
-//! Who should have which slot: as even as can be, with the fewest slots moved.
+//! Assigns slots to shards as evenly as possible, with the fewest slots moved.
 //!
-//! With `n` slots and `k` shards an even plan gives `n % k` shards one slot more than `n / k`. A slot
-//! has to move if its shard is gone, or has more than its share; what shard `i` keeps is at most
-//! the smaller of what it has and its share. So fewest slots move if the larger shares go to
-//! the shards that have the most, and that is all the freedom which counts for the number. Whatever
-//! is chosen after that moves equally many slots.
+//! With `n` slots and `k` shards an even plan gives `n % k` shards one slot more than `n / k`. A slot has to
+//! move if its shard is gone, or has more than its share; a shard keeps at most the smaller of its count and
+//! its share. So the fewest slots move if the larger shares go to the shards that have the most. All
+//! remaining choices move equally many slots.
 //!
-//! The rest of the freedom goes into long runs, since every client holds the map by its runs, and a
-//! plan that cuts a little each time ends as sand. Best would be to search all plans; that is beyond
-//! reach for many shards, so these rules stand in for it, each of which adds no run or as few as it can:
+//! Those choices aim at long runs, since every client holds the map as runs, and a plan that cuts a little
+//! each time ends up fragmented. Searching all plans is infeasible for many shards, so these heuristics stand
+//! in for it. Each adds as few runs as it can:
 //!
-//! 1. a shard gives away whole runs before it cuts one, first those that touch slots on the move;
-//! 2. it cuts at most one run, at an end, there where the piece joins others on the move;
-//! 3. a piece goes to the shard it touches, if that is to have more slots;
-//! 4. else to one that needs exactly so many, else the pieces are laid out in order.
+//! 1. a shard gives away whole runs before it cuts one, first those adjacent to freed slots;
+//! 2. it cuts at most one run, at the end where the fragment joins other freed slots;
+//! 3. a freed run goes to an adjacent shard, if that needs more slots;
+//! 4. otherwise to a shard that needs exactly that many; the remaining runs are dealt out in order.
 //!
-//! The same slots and shards give the same plan on every machine: everything is decided by counts,
-//! places and ids.
+//! The same slots and shards give the same plan on every machine: only counts, positions and ids decide.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, Slot};
 
-/// Nobody: a slot on the move.
+/// Marks a slot that has no owner yet in the plan being built.
 const FREE: usize = usize::MAX;
 
-/// A slot that counts for its shard, and is not given away.
+/// Marks a slot that counts toward its shard's share, and must not move.
 const KEPT: usize = usize::MAX - 1;
 
-/// Slots whose shards are decided already.
+/// The slots that a rebalancing must put on a given shard, each with that shard.
 pub(crate) type Kept = BTreeMap<Slot, GroupId>;
 
-/// The plan for these slots, given who has them now and which shards there are. A slot whose shard is
-/// not among them counts as nobody's; without shards all slots are nobody's.
+/// Returns an even assignment of slots to `shards`, given each slot's current shard, with the fewest moves. A
+/// slot whose shard is not in `shards` counts as unassigned; without shards all slots stay unassigned.
 #[must_use]
 pub fn rebalance(slots: &[Option<GroupId>], shards: &BTreeSet<GroupId>) -> Vec<Option<GroupId>> {
     rebalance_around(slots, shards, &Kept::new())
 }
 
-/// The same where some slots have to be on certain shards, on none more than the smallest share.
+/// Like [`rebalance`], but pins the `kept` slots. No shard may have more of them than the smallest share.
 pub(crate) fn rebalance_around(
     slots: &[Option<GroupId>],
     shards: &BTreeSet<GroupId>,
@@ -66,8 +64,8 @@ pub(crate) fn rebalance_around(
     slots
 }
 
-/// How many slots each shard should have, given how many each has of so many: no two differ by more
-/// than one, and as much as possible stays.
+/// Returns how many slots each shard should have, given their current `counts`. No two shares differ by more
+/// than one, and as many slots as possible stay.
 #[must_use]
 pub fn shares(counts: &[u32], slot_count: u32) -> Vec<u32> {
     let Ok(shards @ 1..) = u32::try_from(counts.len()) else {
@@ -82,13 +80,13 @@ pub fn shares(counts: &[u32], slot_count: u32) -> Vec<u32> {
     shares
 }
 
-/// A plan in the making.
+/// The working state of one rebalancing of slots.
 struct Balance {
-    /// The place of each slot's shard among the ids, or [`FREE`] or [`KEPT`].
+    /// For each slot, the index of its shard in the sorted ids, or [`FREE`] or [`KEPT`].
     owners: Vec<usize>,
     /// How many slots each shard has.
     counts: Vec<u32>,
-    /// How many it should have.
+    /// How many slots each shard should have.
     shares: Vec<u32>,
 }
 
@@ -123,7 +121,7 @@ impl Balance {
         self.shares[shard].saturating_sub(self.counts[shard])
     }
 
-    /// The runs of each shard, in order.
+    /// Returns each shard's runs of consecutive slots, in order.
     fn runs(&self) -> Vec<Vec<(usize, usize)>> {
         let mut runs = vec![Vec::new(); self.counts.len()];
         for (first, last, owner) in runs_of(&self.owners) {
@@ -134,7 +132,7 @@ impl Balance {
         runs
     }
 
-    /// Takes from every shard what it has above its share.
+    /// Frees every shard's slots in excess of its even share.
     fn give(&mut self) {
         for (shard, mut runs) in self.runs().into_iter().enumerate() {
             if self.surplus(shard) == 0 {
@@ -157,7 +155,7 @@ impl Balance {
         }
     }
 
-    /// Takes what is left of a surplus from the end of one of the runs, all of which are longer.
+    /// Frees the rest of a shard's surplus from one end of one of `runs`, all of which are longer than that.
     fn cut(&mut self, shard: usize, runs: &[(usize, usize)]) {
         let surplus = self.surplus(shard) as usize;
         if surplus == 0 {
@@ -169,7 +167,7 @@ impl Balance {
             let right = (self.pull_right(*last), len, 1, last + 1 - surplus, *last);
             [left, right]
         });
-        // Of equals the last is taken; those of earlier runs are preferred, so they come last.
+        // `max_by_key` returns the last of equals, so reverse the order to prefer earlier runs.
         let (.., first, last) = ends
             .rev()
             .max_by_key(|end| (end.0, end.1, end.2))
@@ -182,8 +180,8 @@ impl Balance {
         self.counts[shard] -= (last - first + 1) as u32;
     }
 
-    /// How good it is to free slots beside this one: 2 if they join slots on the move or those of a
-    /// shard that needs some, 1 if such may be there later, else 0.
+    /// Scores freeing slots next to this neighbour: 2 if it is free or its shard needs slots, 1 if it may be
+    /// freed later, else 0.
     fn pull(&self, neighbour: Option<&usize>) -> u32 {
         match neighbour {
             None | Some(&KEPT) => 0,
@@ -202,7 +200,7 @@ impl Balance {
         self.pull(self.owners.get(last + 1))
     }
 
-    /// Gives every slot on the move to a shard that needs some.
+    /// Gives every freed slot to a shard that is below its share.
     fn take(&mut self) {
         for (first, last) in self.free_runs() {
             self.take_beside(first, last);
@@ -224,7 +222,7 @@ impl Balance {
         }
     }
 
-    /// Lets the shards on both sides of a free run take of it what they need.
+    /// Gives the ends of a run of freed slots to the two adjacent shards, as far as they need slots.
     fn take_beside(&mut self, mut first: usize, last: usize) {
         let left = first.checked_sub(1).map_or(FREE, |left| self.owners[left]);
         if left < KEPT {
@@ -239,7 +237,7 @@ impl Balance {
         }
     }
 
-    /// Gives free runs to shards that need exactly so many slots.
+    /// Gives each run of freed slots to a shard that needs exactly that many, if there is one.
     fn take_exact(&mut self) {
         let mut by_need: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
         for shard in 0..self.counts.len() {

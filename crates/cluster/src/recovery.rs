@@ -1,21 +1,20 @@
-//! What an operator does when a group's majority is lost for good, and what stays of it.
+//! Forced recovery of a group whose majority is lost for good, and the record of it.
 //!
-//! A shard is recovered by an order to one node: its replica decides alone from then on. As with every order
-//! the group's log has the last word, and what it says is recorded here: all other replicas are let go, and
-//! the shard is filled up again like any that lacks replicas. It also ends what was under way with its
-//! replicas; moves go on, since both logs know how far they are.
+//! A shard is recovered by an order to one node, whose replica becomes the only voter. As with every order,
+//! the group's log decides, and the outcome is recorded here. All other replicas are expelled, and the shard
+//! is refilled like any that lacks replicas. An open replica change ends; slot moves continue, since both
+//! logs know their progress.
 //!
-//! Group 0 cannot be ordered to do anything without its majority. Its own log has an entry for it, and
-//! applying that is the record. What only the lost replicas had of that log is forgotten, and may have been
-//! told to nodes and groups before:
+//! Group 0 cannot issue an order without its majority. Its recovery is an entry in its own log, and applying
+//! that entry is the record. Entries that only the lost replicas had are forgotten, but nodes and groups may
+//! already have acted on them:
 //!
 //! 1. Nodes 2 and 3 commit "make replica 12 on node 4", node 4 makes it, and both are lost for good.
 //! 2. Node 1 goes on alone. It knows of no replica 12, and makes one on node 5.
 //! 3. Two replicas of one group have one id. Either can vote in the other's name.
 //!
-//! So a recovered manager gives out no id that could have been given out before: all counters skip many. A
-//! state also says how often that happened, since the number of entries alone does not tell any more which of
-//! two states is newer.
+//! So a recovered manager issues no id that could have been issued before: all counters jump ahead. The state
+//! also counts these recoveries, since the log index alone no longer tells which of two states is newer.
 
 use kvorum_base::{Epoch, GroupId, Index, NodeId, ReplicaId, Term};
 
@@ -27,54 +26,53 @@ use crate::reply::{Refusal, Reply};
 use crate::shards::{MANAGER, Members};
 use crate::state::State;
 
-/// So many node and group ids a recovered manager leaves out: more than one order gives out at once, and few
-/// enough that people can still read them.
+/// The number of node and group ids that a recovered shard manager skips, since lost entries may have used
+/// some. More than one command allocates, yet small enough to keep ids readable.
 const PLACES_SKIPPED: u64 = 10_000;
-/// So many numbers of orders and replicas.
+/// The number of order numbers and replica ids that a recovered shard manager skips.
 const NUMBERS_SKIPPED: u64 = 1_000_000;
-/// So many session ids, and versions of what clients are shown.
+/// The number of session ids and of topology epochs that a recovered shard manager skips.
 const FAR: u64 = 1 << 32;
-/// Entries that a manager's log never has between two recoveries.
+/// The bits of `State::newness` for the log index. The higher bits count the manager's recoveries.
 const ENTRIES_BITS: u32 = 40;
-/// No id or term of a recovery is as high as two to this.
+/// The most bits that a term or a replica id in a forced recovery may have.
 const NUMBER_BITS: u32 = 60;
 
-/// A group that went on with one replica because its majority was lost. What only the others had is gone,
-/// acknowledged or not.
+/// The record of a forced recovery: a group continued with one replica because its majority was lost. Writes
+/// that only the others had are gone, acknowledged or not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Recovery {
-    /// The group.
     pub group: GroupId,
-    /// The replica that it went on with.
+    /// The surviving replica.
     pub replica: ReplicaId,
-    /// The node that it was on.
+    /// The node of the surviving replica.
     pub node: NodeId,
-    /// The entry of the group's log from which on it decided alone.
+    /// The index in the group's log from which the survivor was the only voter.
     pub at: Index,
 }
 
 impl State {
-    /// How new this state is: of two of one cluster the one with the higher number. Counts the entries, and
-    /// before them how often the manager lost some.
+    /// Returns a version that orders the states of one cluster, even across lost entries: the number of the
+    /// manager's forced recoveries in the high bits, and the applied index in the low bits.
     #[must_use]
     pub fn newness(&self) -> Index {
         Index((self.generation << ENTRIES_BITS) + self.applied.get())
     }
 
-    /// The newest recoveries, the last one last.
+    /// Returns the most recent forced recoveries, oldest first.
     #[must_use]
     pub fn recoveries(&self) -> &[Recovery] {
         &self.recoveries
     }
 
-    /// The lowest id that group 0 can have as its floor if it is recovered now: far above all that the lost
-    /// replicas can have given out.
+    /// Returns the replica id below which a forced recovery of group 0 should expel all others. It is far
+    /// above any id that the lost replicas can have issued.
     #[must_use]
     pub fn manager_floor(&self) -> ReplicaId {
         ReplicaId(self.next.replica.get() + NUMBERS_SKIPPED)
     }
 
-    /// The order to recover a group that is outstanding.
+    /// Returns the outstanding order to recover this group, if any.
     pub(crate) fn recovery_ordered(&self, group: GroupId) -> Option<OrderNumber> {
         let recovers = |task: &Task| matches!(task, Task::Recover { .. });
         let mut orders = self.orders.iter();
@@ -82,7 +80,7 @@ impl State {
         found.map(|(number, _)| *number)
     }
 
-    /// Orders a replica to go on alone. Whether the majority is really silent only nodes can tell.
+    /// Orders a replica to continue as the only voter. Only its node can check that the majority is silent.
     pub(crate) fn recover(
         &mut self,
         group: GroupId,
@@ -91,7 +89,7 @@ impl State {
     ) -> Result<Reply, Refusal> {
         let shard = self.serving(group)?;
         if group == MANAGER {
-            // Whoever applies this has one.
+            // The shard manager has committed this command, so it has a majority.
             return Err(Refusal::HasMajority(group));
         }
         if term.get() >> NUMBER_BITS != 0 {
@@ -121,7 +119,7 @@ impl State {
         Ok(Reply::Ordered(order))
     }
 
-    /// A group's log says that it went on alone. Said twice it is refused: its floor is known then.
+    /// Records a forced recovery that a group's log has committed. Refuses a duplicate by its known `floor`.
     pub(crate) fn record_recovery(
         &mut self,
         group: GroupId,
@@ -140,7 +138,7 @@ impl State {
             |task: &Task| matches!(task, Task::StartMove { .. } | Task::DeleteReplica { .. });
         self.orders
             .retain(|_, order| order.group != group || kept(&order.task));
-        // Before anything is ordered: the others' orders are forgotten, too.
+        // Advance the counters before issuing any order: the lost replicas may have used the next numbers.
         self.next.replica = self.next.replica.max(floor);
         if group == MANAGER {
             self.skip_what_may_be_taken();

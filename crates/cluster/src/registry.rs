@@ -1,4 +1,4 @@
-//! Nodes come, change, fall silent and go.
+//! The registry of nodes: registration, address changes, health, draining and removal.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::state::State;
 /// The most labels that a node may have.
 const LABELS_MAX: usize = 16;
 
-/// Whether addresses can be told to others.
+/// Returns whether a node's host names and labels are non-empty and within the limits.
 pub(crate) fn addresses_are_sound(addresses: &Addresses) -> bool {
     let short = |text: &str| !text.is_empty() && text.len() <= NAME_BYTES_MAX;
     addresses.labels.len() <= LABELS_MAX && addresses.texts().all(short)
@@ -85,7 +85,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// The same state with other addresses for some nodes. It is for finding them, and no replica has it.
+    /// Returns a local copy of the state with new addresses for some nodes, to reach them. It is not
+    /// replicated.
     #[must_use]
     pub fn with_addresses(&self, moved: impl Iterator<Item = (NodeId, Addresses)>) -> Self {
         let mut state = self.clone();
@@ -101,7 +102,7 @@ impl State {
         state
     }
 
-    /// Whether these addresses of a node, its labels aside, are still to be recorded.
+    /// Returns whether the state has yet to record these addresses for the node. Labels are ignored.
     #[must_use]
     pub fn lacks_addresses(&self, id: NodeId, addresses: &Addresses) -> bool {
         match self.nodes.get(&id) {
@@ -117,9 +118,9 @@ impl State {
         }
     }
 
-    /// The rule for a death: of the groups that have a voter on the node, a majority brings a primary,
-    /// elsewhere, that misses it. Group 0 does not count; its primary is the one who says so. A replica that
-    /// is still joining does not count either: its group's primary may not talk to it yet.
+    /// Declares a node dead if, for most groups with a voter there, a primary on another node confirms its
+    /// silence. Group 0 does not count, since its primary is the proposer. Nor does a replica that is still
+    /// joining: its group's primary may not talk to it yet.
     pub(crate) fn report_dead(
         &mut self,
         id: NodeId,
@@ -187,8 +188,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// A node that works has to delete its replicas first. One that does not is not waited for: if it
-    /// comes back it is told that it is gone, and so is all that it holds.
+    /// Removes a node that has no replicas in any group. A draining node must first confirm their deletion. A
+    /// dead or damaged one need not: if it comes back, it learns that it is removed, with all its replicas.
     pub(crate) fn remove_node(&mut self, id: NodeId) -> Result<Reply, Refusal> {
         let state = self.node(id)?.state();
         if state == NodeState::In {
@@ -248,7 +249,7 @@ impl State {
         self.touch();
     }
 
-    /// A node that was not removed.
+    /// Returns a node's record, or a refusal if the node is unknown or removed.
     pub(crate) fn node(&self, id: NodeId) -> Result<&Node, Refusal> {
         match self.node_state(id) {
             None => Err(Refusal::NoSuchNode(id)),
@@ -257,7 +258,7 @@ impl State {
         }
     }
 
-    /// A node, if it is the one with this directory.
+    /// Returns a node's record if `directory` matches its data directory's id, which proves its identity.
     fn itself(&mut self, id: NodeId, directory: u64) -> Result<&mut Node, Refusal> {
         self.node(id)?;
         let node = self.nodes.get_mut(&id).expect("it is there");

@@ -1,6 +1,6 @@
-//! Replicas are put somewhere, taken away, replaced; primaries are handed over.
+//! Adding, removing and replacing replicas, and transferring primaries.
 //!
-//! A change goes by one order at a time; what closes one gives the next:
+//! A change proceeds one order at a time; closing one order issues the next:
 //!
 //! ```text
 //! create ──► add learner ──► promote (and remove the other) ──► delete the other
@@ -9,8 +9,8 @@
 //!    └─► delete ◄─┘              └─► remove the learner ──► delete it
 //! ```
 //!
-//! At most one change per group, and of nodes that should be rid of their replicas one at a time: if
-//! half of the machines lose power, copying everything at once would take the rest down, too.
+//! A group has at most one change, and only one out-of-service node is emptied at a time. If half of the
+//! machines lose power, copying everything concurrently would take the rest down too.
 
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId};
 
@@ -100,8 +100,8 @@ impl State {
         }
     }
 
-    /// Whether a majority of a group's voters is heard. One without can change nothing, so what it was
-    /// about to change must not keep others from being repaired.
+    /// Returns whether a majority of a group's voters is alive. A group without one can change nothing, so
+    /// its stuck changes must not keep others from being repaired.
     #[must_use]
     pub fn can_decide(&self, shard: &Shard) -> bool {
         let heard = |node: NodeId| self.nodes[&node].health == Health::Alive;
@@ -109,13 +109,13 @@ impl State {
         alive > shard.voters().count() / 2
     }
 
-    /// How many groups are changing their replicas.
+    /// Counts the groups that are changing their replicas and have a majority.
     pub(crate) fn changes_open(&self) -> usize {
         let changing = self.shards.values().filter(|shard| shard.change.is_some());
         changing.filter(|shard| self.can_decide(shard)).count()
     }
 
-    /// Of the nodes that should lose all replicas, which one's are being replaced now.
+    /// Returns the dead, damaged or draining node whose replicas are being replaced now, if any.
     pub(crate) fn node_being_replaced(&self) -> Option<NodeId> {
         let mut working = self.shards.values().filter(|shard| self.can_decide(shard));
         working.find_map(|shard| {
@@ -133,8 +133,8 @@ impl State {
         }
     }
 
-    /// A change whose new replica is only ordered to be made ends at once; its group knows nothing of
-    /// it. Else the group's log has the word.
+    /// Abandons a replica change. It ends immediately if the new replica is not created yet, since the group
+    /// knows nothing of it. Otherwise the order is only withdrawn, and the group's log decides.
     pub(crate) fn abandon_change(&mut self, group: GroupId) -> Result<Reply, Refusal> {
         let shard = self.shards.get(&group).ok_or(Refusal::NoSuchShard)?;
         let change = shard.change.ok_or(Refusal::NotChanging(group))?;
@@ -174,7 +174,7 @@ impl State {
         Ok(Reply::Ordered(order))
     }
 
-    /// The outstanding order to a group to hand over its leadership.
+    /// Returns the group's outstanding order to transfer its leadership, if any.
     pub(crate) fn transfer_ordered(&self, group: GroupId) -> Option<OrderNumber> {
         let mut orders = self.orders_for(group);
         let found = orders.find(|(_, order)| matches!(order.task, Task::TransferPrimary { .. }));
@@ -204,7 +204,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Whether an order can end with this outcome. Other commands report a move, and a successful recovery.
+    /// Returns whether an order can end with this outcome. Other commands close moves and successful
+    /// recoveries.
     fn is_outcome_of(&self, order: &Order, outcome: &Outcome) -> bool {
         match (&order.task, outcome) {
             (Task::CreateReplica { .. }, Outcome::Created)
@@ -268,7 +269,7 @@ impl State {
             Task::Remove { replica, .. } if self.shards[&group].is_voter(replica) => {
                 self.shard_mut(group).change = None;
             }
-            // A learner that nobody wants is no use to anyone: it has to go.
+            // The learner was not promoted, or not removed, and is useless now. Order its removal.
             Task::Promote { replica, .. } | Task::Remove { replica, .. } => {
                 self.begin_removal(group, replica);
             }
@@ -276,7 +277,7 @@ impl State {
         }
     }
 
-    /// A new group serves as soon as a majority of its founders is there.
+    /// Marks a new group as serving once a majority of its initial replicas has been created.
     fn maybe_founded(&mut self, group: GroupId) {
         let waiting = |order: &&Order| {
             order.group == group && matches!(order.task, Task::CreateReplica { .. })
@@ -289,7 +290,7 @@ impl State {
         }
     }
 
-    /// What a group says of its members beside any order.
+    /// Records a membership that a group reports outside of any order.
     pub(crate) fn report_members(
         &mut self,
         group: GroupId,
@@ -306,7 +307,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Whether members can be those of a group: newer than expected, with voters, all of them known.
+    /// Returns whether a reported membership is plausible: newer than `expected`, with voters and known ids.
     fn is_credible(&self, group: GroupId, members: &Members, expected: Index) -> bool {
         let shard = &self.shards[&group];
         let known = |replica: &ReplicaId| shard.replicas.contains_key(replica);
@@ -316,7 +317,7 @@ impl State {
         !members.voters.is_empty() && all_known && apart && newer
     }
 
-    /// Takes over what a group says of its members. Voters that it has no more are to be deleted.
+    /// Records a group's reported membership, and orders the deletion of the voters that it no longer has.
     pub(crate) fn absorb(&mut self, group: GroupId, members: &Members) {
         let shard = self.shard_mut(group);
         shard.membership = members.id;
@@ -337,8 +338,8 @@ impl State {
         }
     }
 
-    /// A replica is no member any more: it is forgotten here, and ordered to delete itself. Ends the
-    /// change that was about it.
+    /// Forgets a replica that is no longer a member, and orders its node to delete it. Ends the change that
+    /// was adding it.
     pub(crate) fn drop_replica(&mut self, group: GroupId, replica: ReplicaId) {
         self.balancing.forget_replica(replica);
         let shard = self.shard_mut(group);
@@ -354,7 +355,7 @@ impl State {
         let Some(Replica { node, .. }) = shard.replicas.remove(&replica) else {
             return;
         };
-        // It may not even have been made.
+        // Cancel any pending order to create or recover this replica.
         let needs_it = |task: &Task| match task {
             Task::CreateReplica { replica: made, .. } => *made == replica,
             Task::Recover { replica: alone, .. } => *alone == replica,

@@ -1,4 +1,4 @@
-//! What a command is answered with. A refused command has changed nothing.
+//! The shard manager's replies to commands. A refused command has changed nothing.
 
 use std::fmt;
 
@@ -6,40 +6,39 @@ use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Slot};
 
 use crate::numbers::{ConfigNumber, IssuerId, MoveId, OrderNumber};
 
-/// The answer to a command.
+/// The shard manager's reply to a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// Done, or it was so already.
+    /// The command is done, or the state was already as requested.
     Done,
-    /// The node's id.
+    /// The id of the registered node.
     Node(NodeId),
     /// The number of the newest config, which this command made unless nothing had to change.
     Config(ConfigNumber),
     /// The shards have joined.
     Joined {
-        /// The config that this made.
+        /// The number of the config that added the shards.
         config: ConfigNumber,
-        /// Their groups, in the order of the command.
+        /// The group ids of the new shards, in the order of the command.
         groups: Vec<GroupId>,
     },
-    /// The move is open.
+    /// The slot move was opened with this id.
     MoveOpened(MoveId),
-    /// The order is given.
+    /// The shard manager has issued the order with this number.
     Ordered(OrderNumber),
-    /// Session ids from the first on, so many.
+    /// A block of consecutive session ids was allocated.
     Sessions {
-        /// The first.
         first: u64,
-        /// How many.
+        /// The number of ids in the block.
         count: u64,
     },
-    /// The issuer's id.
+    /// The id under which the client can now number its commands.
     Issuer(IssuerId),
-    /// Not done, and never will be by this command.
+    /// The command was refused, and has changed nothing.
     Refused(Refusal),
 }
 
-/// Why a command was refused.
+/// The reason why the shard manager refused a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refusal {
     /// The node was told to join another cluster.
@@ -52,52 +51,52 @@ pub enum Refusal {
     NoSuchNode(NodeId),
     /// The node was removed, or damaged, and never comes back.
     NodeGone(NodeId),
-    /// The node has another data directory.
+    /// The node is registered with a different data directory.
     OtherDirectory(NodeId),
-    /// The node is not in: draining, dead, damaged or gone.
+    /// The node is not in service: it is draining, dead, damaged or removed.
     NodeNotIn(NodeId),
-    /// The node is in: drain it first.
+    /// The node is still in service, and must be drained first.
     NodeIn(NodeId),
-    /// The node has replicas, or orders about some are outstanding.
+    /// The node still has replicas, or outstanding orders to delete some.
     HoldsReplicas(NodeId),
-    /// Not enough primaries bear witness.
+    /// Too few primaries confirm that the node is silent to declare it dead.
     Unproven {
-        /// So many do.
+        /// The number of groups that confirm it.
         have: u32,
-        /// So many must.
+        /// The number of groups required.
         need: u32,
     },
     /// There is no such shard.
     NoSuchShard,
     /// Another shard has this name.
     NameTaken,
-    /// The replicas cannot be placed like this: none, too many, two on one node, or fewer wanted.
+    /// The replica placement is invalid: no replicas, too many, two on one node, or more than wanted.
     BadReplicas,
-    /// The last shards cannot leave: the slots would be nobody's.
+    /// The last shards cannot leave, since the slots would have no owner.
     LastShard,
-    /// The shard is not founded yet, or retired already.
+    /// The shard is still being created, or is retired already.
     NotServing(GroupId),
     /// The shard is one of the newest config, or still has slots or open moves.
     StillNeeded(GroupId),
-    /// The slots of a command: none, too many, or not there.
+    /// The command's set of slots is empty, too large, or out of range.
     BadSlots,
-    /// The slot is not where the command says.
+    /// The slot is not owned by the source that the command names.
     NotOwner(Slot),
-    /// The slot is not wanted where the command says.
+    /// The newest config does not assign the slot to the target that the command names.
     NotWanted(Slot),
     /// The slot is in an open move.
     SlotMoving(Slot),
-    /// As many moves are open, or groups changing, as the settings allow.
+    /// The limit on concurrent slot moves or replica changes is reached.
     Busy,
-    /// The move is not open: closed already, or never was.
+    /// The move is already closed, or never existed.
     NoSuchMove(MoveId),
-    /// Who says so may not, or says what does not belong here.
+    /// The reported outcome comes from the wrong group, or does not fit the order or move.
     WrongEvidence,
     /// The group is changing its replicas already.
     Changing(GroupId),
     /// The group is not changing its replicas.
     NotChanging(GroupId),
-    /// The group has other members than the command expects; this is their id.
+    /// The group has another membership than the command expects. Holds the current membership's id.
     OtherMembers(Index),
     /// The group has no such replica, or it is no voter.
     NoSuchReplica(ReplicaId),
@@ -105,28 +104,28 @@ pub enum Refusal {
     NodeTaken(NodeId),
     /// Fewer replicas than wanted would be left.
     BelowWanted,
-    /// Another node is being replaced.
+    /// The replicas of this other node are being replaced, and only one node is emptied at a time.
     OneNodeAtATime(NodeId),
-    /// The order is not outstanding: closed already, or never given.
+    /// The order is already closed, or was never issued.
     NoSuchOrder(OrderNumber),
     /// An order of this kind is outstanding.
     OrderOutstanding(OrderNumber),
-    /// The issuer is not known, or not any more. This command was not applied; whether earlier
-    /// ones of it were is not known.
+    /// The client's issuer id is unknown or was evicted. This command was not applied; the outcome of its
+    /// earlier commands is unknown.
     NoSuchIssuer,
-    /// The issuer's later command was applied already, and this one's answer is forgotten.
+    /// A command or balancing step with a later number was applied already, and this one's reply is not kept.
     Outdated,
-    /// A majority of the group's voters is there: nothing is to be recovered.
+    /// A majority of the group's voters is alive, so it needs no forced recovery.
     HasMajority(GroupId),
-    /// The replica cannot go on alone: it is not there, has no whole state, or is in a newer term.
+    /// The replica cannot continue alone: it is missing, has an incomplete state, or is in a newer term.
     CannotRecover(GroupId),
-    /// Slots are not brought together: not yet, or an operator has said no.
+    /// The colocation of co-accessed slots is not enabled yet, or an operator has turned it off.
     NotBringing,
-    /// An operator has placed the slot.
+    /// An operator has pinned the slot to its shard.
     Placed(Slot),
-    /// The cluster is not balanced by load: not yet, or an operator has said no.
+    /// Balancing by load is not enabled yet, or an operator has turned it off.
     NotBalancing,
-    /// An operator has placed the group's primary.
+    /// An operator has pinned the group's primary.
     PrimaryPlaced(GroupId),
 }
 

@@ -1,9 +1,9 @@
-//! The reported state: what nodes have said and what may be late, lost or over by now.
+//! The reported state: the nodes' reports, which may be late, lost or outdated.
 //!
-//! Who is primary, how far a move is, how large a shard is: useful for showing and planning, and never
-//! for deciding. None of it is in the state, in its hash or in the log; every node keeps what it heard.
-//! Losing it costs a moment of ignorance. What a plan draws from it becomes a fact by the command that
-//! is proposed, and is checked against the state when it is applied.
+//! Primaries, the progress of moves and the sizes of shards serve for display and planning, never for
+//! deciding. None of it is in the state, its hash or the log; every node keeps the reports that it has
+//! received, and can afford to lose them. A conclusion from them becomes a fact only as a proposed command,
+//! which apply checks against the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,77 +14,75 @@ use crate::numbers::MoveId;
 use crate::state::State;
 use crate::together::Reason;
 
-/// Who leads a group, as far as is heard.
+/// A group's last reported primary.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Primary {
-    /// In which term. A higher one wins.
+    /// The primary's term. A report with a higher term replaces this one.
     pub term: Term,
-    /// On which node.
     pub node: NodeId,
 }
 
-/// How far a move is.
+/// The phase of a slot move.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Phase {
     /// The source has not begun.
     #[default]
     Opened,
-    /// The source serves and sends.
+    /// The source still serves the slots, and streams them to the target.
     Sending,
     /// The source does not serve the slots any more; the target decides.
     Sealed,
-    /// The target, or the source, has decided.
+    /// The target or the source has logged the move's outcome.
     Decided,
 }
 
-/// How far a move is.
+/// The reported progress of a slot move.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Progress {
-    /// Which attempt of the source this is; a higher one wins, and in one the further one.
+    /// The source's attempt number. A report of a higher attempt wins, and within one the further progress.
     pub attempt: u64,
-    /// Where it is.
     pub phase: Phase,
-    /// Slots that were sent once as a whole.
+    /// The number of slots that have been sent in full once.
     pub slots_done: u32,
     /// Bytes sent.
     pub bytes_done: u64,
-    /// Bytes to be sent, as far as is known.
+    /// The total bytes to send, as far as known.
     pub bytes_total: u64,
 }
 
-/// What was heard.
+/// The unreplicated information that nodes have reported, as input for planning.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ReportedState {
-    /// Who leads which group.
+    /// The last reported primary of each group.
     pub primaries: BTreeMap<GroupId, Primary>,
-    /// How far open moves are.
+    /// The progress of each open slot move.
     pub moves: BTreeMap<MoveId, Progress>,
     /// Logical bytes of each shard.
     pub group_bytes: BTreeMap<GroupId, u64>,
-    /// Logical bytes of slots, where they were told.
+    /// The logical bytes of the slots whose size was reported.
     pub slot_bytes: BTreeMap<Slot, u64>,
-    /// Nodes whose disks have no room: nothing can be put there.
+    /// The nodes whose disks are full. They get no new data.
     pub full: BTreeSet<NodeId>,
-    /// Nodes that were not heard lately: nobody should lead there.
+    /// The nodes that have not been in contact recently. They should get no primary.
     pub silent: BTreeSet<NodeId>,
-    /// Nodes that say that they should not lead.
+    /// The nodes that report themselves as unhealthy. They should get no primary.
     pub unfit: BTreeSet<NodeId>,
     /// Nodes that may still be building their search indexes.
     pub indexing: BTreeSet<NodeId>,
-    /// For each group, the replica to which a hand-over has failed too recently for another attempt.
+    /// For each group, the replica to which a leadership transfer has failed too recently for a retry.
     pub failed_hand_overs: BTreeMap<GroupId, ReplicaId>,
-    /// Pairs of slots that belong together, the lower first.
+    /// The pairs of slots that requests use together, the lower slot first.
     pub meetings: BTreeMap<(Slot, Slot), Reason>,
-    /// The nodes' present limits on memory, which CONFIG SET may have changed; 0 for none.
+    /// The nodes' current memory limits, which `CONFIG SET` may have changed; 0 for none.
     pub memory_limits: BTreeMap<NodeId, u64>,
-    /// The cluster was made with `--shards auto`. Once balancing has begun, the state says so instead.
+    /// True if the cluster was created with `--shards auto`. Once balancing has begun, the state has this.
     pub grows: bool,
     /// The load of each node that has lately reported it.
     pub loads: BTreeMap<NodeId, NodeLoad>,
 }
 
 impl ReportedState {
-    /// Hears who leads a group; says whether it is news.
+    /// Records a report of a group's primary. Returns whether its term is newer than the known one.
     pub fn hear_primary(&mut self, group: GroupId, term: Term, node: NodeId) -> bool {
         let said = Primary { term, node };
         let known = self.primaries.get(&group);
@@ -95,13 +93,13 @@ impl ReportedState {
         news
     }
 
-    /// Hears how far a move is.
+    /// Records a report of a move's progress, unless a further one is known.
     pub fn hear_progress(&mut self, id: MoveId, said: Progress) {
         let known = self.moves.entry(id).or_default();
         *known = said.max(*known);
     }
 
-    /// Hears how large a shard is, and some of its slots.
+    /// Records the reported size of a shard, and of some of its slots.
     pub fn hear_sizes(
         &mut self,
         group: GroupId,
@@ -112,7 +110,7 @@ impl ReportedState {
         self.slot_bytes.extend(slots);
     }
 
-    /// Hears from one node that two slots belong together. Each node tells of other requests, so they add up.
+    /// Records one node's report that two slots are used together. The rates of different nodes add up.
     pub fn hear_meeting(&mut self, (one, other): (Slot, Slot), said: Reason) {
         let known = self.meetings.entry((one.min(other), one.max(other)));
         known
@@ -125,7 +123,7 @@ impl ReportedState {
             .or_insert(said);
     }
 
-    /// Forgets what is about moves and groups that are over.
+    /// Drops the reports about closed moves and deleted groups.
     pub fn forget_what_is_over(&mut self, state: &State) {
         self.moves.retain(|id, _| state.moves().contains_key(id));
         let there = |group: &GroupId| state.shards().contains_key(group);
@@ -133,7 +131,7 @@ impl ReportedState {
         self.group_bytes.retain(|group, _| there(group));
     }
 
-    /// Who leads a group, as far as is heard.
+    /// Returns the node of a group's last reported primary.
     #[must_use]
     pub fn primary(&self, group: GroupId) -> Option<NodeId> {
         self.primaries.get(&group).map(|primary| primary.node)

@@ -1,8 +1,8 @@
-//! How full the nodes' memory is, and whether slots fit where they are wanted.
+//! Estimates how full the nodes' memory is, and whether slots fit on their target shard.
 //!
-//! All sizes are reported ones, about a second old. A target checks again when a move begins, but a refused
-//! move would be planned again and again. So the plan counts a slot of unknown size as the largest that it
-//! can be.
+//! All sizes come from reports, and are about a second old. A target checks again when a move begins, but a
+//! refused move would be planned again and again. So the planner assumes the largest size for an unreported
+//! slot.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +15,14 @@ use crate::limits::{
 use crate::reported::ReportedState;
 use crate::state::State;
 
-/// The size above which a primary reports a slot that has to move, in a shard of so many bytes and slots.
+/// Returns the size above which a primary reports a slot that has to move, given its shard's bytes and slots.
 #[must_use]
 pub fn reported_slot_bytes(bytes: u64, slots: u64) -> u64 {
     (REPORTED_SLOT_FACTOR * bytes.div_ceil(slots.max(1)))
         .min(MOVE_BYTES_MAX / u64::from(MOVE_SLOTS_MAX))
 }
 
-/// The bytes on each node, with those of replicas that are on their way to it.
+/// The estimated data size on each node, including replicas that are being added to it.
 #[derive(Debug)]
 pub(crate) struct Room<'a> {
     state: &'a State,
@@ -31,7 +31,7 @@ pub(crate) struct Room<'a> {
 }
 
 impl<'a> Room<'a> {
-    /// As the shards' primaries have told.
+    /// Sums up each node's data from the shard sizes that the primaries have reported.
     pub(crate) fn new(state: &'a State, reported: &'a ReportedState) -> Self {
         let mut room = Self {
             state,
@@ -67,7 +67,7 @@ impl<'a> Room<'a> {
         self.nodes_of(group).for_each(|node| self.add(node, bytes));
     }
 
-    /// A node's bytes and its limit, if it has one.
+    /// Returns a node's data size and the lower of its memory and disk limits; `None` if it has no limit.
     fn usage(&self, node: NodeId) -> Option<(u64, u64)> {
         let capacity = self.state.nodes().get(&node)?.capacity;
         let memory = self
@@ -82,14 +82,14 @@ impl<'a> Room<'a> {
         Some((self.bytes.get(&node).copied().unwrap_or(0), limit))
     }
 
-    /// How many percent of its limit a node would have with so many bytes more, rounded up.
+    /// Returns the percentage of its limit that a node would use with `more` bytes added, rounded up.
     pub(crate) fn percent_with(&self, node: NodeId, more: u64) -> u64 {
         self.usage(node).map_or(0, |(bytes, limit)| {
             (bytes + more).saturating_mul(100).div_ceil(limit)
         })
     }
 
-    /// The nodes that are in and nearly full, with their percentages, the fullest first.
+    /// Returns the nodes in service whose memory is nearly full, with their percentages, the fullest first.
     pub(crate) fn nearly_full(&self) -> Vec<(u64, NodeId)> {
         let nodes = self.state.nodes().iter().filter(|(_, node)| node.is_in());
         let mut nodes: Vec<_> = nodes
@@ -100,7 +100,7 @@ impl<'a> Room<'a> {
         nodes
     }
 
-    /// How many bytes a move between two shards may carry now, and the node that has no more room.
+    /// Returns the most bytes that can move between two shards now, and the node that sets this limit.
     pub(crate) fn for_move(&self, from: GroupId, to: GroupId) -> Option<(u64, NodeId)> {
         let room_at = |node| {
             let (bytes, limit) = self.usage(node)?;
@@ -115,7 +115,8 @@ impl<'a> Room<'a> {
             .min()
     }
 
-    /// The highest percentage among the nodes that would gain the bytes of a move; `None` if it does not fit.
+    /// Returns the highest memory percentage among the nodes that gain a move's bytes; `None` if they do not
+    /// fit.
     pub(crate) fn percent_after_move(&self, from: GroupId, to: GroupId, bytes: u64) -> Option<u64> {
         let gaining = self.nodes_of(to).filter(|node| !self.hosts(*node, from));
         let fits = self.for_move(from, to).is_none_or(|(room, _)| bytes < room);
@@ -127,20 +128,20 @@ impl<'a> Room<'a> {
         })
     }
 
-    /// Whether so many bytes can move between two shards without making a node nearly full.
+    /// Returns whether `bytes` can move between two shards without making a node nearly full.
     pub(crate) fn has_plenty_for(&self, from: GroupId, to: GroupId, bytes: u64) -> bool {
         self.percent_after_move(from, to, bytes)
             .is_some_and(|percent| percent < NEARLY_FULL_PERCENT)
     }
 
-    /// Gives the reported bytes of a slot of this shard, or else the shard's mean.
+    /// Returns a size estimator for this shard's slots: the reported size, or else the shard's mean.
     pub(crate) fn bytes_likely_in(&self, group: GroupId) -> impl Fn(Slot) -> u64 + use<'a> {
         let mean = self.size(group) / u64::from(self.state.slots_of(group).len()).max(1);
         let known = &self.reported.slot_bytes;
         move |slot| known.get(&slot).copied().unwrap_or(mean)
     }
 
-    /// Gives the most bytes that a slot of this shard can have, if it has to move.
+    /// Returns a function that gives an upper bound on the size of each slot that has to leave this shard.
     pub(crate) fn bytes_max_in(&self, group: GroupId) -> impl Fn(Slot) -> u64 + use<'a> {
         let unreported = match self.size(group) {
             0 => 0,

@@ -1,34 +1,33 @@
-//! Slots by the run: sets of slots, and tables that give each slot something.
+//! Sets of slots, and tables with a value for each slot. A *run* is a range of consecutive slots.
 //!
-//! A cluster has 16384 slots and a few hundred runs of them. Sets are kept as runs. A table is kept
-//! slot by slot, since 16384 small cells are cheap and looking one up is an index; it is shown,
-//! compared and written by the run.
+//! A cluster has 16384 slots and a few hundred runs of them. Sets are stored as runs. A table is stored slot
+//! by slot, since 16384 small cells are cheap and a lookup is an array index; it is displayed and encoded as
+//! runs.
 
 use std::fmt;
 
 use kvorum_base::Slot;
 
-/// A set of slots as its runs, each from its first to its last slot.
+/// A set of slots, stored as inclusive ranges of consecutive slots (runs).
 ///
-/// Invariants: runs rise and do not touch each other, so that a set has one form.
+/// Invariant: the runs are sorted and not adjacent, so that a set has one representation.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct SlotRuns(Vec<(u16, u16)>);
 
 impl SlotRuns {
-    /// The set without slots.
+    /// Returns the empty set.
     #[must_use]
     pub fn none() -> Self {
         Self::default()
     }
 
-    /// The slots from one to another, both included.
+    /// Returns the set of the slots from `first` to `last`, both included.
     #[must_use]
     pub fn run(first: u16, last: u16) -> Self {
         Self::of_runs([(first, last)])
     }
 
-    /// The slots of these runs, in any order, overlapping or not. A run that ends before it begins
-    /// is empty.
+    /// Builds a set from inclusive slot ranges, which may be unsorted and overlap. Reversed ranges are empty.
     #[must_use]
     pub fn of_runs(runs: impl IntoIterator<Item = (u16, u16)>) -> Self {
         let mut sorted: Vec<(u16, u16)> = runs
@@ -48,28 +47,28 @@ impl SlotRuns {
         set
     }
 
-    /// These slots, in any order.
+    /// Builds a set from slots in any order.
     #[must_use]
     pub fn of_slots(slots: impl IntoIterator<Item = Slot>) -> Self {
         Self::of_runs(slots.into_iter().map(|slot| (slot.get(), slot.get())))
     }
 
-    /// These slots and those of another set.
+    /// Returns the union of the two sets.
     #[must_use]
     pub fn with(&self, other: &Self) -> Self {
         Self::of_runs(self.0.iter().chain(&other.0).copied())
     }
 
-    /// These slots without those of another set.
+    /// Returns the slots of this set that are not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         Self::of_slots(self.slots().filter(|slot| !other.contains(*slot)))
     }
 
-    /// Puts in a run that begins behind all others.
+    /// Appends the slots from `first` to `last`, which must come after all slots in the set.
     ///
     /// # Panics
-    /// If it does not.
+    /// If they do not.
     pub(crate) fn push(&mut self, first: u16, last: u16) {
         assert!(first <= last, "a run from {first} to {last}");
         if let Some(open) = self.0.last_mut() {
@@ -82,20 +81,20 @@ impl SlotRuns {
         self.0.push((first, last));
     }
 
-    /// The runs in order.
+    /// Returns the inclusive ranges of consecutive slots, in ascending order.
     #[must_use]
     pub fn runs(&self) -> &[(u16, u16)] {
         &self.0
     }
 
-    /// The slots in order.
+    /// Returns the slots in ascending order.
     pub fn slots(&self) -> impl Iterator<Item = Slot> + '_ {
         self.0
             .iter()
             .flat_map(|(first, last)| (*first..=*last).map(Slot))
     }
 
-    /// How many slots it has.
+    /// Returns the number of slots, not of runs.
     #[must_use]
     pub fn len(&self) -> u32 {
         self.0
@@ -104,20 +103,18 @@ impl SlotRuns {
             .sum()
     }
 
-    /// Whether it has none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a slot is in it.
     #[must_use]
     pub fn contains(&self, slot: Slot) -> bool {
         let before = self.0.partition_point(|(first, _)| *first <= slot.get());
         before > 0 && self.0[before - 1].1 >= slot.get()
     }
 
-    /// The last slot of all.
+    /// Returns the highest slot in the set.
     #[must_use]
     pub fn last(&self) -> Option<Slot> {
         self.0.last().map(|(_, last)| Slot(*last))
@@ -144,14 +141,14 @@ impl fmt::Debug for SlotRuns {
     }
 }
 
-/// Something for each slot.
+/// A table with one value for each slot.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SlotTable<T> {
     cells: Vec<T>,
 }
 
 impl<T: Clone + PartialEq> SlotTable<T> {
-    /// The same for all of so many slots.
+    /// Creates a table of `slot_count` slots that all have this value.
     #[must_use]
     pub fn filled(slot_count: u16, value: T) -> Self {
         Self {
@@ -159,35 +156,34 @@ impl<T: Clone + PartialEq> SlotTable<T> {
         }
     }
 
-    /// One for each slot.
+    /// Creates a table from one value for each slot.
     ///
     /// # Panics
-    /// If there are more than slots can be.
+    /// If the number of values does not fit into a `u16`.
     #[must_use]
     pub fn of_cells(cells: Vec<T>) -> Self {
         assert!(u16::try_from(cells.len()).is_ok(), "too many slots");
         Self { cells }
     }
 
-    /// How many slots there are.
     #[must_use]
     pub fn slot_count(&self) -> u16 {
         self.cells.len() as u16
     }
 
-    /// What a slot has; nothing if there is no such slot.
+    /// Returns a slot's value, or `None` if the slot is out of range.
     #[must_use]
     pub fn get(&self, slot: Slot) -> Option<&T> {
         self.cells.get(usize::from(slot.get()))
     }
 
-    /// All cells, by slot.
+    /// Returns all values, indexed by slot.
     #[must_use]
     pub fn cells(&self) -> &[T] {
         &self.cells
     }
 
-    /// Gives the slots of a set something else.
+    /// Sets the value of every slot in `slots`.
     ///
     /// # Panics
     /// If there is no such slot.
@@ -197,17 +193,17 @@ impl<T: Clone + PartialEq> SlotTable<T> {
         }
     }
 
-    /// What changes the cells of a set one by one.
+    /// Returns the values of the slots from `first` to `last`, both included, for changing.
     pub(crate) fn cells_mut(&mut self, first: u16, last: u16) -> &mut [T] {
         &mut self.cells[usize::from(first)..=usize::from(last)]
     }
 
-    /// The runs in order: first slot, last slot, and what all slots between have.
+    /// Returns the ranges of consecutive slots with equal values: first slot, last slot, value.
     pub fn runs(&self) -> impl Iterator<Item = (u16, u16, &T)> {
         self.runs_by(|a, b| a == b)
     }
 
-    /// The runs in order, of cells that are alike in what is asked for.
+    /// Like [`Self::runs`], but `alike` decides which adjacent values belong to one range.
     pub fn runs_by<'a>(
         &'a self,
         alike: impl Fn(&T, &T) -> bool + 'a,
@@ -219,7 +215,7 @@ impl<T: Clone + PartialEq> SlotTable<T> {
         })
     }
 
-    /// The slots of which something holds.
+    /// Returns the slots whose value satisfies the predicate.
     #[must_use]
     pub fn slots_where(&self, holds: impl Fn(&T) -> bool) -> SlotRuns {
         let mut set = SlotRuns::none();

@@ -1,4 +1,4 @@
-//! Shards come and go, and slots are wanted here or there: what makes the next config.
+//! The commands that create the next config: adding and removing shards, and assigning slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::runs::SlotRuns;
 use crate::shards::{MANAGER, Replica, Shard, Stage};
 use crate::state::State;
 
-/// Whether a shard may be called this.
+/// Returns whether a shard's name is non-empty and within the length limit.
 pub(crate) fn name_is_sound(name: &str) -> bool {
     !name.is_empty() && name.len() <= NAME_BYTES_MAX
 }
@@ -30,7 +30,7 @@ impl State {
         Ok(Reply::Joined { config, groups })
     }
 
-    /// Founds all of these shards, with rising ids, or none.
+    /// Creates all of these shards, with rising ids, or none if any is invalid.
     pub(crate) fn found_all(
         &mut self,
         shards: &[NewShard],
@@ -73,7 +73,7 @@ impl State {
         Ok(())
     }
 
-    /// Makes the record of a shard, and orders its replicas to be made.
+    /// Records a new shard, and orders its nodes to create its replicas.
     fn found(&mut self, shard: &NewShard) -> GroupId {
         let group = self.next.group;
         self.next.group = GroupId(group.get() + 1);
@@ -99,7 +99,7 @@ impl State {
         group
     }
 
-    /// An id that no replica ever had.
+    /// Allocates a replica id that was never used before.
     pub(crate) fn next_replica(&mut self) -> ReplicaId {
         let replica = self.next.replica;
         self.next.replica = ReplicaId(replica.get() + 1);
@@ -146,8 +146,8 @@ impl State {
         }
     }
 
-    /// Orders all replicas of a shard to be deleted. What was ordered before and is not done is
-    /// dropped: whoever carries it out late meets a deleted replica.
+    /// Retires a shard without slots, and orders the deletion of all its replicas. Drops its other
+    /// outstanding orders: a node that carries one out late finds the replica deleted.
     pub(crate) fn retire(&mut self, group: GroupId) -> Result<Reply, Refusal> {
         let shard = self.shards.get(&group).ok_or(Refusal::NoSuchShard)?;
         if shard.stage == Stage::Retired {
@@ -182,7 +182,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Forgets a retired shard once nobody has to delete a replica of it any more.
+    /// Drops the record of a retired shard once the deletion of all its replicas is confirmed.
     pub(crate) fn bury(&mut self, group: GroupId) {
         let retired = self
             .shards

@@ -1,14 +1,13 @@
-//! Shards: which replicas a group has, where, and what is being changed about them.
+//! The shard manager's record of each group: its replicas, their nodes, and any change in progress.
 //!
-//! What is written here of a group's members is what the group itself committed, told as evidence
-//! for an order. The shard manager never decides that a replica votes; it orders, the group's log
-//! does, and the answer is recorded. Group 0, the shard manager itself, is kept like a shard that
-//! never has slots.
+//! The members recorded here are those that the group itself has committed, and reported as an order's
+//! outcome. The shard manager never makes a replica a voter: it orders, the group's log decides, and the
+//! manager records the result. Group 0, the shard manager itself, is recorded like a shard that never has
+//! slots.
 //!
-//! A replica comes in steps, each of them an order that is closed before the next is given: made on
-//! its node, learner, voter; in the last step the one that it replaces stops being a voter, and only then
-//! is told to delete itself. So a group never has fewer voters than before, and a majority never
-//! counts a replica that holds nothing.
+//! A replica is added in steps, each an order that is closed before the next: created on its node, learner,
+//! voter. In the last step the replica that it replaces stops being a voter, and only then is deleted. So a
+//! group never has fewer voters than before, and a majority never counts an empty replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,32 +19,31 @@ use crate::numbers::OrderNumber;
 /// The group of the shard manager.
 pub const MANAGER: GroupId = GroupId(0);
 
-/// What a replica is in its group.
+/// A replica's role in its group, as the shard manager records it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It counts in majorities.
+    /// The replica votes, and counts toward the quorum.
     Voter,
-    /// It is on its way to that: not made yet, or catching up.
+    /// The replica is not a voter yet: it is being created, or is catching up as a learner.
     Joining,
 }
 
-/// A replica.
+/// The shard manager's record of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Replica {
-    /// Where it lives, for life.
+    /// The node that hosts the replica. It never changes.
     pub node: NodeId,
-    /// What it is.
     pub role: Role,
 }
 
-/// Where a shard is in its life. Whether it is to have slots is said by the newest config alone.
+/// A shard's lifecycle stage. Only the newest config says whether the shard should own slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
-    /// Its replicas are being made; it has no majority yet.
+    /// The shard's replicas are being created, and it has no majority yet.
     Founding,
-    /// It works.
+    /// The shard is running.
     Serving,
-    /// It had to leave and has no slots left; its replicas are being deleted.
+    /// The shard has left the config and has no slots. Its replicas are being deleted.
     Retired,
 }
 
@@ -56,51 +54,45 @@ pub enum Stage {
 pub struct Change {
     /// The replica that is to become a voter.
     pub add: Option<ReplicaId>,
-    /// The replica that is to go.
+    /// The replica that is to be removed.
     pub remove: Option<ReplicaId>,
     /// The order that is being carried out.
     pub order: OrderNumber,
 }
 
-/// The members of a group, as the group committed them; never those of a joint phase, which ends by
-/// itself and under another id.
+/// A membership that a group has committed. Never a joint one, which the group replaces by itself.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Members {
-    /// The index of the entry that brought them; 0 for the first ones.
+    /// The index of the entry that introduced this membership; 0 for the first one.
     pub id: Index,
-    /// Those that count.
     pub voters: BTreeSet<ReplicaId>,
-    /// Those that only receive.
     pub learners: BTreeSet<ReplicaId>,
 }
 
-/// A shard: one group.
+/// The shard manager's record of a shard, which is one Raft group.
 ///
 /// Invariants: replicas live on different nodes; those in `change` are among the replicas; there is a
 /// voter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shard {
-    /// Its name, and where it began.
+    /// The shard's name and initial nodes.
     pub founding: Founding,
-    /// Its replicas.
     pub replicas: BTreeMap<ReplicaId, Replica>,
-    /// How many it should have.
+    /// The number of replicas that the shard should have.
     pub wanted: u8,
-    /// The id of the newest members that are known.
+    /// The id of the newest membership that the group has reported.
     pub membership: Index,
-    /// Where it is in its life.
     pub stage: Stage,
-    /// The replica that should lead, if any is better than another.
+    /// The replica that should be the primary, if there is a preference.
     pub preferred: Option<ReplicaId>,
-    /// The change that is under way.
+    /// The replica change in progress, if any.
     pub change: Option<Change>,
-    /// Replica ids below it that are not among the replicas were let go by a recovery; 0 if there never was
-    /// one.
+    /// Non-members with a replica id below this one were expelled by a forced recovery; 0 if there was none.
     pub floor: ReplicaId,
 }
 
 impl Shard {
-    /// A group whose founders are its voters.
+    /// Creates the record of a new group, whose initial replicas are all voters.
     pub(crate) fn founded(
         founding: Founding,
         founders: &BTreeMap<ReplicaId, NodeId>,
@@ -120,13 +112,13 @@ impl Shard {
         }
     }
 
-    /// The node of the replica that should lead.
+    /// Returns the node of the preferred primary.
     #[must_use]
     pub fn preferred_node(&self) -> Option<NodeId> {
         Some(self.replicas.get(&self.preferred?)?.node)
     }
 
-    /// The replica on a node.
+    /// Returns the shard's replica on this node, if any.
     #[must_use]
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.replicas
@@ -135,7 +127,7 @@ impl Shard {
             .map(|(id, _)| *id)
     }
 
-    /// Its voters.
+    /// Returns the shard's voters, each with its node.
     pub fn voters(&self) -> impl Iterator<Item = (ReplicaId, NodeId)> + '_ {
         self.replicas
             .iter()
@@ -143,7 +135,6 @@ impl Shard {
             .map(|(id, replica)| (*id, replica.node))
     }
 
-    /// Whether a replica is a voter of it.
     #[must_use]
     pub fn is_voter(&self, replica: ReplicaId) -> bool {
         self.replicas
@@ -151,7 +142,7 @@ impl Shard {
             .is_some_and(|replica| replica.role == Role::Voter)
     }
 
-    /// Whether a replica was let go when the group was recovered without it: whatever it still says is void.
+    /// Returns whether a forced recovery expelled this replica. Its messages must then be ignored.
     #[must_use]
     pub fn has_let_go(&self, replica: ReplicaId) -> bool {
         replica < self.floor && !self.replicas.contains_key(&replica)

@@ -1,9 +1,9 @@
-//! The state as a whole: what it holds, how it begins, how a command changes it, what can be asked.
+//! The shard manager's whole state: its fields, the dispatch of commands, and queries.
 //!
-//! [`State::apply`] is the only way to change it. It sees the entry and the state and nothing else, cannot
-//! fail, and changes nothing when it refuses; so two replicas that applied the same entries hold the
-//! same bytes. The verbs stand with what they are about: nodes (`registry.rs`), configs (`sharding.rs`),
-//! moves (`moving.rs`), replicas and their orders (`replicas.rs`), bundles (`together.rs`), `balancing.rs`.
+//! [`State::apply`] is the only way to change it. It sees only the entry and the state, cannot fail, and
+//! changes nothing when it refuses; so two replicas that applied the same entries hold the same bytes. The
+//! handlers are grouped by topic: nodes (`registry.rs`), configs (`sharding.rs`), moves (`moving.rs`),
+//! replicas and their orders (`replicas.rs`), bundles (`together.rs`), `balancing.rs`.
 //!
 //! Ids come from counters that only grow. The counters are part of the state, so that no id is given
 //! out twice, whoever is primary and however often it changes.
@@ -27,7 +27,7 @@ use crate::runs::{SlotRuns, SlotTable};
 use crate::shards::{MANAGER, Shard, Stage};
 use crate::together::Together;
 
-/// The ids to be given out next.
+/// The next unused id of each kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Counters {
     pub(crate) node: NodeId,
@@ -37,33 +37,32 @@ pub(crate) struct Counters {
     pub(crate) session: u64,
 }
 
-/// Everything that the shard manager knows.
+/// The shard manager's replicated state.
 ///
 /// Invariants are in `check.rs`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct State {
-    /// The cluster.
     pub(crate) cluster: ClusterId,
-    /// The entry that was applied last.
+    /// The index of the last applied entry.
     pub(crate) applied: Index,
-    /// The version of what clients are shown.
+    /// The version of the topology that clients see.
     pub(crate) epoch: Epoch,
-    /// Whether all shards may leave, so that the slots are wanted nowhere.
+    /// True if even the last shard may leave, so that the slots are unassigned.
     pub(crate) last_shard_may_leave: bool,
     pub(crate) settings: Settings,
     pub(crate) next: Counters,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
-    /// All groups that are not gone, group 0 among them.
+    /// All groups that have not been deleted, including group 0.
     pub(crate) shards: BTreeMap<GroupId, Shard>,
     pub(crate) configs: Configs,
-    /// The actual map.
+    /// The actual owner of each slot. The newest config has the desired one.
     pub(crate) slots: SlotTable<Owned>,
     pub(crate) moves: BTreeMap<MoveId, Move>,
     pub(crate) orders: BTreeMap<OrderNumber, Order>,
     pub(crate) issuers: Issuers,
-    /// The newest recoveries of groups.
+    /// The most recent forced recoveries of groups.
     pub(crate) recoveries: Vec<Recovery>,
-    /// How often group 0 was recovered, and may have forgotten entries.
+    /// The number of forced recoveries of group 0, each of which may have lost entries.
     pub(crate) generation: u64,
     pub(crate) together: Together,
     pub(crate) balancing: Balancing,
@@ -90,7 +89,7 @@ impl State {
             self.applied
         );
         self.applied = index;
-        // What is named after its entry: indexes alone come again when entries were lost.
+        // Derive ids from `newness`, not from the raw index: indexes repeat after a recovery loses entries.
         let index = self.newness();
         if let Some((issuer, sequence)) = request.once
             && let Some(reply) = self.issuers.answered(issuer, sequence, index)
@@ -176,12 +175,12 @@ impl State {
         }
     }
 
-    /// Says that what clients are shown has changed.
+    /// Increments the topology epoch, after a change that clients can see.
     pub(crate) fn touch(&mut self) {
         self.epoch = self.epoch.next();
     }
 
-    /// Gives an order.
+    /// Issues an order to a group or node, and returns its number.
     pub(crate) fn order(&mut self, to: Addressee, group: GroupId, task: Task) -> OrderNumber {
         let number = self.next.order;
         self.next.order = number.next();
@@ -195,7 +194,7 @@ impl State {
         number
     }
 
-    /// The shard that is meant, if it is one of the newest config.
+    /// Resolves a shard's name or id among the shards of the newest config.
     pub(crate) fn find(&self, shard: &ShardRef) -> Result<GroupId, Refusal> {
         let shards = &self.configs.newest().shards;
         let found = match shard {
@@ -209,41 +208,38 @@ impl State {
     }
 }
 
-/// Questions.
+/// Read-only queries.
 impl State {
-    /// The cluster.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// The index of the entry that was applied last.
+    /// Returns the index of the last applied entry.
     #[must_use]
     pub fn applied(&self) -> Index {
         self.applied
     }
 
-    /// The version of what clients are shown: who has which slot, on which nodes the voters are, and
-    /// what is known of these nodes. Who is primary is not part of it; that changes without the
-    /// shard manager.
+    /// Returns the version of the topology that clients see: slot owners, the voters' nodes, and those nodes'
+    /// addresses and health. Primaries are not included, since they change without the shard manager.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// What can be set.
     #[must_use]
     pub fn settings(&self) -> Settings {
         self.settings
     }
 
-    /// All nodes that are not gone.
+    /// Returns all nodes that have not been removed.
     #[must_use]
     pub fn nodes(&self) -> &BTreeMap<NodeId, Node> {
         &self.nodes
     }
 
-    /// What a node is; nothing if its id was never given out.
+    /// Returns a node's status, also for a removed node; `None` if the id was never assigned.
     #[must_use]
     pub fn node_state(&self, node: NodeId) -> Option<NodeState> {
         match self.nodes.get(&node) {
@@ -252,26 +248,26 @@ impl State {
         }
     }
 
-    /// All groups that are not gone: those of the newest config, those that are leaving, and group 0.
+    /// Returns all existing groups: those of the newest config, those that are leaving, and group 0.
     #[must_use]
     pub fn shards(&self) -> &BTreeMap<GroupId, Shard> {
         &self.shards
     }
 
-    /// Whether a shard is to have slots.
+    /// Returns whether a shard is in the newest config, and so may be assigned slots.
     #[must_use]
     pub fn is_member(&self, group: GroupId) -> bool {
         self.configs.newest().shards.contains_key(&group)
     }
 
-    /// Whether a group was there once and is not any more.
+    /// Returns whether a group once existed and has been deleted.
     #[must_use]
     pub fn is_gone(&self, group: GroupId) -> bool {
         group < self.next.group && !self.shards.contains_key(&group)
     }
 
-    /// Whether a shard has been retired: its log can be asked no more. Never after a recovery of the shard
-    /// manager, which may have forgotten shards that are there.
+    /// Returns whether a shard is retired, so that its log can no longer be queried. Always false after a
+    /// forced recovery of the shard manager, which may have forgotten shards that exist.
     #[must_use]
     pub fn is_retired(&self, group: GroupId) -> bool {
         let shard = self.shards.get(&group);
@@ -280,62 +276,62 @@ impl State {
         is_retired && !recoveries.any(|recovery| recovery.group == MANAGER)
     }
 
-    /// The numbered configs, the newest of which is the desired map.
+    /// Returns the history of configs. The newest is the desired slot map.
     #[must_use]
     pub fn configs(&self) -> &Configs {
         &self.configs
     }
 
-    /// The newest config.
+    /// Returns the newest config, which is the desired assignment of slots to shards.
     #[must_use]
     pub fn newest(&self) -> &Config {
         self.configs.newest()
     }
 
-    /// The actual map: who has each slot, and by which move.
+    /// Returns the actual slot map: each slot's owner, and the move that brought it there.
     #[must_use]
     pub fn slots(&self) -> &SlotTable<Owned> {
         &self.slots
     }
 
-    /// Who has a slot; nobody if nobody ever had, or there is no such slot.
+    /// Returns a slot's actual owner; `None` if it never had one, or is out of range.
     #[must_use]
     pub fn owner(&self, slot: Slot) -> Option<GroupId> {
         self.slots.get(slot).and_then(|owned| owned.owner)
     }
 
-    /// The move that brought a slot to who has it; 0 if none did.
+    /// Returns the move that brought a slot to its current owner; 0 if none did.
     #[must_use]
     pub fn brought_by(&self, slot: Slot) -> MoveId {
         self.slots.get(slot).map_or(MoveId::ZERO, |owned| owned.by)
     }
 
-    /// The actual map by its runs: first slot, last slot, who has them.
+    /// Returns the actual slot map as ranges: first slot, last slot, owner.
     pub fn owners(&self) -> impl Iterator<Item = (u16, u16, Option<GroupId>)> + '_ {
         self.slots
             .runs_by(|a, b| a.owner == b.owner)
             .map(|(first, last, owned)| (first, last, owned.owner))
     }
 
-    /// The slots that a shard has.
+    /// Returns the slots that a shard actually owns.
     #[must_use]
     pub fn slots_of(&self, group: GroupId) -> SlotRuns {
         self.slots.slots_where(|owned| owned.owner == Some(group))
     }
 
-    /// The open moves.
+    /// Returns the open slot moves.
     #[must_use]
     pub fn moves(&self) -> &BTreeMap<MoveId, Move> {
         &self.moves
     }
 
-    /// Every move up to this one is open or over: those to come have higher ids, also after a recovery.
+    /// Returns an upper bound on the ids of all moves so far. Future ids are higher, also after a recovery.
     #[must_use]
     pub fn moves_through(&self) -> MoveId {
         MoveId(self.newness().get())
     }
 
-    /// The open moves that a group has a part in, as source or as target.
+    /// Returns the open moves of which a group is the source or the target.
     pub fn moves_of(&self, group: GroupId) -> impl Iterator<Item = (MoveId, &Move)> + '_ {
         self.moves
             .iter()
@@ -343,18 +339,18 @@ impl State {
             .map(|(id, open)| (*id, open))
     }
 
-    /// The orders that are outstanding.
+    /// Returns the outstanding orders to all groups and nodes.
     #[must_use]
     pub fn orders(&self) -> &BTreeMap<OrderNumber, Order> {
         &self.orders
     }
 
-    /// The orders that a group has to carry out, in the order in which it has to take them.
+    /// Returns the outstanding orders to a group, in the sequence in which it must carry them out.
     pub fn orders_for(&self, group: GroupId) -> impl Iterator<Item = (OrderNumber, &Order)> + '_ {
         self.orders_to(Addressee::Group(group))
     }
 
-    /// The orders that a node has to carry out: replicas to make and to delete.
+    /// Returns the outstanding orders to a node: replicas to create, delete or recover.
     pub fn orders_for_node(
         &self,
         node: NodeId,
@@ -369,8 +365,8 @@ impl State {
             .map(|(number, order)| (*number, order))
     }
 
-    /// The groups that have fewer voters on living nodes than they should have replicas: with so
-    /// many, and so many wanted.
+    /// Returns the groups with fewer voters on living nodes than wanted, each with the actual and wanted
+    /// count.
     pub fn under_replicated(&self) -> impl Iterator<Item = (GroupId, usize, usize)> + '_ {
         self.shards.iter().filter_map(|(group, shard)| {
             let alive = |node: &NodeId| {
@@ -383,7 +379,7 @@ impl State {
         })
     }
 
-    /// Whether a node has a replica of a group, or still has to delete one.
+    /// Returns whether a node has a replica of a group, or still has to delete one.
     #[must_use]
     pub fn hosts(&self, node: NodeId, group: GroupId) -> bool {
         let shard = self.shards.get(&group);
@@ -393,7 +389,7 @@ impl State {
             .any(|(_, order)| order.group == group)
     }
 
-    /// Whether a group is a shard, and not the shard manager.
+    /// Returns whether a group is a data shard, and not the shard manager.
     #[must_use]
     pub fn is_shard(group: GroupId) -> bool {
         group != MANAGER

@@ -1,14 +1,15 @@
 //! Slots that are used together are kept on one shard, as a *bundle*.
 //!
-//! `co_access.rs` plans which. Here is what the state remembers, and it is why slots do not swing: bundles
-//! only grow and merge, and each is wanted on one shard. So every [`Command::BringTogether`] leaves fewer
-//! pieces than it found, however the homes pull. Only an operator takes a bundle apart.
+//! `co_access.rs` chooses the slots. This file has the replicated state, which keeps slots from moving back
+//! and forth: bundles only grow and merge, and each is assigned to one shard. So every
+//! [`Command::BringTogether`] reduces the number of separate sets, whatever the shards report. Only an
+//! operator dissolves a bundle.
 //!
-//! A slot that an operator placed stays until the next rebalancing; others may come to it. A rebalancing
+//! A slot that an operator placed stays until the next rebalancing; other slots may join it. A rebalancing
 //! keeps bundles whole, and evens the shards out with the other slots.
 //!
-//! The first release knows none of this. Until [`Command::BeginTogether`], which is proposed once no such
-//! program is left, nothing is remembered, and the state has the bytes and the hash that it had there.
+//! The first release knows none of this. Until [`Command::BeginTogether`], proposed once no node runs that
+//! release, nothing is recorded, and the state's bytes and hash are the same as in that release.
 //!
 //! [`Command::BringTogether`]: crate::Command::BringTogether
 //! [`Command::BeginTogether`]: crate::Command::BeginTogether
@@ -23,65 +24,65 @@ use crate::reply::{Refusal, Reply};
 use crate::runs::SlotRuns;
 use crate::state::State;
 
-/// Why slots belong together. The greater reason is the more urgent.
+/// The reason to keep slots on one shard. A greater value is more urgent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Reason {
-    /// Many requests used them together.
+    /// Many requests have used the slots together.
     Often {
-        /// How many in a second.
+        /// The rate of such requests.
         per_second: u32,
     },
-    /// Requests had to send large values between them, or were refused for that.
+    /// Requests had to send large values between the slots' shards, or were refused for that.
     Large,
 }
 
-/// Slots that are kept on one shard.
+/// A set of slots that requests use together, and that the shard manager keeps on one shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bundle {
-    /// Two at least.
+    /// The bundle's slots, at least two.
     pub slots: SlotRuns,
-    /// The greatest reason for which it grew.
+    /// The most urgent of the reasons for which slots were added to the bundle.
     pub reason: Reason,
 }
 
-/// Whether slots are brought together.
+/// Whether the shard manager moves co-accessed slots to one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Mode {
-    /// Not yet: a node may run a program that knows nothing of it.
+    /// Not enabled yet, because a node may still run a version without bundles.
     #[default]
     NotBegun,
-    /// They are.
+    /// The shard manager creates and grows bundles.
     On,
-    /// An operator has said no. The bundles that there are stay.
+    /// An operator has turned it off. Existing bundles stay.
     Off,
 }
 
-/// What is remembered about slots that belong together.
+/// The replicated state of slot colocation: the bundles of co-accessed slots, and the operator's placements.
 ///
-/// Invariants: no slot is in two bundles; the slots of a bundle are wanted on one shard; the limits hold.
+/// Invariants: no slot is in two bundles; a bundle's slots are assigned to one shard; the limits hold.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Together {
-    /// Whether more are brought together.
+    /// Whether further slots are bundled.
     pub mode: Mode,
     /// The slots that operators have placed since the last rebalancing.
     pub placed: SlotRuns,
-    /// The bundles; the one that grew last is the last.
+    /// The bundles, ordered by when they last grew, oldest first.
     pub bundles: Vec<Bundle>,
 }
 
 impl Together {
-    /// How many slots all bundles have.
+    /// Returns the total number of slots in all bundles.
     #[must_use]
     pub fn bundled(&self) -> u32 {
         self.bundles.iter().map(|bundle| bundle.slots.len()).sum()
     }
 
-    /// The slots of all bundles.
+    /// Returns the slots of all bundles as one set.
     pub(crate) fn bundled_slots(&self) -> SlotRuns {
         SlotRuns::of_slots(self.bundles.iter().flat_map(|bundle| bundle.slots.slots()))
     }
 
-    /// Whether two slots are in one bundle.
+    /// Returns whether two slots are in the same bundle, and so kept on one shard.
     #[must_use]
     pub fn unites(&self, (one, other): (Slot, Slot)) -> bool {
         let mut bundles = self.bundles.iter();
@@ -90,39 +91,40 @@ impl Together {
 }
 
 impl State {
-    /// The bundles, and whether more are made.
+    /// Returns the bundles of co-accessed slots, and whether more are created.
     #[must_use]
     pub fn together(&self) -> &Together {
         &self.together
     }
 
-    /// The shard that should have a slot.
+    /// Returns the shard to which the newest config assigns a slot.
     #[must_use]
     pub fn wanted(&self, slot: Slot) -> Option<GroupId> {
         self.newest().slots.get(slot).copied().flatten()
     }
 
-    /// The shard that should have a bundle.
+    /// Returns the shard to which the newest config assigns a bundle's slots.
     #[must_use]
     pub fn shard_of(&self, bundle: &Bundle) -> Option<GroupId> {
         self.wanted(bundle.slots.last()?)
     }
 
-    /// Whether all of these slots are where they should be.
+    /// Returns whether each of these slots is owned by the shard to which the newest config assigns it.
     #[must_use]
     pub fn have_arrived(&self, slots: &SlotRuns) -> bool {
         let mut slots = slots.slots();
         slots.all(|slot| self.owner(slot) == self.wanted(slot))
     }
 
-    /// How many slots the bundles of a shard have.
+    /// Returns the number of slots in the bundles that are assigned to a shard.
     pub(crate) fn bundled_on(&self, shard: GroupId) -> u32 {
         let bundles = self.together.bundles.iter();
         let here = bundles.filter(|bundle| self.shard_of(bundle) == Some(shard));
         here.map(|bundle| bundle.slots.len()).sum()
     }
 
-    /// How many they may have among so many shards. Never more than a share, or no rebalancing could be even.
+    /// Returns the most bundled slots for one of `shards` shards. It never exceeds an even share of all
+    /// slots, or no rebalancing could be even.
     fn bundled_on_one_max(&self, shards: usize) -> u32 {
         let share = u32::from(self.slots.slot_count()) / shards.max(1) as u32;
         (share / BUNDLED_SHARE_DIVISOR)
@@ -146,7 +148,7 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Whether these slots may become one bundle on a shard.
+    /// Checks that these slots may become one bundle (a set of slots kept together) on the shard `to`.
     pub(crate) fn may_bring(&self, slots: &SlotRuns, to: GroupId) -> Result<(), Refusal> {
         if self.together.mode != Mode::On {
             return Err(Refusal::NotBringing);
@@ -198,8 +200,8 @@ impl State {
         Ok(Reply::Config(self.newest().number))
     }
 
-    /// Takes all bundles apart. A slot that lies between slots of other shards goes to one of them, so the
-    /// map gets its long runs back.
+    /// Dissolves all bundles of co-accessed slots. A slot that lies between slots of other shards goes to one
+    /// of those, so that the slot map gets its long runs back.
     pub(crate) fn forget_together(&mut self) -> Reply {
         let bundles = std::mem::take(&mut self.together.bundles);
         let slots = bundles.iter().flat_map(|bundle| bundle.slots.slots());
@@ -216,7 +218,7 @@ impl State {
         Reply::Config(self.newest().number)
     }
 
-    /// Wants slots on a shard at an operator's word. They leave the bundles that stay behind.
+    /// Assigns slots to a shard for an operator, and pins them. They leave any bundle that stays behind.
     pub(crate) fn place(&mut self, slots: &SlotRuns, shard: GroupId) {
         self.configs.assign(slots, shard);
         if self.together.mode == Mode::NotBegun {
@@ -235,11 +237,11 @@ impl State {
         self.together.bundles = bundles;
     }
 
-    /// Begins a rebalancing over these shards: says where the bundles and the slots that were moved for load
-    /// are to be, and forgets what operators have placed.
+    /// Prepares a rebalancing over these shards, and unpins the slots that operators have placed. Returns the
+    /// shard for each bundled slot, and for each slot that the balancer moved for load.
     ///
-    /// A bundle moves if its shard leaves, or if that makes the bundles more even: they are the busy slots,
-    /// and a new shard is to take its part of them. One that fits nowhere is taken apart.
+    /// A bundle moves if its shard leaves, or if that spreads the bundles more evenly: they are the busy
+    /// slots, and a new shard should take its part of them. A bundle that fits nowhere is dissolved.
     pub(crate) fn seat_bundles(&mut self, shards: &BTreeSet<GroupId>) -> Kept {
         self.together.placed = SlotRuns::none();
         let most = self.bundled_on_one_max(shards.len());
@@ -291,9 +293,9 @@ impl State {
     }
 }
 
-/// Gives the emptiest shard each bundle that has no seat, or that makes the loads more even by going there.
-/// Says whether any went: each makes the sum of the loads' squares smaller or gets its first seat, so it
-/// ends.
+/// Moves each bundle of slots to the shard with the fewest bundled slots, if the bundle has no shard or that
+/// evens them out. Returns whether any moved. Repeating this terminates: each move places a bundle for the
+/// first time, or lowers the sum of the squared loads.
 fn reseat(
     seated: &mut [(Bundle, Option<GroupId>)],
     loads: &mut BTreeMap<GroupId, u32>,

@@ -1,11 +1,11 @@
 //! Failure domains: the nodes of one zone may fail together, and so may the nodes of one host.
 //!
-//! Both are labels of a node's addresses, which older programs keep unread. Apply reads neither, so all
-//! programs reach the same state.
+//! Both are labels of a node's addresses, which older versions keep without reading them. Apply reads
+//! neither, so all versions reach the same state.
 //!
-//! Without a label, a node's host is that of its address for peers. A node without a zone shares its zone
-//! with no other. Otherwise, while an operator gives the nodes their zones one by one, the first would get a
-//! replica of every group.
+//! Without a label, a node's host is that of its peer address. A node without a zone shares its zone with no
+//! other. Otherwise, while an operator labels the nodes one by one, the first would get a replica of every
+//! group.
 
 use std::collections::BTreeSet;
 
@@ -20,30 +20,30 @@ const HOST_LABEL: &str = "host=";
 /// The longest name of a host that fits into a label.
 pub const HOST_BYTES_MAX: usize = NAME_BYTES_MAX - HOST_LABEL.len();
 
-/// With how many of a group's other replicas a node shares its zone, and its host. Less is better, and the
-/// zone counts first.
+/// The number of a group's other replicas that share a node's zone, and that share its host. Lower is better,
+/// and the zone counts first.
 pub(crate) type Crowding = (usize, usize);
 
 impl Addresses {
-    /// The node's zone.
+    /// Returns the node's zone label, if any.
     #[must_use]
     pub fn zone(&self) -> Option<&str> {
         self.label(ZONE_LABEL)
     }
 
-    /// The name that the operator has given to the node's host.
+    /// Returns the name that the operator has given to the node's host, if any.
     #[must_use]
     pub fn host_name(&self) -> Option<&str> {
         self.label(HOST_LABEL)
     }
 
-    /// The node's host: its name, or else the host of the address for peers.
+    /// Returns the node's host label, or else the host of its peer address.
     #[must_use]
     pub fn host(&self) -> &str {
         self.host_name().unwrap_or(&self.peer.host)
     }
 
-    /// Whether two nodes are on one host. While only one of them has a name for it, the address decides.
+    /// Returns whether two nodes are on one host: by label if both have one, otherwise by peer address.
     #[must_use]
     pub fn shares_host(&self, other: &Self) -> bool {
         match self.host_name().zip(other.host_name()) {
@@ -56,13 +56,13 @@ impl Addresses {
         self.zone().is_some() && self.zone() == other.zone()
     }
 
-    /// The same addresses in a zone.
+    /// Returns these addresses with the zone label set or removed.
     #[must_use]
     pub fn in_zone(self, zone: Option<&str>) -> Self {
         self.with_label(ZONE_LABEL, zone)
     }
 
-    /// The same addresses on a host with this name.
+    /// Returns these addresses with the host label set or removed.
     #[must_use]
     pub fn on_host(self, name: Option<&str>) -> Self {
         self.with_label(HOST_LABEL, name)
@@ -91,7 +91,7 @@ impl Addresses {
     }
 }
 
-/// Chooses so many nodes, as far apart as can be, and otherwise the first ones.
+/// Chooses `count` nodes, spread over as many zones and hosts as possible. Ties go to the earlier node.
 #[must_use]
 pub fn far_apart<T>(mut nodes: Vec<(T, &Addresses)>, count: usize) -> Vec<(T, &Addresses)> {
     let mut chosen: Vec<(T, &Addresses)> = Vec::new();
@@ -104,7 +104,7 @@ pub fn far_apart<T>(mut nodes: Vec<(T, &Addresses)>, count: usize) -> Vec<(T, &A
     chosen
 }
 
-/// The number of zones and hosts without any one of which a group on these nodes would have no majority.
+/// Counts the zones and hosts whose single failure would cost a group with these voters its majority.
 #[must_use]
 pub fn count_vital_domains(voters: &[&Addresses]) -> usize {
     vital_zones(voters).len() + vital_hosts(voters).len()
@@ -128,7 +128,7 @@ fn vital_hosts<'a>(voters: &[&'a Addresses]) -> BTreeSet<&'a str> {
         .collect()
 }
 
-/// The voters whose domain has at least half of a group's voters.
+/// Returns the voters whose zone or host, as `shares` defines it, has at least half of a group's voters.
 fn with_half<'a>(
     voters: &[&'a Addresses],
     shares: fn(&Addresses, &Addresses) -> bool,
@@ -139,13 +139,13 @@ fn with_half<'a>(
 }
 
 impl State {
-    /// The zones without any one of which some group has no majority.
+    /// Returns the zones whose single failure would cost some group its majority.
     #[must_use]
     pub fn vital_zones(&self) -> BTreeSet<&str> {
         self.vital(vital_zones)
     }
 
-    /// The same for hosts.
+    /// Returns the hosts whose single failure would cost some group its majority.
     #[must_use]
     pub fn vital_hosts(&self) -> BTreeSet<&str> {
         self.vital(vital_hosts)

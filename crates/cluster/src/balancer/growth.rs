@@ -1,12 +1,12 @@
-//! What the balancer does when moving whole replicas cannot use the room of the nodes.
+//! Adds shards or moves slots when moving whole replicas cannot make use of the nodes' free memory.
 //!
 //! Three shards with three replicas on four nodes leave one node with all the data. If that node is full,
-//! every shard refuses writes. So while a node is nearly full, it adds shards until their replicas
-//! divide evenly among the nodes. If that is not the cause, it moves a heavy slot to a shard that the node
-//! does not have.
+//! every shard refuses writes. So while a node is nearly full, the balancer adds shards until their replicas
+//! divide evenly among the nodes. If they already do, it moves a large slot to a shard without a replica
+//! there.
 //!
-//! With `--shards auto` a cluster also gets as many shards as keep their size near [`SHARD_BYTES_TARGET`].
-//! A node that joins is no reason for a shard.
+//! With `--shards auto`, the balancer also adds shards to keep their size near [`SHARD_BYTES_TARGET`]. A
+//! joining node alone does not cause a new shard.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use crate::state::State;
 
 pub(super) fn step(state: &State, reported: &ReportedState) -> Option<(Action, Cause)> {
     let room = Room::new(state, reported);
-    // Slots that are still wanted elsewhere wait for room, which the move of a heavy slot may make.
+    // Pending moves may be waiting for free memory. Then only try to free some, by moving a large slot.
     let owners = state.slots().cells().iter().map(|owned| &owned.owner);
     let is_in_place = owners.eq(state.newest().slots.cells());
     is_in_place
@@ -73,9 +73,9 @@ fn more_shards(
     Some((with_even_shares(state, shards.collect())?, cause))
 }
 
-/// Shards that were added for a few hot slots hold next to nothing. They get their share of the other slots
-/// once a node is nearly full or a shard too large, since counting shards assumes that they are alike. They
-/// get fewer if more would make their own nodes nearly full.
+/// Moves slots to a shard that was added for a few hot slots and holds almost no data, once a node is nearly
+/// full or a shard too large. Choosing the number of shards assumes that they are alike in size. The shard
+/// gets less than an even share if more would make its own nodes nearly full.
 fn fill_small_shard(
     state: &State,
     reported: &ReportedState,
@@ -125,8 +125,8 @@ fn grows(state: &State, reported: &ReportedState) -> bool {
     }
 }
 
-/// Gives new shards the slots that a rebalancing would give them, but for those that stay. `None` if that
-/// leaves one without slots.
+/// Returns the action that adds these shards with an even share of the slots each, except for slots that must
+/// stay. Returns `None` if a new shard would get no slots.
 fn with_even_shares(state: &State, shards: Vec<NewShard>) -> Option<Action> {
     let mut after = state.clone();
     let Reply::Joined { groups, .. } = after.join(&shards).ok()? else {
@@ -141,8 +141,8 @@ fn with_even_shares(state: &State, shards: Vec<NewShard>) -> Option<Action> {
     Some(Action::AddShards { shards })
 }
 
-/// The slots of bundles, and those that an operator has placed. Before balancing has begun, the placed ones
-/// include what was moved for room.
+/// Returns the slots that must not move singly: those in bundles (groups of co-accessed slots) and those that
+/// an operator has placed. Until balancing begins, `placed` also has automatic moves, and is ignored.
 pub(super) fn staying(state: &State) -> SlotRuns {
     let bundled = state.together().bundled_slots();
     match state.balancing().mode {
@@ -184,13 +184,13 @@ fn heavy_slot_move(
 }
 
 impl State {
-    /// How many replicas a new shard gets: as many as any other.
+    /// Returns the replica count for a new shard: the highest that any current shard wants.
     pub(super) fn replicas_wanted(&self) -> Option<u8> {
         let members = self.newest().shards.keys();
         members.map(|group| self.shards()[group].wanted).max()
     }
 
-    /// Names for new shards that no shard has.
+    /// Returns unused names of the form `shard-N` for new shards.
     pub fn free_names(&self) -> impl Iterator<Item = String> {
         let next = self.shards().keys().last().map_or(1, |last| last.get() + 1);
         let names = (next..).map(|number| format!("shard-{number}"));

@@ -1,24 +1,24 @@
-//! The balancer: one step at a time towards a cluster in which no node has too much.
+//! The balancer: evens out memory and CPU load among the nodes, one step at a time.
 //!
 //! It acts only while the plan (`plan.rs`) has nothing to do, and takes the first step that it finds:
 //!
 //! | for | file | when |
 //! |---|---|---|
-//! | memory, and the time to rebuild a shard | [`growth`] | at once |
+//! | memory, and the time to rebuild a shard | [`growth`] | immediately |
 //! | a busy node | [`relief`], [`split`] | once the load has lasted |
 //! | the writes of a single shard | [`writes`] | likewise |
 //! | ordered ranges | [`ranges`] | after a short pause |
 //!
-//! [`model`] predicts what a step does to the processors and the memory of all nodes. A load has *lasted* if
-//! one step would have helped at every look for some time. So a burst moves nothing, and neither does a load
-//! that keeps a node busy but wanders from slot to slot.
+//! [`model`] predicts a step's effect on the CPU and memory of all nodes. A load has *lasted* if the same
+//! step would have helped at every check for some time. So a short spike moves nothing, and neither does a
+//! load that keeps a node busy but wanders from slot to slot.
 //!
-//! The balancer comes to rest, because a step for load leaves every node that it burdens clearly below the
-//! node that it relieves. Where predictions are wrong or the load keeps shifting, the steps for a node at
-//! least become rare: each waits longer than the last.
+//! The balancer converges, because a step for load leaves every node that gains work clearly below the node
+//! that it relieves. If predictions are wrong or the load keeps shifting, the steps for a node back off: each
+//! waits longer than the last.
 //!
-//! Nothing here is replicated: a new primary of the shard manager watches the load anew. What the steps have
-//! placed is in the state (`balancing.rs`).
+//! Nothing here is replicated: a new primary of the shard manager observes the load from scratch. The state
+//! records the placements that the steps have made (`balancing.rs`).
 
 mod growth;
 mod model;
@@ -45,7 +45,7 @@ use model::Model;
 pub use ranges::{Range, Ranges};
 pub use verdict::Verdict;
 
-/// A step for load that is taken if it stays useful.
+/// A candidate step against CPU load. The balancer takes it if it stays useful for long enough.
 #[derive(Debug)]
 struct Watched {
     node: NodeId,
@@ -57,26 +57,26 @@ struct Watched {
 /// Chooses the steps of balancing on the shard manager's primary.
 #[derive(Debug, Default)]
 pub struct Balancer {
-    /// The last time with a plan or an open move, or else that of the first look.
+    /// The last time at which a plan was pending or a move was open; initially the time of the first check.
     moved_ms: u64,
-    /// The last time at which the cluster was not at rest in any way.
+    /// The last time at which the cluster was unsettled: by a plan, a move, an order or an absent node.
     unrest_ms: u64,
     next_look_ms: u64,
     watched: Option<Watched>,
-    /// The recent steps for load: when, and for which node.
+    /// The recent steps against load, each with its time and its node.
     taken: Vec<(u64, NodeId)>,
     verdict: Verdict,
 }
 
 impl Balancer {
-    /// Why no step is taken for load right now.
+    /// Returns the reason why no step against load is taken right now.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         self.verdict
     }
 
-    /// The command for the next step, if one is due. To be called with each plan; `is_idle` says that the
-    /// plan is empty.
+    /// Returns the command for the next balancing step, if one is due. Call it after each `next_commands`;
+    /// `is_idle` says that this returned nothing.
     pub fn next_command(
         &mut self,
         state: &State,
@@ -113,7 +113,8 @@ impl Balancer {
         {
             step = self.step_for_load(model, watched, now_ms);
         }
-        // Each move of a range voids the figures, and would keep a busy node waiting.
+        // Each move of a range invalidates the load figures, so pause longer while a busy node waits for
+        // relief.
         let is_due = matches!(self.verdict, Verdict::Settling | Verdict::Watching(_))
             && model.as_ref().is_some_and(|it| !it.busy_nodes().is_empty());
         let pause_ms = if is_due {
@@ -151,7 +152,7 @@ impl Balancer {
             self.watched = Some(watched);
             return None;
         }
-        // The watched step was chosen while the figures still rose.
+        // Choose the step again: the watched one was chosen while the load figures were still rising.
         let step = match watched.cause {
             Cause::Load { .. } => relief::step(model, node)?,
             _ => (watched.action.clone(), watched.cause),
@@ -165,7 +166,7 @@ impl Balancer {
         Some(step)
     }
 
-    /// For how long a step must have been useful.
+    /// Returns how long a candidate step must stay useful before the balancer takes it.
     fn lasting_ms(&self, watched: &Watched, now_ms: u64) -> u64 {
         let steps = self.taken.iter().filter(|(_, node)| *node == watched.node);
         let follows_up = (self.taken.last()).is_some_and(|(ms, _)| now_ms < ms + FOLLOW_UP_MS);
@@ -194,7 +195,8 @@ impl Watched {
         }
     }
 
-    /// A step for the busiest node that can be helped, or else one towards the writes.
+    /// Finds a step for the busiest node that can be helped, or else one that moves the primary to the
+    /// writers.
     fn find(model: &Model<'_>, since_ms: u64) -> Option<Self> {
         let busy = model.busy_nodes().into_iter().take(BUSY_NODES_TRIED_MAX);
         let mut steps = busy.filter_map(|node| Some((node, relief::step(model, node)?)));
@@ -202,7 +204,7 @@ impl Watched {
         Some(Self::new(node, step, since_ms))
     }
 
-    /// The limits are lower than for a new step, so that noise does not end the watch.
+    /// Returns whether the step is still useful. The thresholds are lower than for a new step, against noise.
     fn still_helps(&self, model: &Model<'_>) -> bool {
         let Cause::Load { node, .. } = self.cause else {
             return writes::step(model).is_some_and(|(_, (action, _))| action == self.action);
@@ -221,8 +223,8 @@ fn is_split(action: &Action) -> bool {
     matches!(action, Action::AddShards { .. })
 }
 
-/// Whether nothing is ordered, and all nodes work: a node that replaces another adds no room. A dead
-/// node's orders do not count, since they stay until an operator removes it.
+/// Returns whether no order is outstanding and all replicas' nodes are in service: a node that replaces
+/// another adds no capacity. A dead node's orders do not count, since they stay until an operator removes it.
 fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
     let is_in = |node: &NodeId| state.nodes().get(node).is_some_and(|node| node.is_in());
     let mut replicas = (state.shards().values()).flat_map(|shard| shard.replicas.values());
@@ -235,7 +237,7 @@ fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
         && !reported.silent.iter().any(is_in)
 }
 
-/// Until balancing has begun, a step must be a command that release 0.4.0 knows.
+/// Wraps a step in a command. Until balancing has begun, that must be a command that release 0.4.0 knows.
 fn command(state: &State, action: Action, cause: Cause) -> Option<Command> {
     if state.balancing().mode != BalanceMode::NotBegun {
         let number = state.balancing().steps_taken() + 1;

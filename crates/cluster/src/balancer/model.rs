@@ -1,12 +1,12 @@
-//! Predicts what a step does to every node, if the clients keep their rate.
+//! Predicts the effect of a balancing step on every node, if the clients keep their request rate.
 //!
-//! Each replica pays a shard's replicated work, and the primary the rest. So slots with writes relieve only
-//! the nodes that have no replica of their new shard. A split makes requests with keys in several slots
-//! dearer, and more shards make batches smaller.
+//! Each replica pays a shard's replicated work, and the primary the rest. So moving slots with writes
+//! relieves only the nodes without a replica of the new shard. A split makes requests with keys in several
+//! slots more expensive, and more shards make batches smaller.
 //!
-//! Work that belongs to no shard seems to stay with its node. Yet some of it follows the primary, and
-//! the primary of a hot key would then gain from every hand-over. So a step must also gain by the work of the
-//! shards alone.
+//! The model assumes that work outside any shard stays with its node. In fact some of it follows the primary,
+//! so every leadership transfer would seem to help the primary of a hot key. Therefore a step must also show
+//! a gain in the work of the shards alone.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -26,21 +26,21 @@ use crate::room::Room;
 use crate::runs::SlotRuns;
 use crate::state::State;
 
-/// [`Work`] that can be divided.
+/// The CPU time of a [`Work`] in floating point, so that it can be scaled and divided.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Cost {
     replicated: f64,
     primary: f64,
 }
 
-/// The nodes of a shard.
+/// The nodes that host a shard's voters, and the node of its primary.
 #[derive(Clone, Debug)]
 pub(super) struct Site {
     pub(super) nodes: Vec<NodeId>,
     pub(super) primary: NodeId,
 }
 
-/// A shard, as its primary has reported it.
+/// A shard's placement and CPU cost, as its primary has reported it.
 #[derive(Debug)]
 pub(super) struct Measured<'a> {
     pub(super) site: Site,
@@ -48,7 +48,7 @@ pub(super) struct Measured<'a> {
     load: Option<&'a ShardLoad>,
 }
 
-/// The change of each node's processor time.
+/// The predicted change of each node's CPU time.
 #[derive(Default, Debug)]
 pub(super) struct Effect(BTreeMap<NodeId, f64>);
 
@@ -57,12 +57,12 @@ pub(super) struct Effect(BTreeMap<NodeId, f64>);
 pub(super) struct Model<'a> {
     pub(super) state: &'a State,
     pub(super) reported: &'a ReportedState,
-    /// The nodes that are in.
+    /// The load of each node that is in service.
     pub(super) nodes: BTreeMap<NodeId, &'a NodeLoad>,
     /// The shards of the newest config.
     pub(super) shards: BTreeMap<GroupId, Measured<'a>>,
     room: Room<'a>,
-    /// The work of all shards on each node.
+    /// The total CPU time of all shards on each node.
     shard_work: Effect,
     slot_costs: OnceCell<Vec<Cost>>,
 }
@@ -105,7 +105,7 @@ impl Mul<f64> for Cost {
 }
 
 impl Effect {
-    /// The effect of moving work from some nodes to others.
+    /// Returns the effect of moving work from one shard's nodes to another's.
     pub(super) fn of_move(cost: Cost, from: &Site, to: &Site) -> Self {
         let mut effect = Self::default();
         effect.add(from, cost * -1.0);
@@ -126,7 +126,7 @@ impl Effect {
 }
 
 impl<'a> Model<'a> {
-    /// Fails with the reason why the load is not known.
+    /// Builds the model from the nodes' reports, or returns the reason why the load is not known.
     pub(super) fn new(state: &'a State, reported: &'a ReportedState) -> Result<Self, Verdict> {
         let load_of = |node: NodeId| {
             let load = reported.loads.get(&node).filter(|load| load.capacity > 0);
@@ -166,17 +166,17 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// The percentage of a node's capacity that so much processor time is.
+    /// Converts CPU time to a percentage of a node's capacity.
     pub(super) fn percent_of(&self, node: NodeId, time: f64) -> f64 {
         (self.nodes.get(&node)).map_or(0.0, |load| 100.0 * time / f64::from(load.capacity))
     }
 
-    /// How busy a node is.
+    /// Returns a node's CPU utilization in percent.
     pub(super) fn percent(&self, node: NodeId) -> f64 {
         (self.nodes.get(&node)).map_or(0.0, |load| load.busy_percent().into())
     }
 
-    /// The busy nodes, the busiest first.
+    /// Returns the nodes at or above `BUSY_PERCENT` of their CPU, the busiest first.
     pub(super) fn busy_nodes(&self) -> Vec<NodeId> {
         let mut busy: Vec<NodeId> = self.nodes.keys().copied().collect();
         busy.retain(|node| self.nodes[node].busy_percent() >= BUSY_PERCENT);
@@ -184,7 +184,7 @@ impl<'a> Model<'a> {
         busy
     }
 
-    /// A node's hottest key stays where it is: it would keep any other node as busy.
+    /// Returns a node's hottest key. The balancer leaves it in place: it would keep any other node as busy.
     pub(super) fn hottest_key(&self, node: NodeId) -> Option<HotKey<'a>> {
         self.nodes[&node].hot_keys().max_by_key(|hot| hot.percent)
     }
@@ -193,7 +193,7 @@ impl<'a> Model<'a> {
         !self.reported.unfit.contains(&node) && !self.reported.indexing.contains(&node)
     }
 
-    /// Why nothing is done, given that no step would help.
+    /// Returns the explanation for operators when no balancing step would help.
     pub(super) fn verdict_at_rest(&self) -> Verdict {
         let busy = self.busy_nodes();
         let Some(&busiest) = busy.first() else {
@@ -207,7 +207,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// A slot's work. One that is not hot has its share of its bucket.
+    /// Returns a slot's CPU cost. Only hot slots are measured singly; others get an equal share of their
+    /// bucket.
     pub(super) fn slot_cost(&self, slot: Slot) -> Cost {
         let costs = self.slot_costs.get_or_init(|| {
             let mut costs = vec![Cost::default(); self.state.slots().cells().len()];
@@ -229,7 +230,7 @@ impl<'a> Model<'a> {
         costs[usize::from(slot.get())]
     }
 
-    /// What a step does to the nodes. `None` if their memory or their zones rule it out.
+    /// Predicts a step's effect on each node's CPU. Returns `None` if memory or zones rule the step out.
     pub(super) fn effect(&self, action: &Action) -> Option<Effect> {
         match *action {
             Action::HandOver { group, from, to } => self.effect_of_shard(group, from, to, true),
@@ -254,7 +255,8 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// `to` takes the place of `from`, unless it has a replica already.
+    /// Predicts the effect of moving a shard's replica from `from` to `to`, or only its primary if `to`
+    /// already has a replica. With `leads`, the primary ends up on `to`.
     fn effect_of_shard(
         &self,
         group: GroupId,
@@ -289,18 +291,19 @@ impl<'a> Model<'a> {
             && self.has_room(to, self.room.size(group))
     }
 
-    /// An unfit node leads nothing, so it would seem the best place for every new replica.
+    /// Returns whether a node may get a new replica. An unfit node may not: it leads nothing, so it would
+    /// look idle and attract every replica.
     pub(super) fn may_host(&self, node: NodeId) -> bool {
         !self.reported.unfit.contains(&node) && self.has_room(node, 1)
     }
 
-    /// A step for load fills no node so far that memory would undo it.
+    /// Returns whether a node can take `bytes` more and stay clear of nearly full, which would undo the step.
     fn has_room(&self, node: NodeId, bytes: u64) -> bool {
         let percent = self.room.percent_with(node, bytes) + RELIEF_PERCENT_MIN;
         !self.reported.full.contains(&node) && (bytes == 0 || percent < NEARLY_FULL_PERCENT)
     }
 
-    /// Each set of slots goes to its site, where its work is `factor` times what it was.
+    /// Predicts the effect of moving each set of slots to its site, where they cost `factor` times as much.
     fn effect_of_slots(&self, parts: &[(Site, &SlotRuns)], factor: f64) -> Option<Effect> {
         let mut by_source: BTreeMap<GroupId, BTreeMap<usize, Vec<Slot>>> = BTreeMap::new();
         for (part, (_, slots)) in parts.iter().enumerate() {
@@ -314,7 +317,7 @@ impl<'a> Model<'a> {
         for (group, moving) in by_source {
             let source = self.shards.get(&group)?;
             let bytes_of = self.room.bytes_likely_in(group);
-            // A bundle takes the other slots of its requests along.
+            // Bundled slots do not count: they move with their co-accessed slots, so no request is split.
             let share_of = |slots: &Vec<Slot>| {
                 let loose = slots.iter().filter(|slot| !bundled.contains(**slot));
                 self.cost_of(loose.copied()).total() / source.cost.total().max(1.0)
@@ -340,8 +343,8 @@ impl<'a> Model<'a> {
         slots.fold(Cost::default(), |sum, slot| sum + self.slot_cost(slot))
     }
 
-    /// By how many percentage points a node is busier now than it, and every node that gets work, would be
-    /// after a step.
+    /// Returns a step's gain in CPU percentage points: the margin between the node's load now, and the
+    /// highest load afterwards among it and the nodes that get work.
     pub(super) fn gain(&self, node: NodeId, action: &Action, effect: &Effect) -> f64 {
         let gain_by = |before: &dyn Fn(NodeId) -> f64| {
             let after = |other: NodeId| before(other) + self.percent_of(other, effect.on(other));
@@ -352,15 +355,15 @@ impl<'a> Model<'a> {
         };
         let by_shards = gain_by(&|node| self.percent_of(node, self.shard_work.on(node)));
         match action {
-            // A node that only follows answers each small batch at once, and so may seem more than half busy.
-            // Once it has clients of its own, the batches grow and that work shrinks.
+            // Ignore total CPU here. A pure follower acknowledges each small batch immediately, and so may
+            // seem more than half busy. Once it has clients of its own, batches grow and that work shrinks.
             Action::AddShards { .. } => by_shards,
             _ => gain_by(&|node| self.percent(node)).min(2.0 * by_shards),
         }
     }
 
-    /// The gain of a node that is spared so much processor time. It counts up to three times if the node has
-    /// only light shards, since no single step could gain enough otherwise.
+    /// Returns the gain in percentage points for a node that sheds this CPU time. It counts up to three times
+    /// if the node has only light shards, since no single step could gain enough otherwise.
     pub(super) fn relief(&self, node: NodeId, time: f64) -> f64 {
         let shards = self
             .nodes
@@ -372,7 +375,7 @@ impl<'a> Model<'a> {
         self.percent_of(node, time) * factor.clamp(1.0, 3.0)
     }
 
-    /// Whether the move of a slot leaves a node busy to which it gives work.
+    /// Returns whether moving a slot would leave a node that receives its work at or above `BUSY_PERCENT`.
     pub(super) fn overloads(&self, slot: Slot, from: GroupId, to: GroupId) -> bool {
         let (from, to) = (&self.shards[&from].site, &self.shards[&to].site);
         let effect = &Effect::of_move(self.slot_cost(slot), from, to);
@@ -381,7 +384,7 @@ impl<'a> Model<'a> {
         burdened.any(|node| after(node) >= f64::from(BUSY_PERCENT))
     }
 
-    /// The nodes that get work.
+    /// Returns the nodes whose CPU load the effect raises by more than measurement noise.
     pub(super) fn burdened(&self, effect: &Effect) -> impl Iterator<Item = NodeId> {
         let nodes = effect.0.keys().copied();
         nodes.filter(|node| self.percent_of(*node, effect.on(*node)) > NOISE_PERCENT)
@@ -389,7 +392,8 @@ impl<'a> Model<'a> {
 }
 
 impl Measured<'_> {
-    /// How many times its work a shard takes once these shares of it are in other shards.
+    /// Returns the factor by which a shard's work grows if these shares of it move to other shards, so that
+    /// some multi-slot requests span shards.
     fn cost_factor_after_split(&self, mut shares: Vec<f64>) -> f64 {
         shares.push((1.0 - shares.iter().sum::<f64>()).max(0.0));
         let stays_together: f64 = shares.iter().map(|share| share * share).sum();

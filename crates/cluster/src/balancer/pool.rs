@@ -1,19 +1,19 @@
 //! Chooses the slots that carry a given amount of a shard's work.
 //!
-//! Hot slots and bundles go first, since they take much work along with few bytes. The rest comes as runs
-//! from the end of the shard, so that the map keeps long runs. Cold slots stay.
+//! Hot slots and bundles (groups of co-accessed slots) go first, since they move much work with few bytes.
+//! The rest comes as runs from the end of the shard, so that the slot map keeps long runs. Cold slots stay.
 
 use kvorum_base::{GroupId, Slot};
 
 use super::model::Model;
 use crate::limits::{MAP_RUNS_MAX, NOISE_PERCENT};
 
-/// A slot or a bundle, and its work.
+/// Slots that move as a unit (one hot slot, or a bundle of co-accessed slots), and their CPU cost.
 type Piece = (Vec<Slot>, f64);
 
 /// The slots of one shard that may still move.
 pub(super) struct Pool {
-    /// The hottest first.
+    /// The hot slots and bundles, the hottest first.
     hot: Vec<Piece>,
     warm: Vec<(Slot, f64)>,
     cold: Vec<Slot>,
@@ -40,7 +40,7 @@ impl Pool {
         let (bundled, slots) = (state.together().bundled_slots(), state.slots_of(group));
         let loose = (slots.slots()).filter(|slot| may_move(*slot) && !bundled.contains(*slot));
         let mut warm: Vec<_> = (loose.map(|slot| (slot, model.slot_cost(slot).total()))).collect();
-        // Each single slot cuts a run of the map, which every client holds.
+        // Each slot that moves singly fragments the slot map, which every client holds.
         let hot_percent = match state.owners().count() < MAP_RUNS_MAX {
             true => NOISE_PERCENT,
             false => 5.0 * NOISE_PERCENT,
@@ -54,13 +54,13 @@ impl Pool {
         Self { hot, warm, cold }
     }
 
-    /// Takes up to so many cold slots out, and at most half of them.
+    /// Removes and returns up to `count` cold slots, but at most half of those in the pool.
     pub(super) fn take_cold(&mut self, count: usize) -> Vec<Slot> {
         let len = self.cold.len();
         self.cold.split_off(len - count.min(len / 2))
     }
 
-    /// Takes slots out that have about so much work together, or less. Returns them and their work.
+    /// Removes slots whose total CPU cost is about `wanted`, or less. Returns the slots and their cost.
     pub(super) fn take(&mut self, wanted: f64) -> (Vec<Slot>, f64) {
         let (mut taken, mut lacking) = (Vec::new(), wanted);
         self.hot.retain(|(slots, work)| {
@@ -71,7 +71,7 @@ impl Pool {
             }
             !fits
         });
-        // Thousands of slots do not move for a small remainder.
+        // Skip the lukewarm slots unless they matter: thousands should not move for a small remainder.
         let warm: f64 = self.warm.iter().map(|(_, work)| work).sum();
         if lacking.min(warm) >= wanted / 4.0 {
             while lacking > 0.0

@@ -1,11 +1,11 @@
-//! Chooses ranges to move between shards: one at a time, and only when no slot is moving.
+//! Chooses key ranges of ordered databases to move between shards: one at a time, while no slot is moving.
 //!
 //! 1. A range goes from the busiest shard to the quietest, if that makes their loads more even.
 //! 2. A range goes from the fullest shard to the emptiest, if that makes their bytes more even.
 //! 3. A small, quiet range goes to the shard of a small, quiet neighbour, whose primary then joins them.
 //!
-//! Each rule takes at most two thirds of a difference, so no range moves back and forth. The second rule
-//! takes no busy range to a busier shard, or it would undo the first; and it leaves the ranges of the third
+//! Each rule moves at most two thirds of a difference, so no range moves back and forth. The second rule
+//! moves no busy range to a busier shard, or it would undo the first; and it leaves the ranges of the third
 //! alone.
 //!
 //! These rules spread ranges before any node is busy. None of them makes a node busy, so they do not undo a
@@ -28,28 +28,28 @@ use crate::state::State;
 /// A range of an ordered database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Range {
-    /// Its slot.
+    /// The slot that stores the range.
     pub slot: Slot,
-    /// The shard that serves it.
+    /// The shard that serves the range.
     pub group: GroupId,
-    /// Its logical bytes.
+    /// The range's logical size.
     pub bytes: u64,
-    /// Its requests per second.
+    /// The range's requests per second.
     pub load: u64,
-    /// Whether it is small, and has been quiet for long.
+    /// True if the range is small and has long been quiet, so it may be merged with a neighbour.
     pub may_join: bool,
-    /// Whether it begins where the range before it ends, and no operator has set that bound.
+    /// True if the range begins where the previous one ends, and no operator has set that boundary.
     pub follows_last: bool,
 }
 
 /// The ranges of all ordered databases.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Ranges {
-    /// In the order of their keys. Empty while any range is changing.
+    /// The ranges in key order. Empty while any range is changing.
     pub ranges: Vec<Range>,
-    /// The bytes above which a range is split.
+    /// The size above which a range is split.
     pub bytes_max: u64,
-    /// The requests per second from which on a range is busy.
+    /// The request rate at which a range counts as busy.
     pub busy_per_second: u64,
 }
 
@@ -119,8 +119,8 @@ fn sums(ranges: &[Range], shards: &[GroupId], measure: Measure) -> BTreeMap<Grou
     sums
 }
 
-/// The range that best halves a shard's lead over the lowest shard by `measure`, if that lead is large
-/// enough. The highest shard may have no such range, so each is tried in turn.
+/// Returns the range whose move best halves the gap between a shard and the lowest one by `measure`, if that
+/// gap is large enough. The highest shard may have no such range, so each is tried in turn.
 fn even_out<'a>(
     ranges: &'a [Range],
     shards: &[GroupId],
@@ -146,8 +146,8 @@ fn even_out<'a>(
     })
 }
 
-/// A range that would be joined with its neighbour if both were in one shard. Ranges move only to their lower
-/// neighbour, so that none is wanted by both of its neighbours.
+/// Finds a range that could be merged with its neighbour if both were in one shard, and returns it with that
+/// shard. Ranges move only to their lower neighbour, so that two neighbours never compete for one.
 fn gather<'a>(
     ranges: &'a [Range],
     shards: &[GroupId],

@@ -1,10 +1,11 @@
 //! Finds the step that relieves a busy node.
 //!
-//! The cheapest first: a hand-over copies nothing, slots copy a part of a shard, a replica all of
-//! it, and new shards stay for good. The cheapest step wins that gains at least half as much as the best.
+//! From cheap to expensive: a leadership transfer copies nothing, a slot move a part of a shard, a replica
+//! move all of it, and new shards stay for good. The cheapest step wins that gains at least half as much as
+//! the best.
 //!
-//! Slots even two nodes out, and do not aim at the mean of all. A busy node holds its clients back, so both
-//! nodes will get more requests than the figures show.
+//! A slot move evens out two nodes, and does not aim at the mean of all. A busy node slows its clients down,
+//! so both nodes will get more requests than the figures show.
 
 use kvorum_base::{GroupId, NodeId};
 
@@ -65,7 +66,7 @@ fn has_clearly_less(model: &Model<'_>, other: NodeId, node: NodeId) -> bool {
     model.percent(other) + GAIN_PERCENT_MIN <= model.percent(node)
 }
 
-/// The shards that cost a node the most, if their work could gain enough.
+/// Returns the shards that cost a node the most CPU, omitting those too light to be worth a step.
 fn heaviest_shards(model: &Model<'_>, node: NodeId) -> Vec<GroupId> {
     let work = |(group, load): (&GroupId, &ShardLoad)| (load.work.total(), *group);
     let mut shards: Vec<(u32, GroupId)> = model.nodes[&node].shards.iter().map(work).collect();
@@ -79,7 +80,7 @@ fn heaviest_shards(model: &Model<'_>, node: NodeId) -> Vec<GroupId> {
     shards.into_iter().map(|(_, group)| group).collect()
 }
 
-/// Whether the primary of a shard may go from its node to another. A hot key goes only to a larger node.
+/// Returns whether a shard's primary may move between these nodes. One with a hot key needs a larger node.
 fn may_pass_primary(model: &Model<'_>, group: GroupId, from: NodeId, to: NodeId) -> bool {
     let has_hot_key = (model.hottest_key(from)).is_some_and(|hot| hot.group == group);
     let is_larger = model.nodes[&to].capacity / 3 >= model.nodes[&from].capacity / 2;
@@ -91,7 +92,7 @@ fn may_pass_primary(model: &Model<'_>, group: GroupId, from: NodeId, to: NodeId)
 
 fn hand_overs(model: &Model<'_>, from: NodeId, group: GroupId) -> Vec<Action> {
     let site = &model.shards[&group].site;
-    // If the preferred node does not lead, a hand-over to it is failing already.
+    // Skip the preferred node: if it does not lead, a transfer to it is already failing.
     let preferred = model.state.shards()[&group].preferred_node();
     let targets = site.nodes.iter().filter(|to| {
         site.primary == from
@@ -105,7 +106,7 @@ fn hand_overs(model: &Model<'_>, from: NodeId, group: GroupId) -> Vec<Action> {
 fn replica_moves(model: &Model<'_>, from: NodeId, group: GroupId) -> Vec<Action> {
     let site = &model.shards[&group].site;
     let leads = site.primary == from;
-    // An operator's primary may be away for a moment.
+    // Keep a replica that an operator has pinned as primary, even if it does not lead at the moment.
     let is_pinned =
         model.state.balancing().pinned(group) == model.state.shards()[&group].replica_on(from);
     let targets = model.nodes.keys().filter(|to| {
@@ -144,7 +145,7 @@ fn slot_moves(model: &Model<'_>, node: NodeId, from: GroupId) -> Vec<Action> {
     targets.into_iter().filter_map(action).collect()
 }
 
-/// The share of an effect at which a node is as busy as the first node that gets work.
+/// Returns the fraction of the effect `all` at which `node` is as busy as the first node that gains work.
 fn share_to_even_out(model: &Model<'_>, node: NodeId, all: &Effect) -> Option<f64> {
     let relief = Some(-model.percent_of(node, all.on(node))).filter(|relief| *relief > 0.0)?;
     let meets = |other: NodeId| {

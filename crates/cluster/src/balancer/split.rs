@@ -1,10 +1,11 @@
-//! New shards for load: one for each node that leads nothing.
+//! Adds shards to spread CPU load: one for each node that has no primary.
 //!
-//! With `--shards auto` any such node gets one. A fixed number is raised only if there are more nodes
-//! than replicas, and a fixed single shard is never split.
+//! With `--shards auto` any such node gets one. A fixed number of shards is raised only if there are more
+//! nodes than replicas per shard, and a fixed single shard is never split.
 //!
-//! All new shards come in one step, and take from all loaded primaries. With evenly spread keys the slowest
-//! shard sets the pace of every client, so splitting one shard at a time would gain nothing until the last.
+//! All new shards come in one step, and take slots from all loaded primaries. With evenly spread keys the
+//! slowest shard sets every client's pace, so splitting one shard at a time would gain nothing until the
+//! last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,14 +59,14 @@ pub(super) fn new_shards(model: &Model<'_>, busy: NodeId) -> Option<Action> {
     (!shards.is_empty() && shards.iter().all(is_whole)).then_some(Action::AddShards { shards })
 }
 
-/// The slots for each new primary that gets any, so that old and new ones lead work in proportion to their
-/// capacities.
+/// Chooses the slots for each new primary, so that old and new primaries carry work in proportion to their
+/// nodes' CPU capacities. Omits new primaries that would get none.
 fn deal(model: &Model<'_>, busy: NodeId, leaders: &[NodeId]) -> BTreeMap<NodeId, SlotRuns> {
     let capacity = |node: &NodeId| f64::from(model.nodes[node].capacity);
     let mut loaded = Vec::from_iter(model.shards.iter().filter(|(_, shard)| {
         shard.cost.total() > 0.0 && 2.0 * model.percent(shard.site.primary) >= model.percent(busy)
     }));
-    // The busy node comes first. Of many others only a few fit into one step.
+    // Take from the busy node's shards first, since one step can split only `NEW_SHARDS_MAX` shards.
     loaded.sort_by_key(|(_, shard)| {
         let node = shard.site.primary;
         (node != busy, u8::MAX - model.nodes[&node].busy_percent())
@@ -101,7 +102,8 @@ fn deal(model: &Model<'_>, busy: NodeId, leaders: &[NodeId]) -> BTreeMap<NodeId,
     dealt
 }
 
-/// The nodes of each new shard, its primary first. The others are far from it, and have few replicas.
+/// Chooses each new shard's nodes, its primary first. Followers go to other zones and hosts, on nodes with
+/// few replicas.
 fn place(
     model: &Model<'_>,
     leaders: impl Iterator<Item = NodeId> + Clone,

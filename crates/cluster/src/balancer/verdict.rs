@@ -1,4 +1,4 @@
-//! What the balancer is doing, and its steps, in words for operators.
+//! The balancer's status and steps, as text for operators.
 
 use std::fmt;
 
@@ -7,10 +7,10 @@ use kvorum_base::NodeId;
 use crate::balancing::{Action, Cause};
 use crate::runs::SlotRuns;
 
-/// The most runs of slots that a text lists.
+/// The most slot ranges that a message for operators lists. Beyond that it gives only the number of slots.
 const RUNS_SHOWN_MAX: usize = 6;
 
-/// Why the balancer takes no step for load right now.
+/// The reason why the balancer takes no step against CPU load right now.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Verdict {
     /// Balancing by load is not on.

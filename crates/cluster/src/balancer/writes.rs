@@ -9,7 +9,8 @@ use super::model::Model;
 use crate::balancing::{Action, Cause};
 use crate::limits::FOLLOWED_WRITES_MIN;
 
-/// The node that gets the most writes, if the primary follows them. It follows to no much smaller node.
+/// Returns the node at which most client writes arrive, if the only shard's primary should follow them. A
+/// node with much less CPU than the current primary's does not qualify.
 pub(super) fn entry_node(model: &Model<'_>) -> Option<NodeId> {
     (model.shards.len() == 1 && model.state.balancing().adds_shards).then_some(())?;
     let (node, load) = (model.nodes.iter()).max_by_key(|(_, load)| load.entering_writes)?;
@@ -18,7 +19,7 @@ pub(super) fn entry_node(model: &Model<'_>) -> Option<NodeId> {
     (load.entering_writes >= FOLLOWED_WRITES_MIN && is_large_enough).then_some(*node)
 }
 
-/// The node that should lead, and the step that makes it lead.
+/// Returns the node at which most writes arrive, and the step that moves the primary there, if worthwhile.
 pub(super) fn step(model: &Model<'_>) -> Option<(NodeId, (Action, Cause))> {
     let to = entry_node(model)?;
     let (&group, shard) = model.shards.first_key_value()?;
