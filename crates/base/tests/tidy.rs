@@ -535,17 +535,18 @@ fn has_heading(page: &Path, anchor: &str) -> bool {
 }
 
 #[test]
-fn every_page_is_one_click_from_the_readme() {
+fn every_page_is_linked_from_the_index() {
     let readme = prose(&root().join("README.md"));
+    assert!(readme.contains("](docs/README.md)"), "no index");
+    let index = prose(&root().join("docs/README.md"));
     let failures: Vec<String> = files()
         .iter()
-        .filter(|path| {
-            path.starts_with("docs") && path.extension().is_some_and(|kind| kind == "md")
-        })
-        .map(|path| path.display().to_string())
-        .filter(|path| !readme.contains(&format!("]({path})")))
+        .filter_map(|path| path.strip_prefix("docs").ok())
+        .filter(|page| page.extension().is_some_and(|kind| kind == "md"))
+        .map(|page| page.display().to_string())
+        .filter(|page| page != "README.md" && !index.contains(&format!("]({page})")))
         .collect();
-    report("pages that the README does not list", &failures);
+    report("pages that docs/README.md does not list", &failures);
 }
 
 #[test]
