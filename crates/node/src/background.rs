@@ -1,21 +1,22 @@
-//! One budget for the work of a node that no client waits for.
+//! One shared rate limit, the *budget*, for a node's background work: work that no client waits for.
 //!
-//! The budget follows how long requests take. Each second's mean is compared with the median of the recent
-//! *calm* seconds: those in which the work wanted less than its floor. The budget grows while requests are
-//! about that quick, and is halved when they are slower. That sees a busy processor, disk or network alike,
-//! also those of other nodes, since every request waits for a majority. Shorter spans, or the best second
-//! instead of the median, would take noise for load, and a cluster is grown exactly when it is busy.
+//! The budget follows request latency. Each second's mean is compared with the median of the recent *calm*
+//! seconds: those in which background work needed less than the *floor*, its guaranteed rate. The budget
+//! grows while requests are about that quick, and is halved when they are slower. That detects a busy CPU,
+//! disk or network alike, also on other nodes, since every request waits for a majority. Shorter intervals,
+//! or the best second instead of the median, would mistake noise for load, and a cluster is grown exactly
+//! when it is busy.
 //!
-//! The kinds of work that are going on get equal parts, and each at least the floor. A replica that catches
-//! up comes first, since a second failure would meet one copy: it gets the whole budget, and moves and upkeep
-//! only a part of the floor.
+//! The kinds of work that are in progress get equal shares, and each at least the floor. A replica that
+//! catches up comes first, since a second failure would hit the only current copy: it gets the whole budget,
+//! and moves and upkeep only a part of the floor.
 //!
 //! The unit is a byte of a move, which the source encodes and every replica of the target logs and applies.
 //! Small keys cost far more than their bytes, so a move [counts](work_of) those too. Under a quota of less
 //! than a core, a move's work counts that much more.
 //!
-//! A request is timed from the read of its socket, and on a full processor it waits mostly before that. So a
-//! move also halves the budget while the processor is full.
+//! A request is timed from the read of its socket, and on a saturated CPU it waits mostly before that. So a
+//! move also halves the budget while the CPU is saturated.
 //!
 //! The balancer moves data exactly when a node is busy, and nobody waits for it. So its work counts
 //! [`BALANCING_FACTOR`] times: it begins that much slower, and gains as requests stay quick.
@@ -24,26 +25,26 @@ use std::collections::VecDeque;
 
 use kvorum_kv::Change;
 
-/// Requests are counted once in so many ticks.
+/// The length of a window: request latencies are collected once per window.
 pub(crate) const WINDOW_TICKS: u64 = 10;
-/// So many windows make one measure of the latency.
+/// The number of windows in one latency measurement.
 const MEASURE_WINDOWS: u64 = 10;
-/// So many calm measures are remembered. With more, a past overload would pass for usual, and hide the next.
+/// The number of calm measurements kept. With more, a past overload would look normal and hide the next one.
 const MEASURES: usize = 9;
-/// Requests wait if they take half as long again as usual, and this much more, in microseconds.
+/// Requests count as slowed if they take 1.5 times their usual latency plus this many microseconds.
 const TOLERATED_US: u64 = 250;
-/// The processor is full above this share of the node's capacity.
+/// The CPU counts as saturated above this share of the node's capacity.
 const FULL_PERCENT: u64 = 90;
 const SECOND_US: u64 = 1_000_000;
 /// While a replica catches up, moves and upkeep get the floor divided by this.
 const YIELDING_DIVISOR: u64 = 4;
 
-/// Finding, storing and later freeing a key takes about as long as moving so many bytes.
+/// The cost of finding, storing and later freeing a key, as the number of bytes that take as long to move.
 const KEY_BYTES: u64 = 512;
-/// How many times the work counts that the balancer has begun.
+/// The multiplier on the cost of moves that the balancer has started.
 pub(crate) const BALANCING_FACTOR: u64 = 2;
 
-/// The work of moving a change, beside its bytes.
+/// Returns the cost of moving a change to another shard, in addition to its size in bytes.
 pub(crate) fn work_of(change: &Change<'_>) -> u64 {
     match change {
         Change::Slot(_) | Change::Chunk { .. } => 0,
@@ -53,7 +54,7 @@ pub(crate) fn work_of(change: &Change<'_>) -> u64 {
     }
 }
 
-/// The kinds of work.
+/// The kinds of background work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Chore {
     Move,
@@ -68,7 +69,7 @@ pub(crate) enum Chore {
 impl Chore {
     const ALL: [Self; 4] = [Self::Move, Self::CatchUp, Self::Snapshot, Self::Upkeep];
 
-    /// How many of its bytes or units it gets for one byte of a move.
+    /// Returns how many bytes or units of this work cost as much budget as one byte of a move.
     fn per_byte(self) -> u64 {
         match self {
             // A snapshot file also keeps pace with the log, outside the budget.
@@ -78,21 +79,21 @@ impl Chore {
     }
 }
 
-/// The processor time of a node in some span.
+/// The CPU time that a node used in one interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProcessorTime {
-    /// The length of the span.
+    /// The length of the interval.
     pub elapsed_us: u64,
-    /// The time that the event loop can get in a second: that of one core, or less under a quota.
+    /// The CPU time available to the event loop per second: one core, or less under a quota.
     pub capacity_us: u64,
-    /// The time that was used in the span.
+    /// The CPU time used in the interval.
     pub used_us: u64,
 }
 
-/// What clients had of a node in some time.
+/// The client load on a node in one window.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Foreground {
-    /// Their reads and writes, and how many microseconds all of them took.
+    /// The number of reads and writes. `took_us` is the sum of their latencies.
     pub(crate) requests: u64,
     pub(crate) took_us: u64,
     /// Commands that the node applied, as a follower too.
@@ -101,42 +102,42 @@ pub(crate) struct Foreground {
 
 #[derive(Clone, Copy, Default, Debug)]
 struct Account {
-    /// Work goes on unless this is below zero. What it takes beyond is a debt.
+    /// The remaining budget. Work continues unless it is negative; later ticks pay off the overdraft.
     balance: i64,
-    /// For how many more ticks this kind of work counts as going on.
+    /// The ticks left until this kind of work no longer counts as in progress.
     active_ticks: u64,
 }
 
-/// The second that is being measured.
+/// The latency measurement of the current second.
 #[derive(Clone, Copy, Default, Debug)]
 struct Measure {
     windows: u64,
     requests: u64,
     took_us: u64,
-    /// Some work has used up its part of a tick. Otherwise a larger budget would prove nothing.
+    /// True if some work used up its share of a tick. Otherwise a larger budget would prove nothing.
     is_used_up: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Background {
-    /// The least bytes a second, as the operator has set it.
+    /// The guaranteed rate in bytes per second, as set by the operator.
     floor: u64,
     is_processor_full: bool,
-    /// The time of the ticks since the processor was last measured.
+    /// The total duration of the ticks since CPU time was last measured.
     ticked_ms: u64,
-    /// By how many percent the quota makes moves dearer.
+    /// The extra cost of moves under a CPU quota, in percent.
     surcharge_percent: u64,
-    /// All units of upkeep so far.
+    /// The total units of upkeep work done so far.
     pub(crate) upkeep_units: u64,
-    /// Bytes a second; `None` for any number.
+    /// The current budget in bytes per second; `None` for unlimited.
     rate: Option<u64>,
     accounts: [Account; 4],
     /// The mean latencies of calm seconds in microseconds, the newest first.
     calm_us: VecDeque<u64>,
     measure: Measure,
-    /// Windows in a row with hardly a client.
+    /// The number of consecutive windows with almost no client requests.
     idle_windows: u64,
-    /// The same for writes.
+    /// The number of consecutive windows with almost no writes.
     unwritten_windows: u64,
     applied_before: u64,
 }
@@ -152,7 +153,7 @@ impl Background {
     pub(crate) fn follow_processor(&mut self, time: ProcessorTime) {
         let available_us = time.elapsed_us * time.capacity_us / SECOND_US;
         self.is_processor_full = 100 * time.used_us > FULL_PERCENT * available_us;
-        // The budget comes by the tick, and a quota may have made the node miss most of them already.
+        // Budget is granted per tick, and a CPU quota may already have made the node miss most ticks.
         let ticked_us = (1000 * std::mem::take(&mut self.ticked_ms)).min(time.elapsed_us);
         self.surcharge_percent = (100 * ticked_us / available_us.max(1)).saturating_sub(100);
     }
@@ -163,7 +164,7 @@ impl Background {
         }
     }
 
-    /// A window is over. `applied` counts from the start of the node.
+    /// Adjusts the budget at the end of a window. `window.applied` counts from the start of the node.
     pub(crate) fn follow(&mut self, window: Foreground) {
         let applied = window.applied - std::mem::replace(&mut self.applied_before, window.applied);
         let is_idle = window.requests.max(applied) < WINDOW_TICKS;
@@ -211,7 +212,7 @@ impl Background {
         }
     }
 
-    /// Gives each kind of work its part of a tick. Nothing is saved up: that would make bursts.
+    /// Grants each kind of work its budget for one tick. Unused budget is dropped, to avoid spikes.
     pub(crate) fn tick(&mut self, tick_ms: u64) {
         self.ticked_ms += tick_ms;
         for chore in Chore::ALL {
@@ -235,7 +236,7 @@ impl Background {
         })
     }
 
-    /// Bytes or units a second for a kind of work; `None` for any number.
+    /// Returns the bytes or units per second allowed for a kind of work; `None` for unlimited.
     pub(crate) fn rate_of(&self, chore: Chore) -> Option<u64> {
         Some(self.share_of(chore)?.saturating_mul(chore.per_byte()))
     }
@@ -244,7 +245,7 @@ impl Background {
         self.accounts[chore as usize].balance >= 0 || self.share_of(chore).is_none()
     }
 
-    /// A kind of work is going on, and has done so many bytes or units.
+    /// Charges `amount` bytes or units to the budget of `chore`, and marks that work as in progress.
     pub(crate) fn spend(&mut self, chore: Chore, mut amount: u64) {
         match chore {
             Chore::Move => amount += amount * self.surcharge_percent / 100,
@@ -256,7 +257,7 @@ impl Background {
         account.active_ticks = 3 * WINDOW_TICKS;
     }
 
-    /// For how many ticks hardly anything was written.
+    /// Returns the number of ticks for which almost nothing has been written.
     pub(crate) fn unwritten_ticks(&self) -> u64 {
         self.unwritten_windows * WINDOW_TICKS
     }
@@ -275,8 +276,8 @@ mod tests {
 
     const FLOOR: u64 = 16_000_000;
 
-    /// How many bytes the first of these chores gets in a second with these latencies in its windows, if each
-    /// takes all that it may.
+    /// Simulates one second with the given latency in each window, while each chore uses its whole budget.
+    /// Returns the bytes that the first chore got.
     fn second(budget: &mut Background, latencies_us: &[u64], chores: &[Chore]) -> u64 {
         let mut done = 0;
         for latency_us in latencies_us.iter().cycle().take(MEASURE_WINDOWS as usize) {
@@ -324,8 +325,8 @@ mod tests {
         assert!(least.abs_diff(FLOOR / 8) <= 64_000, "{least}");
     }
 
-    /// The bytes that a move gets in the last of ten rounds of 100 ticks. Each round takes `elapsed_us`, and
-    /// the node uses all its capacity. Requests seem as quick as ever.
+    /// Returns the bytes that a move gets in the last of ten rounds of 100 ticks. Each round takes
+    /// `elapsed_us`, and the node's CPU is saturated. Request latency looks unchanged.
     fn moved_on_full_processor(capacity_us: u64, elapsed_us: u64) -> u64 {
         let (budget, mut moved) = (&mut calm_budget(), 0);
         for _ in 0..10 {

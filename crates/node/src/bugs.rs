@@ -11,106 +11,106 @@ kvorum_base::bugs! {
     OLD_ENTRIES_NOT_READ = "old-entries-not-read",
     /// A follower gets another snapshot whenever that looks cheaper than the entries after the last one.
     RECEIVER_OUTRUN = "receiver-outrun",
-    /// A snapshot says it covers one entry more than it does.
+    /// A snapshot claims to cover one entry more than it does.
     SNAPSHOT_MISSES_LAST = "snapshot-misses-last",
     /// After a restart the last entries of the snapshot are applied again.
     APPLIED_TWICE = "applied-twice",
-    /// Freeing a segment forgets the vote that was in it.
+    /// Freeing a log segment loses the vote that was stored in it.
     VOTE_FREED_WITH_SEGMENT = "vote-freed-with-segment",
     /// Moving an idle group's old entries to the head truncates the newer ones.
     CARRY_TRUNCATES = "carry-truncates",
-    /// An unsynced, torn batch is taken for damage: a power cut of all stops all.
+    /// Recovery mistakes an unsynced, torn batch for damage, so a cluster-wide power cut stops all nodes.
     TORN_TAKEN_FOR_DAMAGE = "torn-taken-for-damage",
-    /// A damaged synced batch is taken for a torn one: acknowledged writes are cut off.
+    /// Recovery mistakes a damaged synced batch for a torn one, and cuts off acknowledged writes.
     DAMAGE_TAKEN_FOR_TORN = "damage-taken-for-torn",
-    /// What a restart found in the page cache is believed to be on the disk.
+    /// A restarted node assumes that log records found in the page cache are on the disk.
     RECOVERED_TAIL_NOT_SYNCED = "recovered-tail-not-synced",
     /// A deposed primary redirects a client whose write is still in its log.
     DEPOSED_REDIRECTS = "deposed-redirects",
     /// A read overtakes a write that the same connection sent before.
     READ_OVERTAKES_WRITE = "read-overtakes-write",
-    /// A primary does not look again at the source of a poll after its round.
+    /// A primary does not recheck the key of a poll, such as `RPOP`, after the ReadIndex round.
     POLL_UNCONFIRMED = "poll-unconfirmed",
-    /// A read overtakes an earlier poll of its connection that has found something.
+    /// A read overtakes an earlier poll (such as `RPOP`) of its connection that did find an element.
     READ_OVERTAKES_POLL = "read-overtakes-poll",
     /// The texts of scripts are left out of snapshots.
     TEXTS_NOT_IN_SNAPSHOT = "texts-not-in-snapshot",
-    /// A primary counts on the texts that it has logged in an earlier term.
+    /// A primary refers to script texts that it logged in an earlier term.
     TEXTS_OUTLIVE_TERM = "texts-outlive-term",
-    /// What is staged for a move is left out of snapshots.
+    /// The keys staged for an incoming slot move are left out of snapshots.
     STAGING_NOT_IN_SNAPSHOT = "staging-not-in-snapshot",
-    /// A follower answers a read from its state as it is.
+    /// A follower answers a read from its local state, without ReadIndex.
     FOLLOWER_READS_UNASKED = "follower-reads-unasked",
-    /// An order that was refused, or is below one that was taken, is carried out.
+    /// A node executes a shard manager's order that it had refused, or that is older than one it accepted.
     STALE_ORDER_EXECUTED = "stale-order-executed",
     /// A replica that was deleted is made again when the old order is repeated.
     DELETED_REPLICA_MADE_AGAIN = "deleted-replica-made-again",
     /// The shard manager's state is left out of snapshots.
     MANAGER_NOT_IN_SNAPSHOT = "manager-not-in-snapshot",
-    /// The target of a move says that it has the slots while they are still staged.
+    /// The target of a move reports that it owns the slots while they are still only staged.
     MOVE_CLOSED_TOO_EARLY = "move-closed-too-early",
     /// A primary answers a read of a key that is lent.
     LOCKED_KEY_READ = "locked-key-read",
-    /// A follower does so.
+    /// A follower answers a read of a key that is lent.
     FOLLOWER_READS_LOCKED = "follower-reads-locked",
-    /// A pipeline goes on behind a command that will meet a lock.
+    /// A pipeline continues past a command that will run into a locked key.
     PIPELINE_PASSES_LOCK = "pipeline-passes-lock",
-    /// Admission knows only the locks that are applied.
+    /// Admission sees only applied locks, and misses those that are only proposed.
     PROPOSED_LOCK_UNKNOWN = "proposed-lock-unknown",
-    /// A read about all keys does not wait for the locks that it finds.
+    /// A read of the whole keyspace does not wait for the locked keys that it finds.
     SCAN_PASSES_LOCKS = "scan-passes-locks",
     /// Shards lend keys before their level is raised.
     LENDS_AT_FIRST_LEVEL = "lends-at-first-level",
-    /// A primary says that a write did not happen, and runs its late copy.
+    /// A primary reports that a write did not happen, and then runs a delayed copy of it.
     DENIED_WRITE_RUNS = "denied-write-runs",
-    /// A replica that began from a snapshot says that a write without a receipt did not happen.
+    /// A replica restored from a snapshot reports that a write did not happen because it has no receipt.
     RECEIPTS_TAKEN_FOR_COMPLETE = "receipts-taken-for-complete",
-    /// A replica without a state stops asking for one once a piece has come.
+    /// A replica that lost its state stops requesting a snapshot once the first chunk has arrived.
     STATE_ASKED_ONCE = "state-asked-once",
     /// A node counts the replicas of a retired shard until the next change of slots.
     RETIRED_SHARD_KEPT = "retired-shard-kept",
-    /// A primary refuses a request for its level without asking whether it still leads.
+    /// A primary refuses a request that needs a higher level without confirming that it still leads.
     LEVEL_REFUSAL_UNCONFIRMED = "level-refusal-unconfirmed",
     /// Admission ignores a level that is in the log and not yet applied.
     LEVEL_IN_LOG_IGNORED = "level-in-log-ignored",
-    /// A home learns of moves between other shards only from the shard manager.
+    /// A borrowing shard (home) learns of moves between other shards only from the shard manager.
     OTHER_MOVES_IGNORED = "other-moves-ignored",
     /// A primary evicts nothing for as long as the keys of another shard look colder.
     STALLED_EVICTION_WAITS = "stalled-eviction-waits",
-    /// A new primary answers OOM before it knows whether eviction makes room.
+    /// A new primary answers OOM before it knows whether eviction can free enough memory.
     ROOM_UNKNOWN_REFUSED = "room-unknown-refused",
-    /// The age of a round is counted in ticks only.
+    /// The age of the ReadIndex round that local reads reuse is counted in ticks only.
     ROUND_AGES_BY_TICKS = "round-ages-by-ticks",
-    /// A local read passes the lock on its key.
+    /// A local read ignores the lock on its key.
     LOCAL_READ_PASSES_LOCK = "local-read-passes-lock",
     /// A restarted node takes its primaries back before it has built its search indexes.
     LEADS_WITHOUT_INDEXES = "leads-without-indexes",
     /// A restarted node allows an upgrade before it has applied the shard manager's log.
     OLD_CATALOG_TRUSTED = "old-catalog-trusted",
-    /// Of two wall clocks that disagree, the lower one counts.
+    /// When two wall clocks disagree, a node always trusts the earlier one.
     LOWER_CLOCK_TRUSTED = "lower-clock-trusted",
     /// The readings of the peers' wall clocks advance by whole ticks.
     CLOCKS_AGE_BY_TICKS = "clocks-age-by-ticks",
-    /// A node that should not lead does not say so.
+    /// A node that is unfit to lead does not report that to its peers.
     UNFITNESS_UNTOLD = "unfitness-untold",
     /// One lender gets the bursts of an epoch in the reverse order.
     EPOCH_ORDER_DIFFERS = "epoch-order-differs",
     /// A burst joins an epoch whose lenders were asked already.
     EPOCH_JOINED_LATE = "epoch-joined-late",
-    /// An epoch goes on with the trials of a burst that was refused.
+    /// An epoch continues with the trial runs of a burst that was refused.
     EPOCH_KEEPS_REFUSED = "epoch-keeps-refused",
     /// The receipts of an epoch are kept only where its replies are sent.
     EPOCH_RECEIPTS_LATE = "epoch-receipts-late",
     /// An epoch keeps its loans although an older request waits for them.
     EPOCH_IGNORES_RECALL = "epoch-ignores-recall",
-    /// A node goes on although it lacks a batch that it has reported as synced.
+    /// A node keeps running although it lacks a log batch that it has reported as synced.
     EVIDENCE_IGNORED = "evidence-ignored",
-    /// A node reports a batch that is not synced yet.
+    /// A node reports a log batch to its peers before the batch is synced.
     REPORT_BEFORE_SYNC = "report-before-sync",
-    /// A restart forgets what the nodes have reported.
+    /// A restarted node forgets the log positions that nodes have reported as synced.
     EVIDENCE_NOT_KEPT = "evidence-not-kept",
-    /// An old copy clears itself by writing as many batches as it lacks.
+    /// A node started from an old copy of its disk escapes detection by writing as many batches as it lacks.
     EVIDENCE_OF_ANY_LIFE = "evidence-of-any-life",
-    /// A suspended node does not tell where it has voted.
+    /// A suspended node does not report the groups in which it has voted.
     WRONG_VOTE_UNTOLD = "wrong-vote-untold",
 }

@@ -1,9 +1,9 @@
-//! Time for meaning: what an entry's clock says.
+//! The cluster time that a primary puts into log entries, and that decides when keys expire.
 //!
-//! No single wall clock is believed. A primary whose clock is a year ahead, if only for a second,
-//! would expire every key that has a time to live, for ever. So the clock of an entry is the median of
-//! the voters' wall clocks, as carried by their frames, and never less than the last one in the log. While
-//! fewer than a majority are known it stands still.
+//! No single wall clock is trusted. A primary whose clock is a year ahead, if only for a second, would expire
+//! every key that has a time to live, for ever. So the clock of an entry is the median of the voters' wall
+//! clocks, as carried by their frames, and never less than the last one in the log. While fewer than a
+//! majority are known the log's clock stands still.
 //!
 //! **The rule.** A request gets only times that were computed after it arrived, from readings that are never
 //! ahead of their clocks and at most one frame's delay behind. `docs/operate/host.md` states the promise that
@@ -21,17 +21,17 @@
 //!
 //! So a node carries the last time that it could trust forward by its monotonic clock, and takes the wall
 //! clock that is nearer to that. Between two clocks that nearly agree it takes that time itself. After a
-//! restart it has no such time. It then rules out a clock that its own node calls wrong, or one that is
+//! restart it has no such time. It then rules out a clock that its own node reports as wrong, or one that is
 //! behind the log if the other is nearer to the log. Otherwise the node is *in doubt*: it takes the lower
 //! one, and leads only if no other node does.
 //!
 //! A suspended machine loses time on its monotonic clock too, and so trusts its late wall clock. A node is
 //! therefore also in doubt while the only other clock is far ahead, and that node claims to be fit.
 //!
-//! A key has expired when the logged clock has passed its deadline; apply removes it later, with bounded
-//! work. A read of a time to live adds the time since the last entry. That sum never steps back at a
-//! replica, and the replica's next entry has no earlier clock. A read of a key whose deadline has just
-//! passed waits for the entry that says so (`replica/serve_reads.rs`).
+//! A key has expired when the logged clock has passed its expiry time; apply removes it later, with bounded
+//! work. A read of a time to live adds the time since the last entry. That sum never steps back at a replica,
+//! and the replica's next entry has no earlier clock. A read of a key that has just expired waits for the
+//! entry that says so (`replica/serve_reads.rs`).
 
 use std::collections::BTreeMap;
 
@@ -49,11 +49,11 @@ pub(crate) struct Clocks {
     peers: BTreeMap<NodeId, PeerClock>,
     /// After this many ticks without a frame, a peer's clock counts as unknown.
     keep_ticks: u64,
-    /// The last time that no single clock has decided.
+    /// The last trusted time, which no single wall clock decided. It advances with the monotonic clock.
     anchor: Option<Reading>,
-    /// The latest clock in any log here, at the last tick.
+    /// The latest entry clock in any local log, as of the last tick.
     logged: UnixMillis,
-    /// The node that has called its own clock wrong since the last tick.
+    /// The node that has reported its own clock as wrong since the last tick.
     disowned: Option<NodeId>,
 }
 
@@ -122,23 +122,23 @@ impl Clocks {
         }
     }
 
-    /// Takes new readings of this node's monotonic clock and wall clock.
+    /// Records new readings of this node's monotonic clock and wall clock.
     pub(crate) fn set_own(&mut self, now_us: u64, wall: UnixMillis) {
         (self.now_us, self.wall) = (now_us, wall);
     }
 
-    /// This node's wall clock; zero until the shell has read it.
+    /// Returns this node's wall clock; zero until the shell has read it.
     pub(crate) fn wall(&self) -> UnixMillis {
         self.wall
     }
 
-    /// Takes the wall clock in a peer's frame. The monotonic clock must have been read after the frame
+    /// Records the wall clock in a peer's frame. The monotonic clock must have been read after the frame
     /// arrived, or the reading would run ahead.
     pub(crate) fn heard(&mut self, node: NodeId, wall: UnixMillis, now_tick: u64) {
         if wall == UnixMillis::ZERO {
             return;
         }
-        // A clock that is far ahead is forgotten, so that its correction counts at once.
+        // Drop earlier readings of a clock that is far ahead, so that its correction counts immediately.
         let is_ahead = |time| (self.trusted()).is_some_and(|now| time - now > CLOCKS_AGREE_MS);
         let is_kept = self.of(node, now_tick).is_some_and(|time| !is_ahead(time));
         let reading = Reading::new(wall, self.now_us);
@@ -148,13 +148,13 @@ impl Clocks {
         }
     }
 
-    /// A node said that its wall clock is wrong.
+    /// Records that `node` has reported its own wall clock as wrong.
     pub(crate) fn disown(&mut self, node: NodeId) {
         self.disowned = Some(node);
     }
 
-    /// Updates the trusted time. `logged` is the latest clock in any log here. While this node is in doubt,
-    /// returns how far the two clocks are apart.
+    /// Updates the trusted time. `logged` is the latest entry clock in any local log. If only two clocks are
+    /// known and this node cannot tell which is right, returns their distance in milliseconds.
     pub(crate) fn tick(
         &mut self,
         nodes: impl Iterator<Item = NodeId>,
@@ -177,12 +177,12 @@ impl Clocks {
                 }
                 time
             }
-            // Following the nearer one would follow its drift too.
+            // Keep the anchor: moving it to the nearer clock would follow that clock's drift too.
             [_, _] if self.anchor.is_some() => return None,
             [lower, upper] if upper - lower <= skew_ms_max => lower,
             [lower, upper] if wrong == Some(lower) => upper,
             [lower, upper] if wrong == Some(upper) => lower,
-            // A late frame may be behind the log too, so the other clock must also be nearer to it.
+            // A delayed reading may lag the log too, so the later clock must also be nearer to the log.
             [lower, upper] if logged - lower > skew_ms_max.max(upper - logged) => upper,
             [lower, upper] => return Some(upper - lower),
             _ => known[(known.len() - 1) / 2],
@@ -191,12 +191,12 @@ impl Clocks {
         None
     }
 
-    /// The anchor, carried forward. A suspended machine misses time, but the log goes on.
+    /// Returns the anchor advanced to now, but at least the log's clock: a suspended machine misses time.
     fn trusted(&self) -> Option<UnixMillis> {
         Some(self.anchor?.at(self.now_us).max(self.logged))
     }
 
-    /// What that node's wall clock should show now, if it was heard lately.
+    /// Returns an estimate of `node`'s wall clock now, if a frame from it has arrived recently.
     fn of(&self, node: NodeId, now_tick: u64) -> Option<UnixMillis> {
         if node == self.own {
             return (self.wall > UnixMillis::ZERO).then_some(self.wall);
@@ -209,7 +209,7 @@ impl Clocks {
         Some(if is_equal { self.wall } else { time })
     }
 
-    /// The median of these nodes' clocks, if a majority of them is known.
+    /// Returns the median of the wall clocks of `nodes`, if a majority of them is known.
     pub(crate) fn median(
         &self,
         nodes: impl Iterator<Item = NodeId>,
@@ -218,8 +218,8 @@ impl Clocks {
         self.middle(nodes, now_tick).map(|(lower, _)| lower)
     }
 
-    /// How far this node's clock is from the median of all. Between the two in the middle it is not off,
-    /// unless the trusted time tells which of them is right.
+    /// Returns how far this node's clock is from the median. With an even number of clocks, any time between
+    /// the middle two has no skew, unless the trusted time decides between them.
     pub(crate) fn skew_ms(
         &self,
         nodes: impl Iterator<Item = NodeId>,
@@ -230,7 +230,7 @@ impl Clocks {
         Some((own - upper).max(lower - own))
     }
 
-    /// The only other node whose clock is known, and how far that clock is ahead of this node's.
+    /// If exactly one other node's clock is known, returns that node and its lead over this node's clock.
     pub(crate) fn only_other(
         &self,
         nodes: impl Iterator<Item = NodeId>,
@@ -242,7 +242,7 @@ impl Clocks {
         Some((node, time - self.of(self.own, now_tick)?))
     }
 
-    /// The one or two clocks in the middle, if a majority is known.
+    /// Returns the lower and upper median of the wall clocks, if a majority is known.
     fn middle(
         &self,
         nodes: impl Iterator<Item = NodeId>,
@@ -257,7 +257,7 @@ impl Clocks {
         (known.len() * 2 > total).then(|| self.middle_of(known))
     }
 
-    /// The two clocks in the middle. If the trusted time decides between them, its choice is returned twice.
+    /// Returns the lower and upper median. If the trusted time picks one of them, returns that one twice.
     fn middle_of(&self, mut known: Vec<UnixMillis>) -> (UnixMillis, UnixMillis) {
         known.sort_unstable();
         let (lower, upper) = (known[(known.len() - 1) / 2], known[known.len() / 2]);
@@ -279,7 +279,7 @@ mod tests {
         (1..=3).map(NodeId)
     }
 
-    /// The clocks of node 1.
+    /// Returns the clocks of node 1.
     fn clocks() -> Clocks {
         Clocks::new(NodeId(1), 400)
     }
@@ -351,7 +351,7 @@ mod tests {
         assert_eq!(clocks.skew_ms(nodes(), 0), Some(8_000));
     }
 
-    /// One tick at which these clocks are read. Returns the doubt and the median.
+    /// Runs one tick with these wall clocks. Returns the distance of clocks in doubt, and the median.
     fn tick(
         clocks: &mut Clocks,
         (tick, us): (u64, u64),

@@ -1,4 +1,4 @@
-//! Which slots meet in the requests that borrow keys here, counted for the shard manager.
+//! Counts which slots *meet* (are used together) in cross-shard requests, so that they can be co-located.
 //!
 //! A request that stays in its shard is never seen. One that borrowed costs a counter for each of its slots.
 //! Time is cut into windows, and the slots that one window used most are *busy* in the next. Only pairs of
@@ -8,8 +8,9 @@
 //! of all that used either. Without the second condition one busy key would draw in every key that it is used
 //! with.
 //!
-//! Once a second a home tells the shard manager's primary the pairs that met often, or between which large
-//! values travelled. Nodes count only once they see `BeginTogether` in the manager's state.
+//! Once a second the borrowing node reports to the shard manager's primary the pairs that met often, or
+//! between which large values travelled. Nodes count only once they see `BeginTogether` in the manager's
+//! state.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,28 +35,29 @@ type Pair = (Slot, Slot);
 #[derive(Debug, Default)]
 pub(crate) struct CoAccess {
     is_on: bool,
-    /// The ordered databases, whose keys do not count: they walk, and a few ranges would all come together.
+    /// A bit set of the ordered databases. Their keys are not counted: they change slots as ranges split and
+    /// join, and a few ranges would all end up on one shard.
     ordered: u16,
-    /// By slot: the requests of this window. Empty until there is one.
+    /// The number of requests per slot in this window. Empty until the first request.
     uses: Vec<u32>,
-    /// By slot: the bits that its count had in the last window, if it is busy. So coarse that slots which are
-    /// used alike keep their order. Empty if none is busy.
+    /// For each busy slot, the bit length of its request count in the last window. The scale is coarse so
+    /// that slots with similar use keep their order. Empty if no slot is busy.
     ranks: Vec<u8>,
     pairs: BTreeMap<Pair, u32>,
     /// The pairs that met often in the last window.
     often: BTreeSet<Pair>,
-    /// How often a large value travelled between two slots, and for how many windows that is remembered.
+    /// For each pair of slots: its transfers of large values, and the windows until that count is dropped.
     hauls: BTreeMap<Pair, (u32, u32)>,
     /// The slots of the request that is being counted.
     slots: Vec<Slot>,
-    /// Each node's last report to this node as the manager's current or former primary, and its tick.
+    /// Each node's last report to this node, as current or former manager primary, and the tick it arrived.
     told: BTreeMap<NodeId, (Vec<Meeting>, u64)>,
     /// The tick at which each pair with large values first appeared in those reports.
     large_since: BTreeMap<Pair, u64>,
 }
 
 impl CoAccess {
-    /// A request with these keys has borrowed some; `hauled`: a large value of this slot among them.
+    /// Counts a request that borrowed keys. `hauled` is the slot of a large borrowed value, if any.
     pub(crate) fn count<'a>(
         &mut self,
         names: impl Iterator<Item = &'a [u8]>,
@@ -89,14 +91,14 @@ impl CoAccess {
         }
     }
 
-    /// A request with these keys was refused, since too much would have travelled. One shard could run it.
+    /// Counts a request that was refused for borrowing too much data. It could run on a single shard.
     pub(crate) fn count_too_large<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) {
         if self.take_slots(slots_of(names, self.ordered)) {
             self.haul(self.slots[0], HAULS_MIN);
         }
     }
 
-    /// Notes the slots of a request; says whether it counts.
+    /// Stores the distinct slots of a request. Returns false if it has too few or too many to be counted.
     fn take_slots(&mut self, slots: impl Iterator<Item = Slot>) -> bool {
         self.slots.clear();
         for slot in slots.take_while(|_| self.is_on) {
@@ -146,7 +148,7 @@ impl CoAccess {
         found
     }
 
-    /// Another node says which slots meet there.
+    /// Records a node's report of the slot pairs that its requests use together.
     pub(crate) fn hear(&mut self, from: NodeId, meetings: Vec<Meeting>, now_tick: u64) {
         self.told.insert(from, (meetings, now_tick));
         let all = self.told.values().flat_map(|(meetings, _)| meetings);
@@ -155,8 +157,9 @@ impl CoAccess {
         self.large_since = large.map(|(pair, _)| (*pair, since(pair))).collect();
     }
 
-    /// Adds what nodes have told since this tick. A pair of large values waits until all sizes are newer than
-    /// it is: the values may just have been written, and their slot would be moved as if it were empty.
+    /// Adds the pairs reported since `since_tick` to `reported`. A pair with large values waits until all
+    /// slot sizes are newer than its first report: the values may be new, and the slot would be moved as if
+    /// empty.
     pub(crate) fn add_to(&self, reported: &mut ReportedState, since_tick: u64, sizes_tick: u64) {
         let fresh = self.told.values().filter(|(_, tick)| *tick >= since_tick);
         for (pair, reason) in fresh.flat_map(|(meetings, _)| meetings) {
@@ -170,13 +173,13 @@ impl CoAccess {
         }
     }
 
-    /// At the end of a window: tells the shard manager's primary which slots belong together.
+    /// At the end of a window, reports to the shard manager's primary which slots belong on one shard.
     pub(crate) fn tick(&mut self, env: &Env, peers: &mut Peers) {
         let config = &env.config;
         let Some(cluster) = env.cluster() else {
             return;
         };
-        // The mode is on only where no program is left that could not read the message.
+        // The mode is on only once all nodes run a version that can decode the message.
         self.is_on = cluster.together().mode == Mode::On;
         if !self.is_on {
             *self = Self::default();
@@ -200,8 +203,8 @@ impl CoAccess {
     }
 }
 
-/// What is worth telling: nothing unless some pair is apart. The other pairs say which slots must not be left
-/// behind.
+/// Returns the pairs to report: none unless some pair spans two shards. The pairs that already share a shard
+/// are included so that a move does not separate them.
 fn news_of(found: BTreeMap<Pair, Reason>, cluster: &State) -> Vec<Meeting> {
     let is_apart = |pair: &Pair| cluster.wanted(pair.0) != cluster.wanted(pair.1);
     if !found.keys().any(is_apart) {
@@ -214,7 +217,7 @@ fn news_of(found: BTreeMap<Pair, Reason>, cluster: &State) -> Vec<Meeting> {
     news
 }
 
-/// The slots of the keys that are not in these ordered databases.
+/// Returns the slots of the keys, skipping keys of the databases in the bit set `ordered`.
 fn slots_of<'a>(names: impl Iterator<Item = &'a [u8]>, ordered: u16) -> impl Iterator<Item = Slot> {
     (names.filter(move |name| !is_among(ordered, database_of(name)))).map(slot_of)
 }
@@ -260,7 +263,7 @@ mod tests {
         (one.min(other), one.max(other))
     }
 
-    /// A second with so many requests. In their keys `?` is a number below `pool`.
+    /// Simulates one second. Each load is a request count, keys, and a `pool`: `?` is a number below it.
     fn second(
         meetings: &mut CoAccess,
         prng: &mut Prng,
@@ -277,7 +280,7 @@ mod tests {
         meetings.end_window(MEETINGS_MIN, 1000)
     }
 
-    /// What each of four such seconds finds.
+    /// Simulates four seconds of these loads, and returns the pairs found in each.
     fn seconds(loads: &[(u32, &str, u64)]) -> [BTreeMap<Pair, Reason>; 4] {
         let (mut meetings, mut prng) = (counting(), Prng::new(1));
         [(); 4].map(|()| second(&mut meetings, &mut prng, loads))

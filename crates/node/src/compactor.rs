@@ -8,18 +8,18 @@ use kvorum_kv::{Compaction, Keyspace};
 
 use crate::background::{Background, Chore};
 
-/// The passes over all replicas that a node has finished.
+/// The node's finished passes of memory compaction, each over all replicas.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Compactions {
-    /// How many there were since the start.
+    /// The number of passes finished since the node started.
     pub finished: u64,
-    /// Whether the last one has skipped much data that views shared.
+    /// True if the last pass skipped much data because views shared it.
     pub was_partial: bool,
 }
 
 #[derive(Default, Debug)]
 pub(crate) struct Compactor {
-    /// The replicas whose pass has not ended. It is the turn of the last one.
+    /// The replicas whose pass has not ended. The last one is being compacted now.
     waiting: Vec<GroupId>,
     pass: Compaction,
     done: Compactions,
@@ -37,19 +37,19 @@ impl Compactor {
         self.done
     }
 
-    /// The replica whose turn it is.
+    /// Returns the replica that is being compacted.
     pub(crate) fn current(&self) -> Option<GroupId> {
         self.waiting.last().copied()
     }
 
-    /// Takes one step in the current replica's keyspace, if clients leave time for it.
+    /// Runs one compaction step on the current replica's keyspace, if the background budget allows.
     pub(crate) fn step(&mut self, keyspace: &mut Keyspace, background: &mut Background) {
         if background.has_room(Chore::Upkeep) {
             background.spend(Chore::Upkeep, keyspace.compact(&mut self.pass));
         }
     }
 
-    /// Turns to the next replica if the current one has finished, or has lost its state.
+    /// Advances to the next replica if the current one has finished, or has lost its state.
     pub(crate) fn tick(&mut self, has_state: impl Fn(GroupId) -> bool) {
         if (self.current()).is_some_and(|group| self.pass.is_finished() || !has_state(group)) {
             self.is_partial |= std::mem::take(&mut self.pass).is_partial();

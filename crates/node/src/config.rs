@@ -1,4 +1,4 @@
-//! What a node is told at its start.
+//! A node's startup configuration.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
@@ -14,60 +14,60 @@ use crate::limits::{
     RANGE_BUSY_PER_SECOND, RANGE_BYTES_MAX, RANGE_QUIET_SECONDS, RANGE_SAMPLES, WALK_KEYS,
 };
 
-/// The highest level that this program can apply.
+/// The highest level (version of the log's semantics) that this binary can apply.
 pub const LEVEL_MAX: u16 = kvorum_kv::LEVEL_MAX as u16;
 pub use kvorum_kv::LEVEL_FIRST;
 
-/// A client's id begins with its node's number, and stays exact as a double.
+/// The size of each node's range of client ids. It is small enough for ids to stay exact as doubles.
 const CLIENT_IDS_PER_NODE: u64 = 100_000_000_000;
 
-/// Everything that a node is told at its start. Times are in ticks.
+/// A node's startup configuration. Times are in ticks.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: NodeId,
     pub cluster: ClusterId,
-    /// How often this node was started; part of its boot identity.
+    /// The number of times this node has started; part of its boot identity.
     pub incarnation: u64,
-    /// The key of the cluster's hash, the same on every replica: with a public one anybody could
-    /// make keys that all fall into one bucket.
+    /// The key of the keyspace's hash function, the same on every replica. With a public key anybody could
+    /// craft keys that all fall into one bucket.
     pub hash_key: [u8; 16],
     /// All nodes, this one included.
     pub members: BTreeMap<NodeId, Member>,
-    /// The groups that this node was made a member of when the cluster was made.
+    /// The groups that this node was assigned to when the cluster was created.
     pub groups: Vec<GroupSpec>,
-    /// Whether clients are told where replicas are, and one-Redis clients read at the local one.
+    /// True if clients get the addresses of replicas, and one-Redis clients read from the local replica.
     pub announces_replicas: bool,
-    /// The cluster as it was made, for the nodes that hold a replica of the shard manager from the beginning.
+    /// The cluster's initial layout, for nodes that hold a replica of the shard manager from the beginning.
     pub founding: Option<Arc<kvorum_cluster::Plan>>,
-    /// The shard manager's state that this node knew in its last life. As good as told late.
+    /// The shard manager's state as this node saved it before its restart. Treated like a delayed update.
     pub known: Option<Arc<kvorum_cluster::State>>,
-    /// What it has kept about the disks of all nodes.
+    /// The saved record of how far each node has reported its log as synced.
     pub evidence: crate::format::evidence::Evidence,
-    /// Addresses that replace those of the shard manager's state, each until that state has them.
+    /// New node addresses. Each overrides the one in the shard manager's state until that state has it too.
     pub moved: BTreeMap<NodeId, Addresses>,
     /// How long a node may be silent before its replicas are put elsewhere.
     pub node_dead_ticks: u64,
     /// The password of the default user; `None` for none.
     pub password: Option<String>,
-    /// Who may open a link.
+    /// The secrets with which a front end authenticates a link to this node.
     pub links: LinkKeys,
     pub tick_ms: u64,
     pub heartbeat_ticks: u32,
-    /// The shortest time without a primary after which a replica stands for election.
+    /// The lower bound of the randomized election timeout.
     pub election_ticks_min: u32,
-    /// The longest such time.
+    /// The upper bound of the randomized election timeout.
     pub election_ticks_max: u32,
-    /// How long a request may wait before it is refused or its outcome is called unknown.
+    /// The request timeout. After it, a request is refused or its outcome is reported as unknown.
     pub deadline_ticks: u64,
     /// Ticks between state checkpoints of a group that has changed.
     pub checkpoint_ticks: u64,
     /// Replaces [`crate::limits::TURN_UNITS`].
     pub turn_units: u64,
-    /// Replaces [`crate::limits::PATIENCE_UNITS`]; with `u64::MAX` no step is handed over.
+    /// Replaces [`crate::limits::PATIENCE_UNITS`]; with `u64::MAX` no step moves to another thread.
     pub patience_units: u64,
     /// Replaces [`crate::limits::ROUND_TRIP_BYTES`].
     pub round_trip_bytes: u64,
-    /// Replaces [`crate::limits::PARALLEL_UNITS_MIN`]; with `None` only long steps are handed over.
+    /// Replaces [`crate::limits::PARALLEL_UNITS_MIN`]; with `None` only long steps move to another thread.
     pub parallel_units_min: Option<u64>,
     /// Replaces [`crate::limits::PARALLEL_COMMAND_UNITS_MIN`].
     pub parallel_command_units_min: u64,
@@ -83,7 +83,7 @@ pub struct Config {
     pub snapshot_after_log_bytes: u64,
     /// Replaces [`crate::limits::LARGE_STATE_BYTES`].
     pub large_state_bytes: u64,
-    /// For tests: a snapshot file is a patch wherever it can be, whether that pays or not.
+    /// For tests: write an incremental snapshot (a patch) whenever possible, even if it saves nothing.
     pub always_patches: bool,
     /// Bytes of entries in one message to a follower; one entry larger than this travels alone.
     pub append_bytes_max: usize,
@@ -91,17 +91,17 @@ pub struct Config {
     pub chunk_bytes: usize,
     /// Replaces [`crate::limits::LOG_CACHE_BYTES`].
     pub log_cache_bytes: u64,
-    /// What each kind of buffer may take, for all replicas together: see [`crate::limits::BUFFER_DIVISOR`].
+    /// The byte limit for each kind of buffer, over all replicas: see [`crate::limits::BUFFER_DIVISOR`].
     pub buffer_bytes: u64,
-    /// Whether the cluster was made with `--shards auto`. The shard manager's state takes that over.
+    /// True if the cluster was created with `--shards auto`. The shard manager copies this into its state.
     pub adds_shards: bool,
-    /// Whether it was made to balance by load; likewise.
+    /// True if the cluster was created to balance by load. The shard manager copies this into its state.
     pub balances: bool,
-    /// Which keys are evicted, unless CONFIG SET says otherwise.
+    /// The eviction policies, unless CONFIG SET overrides them.
     pub policies: kvorum_front::policy::Policies,
-    /// The bounds of local reads, until CONFIG SET gives others.
+    /// The staleness bounds of local reads, unless CONFIG SET overrides them.
     pub staleness: kvorum_front::Staleness,
-    /// How many bytes of moves are sent in a tick by all groups here; `None` for as many as clients leave.
+    /// The bytes of slot moves that all local groups may send per tick; `None` to adapt to client load.
     pub move_bytes_per_tick: Option<u64>,
     /// Replaces [`crate::limits::BACKGROUND_BYTES_MIN`], unless CONFIG SET says otherwise.
     pub background_bytes_min: u64,
@@ -109,23 +109,22 @@ pub struct Config {
     pub meeting_ticks: u64,
     /// Replaces [`crate::limits::MEETINGS_MIN`].
     pub meetings_min: u32,
-    /// When ranges are split and joined.
+    /// The thresholds for splitting and joining the key ranges of ordered databases.
     pub ranges: RangeLimits,
-    /// The highest level that this node says it can apply: that of the program, or lower to stand for an
-    /// older one.
+    /// The highest level that this node advertises: that of the binary, or lower to imitate an older version.
     pub level_max: u16,
     /// Whether the node keeps all groups from raising their levels, until the operator finishes the upgrade.
     pub holds_upgrade: bool,
-    /// Without search indexes every search scans.
+    /// True if the node builds search indexes. Without them, every search scans the keys.
     pub builds_indexes: bool,
-    /// The consequences of earlier crashes.
+    /// The measures taken because of earlier crashes, such as pausing a replica or skipping a command.
     pub precautions: Arc<Precautions>,
-    /// The bug of this node, in a build for the simulator.
+    /// The bug planted in this node, in a build for the simulator.
     pub planted: Planted,
 }
 
 impl Config {
-    /// The settings of its front end.
+    /// Returns the configuration of this node's front end.
     pub(crate) fn of_front(&self) -> kvorum_front::Config {
         let address = |member: &Member| kvorum_front::address(&member.host, member.port);
         let own = &self.members[&self.node];
@@ -152,14 +151,14 @@ impl Config {
     }
 }
 
-/// A node as the others know it.
+/// The addresses of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// Where clients reach it: host name or address.
+    /// The host name or address at which clients reach the node.
     pub host: String,
-    /// The port for clients: the node as primary.
+    /// The port at which clients reach the node's primaries.
     pub port: u16,
-    /// Where clients reach its replicas: host name or address.
+    /// The host name or address at which clients reach the node's replicas for reads.
     pub replica_host: String,
     /// The port for clients that read from replicas.
     pub replica_port: u16,
@@ -180,21 +179,21 @@ impl From<&Addresses> for Member {
     }
 }
 
-/// A group at the making of its cluster.
+/// A group's initial configuration, from the creation of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupSpec {
     pub group: GroupId,
-    /// The slots that it serves from its beginning on.
+    /// The slots that the group serves initially.
     pub slots: Arc<SlotSet>,
-    /// Its replicas and where they live.
+    /// The group's replicas, and the node that hosts each.
     pub replicas: BTreeMap<ReplicaId, NodeId>,
-    /// Where its primary should be when all are well, so that primaries are spread evenly; `None` if it
-    /// does not matter.
+    /// The node that should host the primary when all are healthy, to spread primaries evenly; `None` for
+    /// any.
     pub preferred: Option<NodeId>,
 }
 
 impl GroupSpec {
-    /// The replica of this group on that node.
+    /// Returns this group's replica on `node`, if there is one.
     #[must_use]
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
         self.replicas
@@ -204,7 +203,7 @@ impl GroupSpec {
     }
 }
 
-/// When ranges are split and joined.
+/// The thresholds for splitting and joining the key ranges of ordered databases.
 #[derive(Clone, Copy, Debug)]
 pub struct RangeLimits {
     /// See [`RANGE_BYTES_MAX`].
@@ -218,7 +217,7 @@ pub struct RangeLimits {
 }
 
 impl RangeLimits {
-    /// A busy range gets all of its samples in a second.
+    /// Returns the sampling interval in requests, chosen so that a busy range fills its sample in a second.
     pub(crate) fn requests_per_sample(&self) -> u64 {
         self.busy_per_second.div_ceil(RANGE_SAMPLES as u64)
     }
@@ -235,24 +234,24 @@ impl Default for RangeLimits {
     }
 }
 
-/// A node's name as Redis writes it: 40 hexadecimal digits.
+/// Returns a node's id in Redis Cluster's format: 40 hexadecimal digits.
 pub(crate) fn node_name(cluster: ClusterId, node: NodeId) -> String {
     format!("{:016x}{:024x}", cluster.get(), node.get())
 }
 
-/// The most bytes of one encoded command: it shares an entry with what was there before it.
+/// Returns the size limit of one encoded command, which must fit in an entry after an almost full batch.
 pub(crate) fn command_bytes_max(config: &Config) -> usize {
     let room = config.log.entry_bytes_max as usize - ENTRY_OVERHEAD_BYTES;
     ENTRY_BYTES_MAX.min(room - batch_bytes(config))
 }
 
-/// A batch with so many bytes takes no further command.
+/// Returns the size in bytes at which a batch accepts no further command.
 pub(crate) fn batch_bytes(config: &Config) -> usize {
     let room = config.log.entry_bytes_max as usize - ENTRY_OVERHEAD_BYTES;
     ENTRY_BYTES_TARGET.min(room / 2)
 }
 
-/// Where the primary of a shard should be, as far as this node remembers.
+/// Returns the node that should host a shard's primary, according to the state saved before this start.
 pub(crate) fn preferred_node(config: &Config, id: GroupId) -> Option<NodeId> {
     let mut founded = config.groups.iter();
     match &config.known {

@@ -1,8 +1,8 @@
-//! Everything that a node can ask of its shell. Coarse as the events: at most one log append a turn,
-//! one output for each connection and turn.
+//! The effects: all I/O that a node can request from its shell. They are as coarse as the events: at most one
+//! log append per turn, and one output per connection and turn.
 //!
-//! No promise is ever in here before it may be kept: what depends on a sync waits inside the core
-//! until `Event::Synced`. The shell cannot get the order wrong.
+//! A vote, acknowledgement or reply that depends on an fsync becomes an effect only after `Event::Synced`;
+//! until then it waits inside the core. So the shell cannot get the order wrong.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::fmt;
@@ -20,69 +20,68 @@ use crate::reload::Reload;
 /// One request to the shell, to be carried out in order.
 #[derive(Debug)]
 pub enum Effect {
-    /// Write these bytes at this place and sync; then `Event::Synced { upto }`.
+    /// Write `frame` to a log segment at `offset` and fsync; then answer with `Event::Synced { upto }`.
     Append {
         segment: SegmentId,
-        /// Where in it, in bytes; a multiple of the sector size.
+        /// The byte offset in the segment; a multiple of the sector size.
         offset: u32,
-        /// The batch that the bytes are.
+        /// The sequence number of the batch in `frame`.
         upto: BatchSeq,
-        /// The bytes; a multiple of the sector size.
+        /// The encoded batch. Its length is a multiple of the sector size.
         frame: Bytes,
     },
-    /// What is written from here on cannot be read by programs that know only lower levels: note it in the
-    /// directory, durably, before the next `Effect::Append` is written.
+    /// Record this level durably in the data directory, before the next `Effect::Append` is written. Binaries
+    /// that know only lower levels cannot read the data written from here on.
     RaiseLevel(u32),
     /// Replace the file of [evidence](crate::format::evidence), durably and soon. Nothing waits for it.
     KeepEvidence(Bytes),
-    /// Make the file of this segment, new or recycled, and answer with `Event::SegmentReady`.
+    /// Create or recycle the file of this log segment, and answer with `Event::SegmentReady`.
     PrepareSegment { segment: SegmentId },
-    /// Nothing in this segment is needed any more: recycle or remove its file. Always the oldest.
+    /// Recycle or remove the file of a log segment that is no longer needed. It is always the oldest segment.
     FreeSegment { segment: SegmentId },
-    /// Send a frame to a peer, or drop it if there is no link: peers repeat themselves.
+    /// Send a frame to a peer, or drop it if there is no link: the protocol retries lost messages.
     Send {
         to: NodeId,
-        /// Which of the two links.
+        /// The link to use: urgent or bulk.
         link: Link,
-        /// The frame as consecutive pieces, length prefix included. Entry bytes are shared with the
-        /// log and with the frames to other peers.
+        /// The frame as consecutive chunks, length prefix included. Entry bytes are shared with the log and
+        /// with the frames to other peers.
         frame: Vec<Bytes>,
     },
-    /// Send a frame to a peer over the link for entries if little waits there, else drop it: messages to
-    /// whoever listens. Nobody repeats them, and entries must not wait behind them.
+    /// Send a best-effort frame, such as a pub/sub message, over the bulk link. Drop it if that link has a
+    /// backlog: log entries must not wait behind it. It is never retried.
     Tell {
         to: NodeId,
-        /// The frame as consecutive pieces, length prefix included.
+        /// The frame as consecutive chunks, length prefix included.
         frame: Vec<Bytes>,
     },
-    /// Something about clients or links.
+    /// An effect of the front end, on a client connection or a link.
     Front(kvorum_front::Effect),
     /// Write a snapshot file on the bulk thread, sync it and its directory, read it back, and answer
     /// with `Event::SnapshotStored`.
     StoreSnapshot {
         group: GroupId,
-        /// Names the file; never reused by this node.
+        /// The number in the snapshot file's name; never reused by this node.
         number: u64,
-        /// Makes the file's bytes, piece by piece.
+        /// The encoder that produces the file's bytes, chunk by chunk.
         writer: Box<SnapshotWriter>,
     },
-    /// Add a piece to a snapshot file that arrives from the primary, and answer with `Event::PieceStored`.
-    /// The first piece begins the file. After the last one, or at any failure, end as for
+    /// Append a chunk to a snapshot file that arrives from the primary, and answer with `Event::PieceStored`.
+    /// The first chunk creates the file. After the last one, or on any failure, finish as for
     /// `Effect::StoreSnapshot`.
     StorePiece {
         group: GroupId,
-        /// Names the file; never reused by this node.
+        /// The number in the snapshot file's name; never reused by this node.
         number: u64,
         /// The next bytes of the file.
         piece: Bytes,
-        /// Whether the file ends with them.
+        /// True if this is the file's last chunk.
         is_last: bool,
     },
-    /// An unfinished snapshot file is not wanted any more: stop writing it, and remove it. A report may
-    /// follow.
+    /// Stop writing an unfinished snapshot file, and remove it. An event about the file may still follow.
     AbandonSnapshot {
         group: GroupId,
-        /// Names the file.
+        /// The number in the snapshot file's name.
         number: u64,
     },
     /// Load a state from the disk on another thread, and answer with `Event::StateLoaded`.
@@ -90,28 +89,28 @@ pub enum Effect {
     /// Read a part of a segment on another thread, call [`LogRead::decode`], and answer with
     /// `Event::LogRead`.
     ReadLog(Box<LogRead>),
-    /// Do this on another thread. Answer a load with `Event::GraphsLoaded`.
+    /// Run this operation on vector graph files on another thread. Answer a load with `Event::GraphsLoaded`.
     GraphFiles(Box<GraphFiles>),
     /// Call [`LongStep::run`] on another thread, and answer with `Event::LongStepEnded`.
     RunLongStep(Box<LongStep>),
-    /// Drop this, on another thread: it is large, and to free all of it takes longer than a turn may.
+    /// Drop this large value on another thread: freeing it would block the event loop for too long.
     Discard(Discarded),
     DropSnapshot {
         group: GroupId,
-        /// Names the file.
+        /// The number in the snapshot file's name.
         number: u64,
     },
-    /// The state is changed and clients are answered next, while disk and peers have what this turn
-    /// made: end the turn once more. What comes in between may be handed in before.
+    /// End the turn once more, so that the node applies entries and answers clients while the disk and the
+    /// peers work on this turn's output. The shell may deliver newly arrived events first.
     Again,
-    /// These are the other nodes and where they are reached by nodes, as `host:port`. Links to new
-    /// ones are made, and those to nodes that are not among them are closed.
+    /// The current list of peers, each with its peer address as `host:port`. Connect to new peers, and close
+    /// the links to nodes that are not listed.
     Peers(Box<[(NodeId, String)]>),
-    /// More work is at hand than one turn should do: end another turn soon, whatever else happens.
+    /// More work is pending than fits in one turn: run another turn soon, even if no event arrives.
     Continue,
-    /// What became of `Control::Manage` or `Control::RecoverManager`.
+    /// The result of a `Control::Manage` or `Control::RecoverManager` request.
     Managed { token: u64, answer: Box<Answer> },
-    /// Tell the operator.
+    /// Log a message for the operator.
     Note(Box<Note>),
     /// End the process.
     Stop(Box<StopReason>),
@@ -122,7 +121,7 @@ const _: () = assert!(
     "effects are moved through a queue: keep them small"
 );
 
-/// Something large that nobody needs any more.
+/// A large value that is no longer needed, to be freed outside the event loop.
 pub struct Discarded(#[allow(dead_code, reason = "it is only dropped")] Box<dyn Send>);
 
 impl Discarded {
@@ -146,33 +145,32 @@ pub enum Link {
     Bulk,
 }
 
-/// How much a note matters.
+/// The severity of a [`Note`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Level {
     /// Part of normal work: elections, snapshots.
     Info,
-    /// An operator should look.
+    /// An operator should investigate.
     Warn,
     /// Something is broken.
     Error,
 }
 
-/// Something that an operator may want to know.
+/// A log message for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Note {
     pub level: Level,
-    /// The group it is about, if one.
+    /// The group that the message is about, if any.
     pub group: Option<GroupId>,
-    /// What happened, in words, with the numbers.
     pub text: String,
 }
 
-/// Why a node ends.
+/// The reason why a node stops.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StopReason {
-    /// It was asked to, and has handed over.
+    /// The node was asked to shut down, and has handed over its primaries.
     Shutdown,
-    /// Its state cannot be trusted; the text says what an operator should do.
+    /// The node's state cannot be trusted; the text says what an operator should do.
     Broken(String),
 }
 

@@ -1,5 +1,5 @@
-//! Everything that can happen to a node. Coarse on purpose: what one socket read delivered, what one
-//! peer frame carried. An event per command would cost more than the command.
+//! The events: all input to a node. They are coarse on purpose, such as one socket read or one peer frame. An
+//! event per command would cost more than the command.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
@@ -15,116 +15,117 @@ use crate::graph_files::LoadedGraphs;
 use crate::log::{BatchSeq, LogRead, SegmentId};
 use crate::long_step::LongStep;
 
-/// One event. Borrowed bytes are read during the call and not kept.
+/// One input to a node. Borrowed bytes are read during the call and not kept.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// Something about clients or links. Ticks, the clocks, the end of a turn and that of the process
-    /// reach the front end through the node's own events.
+    /// An event for the front end, on a client connection or a link. Ticks, clocks, the end of a turn and
+    /// shutdown reach the front end through the node's own events instead.
     Front(kvorum_front::Event<'a>),
     /// One frame of a peer, without its length prefix. Owned: entries are kept as slices of it.
     Peer {
-        /// Who sent it, as proved by the handshake.
+        /// The sender, as authenticated by the handshake.
         from: NodeId,
         frame: Bytes,
     },
     /// The link to a peer was reset: its process is gone, or restarts. (A link that just goes silent
     /// is not reported.)
     PeerReset { node: NodeId },
-    /// Every log batch up to this one is durable.
+    /// Every log batch up to and including `upto` is durable.
     Synced {
-        /// The last such batch.
+        /// The last durable batch.
         upto: BatchSeq,
     },
-    /// The disk has no room for a log batch. The shell writes it again until it can say `Event::Synced`.
+    /// The disk is too full for a log batch. The shell retries the write until it can send `Event::Synced`.
     NoRoom { batch: BatchSeq },
-    /// So many bytes of the disk are free for this node.
+    /// The free disk space available to this node, in bytes.
     DiskSpace(u64),
-    /// Whether the process nearly has all the memory that the system gives it.
+    /// True if the process has used nearly all the memory that the system allows it.
     MemoryExhausted(bool),
     /// The process's memory is fragmented. See [`crate::Node::compactions`] for the outcome.
     Compact,
     /// The bytes that the process needs beside its data, without the peaks of single requests.
     MemoryOverhead(u64),
-    /// How busy the process was since the last such event. Sent once a second, if the system tells.
+    /// The CPU time used since the last such event. Sent once a second, if the system reports it.
     Processor(ProcessorTime),
-    /// The segment asked for by `Effect::PrepareSegment` can be written: the file exists in its full
-    /// size and its directory entry is durable.
+    /// The segment requested by `Effect::PrepareSegment` can be written: the file exists in its full size and
+    /// its directory entry is durable.
     SegmentReady { segment: SegmentId },
-    /// There is no room to make the segment. Asked again with the next `Effect::PrepareSegment`.
+    /// The disk is too full to create the segment. The node retries with a later `Effect::PrepareSegment`.
     SegmentRefused { segment: SegmentId },
-    /// A snapshot file is durable and was read back whole, or could not be made.
+    /// A snapshot file is durable and was read back whole, or could not be written.
     SnapshotStored {
         group: GroupId,
         /// The number from `Effect::StoreSnapshot` or `Effect::StorePiece`.
         number: u64,
-        /// Its size in bytes, or why it failed (full disk: the node goes on without).
+        /// The file's size in bytes, or the error. On a full disk the node continues without the snapshot.
         result: Result<u64, String>,
     },
-    /// A piece of `Effect::StorePiece` has left the memory.
+    /// The chunk of an `Effect::StorePiece` has been written, and no longer takes memory.
     PieceStored {
         group: GroupId,
-        /// Names the file.
+        /// The number in the snapshot file's name.
         number: u64,
     },
-    /// The work of `Effect::ReadLog` is done.
+    /// The result of an `Effect::ReadLog`.
     LogRead(Box<LogRead>),
-    /// The files that `Effect::GraphFiles` has asked for.
+    /// The contents of the graph files that an `Effect::GraphFiles` requested.
     GraphsLoaded(Box<LoadedGraphs>),
-    /// A state is loaded, or cannot be: one that was left for later at the start ([`crate::replay`]), or
-    /// that of `Effect::LoadState`.
+    /// The result of loading a shard's state: deferred at the start ([`crate::replay`]), or requested by
+    /// `Effect::LoadState`.
     StateLoaded {
         group: GroupId,
-        /// The state, or why not.
+        /// The loaded state, or the error.
         result: Box<Result<Loaded, String>>,
     },
-    /// The work of `Effect::RunLongStep` is done.
+    /// The result of an `Effect::RunLongStep`.
     LongStepEnded(Box<LongStep>),
-    /// One tick of protocol time has passed. After a pause the missed ticks are one tick, and frames
-    /// that waited come before it: else every pause would be an election.
+    /// One tick of protocol time has passed. After a process pause, all missed ticks count as one, and queued
+    /// frames are delivered first. Otherwise every pause would cause an election.
     Tick,
     /// See [`kvorum_front::Event::Clocks`]. Also sent after a peer's socket was read, and before its frames.
     Clocks(u32, UnixMillis),
     /// An operator's request.
     Control(Control),
-    /// Nothing more is at hand: seal batches, number the reads, release what is due.
+    /// No more input is ready: seal the batches, start the ReadIndex rounds, and emit all due output.
     EndOfTurn,
 }
 
-/// What an operator can ask of a node.
+/// An operator's request to a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Control {
-    /// Hand the leadership of this group to the replica on that node.
+    /// Transfer the leadership of this group to the replica on node `to`.
     Transfer {
         group: GroupId,
-        /// The node to take over; `None` for the one best prepared.
+        /// The new leader's node; `None` for the best prepared follower.
         to: Option<NodeId>,
     },
-    /// Hand over all leaderships, take no new clients' writes, and say `Effect::Stop` when done.
+    /// Transfer all leaderships, accept no new client writes, and emit `Effect::Stop` when done.
     Shutdown,
-    /// Have this done by the shard manager, and say what became of it by `Effect::Managed`.
+    /// Submit a request to the shard manager, and report the result with `Effect::Managed`.
     Manage {
-        /// Names the answer.
+        /// The id that `Effect::Managed` returns with the answer.
         token: u64,
         request: Box<Request>,
     },
-    /// Have the shard manager's group go on with the replica here, since its majority is lost for good; say
-    /// what became of it by `Effect::Managed`.
+    /// Force the shard manager's group to continue with the local replica, since its quorum is lost for good.
+    /// Report the result with `Effect::Managed`.
     RecoverManager {
-        /// Names the answer.
+        /// The id that `Effect::Managed` returns with the answer.
         token: u64,
-        /// The highest term that was seen at any of its replicas.
+        /// The highest term seen at any replica of the shard manager.
         term: Term,
     },
-    /// End a suspension, so that replicas here can be recovered.
+    /// Lift this node's suspension for having old data, so that its replicas can be recovered.
     Pardon,
-    /// The shard manager's state at some entry. An older one than is known is ignored.
+    /// A copy of the shard manager's state. It is ignored if the node knows a newer one.
     Cluster(Arc<kvorum_cluster::State>),
     /// Take a snapshot of this group now.
     Snapshot { group: GroupId },
-    /// Do not run this command, unless its entry has begun. Older programs must not open the directory again.
+    /// Pause apply before this command, unless its entry has begun. Older binaries must not open the
+    /// directory again.
     Pause(Place),
     /// End the pause before this command, and run it.
     Resume(Place),
-    /// End the pause before this command, and pass over it.
+    /// End the pause before this command, and skip the command.
     Skip(Place),
 }

@@ -1,4 +1,4 @@
-//! The cache files of the search indexes' graphs, as work for another thread.
+//! Jobs for another thread on the files that cache the vector graphs of search indexes.
 
 use kvorum_base::GroupId;
 pub use kvorum_kv::search::{GraphJob, GraphTask};
@@ -6,21 +6,19 @@ pub use kvorum_kv::search::{GraphJob, GraphTask};
 /// A job on the files of one replica.
 #[derive(Debug)]
 pub struct GraphFiles {
-    /// The replica's group.
     pub group: GroupId,
-    /// The index, and the work.
+    /// The search index, and the task to run on its files.
     pub job: GraphJob,
-    /// All groups of the node. The files of others are left over.
+    /// All groups on this node. The files of any other group are leftovers.
     pub hosted: Vec<GroupId>,
 }
 
 /// The answer to a [`GraphTask::Load`].
 #[derive(Debug)]
 pub struct LoadedGraphs {
-    /// As in the job.
     pub group: GroupId,
-    /// As in the job.
+    /// The search index of the job.
     pub index: u64,
-    /// The bytes for each field; none if its file cannot be read.
+    /// The file contents for each vector field; empty if the file cannot be read.
     pub files: Vec<Vec<u8>>,
 }

@@ -1,8 +1,8 @@
 //! How much memory this node and the others have free for one request: see [`kvorum_kv::Headroom`].
 //!
 //! A node's headroom is its memory, less its data and its overhead. The shell measures the overhead, since
-//! fragments, views and buffers are counted nowhere. A node reports its headroom to all others, and a primary
-//! logs the least of its shard's nodes with each entry.
+//! fragmentation, views and buffers are counted nowhere. A node reports its headroom to all others, and with
+//! each entry a primary logs the smallest headroom among its shard's nodes.
 
 use std::collections::BTreeMap;
 
@@ -20,17 +20,17 @@ use crate::peers::Peers;
 pub(crate) struct Headrooms {
     /// See [`crate::Event::MemoryOverhead`].
     pub(crate) overhead_bytes: u64,
-    /// `None` for no limit.
+    /// This node's headroom in bytes; `None` for no limit.
     own: Option<u64>,
     /// The last report of each other node, with its tick.
     reported: BTreeMap<NodeId, (u64, u64)>,
-    /// The front end's room for replies when the turn ended.
+    /// The memory that the front end had free for replies at the end of the last turn.
     reply_room: Option<u64>,
     of_links: LinkHeadrooms,
 }
 
 impl Headrooms {
-    /// Updates the own headroom, and reports it if it has changed or is due.
+    /// Updates this node's headroom, and reports it to the peers if it has changed or a report is due.
     pub(crate) fn tick(&mut self, data_bytes: u64, env: &Env, peers: &mut Peers) {
         let memory = env.config.buffer_bytes.checked_mul(BUFFER_DIVISOR);
         let used = data_bytes + self.overhead_bytes.max(BASE_MEMORY_BYTES);
@@ -42,7 +42,7 @@ impl Headrooms {
                 peers.send_hint(node, Hint::Headroom(bytes));
             }
         }
-        // A node that died full must not limit requests for ever.
+        // A node that died with no free memory must not limit requests for ever.
         (self.reported).retain(|_, (_, tick)| env.now_tick < *tick + 5 * HEADROOM_REPORT_TICKS);
     }
 
@@ -50,7 +50,7 @@ impl Headrooms {
         self.reported.insert(from, (bytes, now_tick));
     }
 
-    /// Gives the front end its headroom, and notes how much of it replies have left.
+    /// Passes this node's headroom to the front end, and reads back how much of it is left for replies.
     #[inline]
     pub(crate) fn exchange(&mut self, front: &mut Front) {
         if self.own.is_some() {
@@ -62,18 +62,18 @@ impl Headrooms {
         }
     }
 
-    /// The headroom for a read outside the log.
+    /// Returns the memory available to a read that runs outside the log.
     pub(crate) fn of_reads(&self) -> Headroom {
         Headroom::of(self.reply_room.unwrap_or(u64::MAX))
     }
 
-    /// The least headroom among this node and `nodes`.
+    /// Returns the smallest headroom (memory free for one request) among this node and `nodes`.
     pub(crate) fn least(&self, nodes: impl Iterator<Item = NodeId>) -> u64 {
         let reported = nodes.filter_map(|node| Some(self.reported.get(&node)?.0));
         reported.chain(self.own).min().unwrap_or(u64::MAX)
     }
 
-    /// The headroom for an entry that `nodes` apply, and whose replies go to `receivers`.
+    /// Returns the memory available to an entry that `nodes` apply, and whose replies go to `receivers`.
     pub(crate) fn of_entry(
         &self,
         nodes: impl Iterator<Item = NodeId>,

@@ -1,4 +1,4 @@
-//! A look inside, for the operator's tools and the simulator's checkers. Nothing that serves clients uses it.
+//! Access to a node's internals, for operator tools and the simulator's checkers. Serving clients needs none.
 
 use std::sync::Arc;
 
@@ -14,27 +14,27 @@ use crate::node::Node;
 use crate::status::Counters;
 use crate::store::orders::recovery::recoveries;
 
-/// What one replica holds.
+/// The internals of one replica.
 #[derive(Clone, Copy, Debug)]
 pub struct Inspection<'a> {
-    /// Its log, term and role.
+    /// The replica's Raft state: log, term and role.
     pub raft: &'a Raft,
-    /// Its state; absent while it loads or waits for a snapshot.
+    /// A summary of the shard's state; `None` while the replica loads or waits for a snapshot.
     pub summary: Option<&'a Summary>,
-    /// The last applied entry and the keys; also absent while a parallel step hides them.
+    /// The applied index and the keys; also `None` while another thread has them for a parallel step.
     pub state: Option<(Index, &'a Keyspace)>,
-    /// Whether nothing of the next entry is in it: only then it can be compared.
+    /// True if no entry is partly applied. Only then can the state be compared with other replicas.
     pub is_whole: bool,
-    /// What its log has decided about moves.
+    /// The state of the shard's slot moves, as its log has decided.
     pub moves: Option<&'a Moves>,
-    /// The order to change its members that it took or refused last.
+    /// The last membership change order that the group accepted or refused.
     pub taken: Option<Taken>,
-    /// The shard manager, in its own group.
+    /// The shard manager's state, if this is the manager's group.
     pub manager: Option<&'a Arc<kvorum_cluster::State>>,
 }
 
 impl Node {
-    /// What the replica of a group on this node holds, if there is one.
+    /// Returns the internals of this node's replica of `group`, if there is one.
     #[must_use]
     pub fn inspect(&self, group: GroupId) -> Option<Inspection<'_>> {
         let group = self.store.groups.by_id(group)?;
@@ -50,38 +50,38 @@ impl Node {
         })
     }
 
-    /// Whether [`Self::inspect`] shows the keys of all replicas. If not, it does after a few more turns.
+    /// Returns whether [`Self::inspect`] shows the keys of all replicas. If not, it will after a few turns.
     pub fn show_keys(&mut self) -> bool {
         kvorum_front::Groups::show_keys(&mut self.store)
     }
 
-    /// Whether the replica here waits before this command.
+    /// Returns whether the local replica has paused apply before the command at `place`.
     #[must_use]
     pub fn is_paused_before(&self, place: Place) -> bool {
         (self.store.groups.by_id(place.group))
             .is_some_and(|group| group.executor.pauses.contains(&place))
     }
 
-    /// Whether the replica here has begun this command's entry, or had applied it in an earlier life.
+    /// Returns whether the local replica has begun the entry at `place`, or applied it before a restart.
     #[must_use]
     pub fn has_reached(&self, place: Place) -> bool {
         (self.store.groups.by_id(place.group))
             .is_some_and(|group| group.has_reached(place, self.wal()))
     }
 
-    /// Whether the log here has a step of a loan or a move from this command on.
+    /// Returns whether the local log has a step of a loan or a slot move at or after `place`.
     #[must_use]
     pub fn deals_with_others_from(&self, place: Place) -> bool {
         (self.store.groups.by_id(place.group))
             .is_some_and(|group| group.deals_with_others_from(place))
     }
 
-    /// The groups that have a replica here, in the order of their ids.
+    /// Returns the groups that have a replica on this node, sorted by id.
     pub fn hosted(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.store.groups.iter().map(|group| group.id)
     }
 
-    /// The open orders of which this node can prove what became of them, with the proof.
+    /// Returns the shard manager's open orders whose outcome this node can prove, each with that outcome.
     #[must_use]
     pub fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
         let store = &self.store;
@@ -91,25 +91,25 @@ impl Node {
         }
     }
 
-    /// The recoveries that the logs here know and the manager's state does not show.
+    /// Returns the recoveries from quorum loss that local logs record and the manager's state lacks.
     #[must_use]
     pub fn recoveries(&self) -> Vec<Command> {
         recoveries(&self.store.groups, &self.store.env)
     }
 
-    /// What only ever grows; cheaper than the whole status.
+    /// Returns the node's monotonic counters. This is cheaper than the whole status.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.store.shared.out.counters
     }
 
-    /// Why this node is out of service for good, if it is.
+    /// Returns the reason why this node is permanently out of service, if it is.
     #[must_use]
     pub fn lost(&self) -> Option<&str> {
         self.store.lost.as_deref()
     }
 
-    /// Why it takes part in nothing although its log is sound, if so.
+    /// Returns the reason why this node is suspended although its log is undamaged, if it is.
     #[must_use]
     pub fn suspension(&self) -> Option<&str> {
         self.store.shared.peers.witness.suspension()

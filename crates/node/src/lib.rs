@@ -1,31 +1,31 @@
 //! Many groups on one machine: events in, effects out.
 //!
-//! A [`Node`] is a deterministic state machine. Whatever happens comes in as an [`Event`], whatever is to
-//! be done comes out as an [`Effect`]; sockets, files, clocks and threads are the shell's. The same
-//! events give the same effects, so a seed replays a cluster.
+//! A [`Node`] is a deterministic state machine. All input is an [`Event`] and all output an [`Effect`]; the
+//! shell owns sockets, files, clocks and threads. The same events give the same effects, so a seed replays a
+//! cluster.
 //!
-//! Promises wait inside: a vote, an acknowledgement, a reply is among the effects only when what it
-//! promises is durable. Work is done at the end of a turn, for everything that came in it: one log
-//! batch for all groups, one frame for each peer, one output for each client.
+//! Promises wait inside: a vote, an acknowledgement or a reply becomes an effect only when the data behind it
+//! is durable. Work is batched at the end of a turn, for all input of that turn: one log batch for all
+//! groups, one frame for each peer, one output for each client.
 //!
 //! A module imports only from the rows below it.
 //!
 //! | modules | job |
 //! |---|---|
-//! | `inspect`, `replay` | a look inside; applying a long log while it is read |
+//! | `inspect`, `replay` | access to internals; applying a long log while it is read |
 //! | `start` | from a directory's bytes to a node |
 //! | `node` | dispatch of events, and the turn |
 //! | `store` | all replicas: admission, messages, the shard manager and its orders |
 //! | `replica` | one group on this node |
 //! | `shared` | holds the components that replicas change |
-//! | `clients`, `co_access`, `compactor`, `eviction`, `headroom`, `meter`, `moves` | those, and the front |
+//! | `clients`, `co_access`, `compactor`, `eviction`, `headroom`, `meter`, `moves` | shared parts, front |
 //! | `env` | what replicas only read: settings, time, disk space, stalls |
 //! | `peers`, `turn`, `topology` | the other nodes; a turn's budget and output; the shards |
 //! | `event`, `effect` | the contract with the shell |
 //! | `graph_files`, `long_step`, `reload` | work for other threads |
 //! | `config`, `upgrade` | start-up settings; the order to hold an upgrade |
 //! | `log`, `clock` | the write-ahead log as bytes; the time in it |
-//! | `format`, `status`, `limits`, `background`, `pace`, `bugs` | the ground |
+//! | `format`, `status`, `limits`, `background`, `pace`, `bugs` | the foundation |
 
 mod background;
 pub mod bugs;
@@ -71,5 +71,5 @@ pub use long_step::LongStep;
 pub use node::Node;
 pub use status::Status;
 
-/// Whether this build can have planted bugs; no release may.
+/// True if this build can have planted bugs. It must be false in a release.
 pub const PLANTED: bool = cfg!(any(debug_assertions, feature = "planted"));

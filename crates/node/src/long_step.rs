@@ -1,4 +1,4 @@
-//! A shard on its way to another thread and back, with its jobs. `replica/executor` has the rules.
+//! Work that takes a shard from the event loop to another thread and back. `replica/executor` has the rules.
 
 use bytes::Bytes;
 use kvorum_base::GroupId;
@@ -21,12 +21,12 @@ pub enum LongStep {
 #[derive(Debug)]
 pub struct ShardStep {
     pub(crate) group: GroupId,
-    /// Tells this step from all others of the node.
+    /// The id of this step, unique on the node.
     pub(crate) ticket: u64,
     pub(crate) is_parallel: bool,
     pub(crate) shard: Box<Shard>,
     pub(crate) read: Option<ReadJob>,
-    /// The work that the read has taken.
+    /// The work units that the read has taken.
     pub(crate) read_units: u64,
     pub(crate) parcel: Option<(LoanId, LockedAt)>,
     pub(crate) apply: Option<ApplyJob>,
@@ -49,7 +49,7 @@ pub(crate) struct Results {
 }
 
 impl LongStep {
-    /// Whether it only serves to use another core. Then it is short, and may wait for a thread.
+    /// Returns whether the step only serves to use another core. Then it is short, and may wait for a thread.
     #[must_use]
     pub fn is_parallel(&self) -> bool {
         matches!(self, Self::Shard(step) if step.is_parallel)

@@ -1,20 +1,20 @@
 //! The node: a front end and the store behind it. Dispatch, and the end of a turn.
 //!
-//! Life of a turn: the shell hands in everything that is ready, event by event; consensus and clients
-//! take it in. Then comes the end of the turn: each group proposes, persists, sends and applies as far as
-//! it gets without new events; the log becomes one batch, the messages one frame for each peer and link,
-//! the replies one output for each connection.
+//! Life of a turn: the shell hands in everything that is ready, event by event; Raft and the front end
+//! process it. Then comes the end of the turn: each group proposes, persists, sends and applies as far as it
+//! gets without new events; the log becomes one batch, the messages one frame for each peer and link, the
+//! replies one output for each connection.
 //!
 //! A turn is bounded. An entry of a few kilobytes may ask for minutes of work, such as unions of large sets.
 //! So commands count their work in units of about a nanosecond, and a turn applies and reads a fixed amount
 //! for all groups together. An entry continues in the next turn, between two commands. Until the entry is
-//! whole, the node does not compare, store or send the state under an index (`Shard::whole`).
-//! A single command that takes longer leaves the event loop (`replica/executor`), and
-//! with several threads so does every costly entry.
+//! fully applied, the node does not compare, store or send the state under an index (`Shard::whole`). A
+//! single command that takes longer leaves the event loop (`replica/executor`), and with several threads so
+//! does every costly entry.
 //!
-//! A turn that has both a batch to hand out and entries to apply hands out first. It ends with the write and
-//! the frames of the next batch, and asks to be stepped `Again`. Then it applies the last batch while the
-//! disk and the peers work. Otherwise the disk and the processor would wait for each other.
+//! A turn that has both a batch to send and entries to apply sends first. It ends with the write and the
+//! frames of the next batch, and asks to be stepped `Again`. Then it applies the last batch while the disk
+//! and the peers work. Otherwise the disk and the CPU would wait for each other.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub struct Node {
     clients: Clients,
     /// The tick since which only connected clients have delayed the shutdown.
     farewell_since: Option<u64>,
-    /// The last turn ended with the log batch and the frames, and has yet to apply entries.
+    /// True if the last turn ended early with the log batch and the frames, and has yet to apply entries.
     owes_apply: bool,
     /// The group that comes first in the next turn.
     first_group: usize,
@@ -70,7 +70,7 @@ impl Node {
         }
     }
 
-    /// Takes an event in and appends what is to be done to `effects`. Deterministic: the same events
+    /// Handles one event and appends the resulting I/O requests to `effects`. Deterministic: the same events
     /// give the same effects.
     pub fn step(&mut self, event: Event<'_>, effects: &mut Vec<Effect>) {
         let (store, front) = (&mut self.store, &mut self.clients.front);
@@ -131,7 +131,7 @@ impl Node {
         self.hand_over_notices();
     }
 
-    /// Its front end, which has the output for the sockets.
+    /// Returns the front end, which holds the output for the client sockets.
     pub fn front(&mut self) -> &mut Front {
         &mut self.clients.front
     }
@@ -176,7 +176,7 @@ impl Node {
         }
     }
 
-    /// All work since the start, in units of about a nanosecond. The simulator makes processor time of it.
+    /// Returns the total work in units of about a nanosecond. The simulator derives CPU time from it.
     #[must_use]
     pub fn work_units(&self) -> u64 {
         self.store.shared.meter.work_units(&self.activity())
@@ -207,8 +207,8 @@ impl Node {
     }
 
     /// Emits the log batch and the frames before entries are applied, so that disk and peers work meanwhile.
-    /// Applying a batch takes as long as syncing the next; one behind the other, a busy shard would do half
-    /// as much. Returns whether the turn ends here, with entries left to apply.
+    /// Applying a batch takes as long as syncing the next; in sequence, they would halve a busy shard's
+    /// throughput. Returns whether the turn ends here, with entries left to apply.
     fn hands_out_first(&mut self, effects: &mut Vec<Effect>) -> bool {
         if std::mem::take(&mut self.owes_apply) || !self.store.serving() {
             return false;
@@ -257,7 +257,7 @@ impl Node {
         let (store, Clients { front, long_reads }) = (&mut self.store, &mut self.clients);
         store.shared.out.counters.turns += 1;
         if store.groups.has_newer_policies(&store.shared.eviction) {
-            // The next request may come from the client that has set them.
+            // The next request may come from the client that has just set the eviction policies.
             store.follow_catalog(front);
         }
         (store.memory).measure_room(&mut store.groups, &store.env, &mut store.shared);
@@ -288,8 +288,8 @@ impl Node {
         effects.extend(self.clients.front.effects().map(Effect::Front));
     }
 
-    /// Brings each group as far as it gets in this turn. The time for it is that of all together: the group
-    /// that uses it up is the last one in the next turn.
+    /// Advances each group as far as it can go in this turn. All groups share one time budget, and the group
+    /// that uses it up runs last in the next turn.
     fn end_turns_of_groups(&mut self, first: usize, effects: &mut Vec<Effect>) {
         let (groups, shared) = (&mut self.store.groups, &mut self.store.shared);
         let count = groups.len();
@@ -302,13 +302,13 @@ impl Node {
         }
     }
 
-    /// Ends once nothing is led, nobody waits for a reply and the clients have been sent elsewhere, or
-    /// after the deadline of a request.
+    /// Continues a shutdown. Stops once the node leads no group, no reply is pending and the clients are
+    /// redirected, or after a request timeout.
     fn go_on_stopping(&mut self, effects: &mut Vec<Effect>) {
         let Some(since) = self.store.stopping else {
             return;
         };
-        // Without another voter nobody can take over; nor if all of them are gone.
+        // Wait for a leadership transfer only if another voter is alive to take over.
         let election_ticks = u64::from(self.store.env.config.election_ticks_min);
         let heard_since = self.store.env.now_tick.saturating_sub(election_ticks);
         let peers = &self.store.shared.peers;
@@ -318,7 +318,7 @@ impl Node {
         let busy = groups.any(|group| group.is_busy() || owes(group) && has_heirs(group))
             || !self.clients.long_reads.is_empty();
         let in_time = self.store.env.now_tick - since < self.store.env.config.deadline_ticks;
-        // The front end passes requests on also while the node's own log takes none.
+        // The front end forwards requests even while the node's own log accepts none.
         let forwards = !self.clients.front.is_finished();
         if in_time && (forwards || self.store.serving() && (busy || self.says_farewell())) {
             return;
@@ -333,8 +333,8 @@ impl Node {
         effects.push(Effect::Stop(Box::new(StopReason::Shutdown)));
     }
 
-    /// Whether clients that are still here may be sent elsewhere: whoever takes over may not be known
-    /// yet, and then requests wait for that.
+    /// Returns whether a stopping node should stay up to redirect its remaining clients. The new leader may
+    /// not be known yet, and then requests wait for it.
     fn says_farewell(&mut self) -> bool {
         let alone = |group: &Replica| group.raft.membership().voters.len() == 1;
         if self.clients.front.connections() == 0 || self.store.groups.iter().any(alone) {
@@ -345,7 +345,7 @@ impl Node {
         self.clients.front.held() > 0 || now_tick - since < FAREWELL_TICKS
     }
 
-    /// Gives up all states after its last turn. Freeing them takes seconds, which nobody should wait for.
+    /// Removes all states after the node's last turn, so that shutdown need not wait seconds to free them.
     pub fn take_states(&mut self) -> Discarded {
         let groups = self.store.groups.iter_mut();
         Discarded::new(
@@ -355,13 +355,13 @@ impl Node {
         )
     }
 
-    /// The shard manager's state, the newest that was heard of.
+    /// Returns the newest known state of the shard manager.
     #[must_use]
     pub fn cluster(&self) -> Option<&Arc<kvorum_cluster::State>> {
         self.store.env.topology.cluster.as_ref()
     }
 
-    /// The newest catalog that it has heard of.
+    /// Returns the newest known catalog of functions, users, settings and indexes.
     #[must_use]
     pub fn catalog(&self) -> &Arc<kvorum_kv::Catalog> {
         self.clients.front.catalog()
@@ -373,26 +373,26 @@ impl Node {
         self.clients.front.has_bursts()
     }
 
-    /// Bytes a second that clients leave for snapshot files; `None` for any number.
+    /// Returns the bytes per second that snapshot writes may use under the client load; `None` for unlimited.
     #[must_use]
     pub fn snapshot_rate(&self) -> Option<u64> {
         self.store.shared.background.rate_of(Chore::Snapshot)
     }
 
-    /// The outcome of [`Event::Compact`].
+    /// Returns the results of the memory compactions that [`Event::Compact`] has started.
     #[must_use]
     pub fn compactions(&self) -> Compactions {
         self.store.shared.compactor.done()
     }
 
-    /// Whether an entry is applied in part: its state has no hash then.
+    /// Returns whether any replica has applied only a part of an entry. Its state has no hash then.
     #[must_use]
     pub fn is_within_entry(&self) -> bool {
         let mut executors = self.store.groups.iter().map(|group| &group.executor);
         executors.any(|executor| executor.has_state() && executor.whole().is_none())
     }
 
-    /// The log, to be asked how it is.
+    /// Returns the write-ahead log, for status queries.
     #[must_use]
     pub fn wal(&self) -> &Log {
         &self.store.shared.log
@@ -413,14 +413,14 @@ impl Node {
         }
     }
 
-    /// The current status, for the operator.
+    /// Returns the current status, for the operator.
     #[must_use]
     pub fn status(&self) -> Status {
         self.store.status(self.clients.front.status())
     }
 }
 
-/// Tells the budget for background work how the clients have fared since the last call.
+/// Feeds the client latency since the last call into the budget for background work.
 fn pace_background(store: &mut Store, front: &mut front::Front) {
     let (requests, took_us) = front.take_latency();
     let applied = store.shared.out.counters.commands_applied;
@@ -431,7 +431,7 @@ fn pace_background(store: &mut Store, front: &mut front::Front) {
     });
 }
 
-/// Tells the front end which of the rules that concern it the cluster follows.
+/// Passes the cluster's level, and the features that it enables, to the front end.
 fn tell_rules(store: &Store, front: &mut Front) {
     let follows = |rule| is_followed(rule, &store.groups, &store.env, &store.shared.peers);
     front.set_bursts(follows(Rule::Bursts));

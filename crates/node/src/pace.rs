@@ -1,8 +1,8 @@
-//! What was done when, so that the same is not done again at once.
+//! Rate limiting of repeated actions, such as retries.
 
 use std::collections::BTreeMap;
 
-/// By what was done: not before which tick again.
+/// For each action, the earliest tick at which it may be repeated.
 #[derive(Debug)]
 pub(crate) struct Pace<K>(BTreeMap<K, u64>);
 
@@ -13,7 +13,7 @@ impl<K> Default for Pace<K> {
 }
 
 impl<K: Ord> Pace<K> {
-    /// Whether this may be done now; if so, not again for so many ticks.
+    /// Returns whether the action `what` may run now. If so, blocks it for the next `pause_ticks`.
     pub(crate) fn is_due(&mut self, what: K, now_tick: u64, pause_ticks: u64) -> bool {
         let next = self.0.entry(what).or_insert(0);
         let due = *next <= now_tick;
@@ -23,7 +23,7 @@ impl<K: Ord> Pace<K> {
         due
     }
 
-    /// Forgets all but what may have to be done again.
+    /// Forgets all actions except those for which `may` returns true.
     pub(crate) fn retain(&mut self, may: impl Fn(&K) -> bool) {
         self.0.retain(|what, _| may(what));
     }

@@ -1,4 +1,4 @@
-//! The order to load a state from the disk again.
+//! The request to load a shard's state from the disk again.
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, Term};
@@ -7,20 +7,20 @@ use kvorum_raft::{Entry, Payload};
 use crate::config::Config;
 use crate::log::{Recovered, RecoveredGroup};
 
-/// What a `Replay` needs to load a state again that has made room for a snapshot from the primary.
+/// The input for a `Replay` that reloads a state, which was dropped to free memory for an incoming snapshot.
 #[derive(Debug)]
 pub struct Reload {
     pub(crate) config: Config,
     pub(crate) group: GroupId,
-    /// Without entries. The state ends at its commit index.
+    /// The group's Raft state, without entries. The shard is replayed up to its commit index.
     pub(crate) found: RecoveredGroup,
     /// The terms of the entries after its snapshot, each with its first index.
     pub(crate) terms: Vec<(Index, Term)>,
 }
 
 impl Reload {
-    /// The node's settings, and the group as a start would have left it for later. There may be millions of
-    /// entries, so this is not for the event loop.
+    /// Returns the node's settings, and the group as a start leaves it for background loading. There may be
+    /// millions of entries, so do not call this on the event loop.
     #[must_use]
     pub fn unpack(mut self) -> (Config, Recovered) {
         let shed = |index| Entry {

@@ -1,8 +1,8 @@
 //! Applying a long log while it is read, so that a restart holds the state and little else.
 //!
-//! The log is read twice. The first reading judges it, and keeps only index and term of old committed entries
-//! ([`crate::log::Recovery::shed`]). That names the snapshots and the entries that count. The second reading
-//! applies exactly those. The node then starts as if it had applied them and let them go from memory.
+//! The log is read twice. The first pass checks it, and keeps only index and term of old committed entries
+//! ([`crate::log::Recovery::shed`]). That identifies the snapshots and the entries that count. The second
+//! pass applies exactly those. The node then starts as if it had applied them and dropped them from memory.
 //!
 //! Clients wait only for primaries. So a node starts without the large states of shards that another node
 //! should lead, and loads them while it runs ([`leave_for_later`]). Such a replica is *loading*
@@ -27,14 +27,14 @@ use crate::start::Snapshots;
 
 pub use crate::reload::Reload;
 
-/// The bytes of entries that each group keeps in the first reading, for followers that are a little behind.
+/// Returns the bytes of entries that each group keeps in the first pass, for slightly lagging followers.
 #[must_use]
 pub fn kept_bytes(config: &Config) -> u64 {
     (config.log_cache_bytes.min(config.buffer_bytes) / 8).min(LOG_RECENT_BYTES)
 }
 
-/// Marks the replicas whose states are loaded after the start, and gives what a [`Replay`] needs of them.
-/// A paused replica is only marked. `file_bytes` says how large the largest snapshot file of a group is.
+/// Marks the replicas whose states are loaded after the start, and returns the input for their [`Replay`]. A
+/// paused replica is only marked. `file_bytes` gives the size of a group's largest snapshot file.
 #[must_use]
 pub fn leave_for_later(
     config: &Config,
@@ -64,7 +64,7 @@ pub fn leave_for_later(
     later
 }
 
-/// The snapshot files that a [`Replay`] of these groups needs.
+/// Returns the numbers of the snapshot files that a [`Replay`] of these groups needs.
 #[must_use]
 pub fn needed_snapshots(recovered: &Recovered) -> BTreeMap<GroupId, u64> {
     let groups = recovered.groups.iter();
@@ -74,7 +74,7 @@ pub fn needed_snapshots(recovered: &Recovered) -> BTreeMap<GroupId, u64> {
         .collect()
 }
 
-/// The second reading.
+/// The second pass over the log at startup, which applies the old committed entries.
 #[derive(Debug)]
 pub struct Replay {
     recovered: Recovered,
@@ -83,19 +83,19 @@ pub struct Replay {
     config: Config,
 }
 
-/// One group in the second reading.
+/// The progress of one group in the second pass.
 #[derive(Debug)]
 struct Replaying {
-    /// `None` without a readable snapshot.
+    /// The state being rebuilt; `None` without a readable snapshot.
     shard: Option<Box<Shard>>,
-    /// The places of the entries that are still to come.
+    /// The positions, among the group's recovered entries, of those that are still to be read.
     needed: Range<usize>,
     /// The size of the snapshot's files, and the base if it was a patch.
     file: (u64, Option<u64>),
 }
 
 impl Replay {
-    /// Takes the result of the first reading, and the snapshots that it names.
+    /// Starts the second pass from the result of the first, and the snapshots that it refers to.
     #[must_use]
     pub fn new(config: &Config, recovered: Recovered, mut snapshots: Snapshots) -> Self {
         let mut groups = BTreeMap::new();
@@ -133,13 +133,13 @@ impl Replay {
         }
     }
 
-    /// Whether it needs no further segment.
+    /// Returns whether all needed entries have been read.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.groups.values().all(|group| group.needed.is_empty())
     }
 
-    /// Reads a segment again, in the order of the first reading.
+    /// Applies the needed entries of a segment. Segments must be fed in the order of the first pass.
     pub fn feed(&mut self, segment: SegmentId, bytes: &[u8]) {
         let wanted = self.groups.keys().copied().collect();
         for (id, entries) in entries_in(self.config.log.salt, segment, bytes, wanted) {
@@ -161,17 +161,17 @@ impl Replay {
                     let is_known = entry::level(&entry) <= Some(self.config.level_max.into());
                     assert!(is_known, "an entry of a newer program");
                     shard.replay(&entry, &self.config.precautions);
-                    // A view could double the memory, and nothing watches that yet.
+                    // A pinned view could double the memory use, and nothing monitors memory yet.
                     drop(shard.take_view_contents());
                 } else {
-                    // A replica without a state still has promised its entries.
+                    // A replica without a state must still keep the entries that it has acknowledged.
                     *next = entry;
                 }
             }
         }
     }
 
-    /// What [`crate::Node::start`] takes; `None` if the second reading lacked entries of the first.
+    /// Returns the input for [`crate::Node::start`]; `None` if the second pass lacked entries of the first.
     #[must_use]
     pub fn finish(mut self) -> Option<(Recovered, Snapshots)> {
         if !self.is_done() {
@@ -192,8 +192,8 @@ impl Replay {
         Some((self.recovered, self.snapshots))
     }
 
-    /// For groups that were left for later: what [`crate::Event::StateLoaded`] says of each. The node may
-    /// have freed the entries of one that it does not need any more, which must not fail the others.
+    /// Returns the result for [`crate::Event::StateLoaded`] of each group that was loaded in the background.
+    /// The node may have freed the entries of a group that it no longer needs; that must not fail the others.
     #[must_use]
     pub fn finish_late(mut self) -> Snapshots {
         self.groups.retain(|id, group| {

@@ -1,6 +1,6 @@
 //! The components that the replicas of a node share and change.
 //!
-//! Only the store and a replica as a whole take all of them. A replica's parts name those that they touch.
+//! Only the store and a whole replica get all of them. A replica's parts take just the ones that they use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,22 +38,22 @@ pub(crate) struct Shared {
     pub(crate) moving: Moving,
     pub(crate) co_access: CoAccess,
     pub(crate) meter: Meter,
-    /// When a parcel of several pieces last made progress.
+    /// The tick at which a transfer of lent keys in several chunks last made progress.
     pub(crate) hauling_tick: Option<u64>,
 }
 
-/// The snapshot files of all replicas: their numbers, and when a large one may begin.
+/// The node-wide numbering of snapshot files, and the state that decides when a large one may begin.
 #[derive(Debug)]
 pub(crate) struct Schedule {
-    /// Until which tick a group here is busy with a large snapshot file.
+    /// The tick until which a local group is busy with a large snapshot file.
     pub(crate) storing_until_tick: u64,
-    /// When a replica here last applied a piece of a move.
+    /// The tick at which a local replica last applied a chunk of a slot move.
     pub(crate) staged_tick: Option<u64>,
     last_number: u64,
 }
 
 impl Schedule {
-    /// A number for a snapshot file that no other has or had.
+    /// Returns a snapshot file number that this node has never used.
     pub(crate) fn new_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
@@ -71,7 +71,7 @@ impl Shared {
             schedule: Schedule {
                 storing_until_tick: 0,
                 staged_tick: None,
-                // Unique over restarts: the life of the node stands in front.
+                // The node's start count is the prefix, so the numbers are unique across restarts.
                 last_number: log.incarnation() * 1_000_000_000,
             },
             eviction: Eviction::default(),
@@ -89,7 +89,7 @@ impl Shared {
         shared
     }
 
-    /// Records that a node has lost promises, as reported by itself or by another node.
+    /// Records that a node has lost acknowledged data, as reported by itself or by another node.
     pub(crate) fn peer_lost(&mut self, from: NodeId) {
         if self.peers.mark_lost(from) {
             let text =
@@ -98,8 +98,8 @@ impl Shared {
         }
     }
 
-    /// Takes the shard manager's state, unless a newer one is known. Every replica of the manager and every
-    /// node that watches has the same at the same entry.
+    /// Adopts a state of the shard manager, unless a newer one is known. The source does not matter: all
+    /// nodes have the same state at the same entry.
     pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>, env: &mut Env) {
         let known = env.cluster();
         if known.is_none_or(|known| known.newness() < cluster.newness()) {
@@ -126,7 +126,7 @@ impl Shared {
             .map(|(id, addresses)| (id, addresses.into()))
             .collect();
         if let Some(itself) = env.config.members.get(&own) {
-            // It may not be registered yet, for all that this state knows.
+            // This node may not be registered yet in this version of the state.
             members.entry(own).or_insert_with(|| itself.clone());
         }
         if members == env.config.members {

@@ -18,12 +18,11 @@ use crate::replica::start::{Hosted, start_group};
 use crate::shared::Shared;
 use crate::store::Store;
 
-/// The snapshots that were read for a start, by group: the one that the log refers to, or why it
-/// cannot be read.
+/// The snapshots loaded at startup: for each group, the one that the log refers to, or the read error.
 pub type Snapshots = BTreeMap<GroupId, Result<Loaded, String>>;
 
 impl Node {
-    /// A node whose log is `recovered`, or that never had one.
+    /// Starts a node from its `recovered` log, or with a new log if that is `None`.
     ///
     /// # Panics
     /// If the configuration names no member for this node.
@@ -70,7 +69,7 @@ impl Node {
         Self::new(store)
     }
 
-    /// A node that lost promises: it says so to whoever asks, and nothing else, for ever.
+    /// Starts a node that has lost acknowledged data. It only ever reports that fact, and serves nothing.
     #[must_use]
     pub fn start_lost(config: Config, reason: &str) -> Self {
         // Nothing is written: a new log here would hide from the next start that this one was lost.
@@ -84,8 +83,8 @@ impl Node {
     }
 }
 
-/// Makes the groups that the cluster was made with and that are not in the log. Only the very first start
-/// of a directory has some: afterwards they may be missing because they were deleted.
+/// Creates the cluster's initial groups that the log lacks. Only a directory's very first start does so:
+/// later, a group may be missing because it was deleted.
 fn first_groups<'a>(
     found: &BTreeMap<GroupId, RecoveredGroup>,
     over: OrderNumber,

@@ -1,4 +1,4 @@
-//! What a node says of itself, as plain data: for INFO, the HTTP interface and the simulator.
+//! A node's status as plain data, for INFO, the HTTP interface and the simulator.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
@@ -12,30 +12,30 @@ pub use kvorum_front::status::{Class, CommandStatus, Powers};
 #[derive(Clone, Default, Debug)]
 pub struct Status {
     pub node: NodeId,
-    /// Its name in the form of Redis: 40 hexadecimal digits.
+    /// The node's id in Redis Cluster's format: 40 hexadecimal digits.
     pub name: String,
-    /// How often it was started.
+    /// The number of times the node has started.
     pub incarnation: u64,
     pub port: u16,
-    /// Milliseconds since its start, by ticks.
+    /// Milliseconds since the node's start, counted in ticks.
     pub uptime_ms: u64,
-    /// Whether the node lost promises and stays silent; then why.
+    /// The reason, if the node has lost acknowledged data and is permanently out of service.
     pub lost: Option<String>,
-    /// Whether it is handing over in order to end.
+    /// True if the node is transferring its leaderships in order to shut down.
     pub stopping: bool,
     /// Whether writes are refused because the log has no room.
     pub disk_full: bool,
-    /// The free space of its disk, once known.
+    /// The free disk space, once known.
     pub disk_free_bytes: Option<u64>,
-    /// With less free space it takes no more data.
+    /// The free disk space below which the node accepts no more data.
     pub disk_reserve_bytes: u64,
-    /// It takes no more data, since the process nearly has all the memory that the system gives it.
+    /// True if the node accepts no more data because the process is near the system's memory limit.
     pub is_memory_exhausted: bool,
-    /// About how many bytes of its data a policy may evict.
+    /// An estimate of the bytes that the eviction policies may evict.
     pub evictable_bytes: u64,
-    /// As the shard manager's primary: why slots do not move.
+    /// At the shard manager's primary: the lack of space that keeps slots from moving, if any.
     pub waits_for_room: Option<String>,
-    /// As the shard manager's primary: why no step is taken for load.
+    /// At the shard manager's primary: the reason why the balancer takes no step for load.
     pub verdict: Option<kvorum_cluster::Verdict>,
     pub sickness: Sickness,
     /// Ticks for which the oldest sync has been outstanding.
@@ -45,20 +45,20 @@ pub struct Status {
     /// When the last snapshot was stored, in Unix milliseconds; 0 for never.
     pub last_snapshot_ms: u64,
     pub snapshot_failed: bool,
-    /// Bytes of the log's files that hold something.
+    /// The total size of the log segments that hold data.
     pub log_bytes: u64,
     /// Bytes of records that wait for the next batch of the log.
     pub unsynced_bytes: u64,
-    /// How large the batches were that this node proposed.
+    /// Histograms of the batches that this node has proposed.
     pub batches: Batches,
     pub counters: Counters,
     /// The highest level that this node can apply.
     pub level_max: u16,
-    /// Whether it keeps all groups from raising their levels.
+    /// True if the node holds an upgrade, which keeps all groups from raising their levels.
     pub holds_upgrade: bool,
-    /// How busy it is, and with what; `None` where the system does not tell.
+    /// The node's CPU load, by shard and slot; `None` where the system reports no CPU time.
     pub load: Option<kvorum_cluster::NodeLoad>,
-    /// What it has heard from the other nodes.
+    /// The last known status of the other nodes.
     pub peers: Vec<PeerStatus>,
     /// Moves from groups that this node leads.
     pub moves: Vec<MoveStatus>,
@@ -66,7 +66,7 @@ pub struct Status {
     pub manager: Option<GroupStatus>,
     /// The shards that have a replica here.
     pub groups: Vec<GroupStatus>,
-    /// The ranges of all shards, as far as it has heard.
+    /// The key ranges of ordered databases in all shards, as last reported to this node.
     pub ranges: Vec<RangeNote>,
     pub front: kvorum_front::Status,
 }
@@ -74,60 +74,60 @@ pub struct Status {
 /// The faults of a node that still answers.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Sickness {
-    /// How far its wall clock is from those of the others, if that is too far.
+    /// The distance of the node's wall clock from those of the others, if it is too large.
     pub clock_skew_ms: Option<u64>,
-    /// The nodes that hear it, but cannot link to its client port.
+    /// The nodes that receive this node's frames, but cannot connect to its client port.
     pub unreachable_from: Vec<NodeId>,
-    /// The duration of its last sync, if several in a row were slow.
+    /// The duration of the last fsync, if several in a row were slow.
     pub slow_sync_ms: Option<u64>,
 }
 
-/// What a node has heard from another node.
+/// The last known status of another node.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerStatus {
     pub node: NodeId,
-    /// Ticks since it was last heard; if never, since it is known here.
+    /// Ticks since the peer's last frame, or since it became known if it has sent none.
     pub silent_ticks: u64,
-    /// The highest level that it can apply; `None` if it was never heard.
+    /// The highest level that the peer can apply; `None` if it has sent no frame.
     pub level_max: Option<u16>,
-    /// How often it has started, as far as was heard.
+    /// The highest start count that the peer has reported.
     pub incarnation: u64,
 }
 
 #[derive(Clone, Default, Debug)]
 pub struct Batches {
-    /// Commands in each.
+    /// The histogram of commands per batch.
     pub commands: Powers,
-    /// Bytes of each.
+    /// The histogram of bytes per batch.
     pub bytes: Powers,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Counters {
     pub connections_opened: u64,
-    /// Requests taken.
+    /// Requests received from clients.
     pub commands: u64,
-    /// Of these, reads of the keyspace.
+    /// Requests that read the keyspace.
     pub reads: u64,
-    /// Of these, writes.
+    /// Requests that write to the keyspace.
     pub writes: u64,
     pub errors: u64,
     pub redirects: u64,
-    /// Writes whose outcome was called unknown.
+    /// Writes whose outcome was reported as unknown.
     pub unknown: u64,
     /// Bytes read from clients.
     pub input_bytes: u64,
-    /// Keys removed after their time.
+    /// Keys removed because they expired.
     pub expired_keys: u64,
-    /// Of these, those removed by primaries: each key once in the cluster.
+    /// Expired keys removed by primaries on this node, which counts each key once in the cluster.
     pub expired_as_primary: u64,
     /// Keys removed for lack of memory.
     pub evicted_keys: u64,
-    /// Those of them in groups that were led here.
+    /// Keys evicted in groups that this node led.
     pub evicted_as_primary: u64,
     pub entries_applied: u64,
     pub commands_applied: u64,
-    /// Of these, those applied by replicas here that do not lead: copies of what others acknowledge.
+    /// Commands applied by followers on this node: copies of writes that other nodes acknowledge.
     pub replicated: u64,
     pub log_batches: u64,
     pub log_bytes: u64,
@@ -136,18 +136,17 @@ pub struct Counters {
     /// Times that this node became a primary.
     pub elected: u64,
     pub turns: u64,
-    /// Heartbeats sent to replicas; most carry a read round.
+    /// Heartbeats sent to followers; most carry a ReadIndex round.
     pub heartbeats_sent: u64,
-    /// Heartbeats taken from primaries.
     pub heartbeats_received: u64,
     pub frames_sent: u64,
     pub frames_received: u64,
     /// Frames of peers that could not be read.
     pub frames_malformed: u64,
     pub snapshots_stored: u64,
-    /// Snapshots of others installed.
+    /// Snapshots installed from a leader.
     pub snapshots_installed: u64,
-    /// Pieces of leaders' snapshots, but for the first of each.
+    /// Snapshot chunks received from leaders, not counting the first of each snapshot.
     pub snapshot_pieces: u64,
     /// Snapshots that a leader sent and that could not be read.
     pub snapshots_unreadable: u64,
@@ -159,11 +158,11 @@ pub struct Counters {
     pub truncations: u64,
     /// Checkpoints at which a replica disagreed.
     pub divergences: u64,
-    /// Bytes of pieces sent for moves.
+    /// Bytes sent for slot moves.
     pub move_bytes: u64,
-    /// Streams that arrived and were not what the source had.
+    /// Streams of slot moves that arrived but did not match the source's data.
     pub moves_broken: u64,
-    /// Streams that were begun anew, under a higher number.
+    /// Streams of slot moves that were restarted under a higher attempt number.
     pub streams_anew: u64,
     /// Steps of moves that were applied.
     pub move_steps: u64,
@@ -173,23 +172,23 @@ pub struct Counters {
     pub loans: u64,
     /// Bytes of lent keys that primaries here sent, out and back.
     pub loan_bytes: u64,
-    /// Steps that were taken back at primaries here: they met a lock, or lacked a key.
+    /// Commands rolled back at primaries here, because they met a lock or lacked another shard's key.
     pub taken_back: u64,
-    /// Epochs that this node has proposed as their home.
+    /// Epochs (joint steps of many clients' bursts) that this node has proposed as their home shard.
     pub epochs: u64,
-    /// Bursts that it has refused as the home of epochs.
+    /// Bursts that this node has refused to include in an epoch.
     pub epoch_refusals: u64,
-    /// How often a state has left the event loop for long work.
+    /// The number of times a shard's state moved to another thread for a long command.
     pub long_steps: u64,
-    /// How often one has left it to use another core.
+    /// The number of times a shard's state moved to another thread to use a further core.
     pub parallel_steps: u64,
-    /// Live entries of idle groups that were carried to the head of the log.
+    /// Rewrites of an idle group's live entries at the head of the log, to free old segments.
     pub carries: u64,
-    /// Replicas made here by order.
+    /// Replicas created on this node by the shard manager's order.
     pub replicas_made: u64,
-    /// Replicas deleted here by order.
+    /// Replicas deleted on this node by the shard manager's order.
     pub replicas_deleted: u64,
-    /// Orders whose refusal was applied.
+    /// Orders of the shard manager whose refusal was applied from a log.
     pub orders_refused: u64,
     /// Messages that clients of this node have published.
     pub published: u64,
@@ -206,7 +205,7 @@ impl Counters {
     }
 }
 
-/// How far a move is, as its source's primary knows it.
+/// The progress of a slot move, as the source's primary sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MoveStatus {
     pub id: MoveId,
@@ -215,9 +214,9 @@ pub struct MoveStatus {
     /// The group that gets the slots.
     pub to: GroupId,
     pub slots: u32,
-    /// Which stream this is; each primary begins one.
+    /// The number of the current stream of the slots' data; each new primary begins one.
     pub attempt: u32,
-    /// Whether the slots are sealed: the end is near.
+    /// True if the source has stopped serving the slots for the last pass.
     pub is_sealed: bool,
     /// Bytes sent in this stream.
     pub sent_bytes: u64,
@@ -232,57 +231,57 @@ pub struct MoveStatus {
 pub struct GroupStatus {
     pub group: GroupId,
     pub replica: ReplicaId,
-    /// Its role: leader, follower, candidate, learner, or waiting for a snapshot.
+    /// The Raft role: leader, follower, candidate, learner, or waiting for a snapshot.
     pub role: &'static str,
-    /// Whether it waits for the state on its own disk.
+    /// True while the replica loads its state from its own disk.
     pub is_loading: bool,
-    /// The entry before which it is paused.
+    /// The index of the entry before which apply is paused, if it is.
     pub paused_at: Option<u64>,
     pub leading: bool,
     /// The node of the leader, as far as known.
     pub primary: Option<NodeId>,
-    /// The slots that it serves: first and last of each run.
+    /// The slots that the group serves, as the first and last slot of each range.
     pub slots: Vec<(u16, u16)>,
-    /// The level by which it applies entries.
+    /// The group's level: the version of the rules by which it applies entries.
     pub level: u32,
     pub term: u64,
     pub commit: u64,
     pub applied: u64,
     /// The last index of the log.
     pub last: u64,
-    /// The term of the entry there.
+    /// The term of the last entry of the log.
     pub last_term: u64,
-    /// The nodes of its voters, as its log has them.
+    /// The nodes of the group's voters, according to this replica's log.
     pub voters: Vec<NodeId>,
-    /// Whether it once went on with one replica, since its majority was lost.
+    /// True if the group was ever forced to continue with one replica, after losing its quorum.
     pub is_recovered: bool,
-    /// Keys, expired ones that are not removed yet included.
+    /// The number of keys, including expired keys that are not removed yet.
     pub keys: u64,
-    /// How many of them the databases but 0 have, of those that have any.
+    /// The number of keys in each non-empty database other than 0.
     pub other_databases: Vec<(u8, u64)>,
     /// Keys with a time to live.
     pub expiring_keys: u64,
     /// Bytes of keys and values.
     pub logical_bytes: u64,
-    /// What they count against the memory limit.
+    /// The bytes that the replica's data counts against the memory limit.
     pub memory_bytes: u64,
-    /// How often reads found a key, and how often they did not.
+    /// The key lookups of reads: hits and misses.
     pub lookups: (u64, u64),
     /// Sessions that have a record here.
     pub sessions: u64,
-    /// Reads that wait to be confirmed or for the state.
+    /// Reads that wait for their ReadIndex round, or for entries to be applied.
     pub waiting_reads: u64,
     /// Requests that wait for the keys of other shards, or for lent ones.
     pub waiting_requests: u64,
-    /// How many loans each other shard has of this one.
+    /// For each borrowing shard, the number of open loans of this shard's keys.
     pub lent: BTreeMap<GroupId, u64>,
-    /// Those of these shards whose primary is not heard here.
+    /// The borrowing shards in `lent` that have no reachable primary, so the lent keys stay locked.
     pub stuck_at: Vec<GroupId>,
-    /// How many loans it has of each other shard, until that confirms their return.
+    /// For each lending shard, the number of loans from it whose return it has not yet confirmed.
     pub borrowed: BTreeMap<GroupId, u64>,
     /// Bytes of writes that are not in the log yet.
     pub unproposed_bytes: u64,
-    /// If it leads: bytes of entries that are not committed.
+    /// At a leader, the bytes of uncommitted entries.
     pub uncommitted_bytes: u64,
     /// Bytes of log that were written since the last snapshot: what a restart reads.
     pub log_bytes: u64,
@@ -293,7 +292,7 @@ pub struct GroupStatus {
     pub snapshot_running: bool,
     /// The last entry that the newest durable snapshot covers.
     pub snapshot_index: u64,
-    /// If it leads: what it knows of the others.
+    /// At a leader, the progress of each follower.
     pub followers: Vec<FollowerStatus>,
 }
 
@@ -302,9 +301,9 @@ pub struct GroupStatus {
 pub struct FollowerStatus {
     pub replica: ReplicaId,
     pub node: NodeId,
-    /// The last entry known to be on its disk.
+    /// The last entry known to be on the follower's disk: Raft's match index.
     pub matched: u64,
-    /// Ticks since it was last heard.
+    /// Ticks since the follower's last message.
     pub silent_ticks: u64,
     /// Set while the follower lacks its state, or entries that were committed over a second ago.
     pub catch_up: Option<CatchUpStatus>,

@@ -1,4 +1,4 @@
-//! Which shards there are and where their replicas live, as far as this node was told.
+//! The shards and the nodes of their replicas, as last known on this node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use kvorum_raft::Raft;
 use crate::bugs;
 use crate::config::Config;
 
-/// A shard, as this node was told of it.
+/// The slots and replicas of a shard, as last known on this node.
 #[derive(Debug)]
 pub(crate) struct KnownShard {
     pub(crate) slots: Arc<SlotSet>,
-    /// Its replicas and where they live; the first is as good as any to be asked.
+    /// The shard's replicas and their nodes. A request may go to any of them.
     pub(crate) replicas: BTreeMap<ReplicaId, NodeId>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Topology {
-    /// The shard manager's state, the newest that was heard of.
+    /// The newest known state of the shard manager.
     pub(crate) cluster: Option<Arc<kvorum_cluster::State>>,
-    /// All shards: at first those that the cluster was made with, then as the shard manager has it.
+    /// All shards: at first the cluster's initial ones, later those in the shard manager's state.
     pub(crate) shards: BTreeMap<GroupId, KnownShard>,
     /// The number of replicas on each node.
     replica_counts: BTreeMap<NodeId, u64>,
@@ -41,7 +41,7 @@ impl Topology {
         }
     }
 
-    /// How many replicas of shards a node has: all of them share its memory.
+    /// Returns the number of shard replicas on `node`, which all share its memory.
     pub(crate) fn replicas_on(&self, node: NodeId) -> u64 {
         self.replica_counts.get(&node).copied().unwrap_or(1)
     }
@@ -50,7 +50,7 @@ impl Topology {
         self.replica_counts.contains_key(&node)
     }
 
-    /// Takes a newer state of the shard manager; says whether nodes may have changed.
+    /// Adopts a newer state of the shard manager. Returns whether the set of nodes may have changed.
     pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>, planted: Planted) -> bool {
         self.cluster = Some(Arc::clone(cluster));
         let is_new = std::mem::replace(&mut self.learnt_epoch, cluster.epoch()) != cluster.epoch();
@@ -83,7 +83,7 @@ impl Topology {
         self.replica_counts = count_replicas(&self.shards);
     }
 
-    /// The nodes of a shard's voters.
+    /// Returns the nodes of a shard's voters.
     pub(crate) fn nodes_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
         (self.shards.get(&group).into_iter()).flat_map(|shard| shard.replicas.values().copied())
     }
@@ -94,7 +94,7 @@ fn is_retired(cluster: &kvorum_cluster::State, group: GroupId) -> bool {
     shard.is_none_or(|shard| shard.stage == Stage::Retired)
 }
 
-/// How many replicas of these shards each node has.
+/// Counts the replicas of these shards on each node.
 fn count_replicas(shards: &BTreeMap<GroupId, KnownShard>) -> BTreeMap<NodeId, u64> {
     let mut replica_counts = BTreeMap::new();
     for node in shards.values().flat_map(|shard| shard.replicas.values()) {
@@ -103,7 +103,7 @@ fn count_replicas(shards: &BTreeMap<GroupId, KnownShard>) -> BTreeMap<NodeId, u6
     replica_counts
 }
 
-/// The shards that the cluster was made with.
+/// Returns the shards that the cluster was created with.
 fn shards_of(config: &Config) -> BTreeMap<GroupId, KnownShard> {
     let shards = config.groups.iter();
     let shards = shards.filter(|spec| spec.group != MANAGER);
@@ -115,7 +115,7 @@ fn shards_of(config: &Config) -> BTreeMap<GroupId, KnownShard> {
     known.collect()
 }
 
-/// The nodes of a group's voters.
+/// Returns the nodes of a group's voters.
 pub(crate) fn voter_nodes(raft: &Raft) -> impl Iterator<Item = NodeId> + Clone {
     let members = raft.membership();
     (members.voters.iter()).filter_map(|voter| members.nodes.get(voter).copied())

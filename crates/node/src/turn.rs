@@ -1,4 +1,4 @@
-//! What a turn may still do, and what it hands to the shell at its end.
+//! The work budget of one turn of the event loop, and the output that goes to the shell at its end.
 
 use kvorum_base::{GroupId, Index, Term, UnixMillis};
 use kvorum_cluster::Reply;
@@ -9,7 +9,7 @@ use kvorum_resp::{Args, ArgsBuf};
 use crate::effect::{Discarded, Effect, Level, Note};
 use crate::status::{self, Counters};
 
-/// When a turn happens: in ticks for timeouts, and in microseconds for round trips.
+/// The time of a turn: in ticks for timeouts, and in microseconds for round trips.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Now {
     pub(crate) tick: u64,
@@ -17,7 +17,7 @@ pub(crate) struct Now {
     pub(crate) wall: UnixMillis,
 }
 
-/// The time that the states of all groups have together, in units of about a nanosecond.
+/// The work that all groups may still do in this turn, in units of about a nanosecond.
 #[derive(Default, Debug)]
 pub(crate) struct Budget {
     pub(crate) apply_units: u64,
@@ -29,7 +29,7 @@ impl Budget {
         (self.apply_units, self.read_units) = (units, units);
     }
 
-    /// Whether none of it is used up.
+    /// Returns whether both the budget for applying and that for reading have units left.
     pub(crate) fn has_time(&self) -> bool {
         self.apply_units > 0 && self.read_units > 0
     }
@@ -43,31 +43,31 @@ pub(crate) struct Outbox {
     later: Vec<Effect>,
     refused: Vec<(ReplyTo, Outcome<'static>)>,
     given_back: Vec<(ReplyTo, &'static Spec, ArgsBuf, u64)>,
-    /// A primary or the owner of a slot has changed.
+    /// True if a primary or the owner of a slot has changed.
     pub(crate) groups_changed: bool,
-    /// A node has come, or is reached elsewhere.
+    /// True if the set of nodes or a node's address has changed.
     pub(crate) members_changed: bool,
-    /// The turn leaves work for the next one.
+    /// True if this turn leaves work for the next one.
     pub(crate) more_to_do: bool,
     /// The replies of the shard manager's replica, each with its entry.
     pub(crate) manager_replies: Vec<(Index, Term, Reply)>,
     pub(crate) counters: Counters,
-    /// How large the proposed batches were.
+    /// Histograms of the proposed batches.
     pub(crate) batches: status::Batches,
 }
 
 impl Outbox {
-    /// Tells the operator at the end of the turn.
+    /// Queues a log message for the operator, which is emitted at the end of the turn.
     pub(crate) fn note(&mut self, level: Level, group: Option<GroupId>, text: String) {
         self.notes.push(Note { level, group, text });
     }
 
-    /// Asks for this at the end of the turn.
+    /// Queues an effect, which is emitted at the end of the turn.
     pub(crate) fn later(&mut self, effect: Effect) {
         self.later.push(effect);
     }
 
-    /// Hands the notes, and what was asked for later, over.
+    /// Moves the queued effects and log messages to `effects`.
     pub(crate) fn take_notes(&mut self, effects: &mut Vec<Effect>) {
         effects.append(&mut self.later);
         effects.extend(
@@ -77,7 +77,7 @@ impl Outbox {
         );
     }
 
-    /// Has another thread free something large.
+    /// Has another thread drop a large value, so that freeing it does not block the event loop.
     pub(crate) fn discard(&mut self, large: impl Send + 'static) {
         self.later(Effect::Discard(Discarded::new(large)));
     }

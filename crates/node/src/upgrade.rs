@@ -2,23 +2,23 @@
 
 use kvorum_kv::Catalog;
 
-/// The lowest level whose program can hold an upgrade.
+/// The lowest level whose binary can hold an upgrade.
 pub const LEVEL_HOLDS: u32 = 5;
 
-/// The name of the row. Releases from 0.2.0 on store it without reading it, and no backup has it.
+/// The key of the catalog row. Releases from 0.2.0 on store it without reading it, and no backup has it.
 pub const ROW: &[u8] = b"bupgrade";
 
-/// What `kvorum ctl upgrade` has ordered last.
+/// The last order of `kvorum ctl upgrade`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Order {
-    /// No level rises.
+    /// No group may raise its level.
     Hold,
     /// The groups rise up to this level, whatever the nodes' flags say. The flags hold later upgrades.
     Finish(u32),
 }
 
 impl Order {
-    /// The order in a catalog, if it has one.
+    /// Returns the upgrade order in a catalog, if it has one.
     #[must_use]
     pub fn of(catalog: &Catalog) -> Option<Self> {
         let row = std::str::from_utf8(catalog.rows().get(ROW)?).ok()?;
@@ -28,7 +28,7 @@ impl Order {
         Some(level.map_or(Self::Hold, Self::Finish))
     }
 
-    /// The value of its row.
+    /// Encodes the order as the value of its catalog row.
     #[must_use]
     pub fn row(self) -> Vec<u8> {
         match self {

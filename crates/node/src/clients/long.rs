@@ -1,16 +1,16 @@
-//! Reads that take long, a little in each turn: see [`kvorum_kv::work`].
+//! Long reads, which run in slices, one slice per turn of the event loop: see [`kvorum_kv::work`].
 //!
-//! A read begins at the point where a short read would be answered: when its round is confirmed, or at its
-//! position in the log. Its reply reflects that moment, regardless of later changes to the replica.
+//! A read begins at the point where a short read would be answered: when its ReadIndex round is confirmed, or
+//! at its position in the log. Its reply reflects that moment, regardless of later changes to the replica.
 //!
 //! Long reads share a part of each turn and a memory limit, so not every read begins at once:
 //!
 //! - A read that takes hardly longer than `GET` always runs at once.
-//! - A read of a round stays in its round until there is room. It also waits for its connection's running
-//!   long reads. Replies leave in request order, so it loses nothing, and a client that sends a thousand
-//!   reads delays no other client.
-//! - A read in the log cannot wait, since later commands may change its data. Without room it is refused.
-//! - A search grows while it runs. Beyond the memory limit, only the oldest of the large ones goes on.
+//! - A ReadIndex read stays queued until it fits the limits. It also waits for its connection's running long
+//!   reads. Replies leave in request order, so it loses nothing, and a client that sends a thousand reads
+//!   delays no other client.
+//! - A read in the log cannot wait, since later commands may change its data. Over the limits it is refused.
+//! - A search grows while it runs. Beyond the memory limit, only the oldest of the large ones continues.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,7 +37,7 @@ const _: () = assert!(KEYS_REPLY_BYTES_MAX as u64 <= LONG_READS_BYTES_MAX);
 const _: () = assert!(SHORT_READ_UNITS < READ_UNITS_AT_ONCE);
 const _: () = assert!(READ_UNITS_AT_ONCE < BEGIN_UNITS_PER_TURN);
 
-/// Reads that must be run in their order: see [`ReplyTo::pipeline`].
+/// Identifies a sequence of reads that must run in order: see [`ReplyTo::pipeline`].
 pub(crate) type Pipeline = (ConnId, Option<u32>);
 
 /// A long read in progress, and its reply target.
@@ -47,14 +47,14 @@ struct Begun {
     work: Box<dyn Work>,
     /// The most memory that the read may hold.
     bytes: u64,
-    /// Its place among the reads that have grown large since they began.
+    /// The read's position in the order in which reads grew large. Over the memory limit, the lowest runs.
     growth_rank: Option<u64>,
 }
 
 /// The long reads in progress.
 #[derive(Default, Debug)]
 pub(crate) struct LongReads {
-    /// What other large reads have left at the end of the last turn.
+    /// The memory that other large reads left available at the end of the last turn.
     room_bytes: Option<u64>,
     /// The reads of each pipeline, in the order in which they began. No queue is empty.
     queues: BTreeMap<Pipeline, VecDeque<Begun>>,
@@ -63,11 +63,11 @@ pub(crate) struct LongReads {
     bytes: u64,
     /// The next [`Begun::growth_rank`].
     growth_ranks: u64,
-    /// The connection that is first in the next turn.
+    /// The pipeline that runs first in the next turn.
     next: Pipeline,
     /// Work units spent on beginning reads in this turn.
     spent: u64,
-    /// The expected work of all reads that have begun. A search does not know it, and counts one slice.
+    /// The expected work units of all reads begun so far. A search has no estimate, and counts as one slice.
     begun_units: u64,
 }
 
@@ -76,12 +76,12 @@ impl LongReads {
         self.queues.is_empty()
     }
 
-    /// The pipelines with a read in progress.
+    /// Returns the number of pipelines with a read in progress.
     pub(crate) fn running(&self) -> usize {
         self.queues.len()
     }
 
-    /// Begins a read at its place in the log. It is answered at once if it is short, else at the end of some
+    /// Begins a read at its position in the log. It is answered at once if it is short, else at the end of a
     /// turn.
     pub(crate) fn begin(&mut self, to: ReplyTo, mut work: Box<dyn Work>, front: &mut Front) {
         let known = Some(work.units()).filter(|units| *units < u64::MAX);
@@ -127,14 +127,14 @@ impl LongReads {
             .min(LONG_READS_BYTES_MAX)
     }
 
-    /// Whether another read fits the limits. A lone read always does.
+    /// Returns whether another read fits the limits on count and memory. A lone read always does.
     fn has_room(&self, work: &dyn Work) -> bool {
         let bytes = self.bytes.saturating_add(work.bytes());
         let fits = bytes <= self.bytes_max() || work.bytes() <= SMALL_READ_BYTES;
         self.is_empty() || self.count < LONG_READS_MAX && fits
     }
 
-    /// Whether a read that is able to wait should begin now.
+    /// Returns whether a read that could also wait for a later turn should begin now.
     fn admits(&self, work: &dyn Work) -> bool {
         let units = work.units();
         let is_soon_done = units <= READ_UNITS_AT_ONCE;
@@ -160,7 +160,7 @@ impl LongReads {
         }
     }
 
-    /// The pipelines that may go on, in the order of this turn.
+    /// Returns the pipelines that may continue, in the order in which they run in this turn.
     fn runnable(&self, front: &Front) -> Vec<Pipeline> {
         let all = self
             .queues
@@ -215,13 +215,13 @@ impl LongReads {
 }
 
 impl Clients {
-    /// [`Self::spent`], and the work that long reads are expected to take.
+    /// Returns [`Self::spent`] plus the expected work of the long reads begun so far.
     #[inline]
     pub(crate) fn worked(&self, keyspace: &Keyspace) -> u64 {
         self.spent(keyspace) + self.long_reads.begun_units
     }
 
-    /// Whether a read waits until its client has read earlier replies.
+    /// Returns whether a read must wait until its client has consumed earlier replies (backpressure).
     #[inline]
     pub(crate) fn holds_back(
         &self,
@@ -231,7 +231,7 @@ impl Clients {
         now_tick + 1 < since_tick + deadline_ticks && self.front.is_choked(to)
     }
 
-    /// Answers or begins a read of a round that has waited since `since_tick`. If the read must be retried in
+    /// Answers or begins a ReadIndex read that has waited since `since_tick`. If the read must be retried in
     /// the next turn, returns the tick from which its wait counts.
     #[inline]
     pub(crate) fn answer_read(
@@ -266,8 +266,8 @@ impl Clients {
                 return None;
             }
         } else if to.origin == Origin::Client {
-            // Behind its own client's reads a read has no deadline, as in Redis. On a link it has one: by
-            // then its own front end may have given it up.
+            // A read queued behind its own client's reads has no deadline, as in Redis. A forwarded read has
+            // one: by then its front end may have abandoned it.
             return Some(now_tick);
         }
         if !has_time {
@@ -340,7 +340,7 @@ mod tests {
             }
         }
 
-        /// A connection begins a read. No turn of its router ends, so only this answers the request.
+        /// Begins a read on a connection. The router never ends a turn, so nothing else answers the request.
         fn begin(&mut self, (index, seq): (u32, u32), all: u64, bytes: u64) {
             let (conn, data, effects) = (conn(index), b"GET k\r\n", &mut Vec::new());
             if seq == 0 {

@@ -17,7 +17,7 @@ use long::LongReads;
 /// The error for a request whose slot is being moved. Nothing was done.
 pub(crate) const MOVING: &str = "TRYAGAIN the slot is being moved to another shard";
 
-/// The error for a burst whose members must run alone. No client sees it.
+/// The error that makes the front end resend the commands of a burst one by one. No client sees it.
 pub(crate) const DISSOLVED: &str =
     "TRYAGAIN these commands cannot run together now; nothing was done";
 
@@ -36,7 +36,7 @@ impl Clients {
         }
     }
 
-    /// The work spent so far on a keyspace and on output to clients, in units of about a nanosecond.
+    /// Returns the work spent so far on a keyspace and on client output, in units of about a nanosecond.
     pub(crate) fn spent(&self, keyspace: &Keyspace) -> u64 {
         keyspace.spent() + self.front.told_bytes() / TOLD_BYTES_PER_UNIT
     }
@@ -122,7 +122,7 @@ pub(crate) fn encode(
     }
 }
 
-/// The redirect for a command on this slot, which certainly did not happen here.
+/// Returns the redirect to `primary` for a command on `slot` that certainly did not run here.
 pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> Rejection {
     match primary.and_then(|node| config.members.get(&node)) {
         Some(member) => Rejection::moved(slot, &member.host, member.port),
@@ -130,7 +130,7 @@ pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> 
     }
 }
 
-/// What a cluster client hears while no primary is known.
+/// The reply that a cluster client gets while no primary is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OrElse {
     /// A redirect to this node, which then holds the request. Clients handle little besides redirects.
@@ -140,7 +140,7 @@ pub(crate) enum OrElse {
 }
 
 impl OrElse {
-    /// Sends a request to the primary. A sub-request waits for one at its own front end.
+    /// Returns a redirect to the primary. If none is known, a sub-request waits at its own front end.
     pub(crate) fn redirect(
         self,
         config: &Config,

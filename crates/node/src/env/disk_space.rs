@@ -3,7 +3,7 @@
 //! Replicas fill their disks together. A node without any room cannot log an election or a deletion, and
 //! cannot write the snapshot that would free its log. So a node keeps room for a snapshot of all its data,
 //! and for its next log segment. As the free space nears that reserve it is *tight*: the node compacts its
-//! log whenever it can. Below the reserve it is *short*, and tells the other nodes.
+//! log whenever it can. Below the reserve it is *short*, and notifies the other nodes.
 //!
 //! A shard refuses writes that add data if its primary is short, or if no majority has enough space. A
 //! primary that is short hands over only if such a majority exists. All other requests are still served.
@@ -27,9 +27,9 @@ pub(crate) struct DiskSpace {
     pub(crate) free_bytes: Option<u64>,
     pub(crate) reserve_bytes: u64,
     pub(crate) room: DiskRoom,
-    /// For how many ticks this node has been short.
+    /// The number of ticks for which this node's free space has been below the reserve.
     short_ticks: u64,
-    /// The other nodes that are short.
+    /// The other nodes whose free space is below their reserve.
     others: BTreeMap<NodeId, Shortage>,
 }
 
@@ -51,7 +51,7 @@ impl DiskSpace {
         self.room != DiskRoom::Plenty
     }
 
-    /// Whether the shortage has lasted long enough that the writes admitted before it have been proposed.
+    /// Returns whether the shortage has lasted long enough that all writes admitted before it are proposed.
     pub(crate) fn is_long_short(&self) -> bool {
         self.short_ticks > SHORT_OF_DISK_TICKS
     }
@@ -77,7 +77,7 @@ impl Env {
             u64::from(config.log.segment_bytes),
             space.free_bytes.unwrap_or(u64::MAX),
         );
-        // The room for the next segment is saved up while the present one fills, if the disk has that much.
+        // The reserve for the next segment grows as the current one fills, if the disk has that much space.
         let saved = if free >= segment && log.is_started() {
             log.written_bytes() as u64
         } else {
@@ -117,12 +117,12 @@ impl Env {
         });
     }
 
-    /// Whether a majority of a group's voters is heard, and has more than the reserve.
+    /// Returns whether a majority of a group's voters is reachable and has more free space than the reserve.
     pub(crate) fn has_majority_with_space(&self, raft: &Raft, peers: &Peers) -> bool {
         self.had_majority_with_space(raft, peers, 0)
     }
 
-    /// Whether a majority of the voters is heard, and has been short of space for at most `ticks`.
+    /// Returns whether a majority of the voters is reachable and has been short of space for at most `ticks`.
     fn had_majority_with_space(&self, raft: &Raft, peers: &Peers, ticks: u64) -> bool {
         let (space, members) = (&self.disk_space, raft.membership());
         let has_space = |node: &NodeId| match *node == self.config.node {
@@ -138,14 +138,14 @@ impl Env {
         2 * voter_nodes(raft).filter(has_space).count() > members.voters.len()
     }
 
-    /// Whether the other disks keep a group's primary from taking more data.
+    /// Returns whether a primary must refuse more data because too few replicas have disk space.
     #[inline]
     pub(crate) fn lacks_space_elsewhere(&self, raft: &Raft, peers: &Peers) -> bool {
         !self.disk_space.others.is_empty() && !self.has_majority_with_space(raft, peers)
     }
 
-    /// Whether entries may add no data. Writes that were admitted before the shortage still may: apply could
-    /// only refuse them with `OOM`, which names the wrong cause.
+    /// Returns whether new entries must not add data. Writes admitted before the disk shortage still may:
+    /// apply could only refuse them with `OOM`, which names the wrong cause.
     pub(crate) fn must_not_grow(&self, raft: &Raft, peers: &Peers) -> bool {
         let space = &self.disk_space;
         space.is_long_short()
@@ -161,6 +161,6 @@ pub(crate) enum DiskRoom {
     Plenty,
     /// The node compacts its log whenever it can.
     Tight,
-    /// The next segments would take the reserve.
+    /// The next log segments would use up the reserve.
     NearReserve,
 }

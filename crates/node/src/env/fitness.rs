@@ -1,12 +1,13 @@
 //! Nodes that are alive but should not lead: their clock is wrong, their disk has no room or does not answer,
 //! or the other nodes cannot forward requests to them.
 //!
-//! A hand-over stops a shard's writes until the successor stands, and an unfit one never does. So an unfit
-//! node says so to all others every second, from level 5 on. Neither they nor the shard manager hand over to
-//! it.
+//! A leadership transfer stops a shard's writes until the successor campaigns, and an unfit node never does.
+//! So an unfit node reports that to all others every second, from level 5 on. Neither they nor the shard
+//! manager then transfer leadership to it.
 //!
-//! A node cannot see that its own client port is unreachable. It is told by a node that hears it, cannot link
-//! to it, and does link to half of the others. A node that reaches none of several thus blames nobody.
+//! A node cannot see that its own client port is unreachable. A peer reports it if that peer receives the
+//! node's frames, cannot link to it, and does link to half of the others. So a peer that reaches none of
+//! several nodes blames nobody.
 
 use std::collections::BTreeMap;
 
@@ -26,22 +27,22 @@ use crate::turn::Outbox;
 
 #[derive(Default, Debug)]
 pub(crate) struct Fitness {
-    /// The distance of the wall clock from the median, and for how many seconds it has been too great.
+    /// The wall clock's distance from the median. `skewed_seconds` is how long it has been too great.
     skew_ms: u64,
     skewed_seconds: u64,
-    /// How far two clocks are apart, while this node cannot tell which is right.
+    /// The distance between the only two known wall clocks, while this node cannot tell which is right.
     doubt_ms: Option<u64>,
-    /// For how many seconds the disk has been unfit.
+    /// The number of seconds for which the disk has been full or unresponsive.
     bad_disk_seconds: u64,
     /// The number of slow syncs in a row, and the duration and the tick of the last.
     slow_syncs: (u64, u64, u64),
-    /// The seconds for which each node that is heard has refused this node's links.
+    /// For each live peer whose client port this node cannot connect to: the seconds since that began.
     unreached: BTreeMap<NodeId, u64>,
-    /// The nodes that cannot link to this one, with the seconds for which that still holds.
+    /// The nodes that cannot connect to this node's client port, and the seconds until each report expires.
     complaints: BTreeMap<NodeId, u64>,
-    /// The other nodes that are unfit, likewise.
+    /// The other nodes that are unfit to lead, and the seconds until each report expires.
     unfit: BTreeMap<NodeId, u64>,
-    /// Whether the other nodes were last told that this one is unfit.
+    /// True if this node's last report to its peers said that it is unfit to lead.
     has_said_unfit: bool,
 }
 
@@ -74,14 +75,14 @@ impl Fitness {
         self.slow_syncs = (count, took_ms, now_tick);
     }
 
-    /// One stall of the disk is over before the other nodes could act on it.
+    /// Returns whether this node may lead. A single disk stall is ignored: it ends before peers could react.
     fn is_fit(&self) -> bool {
         self.has_good_clock() && self.is_reachable() && self.bad_disk_seconds < 2
     }
 }
 
 impl Env {
-    /// Whether a node may get a primary, as far as was heard.
+    /// Returns whether `node` is fit to host a primary, according to its last report.
     pub(crate) fn is_fit(&self, node: NodeId) -> bool {
         match node == self.config.node {
             true => !self.fitness.has_said_unfit,
@@ -89,7 +90,7 @@ impl Env {
         }
     }
 
-    /// Call this each tick. `logged` is the latest clock in any log here.
+    /// Checks each tick whether this node is fit to lead. `logged` is the latest clock in any local log.
     pub(crate) fn watch_fitness(
         &mut self,
         logged: UnixMillis,
@@ -98,7 +99,7 @@ impl Env {
         out: &mut Outbox,
     ) {
         let (config, now_tick) = (&self.config, self.now_tick);
-        // At the first level followers do not hear each other, and would be in doubt for ever.
+        // At level 1 followers exchange no frames, so they could never tell which of two clocks is right.
         let mut compares_clocks = u32::from(config.level_max) > crate::config::LEVEL_FIRST;
         compares_clocks &= !config.planted.has(bugs::LOWER_CLOCK_TRUSTED);
         if compares_clocks {
@@ -119,7 +120,7 @@ impl Env {
         let fitness = &mut self.fitness;
         fitness.bad_disk_seconds =
             (fitness.bad_disk_seconds + u64::from(is_due)) * u64::from(has_bad_disk);
-        // Only a lasting fault is told, but its end at once: this node may ask for its primaries back.
+        // Report a fault only if it lasts, but a recovery immediately: this node may want its primaries back.
         let mut is_fit = fitness.is_fit();
         is_fit |= self.config.planted.has(bugs::UNFITNESS_UNTOLD);
         if is_fit && fitness.has_said_unfit || !is_fit && is_due {
@@ -130,7 +131,7 @@ impl Env {
         }
     }
 
-    /// Call this each second with the nodes to whose client ports no link can be made.
+    /// Notifies peers whose client ports stay unreachable. Call it each second with the `failed` ones.
     pub(crate) fn watch_links(&mut self, failed: &[NodeId], peers: &mut Peers, out: &mut Outbox) {
         let others = (self.config.members.keys().copied()).filter(|node| *node != self.config.node);
         let (down, up): (Vec<_>, Vec<_>) = others
@@ -143,7 +144,7 @@ impl Env {
         {
             let seconds = earlier.get(node).map_or(1, |seconds| seconds + 1);
             self.fitness.unreached.insert(*node, seconds);
-            // A shard manager of an older program would order the primaries back.
+            // A shard manager of an older version would move the primaries back to that node.
             if seconds >= UNREACHED_SECONDS_MIN
                 && peers.level_in_use >= level_of(&PeerMessage::PortUnreachable)
             {
@@ -175,13 +176,13 @@ impl Env {
         }
     }
 
-    /// How far this node's clock is behind the only other one, if that is too far and each node trusts
-    /// its own.
+    /// Returns how far this node's clock lags the only other one, if that is too far and both trust their
+    /// own.
     fn lag_behind_fit_node(&self, peers: &Peers) -> Option<u64> {
         let (config, now_tick) = (&self.config, self.now_tick);
         let nodes = config.members.keys().copied();
         let (other, lag_ms) = self.clocks.only_other(nodes.clone(), now_tick)?;
-        // An older program never says that it is unfit.
+        // An older version never reports that it is unfit.
         let claims_fitness = || {
             self.is_fit(other) && peers.shares_level(other, level_of(&PeerMessage::Fitness(false)))
         };

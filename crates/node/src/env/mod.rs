@@ -29,9 +29,9 @@ pub(crate) struct Env {
     /// Ticks by which deadlines are extended because shards were busy.
     pub(crate) paused_ticks: u64,
     stalls: Stalls,
-    /// Until when the summaries of parallel steps show the keys, since a client wants to list them.
+    /// The tick until which parallel steps' summaries include the keys, since a client wants to list them.
     pub(crate) shows_keys_until_tick: u64,
-    /// A replica here was the only voter of its shard at the last tick.
+    /// True if a local replica was the only voter of its shard at the last tick.
     pub(crate) has_sole_voter: bool,
     pub(crate) disk_space: DiskSpace,
     pub(crate) fitness: Fitness,
@@ -39,13 +39,13 @@ pub(crate) struct Env {
     pub(crate) cluster_memory_limit: Option<u64>,
     /// The process has used nearly all the memory that the system allows it.
     pub(crate) is_memory_exhausted: bool,
-    /// The node's states and the snapshots being received do not fit into memory together.
+    /// True if the node's states and the snapshots being received do not fit into memory together.
     pub(crate) lacks_room_for_received: bool,
     /// A replica's share of [`Config::buffer_bytes`].
     pub(crate) buffer_bytes: u64,
     pub(crate) clocks: Clocks,
     pub(crate) topology: Topology,
-    /// The ranges of all shards, as their primaries have reported them.
+    /// The key ranges of ordered databases in all shards, as their primaries have reported them.
     pub(crate) ranges: Arc<kvorum_front::RangeTable>,
 }
 
@@ -71,17 +71,17 @@ impl Env {
         }
     }
 
-    /// Whether it is too early to say that another node is silent.
+    /// Returns whether this node started too recently to declare a silent peer down.
     pub(crate) fn has_just_begun(&self) -> bool {
         self.now_tick < 2 * u64::from(self.config.election_ticks_max)
     }
 
-    /// The newest known state of the shard manager.
+    /// Returns the newest known state of the shard manager.
     pub(crate) fn cluster(&self) -> Option<&kvorum_cluster::State> {
         self.topology.cluster.as_deref()
     }
 
-    /// The memory limit that a node would have after a restart, if that is known; 0 for no limit.
+    /// Returns the memory limit that `node` would have after a restart, if that is known; 0 for no limit.
     pub(crate) fn memory_limit_at_restart(&self, node: NodeId) -> Option<u64> {
         let registered = || Some(self.cluster()?.nodes().get(&node)?.capacity.memory_bytes);
         (self.cluster_memory_limit).or_else(|| registered().filter(|bytes| *bytes > 0))
@@ -95,22 +95,22 @@ impl Env {
         }
     }
 
-    /// The current request timeout, including pauses.
+    /// Returns the current request timeout, including the extension for busy shards.
     pub(crate) fn deadline_ticks(&self) -> u64 {
         self.config.deadline_ticks + self.paused_ticks
     }
 
-    /// For how long a node may be silent before it counts as down.
+    /// Returns how many ticks a node may be silent before it counts as down.
     pub(crate) fn silent_ticks_max(&self) -> u64 {
         u64::from(self.config.election_ticks_max) + self.grace_for(self.paused_ticks)
     }
 
-    /// How many bytes of entries a replica keeps in memory.
+    /// Returns how many bytes of log entries a replica keeps in memory.
     pub(crate) fn log_cache_bytes(&self) -> u64 {
         self.config.log_cache_bytes.min(self.buffer_bytes)
     }
 
-    /// The highest level that all participating nodes can apply and allow; `None` while that is unknown.
+    /// Returns the highest level that all participating nodes support and allow; `None` while unknown.
     pub(crate) fn common_level(
         &self,
         members: &BTreeMap<ReplicaId, NodeId>,
@@ -119,7 +119,7 @@ impl Env {
         peers.common_level(|node| self.participates(node, members, peers))
     }
 
-    /// Whether a node has a say in the level of a group with these members.
+    /// Returns whether `node` must support a level before a group with these members may be raised to it.
     ///
     /// All nodes count, not only the members: slots move from any shard to any other, and a replica may be
     /// made on any node. Only a dead node without replicas is ignored.
@@ -134,18 +134,19 @@ impl Env {
             || peers.silent_ticks(node, self.now_tick) < self.config.node_dead_ticks
     }
 
-    /// Whether a group has a primary whose node is heard here.
+    /// Returns whether a group has a known primary whose node does not count as down.
     pub(crate) fn hears_primary_of(&self, group: GroupId, peers: &Peers) -> bool {
         (peers.primary_of(group)).is_some_and(|node| self.hears(node, peers))
     }
 
-    /// Whether a node does not count as down.
+    /// Returns whether a frame from `node` has arrived recently enough that it does not count as down.
     pub(crate) fn hears(&self, node: NodeId, peers: &Peers) -> bool {
         peers.silent_ticks(node, self.now_tick) <= self.silent_ticks_max()
     }
 
-    /// The effective range limits. Once a shard has been added, ranges are small enough for each shard to
-    /// have several. A few ranges of the full size could not be divided, and the new shard would stay empty.
+    /// Returns the effective range limits. Once a shard has been added, ranges are small enough for each
+    /// shard to have several. A few ranges of the full size could not be divided, and the new shard would
+    /// stay empty.
     pub(crate) fn range_limits(&self) -> RangeLimits {
         let (mut limits, shards) = (self.config.ranges, &self.topology.shards);
         let last_founded = self.config.groups.iter().map(|spec| &spec.group).max();

@@ -1,9 +1,9 @@
-//! Which nodes a large request stalls, and for how much longer than usual they may be silent.
+//! Tracks which nodes a large request stalls, and extends the time for which they may be silent.
 //!
 //! A node announces that it is busy ([`kvorum_front::Stall`]). But a follower cannot do so in time:
 //!
 //! 1. A primary announces a large request while that comes in, and then sends the entry.
-//! 2. The entry stalls a follower's event loop, before the follower has said anything.
+//! 2. The entry stalls a follower's event loop, before the follower has announced anything.
 //! 3. That node leads another shard, whose followers would elect a new primary.
 //!
 //! So the announcement of a large request also covers the replicas of the shards that its sender leads. All
@@ -27,7 +27,7 @@ pub(crate) struct Stalls {
 }
 
 impl Env {
-    /// Copies the front end's pauses, once a tick.
+    /// Updates the known stalls from the front end's announcements. Called once per tick.
     pub(crate) fn follow_pauses(&mut self, front: &Front, peers: &Peers) {
         self.paused_ticks = front.paused_ticks();
         let mut others = BTreeMap::new();
@@ -56,14 +56,14 @@ impl Env {
         };
     }
 
-    /// The extra silence that is allowed to a node or its disk. A stalled node allows it to all others, since
-    /// it may be late in hearing them.
+    /// Returns the extra ticks for which `node` or its disk may be silent. A stalled node grants them to all
+    /// others, since it may be late in reading their frames.
     pub(crate) fn grace_ticks_of(&self, node: NodeId) -> u64 {
         let ticks = self.stalls.others.get(&node).copied().unwrap_or(0);
         self.grace_for(ticks.max(self.stalls.own_ticks))
     }
 
-    /// The extra time before a follower stands for election, or a leader without a quorum steps down.
+    /// Returns the extra ticks before a follower campaigns, or a leader without a quorum steps down.
     pub(crate) fn election_grace_ticks(&self, raft: &Raft) -> u64 {
         let members = raft.membership().nodes.iter();
         let awaited =
@@ -74,7 +74,7 @@ impl Env {
             .unwrap_or(0)
     }
 
-    /// The extra silence that a pause of this length allows.
+    /// Returns the extra ticks of silence that are tolerated after a pause of `paused_ticks`.
     pub(crate) fn grace_for(&self, paused_ticks: u64) -> u64 {
         (GRACE_ELECTIONS * u64::from(self.config.election_ticks_max)).min(10 * paused_ticks)
     }

@@ -1,4 +1,4 @@
-//! Expired data goes before any live key is evicted, and before any write gets `OOM`.
+//! Tracks expiry backlogs: expired data is removed before any live key is evicted or any write gets `OOM`.
 //!
 //! Many keys may expire at once, in any shard of a full node, and their removal takes many entries. A primary
 //! sees such a backlog in the replicas on its own node, and other nodes report theirs.
@@ -10,7 +10,7 @@ use kvorum_raft::Raft;
 
 use crate::limits::EXPIRY_REPORT_TICKS;
 
-/// The recent backlogs of expired data: the node and the group of each replica, and when it last had one.
+/// For each replica (node and group) with a recent backlog of expired data, the tick when it last had one.
 #[derive(Default, Debug)]
 pub(crate) struct Backlogs(BTreeMap<(NodeId, GroupId), u64>);
 
@@ -23,12 +23,12 @@ impl Backlogs {
         (self.0).retain(|_, tick| now_tick < *tick + EXPIRY_REPORT_TICKS);
     }
 
-    /// The groups with a backlog on a node.
+    /// Returns the groups with a backlog of expired data on `node`.
     pub(crate) fn on(&self, node: NodeId) -> impl Iterator<Item = GroupId> {
         (self.0.keys()).filter_map(move |(at, group)| (*at == node).then_some(*group))
     }
 
-    /// Whether a node of a group may soon report more free memory, because expired data is being removed.
+    /// Returns whether a node of this group is removing expired data, and may soon report more free memory.
     pub(crate) fn concern(&self, raft: &Raft) -> bool {
         (raft.membership().nodes.values()).any(|node| self.on(*node).next().is_some())
     }

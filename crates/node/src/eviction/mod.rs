@@ -1,4 +1,4 @@
-//! The eviction policies, and the use of keys, for all replicas of a node. `replica/leader/eviction` evicts.
+//! The eviction policies and key access statistics of a node. `replica/leader/eviction` does the evicting.
 
 pub(crate) mod backlog;
 pub(crate) mod usage;
@@ -12,14 +12,14 @@ use kvorum_shard::Summary;
 use crate::config::Config;
 use usage::Usage;
 
-/// What a node knows for eviction.
+/// A node's eviction policies and key access statistics.
 #[derive(Default, Debug)]
 pub(crate) struct Eviction {
     pub(crate) policies: Policies,
     by_database: [Policy; DATABASES as usize],
-    /// The version of the catalog that the policies follow.
+    /// The version of the catalog from which the policies were read.
     catalog_version: u64,
-    /// `None` while no policy evicts.
+    /// The access statistics of keys; `None` while no policy evicts.
     usage: Option<Usage>,
 }
 
@@ -29,14 +29,14 @@ impl Eviction {
         self.usage.is_some()
     }
 
-    /// Counts one use of each of these keys, so many ticks ago.
+    /// Records one access to each of these keys, `ago_ticks` in the past.
     pub(crate) fn touch(&mut self, hashes: &[KeyHash], ago_ticks: u32) {
         self.usage
             .iter_mut()
             .for_each(|usage| usage.touch(hashes, ago_ticks));
     }
 
-    /// `None` if its policy keeps the key.
+    /// Returns how the key's policy ranks it for eviction; `None` if the policy never evicts it.
     #[inline]
     pub(crate) fn ranking_of(&self, key: Resident<'_>) -> Option<Ranking> {
         let policy = self.by_database[usize::from(key.database())];
@@ -62,7 +62,7 @@ impl Eviction {
         self.by_database[usize::from(database_of(name))].ranking() == Some(Ranking::Lfu)
     }
 
-    /// Takes the policies of the front end's catalog. Returns whether they have changed.
+    /// Reads the policies from the front end's catalog. Returns whether they have changed.
     pub(crate) fn follow(&mut self, front: &Front, config: &Config) -> bool {
         self.catalog_version = front.catalog().version();
         let policies = front.tuning().policies(config.policies);

@@ -1,7 +1,7 @@
 //! When and how often keys were used: one table for all replicas of a node, by the hash of the key.
 //!
 //! It has two to three cells for each key, and forgets its coldest cell first. So it also remembers keys that
-//! were evicted, and one that keeps coming back earns its place. A key without a cell counts as the coldest.
+//! were evicted, and one that keeps coming back earns its cell. A key without a cell counts as the coldest.
 //!
 //! The table is no part of the replicated state: a read must change nothing that replicas compare or views
 //! share.
@@ -13,16 +13,16 @@ use kvorum_kv::KeyHash;
 const PARTS: usize = 256;
 const BUCKETS_MIN: usize = 16;
 const RESIZED_BUCKETS_PER_TICK: usize = 8192;
-/// The cells that fit one cache line.
+/// The number of cells in a bucket, which fits one cache line.
 const WAYS: usize = 7;
-/// Uses are counted exactly up to here, and ever more rarely above: a count of 255 takes 300,000.
+/// Accesses are counted exactly up to here, then probabilistically: a count of 255 takes 300,000 accesses.
 const EXACT_COUNT_MAX: u8 = 16;
 /// A count falls by one for each minute without a use.
 const DECAY_TICKS: u32 = 6000;
-/// A key that was used several times may be idle up to so many times as long as one that was used once.
+/// The largest factor by which a repeatedly used key may stay idle longer than a key that was used once.
 const PATIENCE_MAX: u8 = 8;
 
-/// What is known of one key.
+/// The access statistics of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Use {
     pub(crate) idle_ticks: u32,
@@ -35,14 +35,14 @@ impl Use {
         count: 0,
     };
 
-    /// The idle time, shortened for a key that was used repeatedly: a scan must not push such keys out.
+    /// Returns the idle time, scaled down for a repeatedly used key: a scan must not evict such keys.
     #[inline]
     pub(crate) fn staleness(self) -> u64 {
         (u64::from(self.idle_ticks) + 1) * u64::from(u8::MAX / self.count.clamp(1, PATIENCE_MAX))
     }
 }
 
-/// A cell with a count of 0 is free. Ticks wrap after 497 days.
+/// A cache line of cells, one per key. A cell with a count of 0 is free. Ticks wrap after 497 days.
 #[derive(Clone, Copy, Default, Debug)]
 #[repr(align(64))]
 struct Bucket {
@@ -105,7 +105,7 @@ impl Usage {
         (part, bucket_of(tag, self.parts[part].len()), tag)
     }
 
-    /// Fetches the cells of some keys into the cache side by side.
+    /// Prefetches the cells of these keys, so that their cache misses overlap.
     #[inline]
     pub(crate) fn warm(&self, hashes: impl Iterator<Item = KeyHash>) {
         let first_tags = hashes
@@ -121,7 +121,7 @@ impl Usage {
         Some(bucket.get(bucket.find(tag)?, self.now))
     }
 
-    /// What clients are told of a key without a cell.
+    /// Returns the statistics that clients see for a key without a cell.
     pub(crate) fn unused(&self) -> Use {
         Use {
             idle_ticks: self.now,
@@ -129,7 +129,7 @@ impl Usage {
         }
     }
 
-    /// Notes a use so many ticks ago, and makes the key's new count from its old one.
+    /// Records an access `ago_ticks` in the past. `count` computes the key's new count from its old one.
     #[inline]
     fn update(&mut self, hash: KeyHash, ago_ticks: u32, count: impl FnOnce(u8, &mut Prng) -> u8) {
         let ((part, at, tag), now) = (self.place(hash), self.now);
@@ -148,7 +148,7 @@ impl Usage {
         );
     }
 
-    /// Counts one use of each of these keys, so many ticks ago.
+    /// Records one access to each of these keys, `ago_ticks` in the past.
     pub(crate) fn touch(&mut self, hashes: &[KeyHash], ago_ticks: u32) {
         for some in hashes.chunks(kvorum_kv::WARM_KEYS_MAX) {
             self.warm(some.iter().copied());
@@ -162,14 +162,14 @@ impl Usage {
         }
     }
 
-    /// Takes in what another node knows of a key.
+    /// Merges another node's access statistics for a key into this table.
     pub(crate) fn learn(&mut self, hash: KeyHash, known: Use) {
         self.update(hash, known.idle_ticks, |count, _| {
             count.max(known.count).max(1)
         });
     }
 
-    /// A tick, at which the node has so many keys.
+    /// Advances the table's clock by a tick, and gradually resizes the table to fit `keys` keys.
     pub(crate) fn tick(&mut self, keys: u64) {
         self.now = self.now.wrapping_add(1);
         let buckets = |cells_per_key: usize| {

@@ -1,25 +1,25 @@
-//! The changes from one encoded state of the shard manager to a later one, from level 4 on.
+//! A binary delta from one encoded state of the shard manager to a later one, from level 4 on.
 //!
-//! They are a difference of bytes, so they need not know the state's layout. Steps follow each other up to
-//! the end, and each appends to the new state:
+//! The delta works on bytes, so it need not know the state's layout. It is a sequence of steps, each of which
+//! appends to the new state:
 //!
 //! | field | bytes | |
 //! |---|---|---|
 //! | literal | block | bytes that the old state lacks |
 //! | start, length | varints | a range of the old state |
 //!
-//! They have no checksum of their own. The new state ends with one, which fails if the old state was another.
+//! The delta has no checksum. The new state ends with one, which fails if the wrong old state was used.
 
 use kvorum_base::cursor::put_block;
 use kvorum_base::{Malformed, Reader};
 
 use super::put_numbers;
 
-/// The old state is searched in blocks of so many bytes. A shorter copy would save next to nothing.
+/// The size of the blocks by which the old state is matched. A shorter copy would save next to nothing.
 const BLOCK_BYTES: usize = 16;
 
-/// The changes that make `new` of `old`; `None` if they would be no shorter than `new`, or if it has more
-/// than doubled.
+/// Returns the delta from `old` to `new`; `None` if it would be no shorter than `new`, or if the state has
+/// more than doubled.
 #[must_use]
 pub fn encode(old: &[u8], new: &[u8]) -> Option<Vec<u8>> {
     let mut blocks: Vec<(&[u8], usize)> = old
@@ -28,10 +28,10 @@ pub fn encode(old: &[u8], new: &[u8]) -> Option<Vec<u8>> {
         .collect();
     blocks.sort_unstable();
     let mut out = Vec::new();
-    // Up to where `new` is encoded, where it is searched, and where the last copy ended in `old`.
+    // The end of the encoded part of `new`, the search position, and the end of the last copy in `old`.
     let (mut done, mut at, mut copied_to) = (0, 0, 0);
     while let Some(block) = new.get(at..at + BLOCK_BYTES) {
-        // Of equal blocks, the next one behind the last copy most likely continues.
+        // Among equal blocks, prefer the first one after the last copy: it most likely matches further.
         let next = blocks.partition_point(|other| *other < (block, copied_to));
         let near = [next, next.wrapping_sub(1)]
             .into_iter()
@@ -54,10 +54,10 @@ pub fn encode(old: &[u8], new: &[u8]) -> Option<Vec<u8>> {
     (out.len() < new.len() && new.len() <= bytes_max(old)).then_some(out)
 }
 
-/// The new state.
+/// Applies a delta to `old`, and returns the new state.
 ///
 /// # Errors
-/// If the bytes are no changes of a state of this length.
+/// If `changes` is not a valid delta for a state of this length.
 pub fn apply(old: &[u8], changes: &[u8]) -> Result<Vec<u8>, Malformed> {
     let (mut reader, mut new) = (Reader::new(changes), Vec::with_capacity(old.len()));
     while !reader.is_empty() {
@@ -75,7 +75,7 @@ pub fn apply(old: &[u8], changes: &[u8]) -> Result<Vec<u8>, Malformed> {
     Ok(new)
 }
 
-/// Without a bound, a few bytes of copies could ask for gigabytes.
+/// Returns the size limit of the new state. Without it, a tiny delta could allocate gigabytes.
 fn bytes_max(old: &[u8]) -> usize {
     2 * old.len()
 }
@@ -89,10 +89,10 @@ fn equal_count<'a>(
         .count()
 }
 
-/// Any bytes are changes or are refused, and the changes between any two byte strings give the second.
+/// Fuzz target: applying arbitrary bytes never panics, and the delta of any two byte strings round-trips.
 ///
 /// # Panics
-/// If not.
+/// If a round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     let (old, new) = bytes.split_at(bytes.len() / 2);
     let _ = apply(old, new);

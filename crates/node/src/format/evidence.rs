@@ -1,6 +1,6 @@
-//! What nodes know of each other's disks: the report in a frame, and the file that keeps it.
+//! How far each node has synced its log: the report in a peer frame, and the file that persists it.
 //!
-//! All numbers are varints. A watermark is a life and a position.
+//! All numbers are varints. A watermark is a life (the id of a process) and a log position.
 //!
 //! ```text
 //! report | own watermark | position found at the start | the receiver's watermark | 1 if suspended, else 0 |
@@ -23,13 +23,13 @@ const VERSION: u64 = 1;
 /// How far a node has reported its log as synced.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Watermark {
-    /// The random number of the process that has reported it.
+    /// The random id of the process that reported the position.
     pub life: u64,
-    /// The number of the batch, plus the node's [offset](Evidence::offset).
+    /// The number of the synced batch, plus the node's [offset](Evidence::offset).
     pub position: u64,
 }
 
-/// What a frame says about the disks of its sender and its receiver.
+/// The part of a frame that reports the synced log positions of its sender and its receiver.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct SyncReport {
     /// The sender's watermark.
@@ -38,20 +38,20 @@ pub struct SyncReport {
     pub found: u64,
     /// The highest watermark that the sender knows of the receiver.
     pub of_receiver: Watermark,
-    /// The sender takes part in nothing.
+    /// True if the sender is suspended, and takes part in no group.
     pub is_suspended: bool,
 }
 
-/// What a node keeps across restarts.
+/// The watermarks and the suspension that a node persists, to detect a node that restarts with old data.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Evidence {
-    /// Added to the numbers of this node's batches. A pardon raises it above all watermarks.
+    /// Added to this node's batch numbers. Lifting a suspension (a pardon) raises it above all watermarks.
     pub offset: u64,
     /// The highest known watermark of each node, this one included.
     pub watermarks: BTreeMap<NodeId, Watermark>,
-    /// The replicas that were here at a pardon, and have not been recovered.
+    /// The replicas that were on this node when its suspension was lifted, and are not recovered yet.
     pub barred: BTreeSet<ReplicaId>,
-    /// Why this node takes part in nothing, if so.
+    /// The reason why this node is suspended, if it is.
     pub suspension: Option<String>,
 }
 
@@ -93,7 +93,7 @@ impl SyncReport {
 }
 
 impl Evidence {
-    /// The bytes of the file.
+    /// Encodes the evidence file.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -118,7 +118,7 @@ impl Evidence {
         out
     }
 
-    /// Reads the file.
+    /// Decodes the evidence file.
     ///
     /// # Errors
     /// If the bytes are damaged, or of another version.

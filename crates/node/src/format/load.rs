@@ -1,6 +1,6 @@
-//! A node's load, as it goes to the shard manager's primary from level 5 on.
+//! The encoding of a node's load report to the shard manager's primary, from level 5 on.
 //!
-//! All numbers are varints, and each list rises by its first number. *Work* is two: replicated, primary.
+//! All numbers are varints. Each list is sorted by its first number. *Work* is a pair: replicated, primary.
 //!
 //! | part | |
 //! |---|---|
@@ -9,7 +9,7 @@
 //! | hot slot | slot, work, 0 or 1 and a block: the name of its key |
 //! | bucket | number, work |
 //!
-//! Each count stands before its list.
+//! Each count precedes its list.
 
 use std::collections::BTreeMap;
 

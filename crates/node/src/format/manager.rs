@@ -1,4 +1,4 @@
-//! What nodes say to the shard manager's primary and it to them, as bytes.
+//! The encoding of the messages between nodes and the shard manager's primary.
 //!
 //! | kind (1 byte) | | |
 //! |---|---|---|
@@ -30,14 +30,14 @@ use kvorum_cluster::{NodeLoad, Reason, Reply, Request};
 use super::load::{put_load, read_load};
 use super::put_numbers;
 
-/// What became of a request.
+/// The outcome of a request to the shard manager.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// It was applied, and this was said.
+    /// The request was applied, with this reply.
     Replied(Reply),
-    /// It was not applied and never will be.
+    /// The request was not applied and never will be.
     NotDone,
-    /// It may have been applied, or will be.
+    /// The request may have been applied, or may still be.
     Unknown,
 }
 
@@ -46,44 +46,44 @@ pub enum Answer {
 pub struct Led {
     pub group: GroupId,
     pub term: Term,
-    /// Its logical bytes.
+    /// The group's size in logical bytes.
     pub bytes: u64,
 }
 
-/// What a node tells the primary now and then. It may be stale, except for what the sender itself holds.
+/// A node's periodic report to the shard manager's primary. All but `held` may be stale.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Report {
-    /// How new the state is that it holds; 0 for none.
+    /// The version (newness) of the manager's state that the sender holds; 0 for none.
     pub held: Index,
-    /// The groups that it leads, by id.
+    /// The groups that the sender leads, sorted by id.
     pub led: Vec<Led>,
-    /// Nodes of these groups that it has not heard, by id, and for how many milliseconds.
+    /// The silent nodes of the groups in `led`, sorted by id, each with its silence in milliseconds.
     pub silent: Vec<(NodeId, u64)>,
-    /// The logical bytes of slots of these groups that are so large that few of them make a move: those that
-    /// have to move, and those that are much larger than others.
+    /// The logical bytes of those slots in `led` that are so large that a few fill a move. Listed are slots
+    /// that have to move, and slots that are much larger than others.
     pub slots: Vec<(Slot, u64)>,
-    /// Nodes that have told it that they lost promises, by id.
+    /// The nodes that have reported to the sender that they lost acknowledged data, sorted by id.
     pub lost: Vec<NodeId>,
-    /// Whether its disk has no room.
+    /// True if the sender's disk is full.
     pub is_full: bool,
-    /// Whether one of its replicas has yet to build its search indexes.
+    /// True if one of the sender's replicas has yet to build its search indexes.
     pub builds_indexes: bool,
 }
 
-/// Two slots that belong together, the lower first, and why.
+/// Two slots that belong on one shard, the lower first, and the reason.
 pub type Meeting = ((Slot, Slot), Reason);
 
 /// A message to or from the shard manager's primary.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ManagerMessage {
-    /// Please propose this.
+    /// A request for the manager's primary to propose.
     Ask {
-        /// Names the answer; rises, over restarts too.
+        /// The request id, which the answer repeats. It increases, also across restarts.
         number: u64,
         request: Request,
     },
     Answer {
-        /// The number it was asked under.
+        /// The id of the request.
         number: u64,
         answer: Answer,
     },
@@ -92,30 +92,30 @@ pub enum ManagerMessage {
     State(Bytes),
     /// The changes from a state that the receiver was sent to a newer one.
     StateChanges {
-        /// The newness of the old state.
+        /// The version (newness) of the old state.
         old: Index,
-        /// The newness of the new state.
+        /// The version (newness) of the new state.
         new: Index,
         /// The changes, as in [`super::changes`].
         changes: Bytes,
     },
     /// The sender could not apply changes, and needs the whole state.
     WantsState,
-    /// Which slots meet at a node, rising.
+    /// The pairs of slots that the sender's requests use together, sorted.
     Meetings(Vec<Meeting>),
     /// The sender has the catalog of this version.
     HasCatalog(u64),
-    /// The sender has an older one.
+    /// The sender has an older catalog, and requests the current one.
     WantsCatalog,
     /// A catalog, encoded.
     Catalog(Bytes),
     /// The ranges of the groups that the sender leads, encoded.
     Ranges(Bytes),
-    /// How busy the sender is, and with what.
+    /// The sender's CPU load, by shard and slot.
     Load(Box<NodeLoad>),
 }
 
-/// How many bytes a message takes, about.
+/// Returns the approximate encoded size of a message.
 #[must_use]
 pub fn message_bytes(message: &ManagerMessage) -> usize {
     const NUMBERS_BYTES: usize = 32;
@@ -129,7 +129,7 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
             NUMBERS_BYTES + 30 * report.led.len() + 20 * pairs + 10 * report.lost.len()
         }
         ManagerMessage::Meetings(meetings) => NUMBERS_BYTES + 11 * meetings.len(),
-        // These are rare enough to be encoded once more.
+        // Load reports are rare enough to be encoded just for measuring.
         ManagerMessage::Load(load) => {
             let mut bytes = Vec::new();
             put_load(&mut bytes, load);
@@ -239,7 +239,7 @@ fn put_meetings(out: &mut Vec<u8>, meetings: &[Meeting]) {
 /// Reads a message.
 ///
 /// # Errors
-/// If the bytes are none.
+/// If the bytes are not a valid message.
 pub fn read_message(reader: &mut Reader<'_>) -> Result<ManagerMessage, Malformed> {
     Ok(match reader.u8("kind of a manager's message")? {
         1 => ManagerMessage::Ask {

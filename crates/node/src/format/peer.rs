@@ -1,4 +1,4 @@
-//! What nodes say to each other: one frame carries what a turn has for one peer, of all groups.
+//! The wire format between nodes. One frame carries a turn's messages of all groups for one peer.
 //!
 //! | offset | size | field | |
 //! |---|---|---|---|
@@ -10,9 +10,9 @@
 //! | 11 | 1 | hold | 0: none; 255: unsure; else the level at which the sender holds an upgrade. |
 //! | 12 | 4 | head length | from byte 16 |
 //! | 16 | - | head | below |
-//! | - | - | body | the entries and snapshot pieces that the head announces, in order, nothing between |
+//! | - | - | body | the entries and snapshot chunks that the head announces, in order, nothing between |
 //!
-//! Programs below level 5 read the hold as the high byte of the level, which does them no harm.
+//! Binaries below level 5 read the hold as the high byte of the level, which does them no harm.
 //!
 //! The head: wall clock 8, memory limit 8, memory used 8, incarnation 8, then messages up to its end. All
 //! numbers in a message are varints, unless a size is given.
@@ -30,7 +30,7 @@
 //! | 9 | asked | group, replica, incarnation 8, number, wish (1 byte: 0 a read index, 1 the leadership) |
 //! | 10 | read index | group, replica, incarnation 8, number, index |
 //! | 11 | manager | as in `manager` |
-//! | 12, 13 | message to whoever listens, in a channel of a shard | channel, text, each as length and bytes |
+//! | 12, 13 | pub/sub message, sharded pub/sub message | channel, text, each as length and bytes |
 //! | 14 | loan | as in `loans` |
 //! | 15 | writes a snapshot | group |
 //! | 16 | is short of disk space | - |
@@ -56,13 +56,13 @@
 //! | 11 | heartbeat | commit, read round |
 //! | 12 | heartbeat reply | read round |
 //! | 13 | stand for election now | - |
-//! | 14, 15 | piece of a snapshot, its last piece | snapshot, number of the piece, length, membership |
-//! | 16 | snapshot reply | snapshot, piece wanted next |
+//! | 14, 15 | chunk of a snapshot, its last chunk | snapshot, number of the chunk, length, membership |
+//! | 16 | snapshot reply | snapshot, chunk wanted next |
 //!
 //! A snapshot is index, term, sender, number. A membership is as in `membership`.
 //!
-//! Entries and pieces have checksums of their own, made by whoever made them, so the frame's covers
-//! only the rest, and the bytes of an entry go out as they lie in the log, once for all followers.
+//! Entries and chunks carry their own checksums, so the frame's checksum covers only the rest. The bytes of
+//! an entry are sent exactly as they are in the log, shared by all followers.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
@@ -86,27 +86,27 @@ const VERSION: u8 = 1;
 const OLDEST: u8 = 1;
 const REPORT: u8 = 26;
 
-/// The bytes of the length prefix.
+/// The size of a frame's length prefix.
 pub const PREFIX_BYTES: usize = 4;
 
 /// The bytes between the prefix and the head.
 const FIXED_BYTES: usize = 12;
 
-/// What a frame says about its sender.
+/// The sender's status, carried by every frame.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct PeerHeader {
     /// The highest feature level that the sender understands.
     pub level: u16,
-    /// Whether the sender lets levels rise.
+    /// Whether the sender holds an upgrade, or allows levels to rise.
     pub hold: Hold,
     pub wall: UnixMillis,
-    /// How many logical bytes the sender has room for; 0 for no limit.
+    /// The sender's memory limit in logical bytes; 0 for no limit.
     pub memory_limit: u64,
-    /// How many logical bytes the sender's groups have.
+    /// The logical bytes of all groups on the sender.
     pub memory_used: u64,
-    /// Which life of the sender this is: tells a restart from a link that was cut.
+    /// The sender's start count, which distinguishes a restart from a broken link.
     pub incarnation: u64,
-    /// From level 6 on.
+    /// The synced log positions of sender and receiver. From level 6 on.
     pub report: Option<SyncReport>,
 }
 
@@ -118,64 +118,64 @@ pub enum Hold {
     Off,
     /// No group may rise above this level, which some group has.
     At(u8),
-    /// The node has restarted, and its log may have an order that it has not applied yet.
+    /// The node has restarted, and its log may contain a hold order that it has not applied yet.
     Unsure,
 }
 
 /// One message of a frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerMessage {
-    /// From one replica of a group to another.
+    /// A Raft message between two replicas of a group.
     Raft {
         group: GroupId,
         from: ReplicaId,
         to: ReplicaId,
         message: Message,
     },
-    /// The sender lost what it had promised: it answers nothing any more and has to be replaced.
+    /// The sender has lost acknowledged data or votes. It answers nothing any more, and must be replaced.
     Lost,
-    /// A message came for a replica that the sender does not have (any more, or yet). For replicas that
-    /// are removed: one that is not told so would stand for election for ever.
+    /// The reply to a message for a replica that the sender does not host (any more, or yet). Without it, a
+    /// removed replica would campaign for ever.
     Gone {
         group: GroupId,
-        /// The replica that is not there.
+        /// The replica that the sender does not host.
         replica: ReplicaId,
     },
     /// The hash of a replica's state at a checkpoint entry.
     Hash {
         group: GroupId,
         replica: ReplicaId,
-        /// The checkpoint entry.
+        /// The index of the checkpoint entry.
         index: Index,
         hash: u64,
     },
-    /// A replica has its log and lost its state: it asks its primary for a snapshot.
+    /// A replica that has its log but lost its state requests a snapshot from its primary.
     StateWanted { group: GroupId, replica: ReplicaId },
-    /// The state of a replica is not that of the majority: it has to drop it.
+    /// A replica's state differs from the majority's, so the replica must drop it.
     Diverged {
         group: GroupId,
-        /// The replica that is wrong.
+        /// The replica that has diverged.
         replica: ReplicaId,
-        /// The checkpoint entry at which it was found.
+        /// The index of the checkpoint entry at which the hashes differed.
         index: Index,
-        /// The hash that it had reported.
+        /// The hash that the diverged replica had reported.
         hash: u64,
     },
-    /// The sender leads a group of which the receiver has no replica: where to send clients.
+    /// The sender leads a group that the receiver does not host. The receiver routes clients by this.
     Leads { group: GroupId, term: Term },
-    /// From the primary of one group to that of another, about slots that move between them.
+    /// A message between the primaries of two groups, about slots that move between them.
     Move(MoveMessage),
-    /// A replica wants something of its primary.
+    /// A replica's request to its primary.
     Asked(Ask, Wish),
-    /// To [`Wish::ReadIndex`]: all that was committed when it came is at or below this index.
+    /// The answer to [`Wish::ReadIndex`]: an index that covers all that was committed when the request came.
     ReadIndex(Ask, Index),
-    /// To the shard manager's primary, or from it.
+    /// A message to or from the shard manager's primary.
     Manager(ManagerMessage),
-    /// To be told to whoever listens at the receiver.
+    /// A pub/sub message for the receiver's subscribers.
     Published(Published),
-    /// From the primary of one group to that of another, about keys that one lends.
+    /// A message between the primaries of two groups, about keys that one lends to the other.
     Loan(LoanMessage),
-    /// The sender writes a large snapshot of this group: other replicas should wait with theirs.
+    /// The sender is writing a large snapshot of this group, so other replicas should delay theirs.
     Storing(GroupId),
     /// The sender has only its reserve of disk space left. From level 3 on.
     ShortOfDisk,
@@ -185,48 +185,47 @@ pub enum PeerMessage {
     PortUnreachable,
     /// The sender knows that its own wall clock is wrong. From level 5 on.
     ClockWrong,
-    /// Something for eviction. From level 3 on.
+    /// A hint about key use or memory, for eviction. From level 3 on.
     Hint(Hint),
     /// A sample of the keys of ordered databases that a follower has read. From level 3 on.
     RangeRead(GroupId, Bytes),
     /// The sender leads this group, and keeps no entries up to this index for any member. From level 4 on.
     LogFloor(GroupId, Index),
-    /// The sender had voted in this group when it learned that its state is old. From level 6 on.
+    /// The sender had voted in this group before it learned that its disk state is old. From level 6 on.
     VotedInError(GroupId),
 }
 
-/// Names what a replica asked, in the question and in the answer.
+/// Identifies a replica's request to its primary. The answer repeats it.
 ///
-/// The number alone would not do: a replica counts anew after a restart, and an answer to a question of
-/// its earlier life may come late.
+/// The number alone is not enough: it starts over after a restart, and an answer to a request from before the
+/// restart may arrive late.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ask {
     pub group: GroupId,
     pub replica: ReplicaId,
-    /// Which life of its node it asks in.
+    /// The start count of the replica's node.
     pub incarnation: u64,
-    /// Counts its questions in that life.
+    /// The sequence number of the request within that incarnation.
     pub number: u64,
-    /// Its term, from level 3 on. Only the primary of that term answers.
+    /// The replica's term, from level 3 on. Only the primary of that term answers.
     pub term: Option<Term>,
 }
 
-/// What a replica asks its primary for.
+/// The kind of a replica's request to its primary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
-    /// From which index on its state may be read.
+    /// ReadIndex: the index that the replica must apply before it serves a read.
     ReadIndex,
-    /// To lead in the primary's place.
+    /// A leadership transfer to this replica.
     Leadership,
-    /// The same where the primary should be, as soon as it suits.
+    /// A leadership transfer to this replica as the preferred primary, as soon as that is convenient.
     Home,
 }
 
-/// How many bytes the message takes in a frame, at most; few more than it does. For cutting frames, so
-/// it is cheap.
+/// Returns a close upper bound on a message's encoded size. It is cheap, since it serves to split frames.
 #[must_use]
 pub fn bytes(message: &PeerMessage) -> usize {
-    /// Two kinds, the numbers of a replica's message, and of the longest body.
+    /// The two kind bytes, the four ids of a Raft message, and the numbers of the longest body.
     const NUMBERS_BYTES: usize = 1 + 4 * VARINT_BYTES_MAX + 1 + 6 * VARINT_BYTES_MAX;
     const VARINT_BYTES_MAX: usize = 10;
     let message = match message {
@@ -252,14 +251,14 @@ pub fn bytes(message: &PeerMessage) -> usize {
     NUMBERS_BYTES + more
 }
 
-/// Makes a frame, as consecutive pieces, length prefix included. The bytes of entries and snapshot
-/// pieces are shared, not copied.
+/// Encodes a frame as a list of buffers, length prefix included. The bytes of entries and snapshot chunks are
+/// shared, not copied.
 ///
 /// # Panics
 /// If the frame would have 4 GiB or more.
 #[must_use]
 pub fn encode(header: &PeerHeader, messages: &[PeerMessage]) -> Vec<Bytes> {
-    // Room for most frames, which would otherwise grow three times.
+    // Enough capacity for most frames, which would otherwise reallocate three times.
     let mut head = Vec::with_capacity(192);
     head.resize(PREFIX_BYTES + FIXED_BYTES, 0);
     let mut pieces = vec![Bytes::new()];
@@ -443,10 +442,10 @@ fn put_snapshot(head: &mut Vec<u8>, id: &SnapshotId) {
     put_numbers(head, &[id.index.0, id.term.0, id.sender.0, id.number]);
 }
 
-/// How long the frame that starts here is, prefix included; `None` while the prefix is not there yet.
+/// Returns the length of the first frame in `bytes`, prefix included; `None` if the prefix is incomplete.
 ///
 /// # Errors
-/// If no frame has that length, or it is above `max`.
+/// If the length is too small for a frame, or above `max`.
 pub fn frame_len(bytes: &[u8], max: usize) -> Result<Option<usize>, Malformed> {
     if bytes.len() < PREFIX_BYTES {
         return Ok(None);
@@ -513,7 +512,7 @@ pub fn decode(frame: &Bytes) -> Result<(PeerHeader, Vec<PeerMessage>), Malformed
     Ok((header, messages))
 }
 
-/// The rest of the frame, out of which entries and pieces are cut.
+/// The body of a frame, from which entries and snapshot chunks are sliced.
 struct FrameBody<'a> {
     frame: &'a Bytes,
     reader: Reader<'a>,
@@ -673,8 +672,7 @@ fn read_body(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<Body, Ma
     })
 }
 
-/// An append whose entries are each valid and follow one another; else consensus would have to
-/// mistrust every one of them.
+/// Reads an AppendEntries, and checks that its entries are valid and consecutive, so Raft can trust them.
 fn read_append(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<Body, Malformed> {
     let (prev_index, prev_term, commit) = (index(head)?, term(head)?, index(head)?);
     let count = head.varint("entry count")?;
@@ -706,13 +704,13 @@ fn read_snapshot(head: &mut Reader<'_>) -> Result<SnapshotId, Malformed> {
     })
 }
 
-/// Any bytes are a frame or are refused, and a frame is the same bytes again.
+/// Fuzz target: decoding arbitrary bytes never panics, and a decoded frame encodes to the same bytes.
 ///
 /// # Panics
-/// If not.
+/// If a round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     let _ = frame_len(bytes, 1 << 20);
-    // The checksum would refuse nearly everything: mend it, so that the rest is reached.
+    // The checksum would refuse nearly all input. Fix it up, so that fuzzing reaches the decoder.
     let mut mended = bytes.to_vec();
     if mended.len() > 4 + FIXED_BYTES {
         mended[4] = VERSION;

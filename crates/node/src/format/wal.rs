@@ -7,7 +7,7 @@
 //! | offset | size | field | |
 //! |---|---|---|---|
 //! | 0 | 4 | length | of what follows the checksum: 17 and the payload |
-//! | 4 | 4 | checksum | CRC32C, seeded with where the record stands; over the length, then what follows |
+//! | 4 | 4 | checksum | CRC32C, seeded with the record's position; over the length, then what follows |
 //! | 8 | 1 | kind | |
 //! | 9 | 8 | group | 0 where no group is meant |
 //! | 17 | 8 | sequence | of the group's records, from 1; a checkpoint repeats the last one's; else 0 |
@@ -31,11 +31,11 @@
 //! `membership`). A snapshot is number 8, index 8, term 8. An entry is as in `entry`, with its own
 //! checksum.
 //!
-//! # Why records are so
+//! # Why these records
 //!
-//! *An append is a truncation.* Truncation and new entries in two records could be torn apart, and
-//! leave a new entry in front of an old tail. For the same reason old entries are never appended
-//! again: "append 5 to 9" would cut off 10 to 12. A *carry* says everything a group has, at once.
+//! *An append is a truncation.* Truncation and new entries in two records could be torn apart, and leave a
+//! new entry in front of an old tail. For the same reason old entries are never appended again: "append 5 to
+//! 9" would cut off 10 to 12. A *carry* rewrites all of a group's live state in one record.
 //!
 //! *A reset is not a snapshot record.* A snapshot of a replica's own state covers a part of a log
 //! that stays valid behind it. An installed snapshot replaces a log that may hold entries which were
@@ -44,9 +44,9 @@
 //! *A checkpoint opens every segment*, for every group, since no snapshot file holds a vote: without
 //! it, freeing the segment with an idle group's last vote would let it vote twice in one term.
 //!
-//! *Orders are remembered by one number.* A replica that was deleted must never be made again, whoever
-//! repeats the old order. Orders come in the order of their numbers, so that the highest one says it of
-//! all; it stands again behind the checkpoints of every segment.
+//! *Orders are remembered by one number.* A deleted replica must never be created again, even if the shard
+//! manager's old order is repeated. Orders arrive in sequence, so the highest number covers them all. It is
+//! repeated after the checkpoints of every segment.
 
 use std::fmt;
 use std::sync::Arc;
@@ -69,82 +69,80 @@ const COUNTED_HEADER_BYTES: usize = 17;
 /// The bytes of a checkpoint without its membership.
 const CHECKPOINT_BYTES: usize = 8 + 16 + 24 + 8 + 8;
 
-/// A snapshot file, and what it covers.
+/// A reference to a snapshot file, and the last entry that it covers.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct SnapshotRef {
-    /// Names the file; 0 for the empty state that every group begins with, which has no file.
+    /// The number in the file's name; 0 for the empty initial state of a group, which has no file.
     pub number: u64,
-    /// The last entry that it covers.
+    /// The index of the last entry that the snapshot covers.
     pub index: Index,
-    /// That entry's term.
+    /// The term of the last entry that the snapshot covers.
     pub term: Term,
 }
 
 impl SnapshotRef {
-    /// Whether this is a newer file than `older`, which can go then: it covers at least as much. (Files
-    /// are dropped by number, so a lower number never takes the place of a higher one.)
+    /// Returns whether this file is newer than `older` and covers at least as much, so `older` can be
+    /// deleted. Files are deleted by number, so a lower number never replaces a higher one.
     #[must_use]
     pub fn replaces(&self, older: &Self) -> bool {
         self.number > older.number && self.index >= older.index
     }
 }
 
-/// What a group's records so far amount to, but for the entries: those above the snapshot, up to the
-/// last one, are live.
+/// A group's durable Raft state, without its entries. The entries after the snapshot up to `last` are *live*.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
     /// This node's replica of the group.
     pub replica: ReplicaId,
-    /// Term and vote.
     pub hard_state: HardState,
     /// The newest durable snapshot.
     pub snapshot: SnapshotRef,
-    /// The last entry; the snapshot's index if none is live.
+    /// The index of the last entry; the snapshot's index if no entry is live.
     pub last: Index,
-    /// Everything up to here is committed, at least.
+    /// A lower bound on the commit index.
     pub commit: Index,
     /// The membership as of the snapshot's index.
     pub membership: Arc<Membership>,
 }
 
-/// What one record says.
+/// One record of the write-ahead log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
     /// Opens a segment.
     Head {
-        /// Which life of the node wrote it, from 1.
+        /// The start count of the node when it wrote the segment, from 1.
         incarnation: u64,
         /// How many checkpoints follow, one for each group.
         groups: u32,
     },
     /// A group's state at the head of a segment.
     Checkpoint(Checkpoint),
-    /// Term and vote.
+    /// The current term and vote.
     HardState(HardState),
-    /// Entries; never none.
+    /// Consecutive entries, at least one. They replace the group's log from the first one's index on.
     Append(Vec<Entry>),
     /// The log is replaced by this snapshot.
     Reset {
-        /// The snapshot, durable already.
+        /// The snapshot, whose file is already durable.
         snapshot: SnapshotRef,
-        /// The membership as of its index.
+        /// The membership as of the snapshot's index.
         membership: Arc<Membership>,
     },
     /// This snapshot covers a part of the log.
     Snapshot {
-        /// The snapshot, durable already.
+        /// The snapshot, whose file is already durable.
         snapshot: SnapshotRef,
-        /// The membership as of its index.
+        /// The membership as of the snapshot's index.
         membership: Arc<Membership>,
     },
-    /// A group's whole live state again, so that its older records are not needed.
+    /// A rewrite of a group's whole live state, so that the segments with its older records can be freed.
     Carry {
-        /// All but the entries.
+        /// The group's state, without the entries.
         checkpoint: Checkpoint,
         /// The live entries, from the one after the snapshot to the last.
         entries: Vec<Entry>,
     },
-    /// Committed up to here.
+    /// A lower bound on the group's commit index.
     Commit(Index),
     /// The group's first record.
     Created {
@@ -155,7 +153,7 @@ pub enum Record {
     },
     /// The group is not on this node any more.
     Removed,
-    /// Every order to this node up to this one is carried out, or refused for good.
+    /// Every shard manager's order to this node up to this number is executed, or refused for good.
     Orders(OrderNumber),
 }
 
@@ -176,13 +174,13 @@ impl Record {
         }
     }
 
-    /// Whether it is the node's, and no group's.
+    /// Returns whether the record belongs to the node as a whole, not to a group.
     #[must_use]
     pub fn is_of_node(&self) -> bool {
         matches!(self, Self::Head { .. } | Self::Orders(_))
     }
 
-    /// How many bytes the record takes in a batch.
+    /// Returns the record's encoded size, header included.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         let payload = match self {
@@ -204,7 +202,7 @@ impl Record {
         RECORD_HEADER_BYTES + payload
     }
 
-    /// The entries of the record, for those kinds that have some.
+    /// Returns the record's entries; empty for kinds that have none.
     #[must_use]
     pub fn entries(&self) -> &[Entry] {
         match self {
@@ -213,7 +211,7 @@ impl Record {
         }
     }
 
-    /// Everything of the payload that comes before the entries.
+    /// Appends the part of the payload that precedes the entries.
     fn put_payload(&self, out: &mut Vec<u8>) {
         match self {
             Self::Head {
@@ -319,9 +317,8 @@ fn read_snapshot(reader: &mut Reader<'_>) -> Result<SnapshotRef, Malformed> {
     })
 }
 
-/// Where the bytes of a record go. (A batch is not one piece of memory: sector stamps lie between.)
+/// A destination for a record's bytes. In a batch they are not contiguous: sector stamps lie between.
 pub trait Sink {
-    /// Appends bytes.
     fn put(&mut self, bytes: &[u8]);
 }
 
@@ -331,7 +328,7 @@ impl Sink for Vec<u8> {
     }
 }
 
-/// Appends a record. `seed` says where it will stand; `scratch` is any vector, to be used again.
+/// Appends a record. `seed` ties its checksum to its position in the log; `scratch` is a reusable buffer.
 pub fn encode(
     out: &mut impl Sink,
     seed: u32,
@@ -361,19 +358,18 @@ pub fn encode(
     }
 }
 
-/// A record with its place in its group's stream.
+/// A record with its group and its sequence number in that group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Placed {
-    /// The group; 0 in a head and in orders, which are no group's.
+    /// The group; 0 for `Head` and `Orders` records, which belong to no group.
     pub group: GroupId,
-    /// The number among the group's records; 0 in those that are no group's.
+    /// The sequence number among the group's records; 0 for records of no group.
     pub sequence: u64,
-    /// What it says.
     pub record: Record,
 }
 
-/// Reads the record that `content` begins with, and says how long it is. Entries are slices of `content` (or
-/// copies, where a slice would pin too much).
+/// Decodes the record at the start of `content`, and returns it with its length. Entries are slices of
+/// `content`, or copies where a slice would pin too much memory.
 ///
 /// # Errors
 /// If the bytes there are not a record with this seed.
@@ -408,7 +404,7 @@ pub fn decode(content: &Bytes, seed: u32) -> Result<(Placed, usize), Malformed> 
     Ok((placed, end))
 }
 
-/// The group and the length of a record, from its header alone and unchecked. It may take `room` bytes.
+/// Returns a record's group and length from its header, without the checksum. Fails if longer than `room`.
 pub(crate) fn peek(header: &[u8], room: usize) -> Result<(GroupId, usize), Malformed> {
     let mut reader = Reader::new(header);
     let counted = reader.u32("record length")? as usize;
@@ -468,7 +464,7 @@ fn read_payload(kind: u8, reader: &mut Reader<'_>, content: &Bytes) -> Result<Re
     })
 }
 
-/// Entries up to the end of the record, consecutive and of terms that do not step back.
+/// Reads entries up to the end of the record. Indexes must be consecutive, and terms must not decrease.
 fn read_entries(reader: &mut Reader<'_>, content: &Bytes) -> Result<Vec<Entry>, Malformed> {
     let mut entries: Vec<Entry> = Vec::new();
     while !reader.is_empty() {
@@ -486,13 +482,13 @@ fn read_entries(reader: &mut Reader<'_>, content: &Bytes) -> Result<Vec<Entry>, 
     Ok(entries)
 }
 
-/// Any bytes are a record or are refused, and a record is the same bytes again.
+/// Fuzz target: decoding arbitrary bytes never panics, and a decoded record encodes to the same bytes.
 ///
 /// # Panics
-/// If not.
+/// If a round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     const SEED: u32 = 7;
-    // The checksum would refuse nearly everything: mend it, so that the rest is reached.
+    // The checksum would refuse nearly all input. Fix it up, so that fuzzing reaches the decoder.
     let mut mended = bytes.to_vec();
     if mended.len() >= RECORD_HEADER_BYTES {
         mended.truncate(1 << 20);
@@ -521,13 +517,13 @@ pub fn fuzz(bytes: &[u8]) {
     }
 }
 
-/// The seed for something that stands at `position` of a batch.
+/// Returns the checksum seed for the record at `position` in a batch.
 #[must_use]
 pub(crate) fn seed_at(batch_seed: u32, position: usize) -> u32 {
     crc32c_from(batch_seed, &(position as u32).to_le_bytes())
 }
 
-/// The seed for everything in a batch: which log, which use of which segment, where in it.
+/// Returns the checksum seed of a batch, from the log's salt, the segment's use number and the offset.
 #[must_use]
 pub(crate) fn batch_seed(salt: u64, use_number: u32, offset: u32) -> u32 {
     let mut place = [0; 16];
@@ -547,7 +543,7 @@ impl fmt::Display for SnapshotRef {
     }
 }
 
-/// As operators see it in a dump: one line, without the entries' contents.
+/// Formats the record for a log dump: one line, without the entries' contents.
 impl fmt::Display for Placed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.record.is_of_node() {

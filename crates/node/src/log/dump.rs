@@ -1,7 +1,7 @@
-//! A segment as lines for people: what stands where, batch by batch, and why it ends.
+//! A human-readable dump of a log segment: its batches and records, and the reason why it ends.
 //!
-//! Reads whatever is readable, changes nothing and judges nothing: whether a log is damaged is a
-//! question to all of its segments together ([`super::Recovery`]).
+//! The dump reads whatever is readable, and changes and judges nothing. Only all segments together show
+//! whether a log is damaged ([`super::Recovery`]).
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -15,22 +15,21 @@ use crate::format::wal::Placed;
 pub enum DumpLine {
     /// A batch begins.
     Batch {
-        /// Where in the segment, in bytes.
+        /// The byte offset in the segment.
         offset: u32,
-        /// Its number.
         seq: BatchSeq,
-        /// The last batch that was durable when it was written.
+        /// The last batch that was durable when this one was written.
         synced: BatchSeq,
-        /// How many bytes its records take.
+        /// The size of the batch's records in bytes.
         length: usize,
     },
-    /// A record of that batch.
+    /// A record of the current batch.
     Record(Placed),
     /// The last line.
     End {
-        /// Where no further batch stands, in bytes.
+        /// The byte offset at which no further batch was found.
         offset: u32,
-        /// Why.
+        /// The reason why the segment ends there.
         text: String,
     },
 }

@@ -1,5 +1,5 @@
-//! Batches of records in stamped sectors: what one write puts on the disk, and how reading tells a
-//! write that never finished from bytes that went bad.
+//! The on-disk format of log batches: records in stamped sectors. The stamps let recovery distinguish a torn
+//! write from corruption.
 //!
 //! A batch is what one sync makes durable, so it is the unit in which a power cut tears the log. It
 //! begins on a sector boundary and fills whole sectors, so no later write changes a sector that
@@ -20,7 +20,7 @@
 //! | 6 | 2 | reserved | 0 |
 //! | 8 | 8 | sequence | of the batch, from 1 |
 //! | 16 | 8 | synced | the last batch that was durable when this one was written |
-//! | 24 | 4 | previous segment | where the batch before this one stands; 0 before the first |
+//! | 24 | 4 | previous segment | the location of the previous batch; 0 before the first |
 //! | 28 | 4 | previous offset | |
 //! | 32 | 4 | length | of the records, in bytes |
 //! | 36 | 4 | count | of the records |
@@ -29,24 +29,25 @@
 //!
 //! # Torn or damaged
 //!
-//! Assumed of the disk: a sector is written whole or not at all; sectors of one write arrive in any
-//! order, or never; what a sync has confirmed stays, except for what goes bad. A segment's file is
-//! overwritten again and again under new use numbers, or is all zero at first, so a sector that a
-//! write did not reach shows an *older* use number, or zeros, or lies behind the end of the file. No
-//! content can look like that, whatever clients store, since the stamp is not content.
+//! The disk is assumed to behave so: a sector is written whole or not at all; sectors of one write arrive in
+//! any order, or never; synced data stays, unless it is corrupted. A segment's file is all zero at first, and
+//! is overwritten again and again under new use numbers. So a sector that a write did not reach shows an
+//! *older* use number, or zeros, or lies beyond the end of the file. No client data can imitate that, since
+//! the stamp is not content.
 //!
-//! So a batch that lacks a sector was never synced, unless a later batch says it was: it is *torn*,
-//! and nobody was promised anything on it. A batch whose sectors are all there and whose content is
-//! wrong is *damaged*. If its header is unreadable its length is unknown, and the first sector alone
-//! decides: there (by its stamp) and wrong is damaged.
+//! So a batch that lacks a sector was never synced, unless a later batch says it was: it is *torn*, and
+//! nothing in it was acknowledged. A batch whose sectors are all there and whose content is wrong is
+//! *damaged*. If its header is unreadable its length is unknown, and the first sector alone decides: if its
+//! stamp is current, the batch is damaged.
 //!
-//! A restart writes the last batches again under the same numbers, so a number alone does not name a
-//! batch: each says where the one before it stands. Otherwise, with the second writing of batch 7 gone
-//! bad, the first one would pass as what batch 8 follows, without what the second had more.
+//! A restart rewrites the last batches under the same numbers, so a number alone does not identify a batch.
+//! Each batch therefore records the location of its predecessor. Otherwise, if the second copy of batch 7
+//! were corrupted, the first copy would pass as the predecessor of batch 8, and any extra records of the
+//! second would be lost.
 //!
-//! The checksums are seeded with where the bytes stand, so that a sector of an earlier use, of another
-//! place or of another node's log never passes for this one; the salt keeps clients, who choose the
-//! content, from making something that looks like a batch.
+//! The checksums are seeded with the location of the bytes, so that a sector of an earlier use, another
+//! offset or another node's log never passes for this one. The salt keeps clients, who choose the content,
+//! from forging a batch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -58,10 +59,9 @@ use kvorum_base::{GroupId, Malformed, Reader};
 use super::{BatchSeq, SegmentId};
 use crate::format::wal::{self, Placed, Record, Sink, batch_seed, seed_at};
 
-/// The bytes of a sector's stamp.
+/// The size of the stamp at the start of each sector.
 pub(crate) const STAMP_BYTES: usize = 8;
 
-/// The bytes of a batch's header.
 pub(crate) const BATCH_HEADER_BYTES: usize = 40;
 
 const VERSION: u8 = 1;
@@ -69,12 +69,12 @@ const VERSION: u8 = 1;
 /// The smallest sector that a log may have; readers look for batches at every multiple of it.
 const SECTOR_BYTES_MIN: usize = 512;
 
-/// How many bytes of sectors a batch with this many bytes of records takes.
+/// Returns the on-disk size, in whole sectors, of a batch with `records` bytes of records.
 pub(crate) fn frame_len(records: usize, sector: usize) -> usize {
     (BATCH_HEADER_BYTES + records).div_ceil(sector - STAMP_BYTES) * sector
 }
 
-/// How many bytes of records a batch in this many bytes of sectors can have.
+/// Returns how many bytes of records fit in a batch that may take `bytes` on the disk.
 pub(crate) fn records_that_fit(bytes: usize, sector: usize) -> usize {
     (bytes / sector * (sector - STAMP_BYTES)).saturating_sub(BATCH_HEADER_BYTES)
 }
@@ -86,17 +86,15 @@ fn stamp(segment: SegmentId) -> [u8; STAMP_BYTES] {
     stamp
 }
 
-/// Where a batch stands. Segment 0 is nowhere: before the first batch of a log.
+/// The location of a batch: segment and byte offset. Segment 0 means "before the first batch of the log".
 pub(crate) type Spot = (SegmentId, u32);
 
-/// Where a batch will stand, which is part of its checksums.
+/// The location of a batch in a particular log. It seeds the batch's checksums.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchAddress {
-    /// The log's salt.
     pub(crate) salt: u64,
-    /// The segment.
     pub(crate) segment: SegmentId,
-    /// Where in the segment, in bytes.
+    /// The byte offset in the segment.
     pub(crate) offset: u32,
     /// The sector size, in bytes.
     pub(crate) sector: usize,
@@ -114,13 +112,13 @@ pub(crate) struct FrameWriter {
     place: BatchAddress,
     seed: u32,
     out: Vec<u8>,
-    /// How many bytes of the batch were put so far, stamps not counted.
+    /// The bytes of the batch written so far, without the sector stamps.
     position: usize,
     count: u32,
 }
 
 impl FrameWriter {
-    /// A batch at this place, with room for this many bytes of records.
+    /// Starts a batch at `place`, with capacity for `records_hint` bytes of records.
     pub(crate) fn new(place: BatchAddress, records_hint: usize) -> Self {
         let mut writer = Self {
             seed: place.seed(),
@@ -137,7 +135,6 @@ impl FrameWriter {
         (self.place.segment, self.place.offset)
     }
 
-    /// Appends a record.
     pub(crate) fn push(
         &mut self,
         group: GroupId,
@@ -188,18 +185,18 @@ impl Sink for FrameWriter {
     }
 }
 
-/// What the stamp of a sector says.
+/// The state of a sector, according to its stamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Sector {
     /// Written in this use of the segment.
     Written,
     /// Not written in this use.
     Lacking,
-    /// Neither: this is not a stamp.
+    /// The stamp is invalid, or from a later use: the sector is corrupt.
     Wrong,
 }
 
-/// Judges the sector at `at`. One that the file does not hold whole is lacking.
+/// Classifies the sector at offset `at` by its stamp. A sector that the file's end cuts off is `Lacking`.
 fn sector_at(bytes: &[u8], at: usize, sector: usize, segment: SegmentId) -> Sector {
     let Some(bytes) = bytes.get(at..at.saturating_add(sector)) else {
         return Sector::Lacking;
@@ -220,24 +217,22 @@ fn sector_at(bytes: &[u8], at: usize, sector: usize, segment: SegmentId) -> Sect
     Sector::Wrong
 }
 
-/// The header of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct BatchHeader {
-    /// The batch.
     pub(crate) seq: BatchSeq,
     /// The last batch that was durable before this one was written.
     pub(crate) synced: BatchSeq,
-    /// Where the batch before this one stands.
+    /// The location of the previous batch.
     pub(crate) previous: Spot,
-    /// The bytes of its records.
+    /// The size of the records in bytes.
     pub(crate) length: usize,
-    /// How many they are.
+    /// The number of records.
     pub(crate) count: u32,
-    /// The sector size it was written with, in bytes.
+    /// The sector size with which the batch was written, in bytes.
     pub(crate) sector: usize,
 }
 
-/// Reads the header of the batch that begins at `at` in these bytes, and at `place` in the log.
+/// Reads the header of the batch at offset `at` of `bytes`. `place` is the batch's location in the log.
 fn read_header(bytes: &[u8], at: usize, place: &BatchAddress) -> Result<BatchHeader, Malformed> {
     let mut reader = Reader::new(bytes);
     reader.take(at + STAMP_BYTES, "batch")?;
@@ -278,34 +273,34 @@ fn read_header(bytes: &[u8], at: usize, place: &BatchAddress) -> Result<BatchHea
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
     pub(crate) header: BatchHeader,
-    /// Where it stands in its segment, in bytes.
+    /// The batch's byte offset in its segment.
     pub(crate) offset: u32,
     pub(crate) records: Vec<Placed>,
 }
 
 impl Batch {
-    /// Where the next batch would stand, in bytes.
+    /// Returns the byte offset at which the next batch would begin.
     pub(crate) fn end(&self) -> u32 {
         self.offset + frame_len(self.header.length, self.header.sector) as u32
     }
 }
 
-/// Where the batches of a segment end, and why.
+/// The point where the valid batches of a segment end, and the reason.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Stop {
-    /// Where the next batch would stand, in bytes.
+    /// The byte offset at which the next batch would begin.
     pub(crate) offset: u32,
-    /// Whether sectors of a batch are there at all. If not, the log simply ends.
+    /// True if any sector was written at or after `offset`. If not, the segment simply ends there.
     pub(crate) begun: bool,
-    /// What is wrong with the batch there, if it lacks no sector.
+    /// The corruption found in the batch at `offset`, if that batch lacks no sector.
     pub(crate) damage: Option<String>,
 }
 
-/// What headers say of older batches: also those of torn batches, since a batch is written only after
-/// the one before is durable.
+/// Proof from batch headers that earlier batches were durable. Headers of torn batches count too, since a
+/// batch is written only after the previous one is durable.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Proofs {
-    /// The last batch that was durable.
+    /// The last batch that is proven to have been durable.
     pub(crate) synced: BatchSeq,
     /// How far each segment was durable: the offset of its last batch that another one follows.
     followed: BTreeMap<SegmentId, u32>,
@@ -327,8 +322,7 @@ impl Proofs {
         }
     }
 
-    /// Whether what stood here was durable. By place and not by number, since a number can have been
-    /// used twice.
+    /// Returns whether the batch at this location was durable. A batch number would not do: it can be reused.
     pub(crate) fn cover(&self, (segment, offset): Spot) -> bool {
         self.followed
             .get(&segment)
@@ -340,11 +334,11 @@ impl Proofs {
 #[derive(Debug)]
 pub(crate) struct SegmentReader<'a> {
     bytes: &'a [u8],
-    /// Where in the segment the bytes begin.
+    /// The offset in the segment at which `bytes` begins.
     origin: u32,
     place: BatchAddress,
     pub(crate) proofs: Proofs,
-    /// For a second reading: only the records of these groups are read, and only their checksums count.
+    /// If set, only the records of these groups are decoded, and stamps are not checked. For a second pass.
     pub(crate) only: Option<Vec<GroupId>>,
     stop: Option<Stop>,
 }
@@ -354,7 +348,7 @@ impl<'a> SegmentReader<'a> {
         Self::at(salt, (segment, 0), bytes)
     }
 
-    /// For the bytes of a segment from the beginning of a batch on.
+    /// Creates a reader for a part of a segment. `bytes` must begin with the batch at `offset`.
     pub(crate) fn at(salt: u64, (segment, offset): Spot, bytes: &'a [u8]) -> Self {
         Self {
             bytes,
@@ -371,7 +365,7 @@ impl<'a> SegmentReader<'a> {
         }
     }
 
-    /// The next batch, or `None` at the first place that has none; [`Self::stop`] then says why.
+    /// Returns the next batch, or `None` if there is no valid one; [`Self::stop`] then gives the reason.
     pub(crate) fn next_batch(&mut self) -> Option<Batch> {
         if self.stop.is_some() {
             return None;
@@ -392,15 +386,15 @@ impl<'a> SegmentReader<'a> {
         }
     }
 
-    /// Why there was no further batch.
+    /// Returns where and why the segment's batches ended.
     ///
     /// # Panics
-    /// Before [`Self::next_batch`] has said so.
+    /// If [`Self::next_batch`] has not returned `None` yet.
     pub(crate) fn stop(&self) -> &Stop {
         self.stop.as_ref().expect("the walk has ended")
     }
 
-    /// The batch at the current place; else whether something of one is there, and the damage.
+    /// Reads the batch at the current offset. The error is the `begun` and `damage` of a [`Stop`].
     fn read(&mut self) -> Result<Batch, (bool, Option<String>)> {
         let (bytes, at) = (self.bytes, (self.place.offset - self.origin) as usize);
         match sector_at(bytes, at, SECTOR_BYTES_MIN, self.place.segment) {
@@ -417,7 +411,7 @@ impl<'a> SegmentReader<'a> {
             frame,
             sector: header.sector,
         };
-        // The records first: they are read in order, which brings the stamps into the processor's cache.
+        // Read the records first: that sequential pass brings the stamps into the CPU cache.
         let records = read_records(content, &self.place, &header, self.only.as_deref());
         if self.only.is_none() {
             self.check_stamps(at..end, header.sector)?;
@@ -430,7 +424,7 @@ impl<'a> SegmentReader<'a> {
         })
     }
 
-    /// A sector that is lacking makes a batch torn, whatever else is wrong with it.
+    /// Checks the stamps of a batch. An unwritten sector makes it torn, whatever else is wrong with it.
     fn check_stamps(
         &self,
         frame: Range<usize>,
@@ -449,7 +443,7 @@ impl<'a> SegmentReader<'a> {
         })
     }
 
-    /// Whether any sector from here on was written in this use.
+    /// Returns whether any sector from offset `at` on was written in this use of the segment.
     fn anything_after(&self, at: usize) -> bool {
         (at..self.bytes.len())
             .step_by(SECTOR_BYTES_MIN)
@@ -460,8 +454,8 @@ impl<'a> SegmentReader<'a> {
         sector_at(self.bytes, at, SECTOR_BYTES_MIN, self.place.segment)
     }
 
-    /// Looks behind the stop for headers of later batches, which may prove that what stands at the
-    /// stop had been synced.
+    /// Scans past the last valid batch for later headers, which may prove that the unreadable batch had been
+    /// synced.
     pub(crate) fn search_claims(&mut self) {
         let from = (self.stop().offset - self.origin) as usize;
         for at in (from..self.bytes.len()).step_by(SECTOR_BYTES_MIN) {
@@ -491,7 +485,7 @@ impl<'a> Content<'a> {
         self.frame.len() / self.sector * (self.sector - STAMP_BYTES)
     }
 
-    /// Some of the bytes, sector by sector.
+    /// Returns the content bytes in `range`, as one slice per sector.
     fn parts(self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         let room = self.sector - STAMP_BYTES;
         let mut start = range.start / room * self.sector + STAMP_BYTES + range.start % room;
@@ -512,7 +506,7 @@ impl<'a> Content<'a> {
     }
 }
 
-/// Each record gets bytes of its own: its entries stay in memory, and must not keep other groups' there.
+/// Decodes a batch's records, each into its own buffer, so that cached entries do not pin other groups' data.
 fn read_records(
     content: Content<'_>,
     place: &BatchAddress,

@@ -1,11 +1,11 @@
-//! Where the entries of one group lie in the segments, also those that a snapshot already covers.
+//! An index of where one group's entries lie in the log segments, including entries that a snapshot covers.
 //!
 //! The index is sparse: one *run* stands for all entries of the group in some consecutive batches. It also
-//! has the term of every entry. Batches still hold entries that were replaced later, and index and term tell
-//! the right one from them (Raft's Log Matching).
+//! has the term of every entry. Batches still hold entries that were replaced later, and index and term
+//! identify the current one (Raft's Log Matching).
 //!
 //! The [mirror](super::mirror) keeps the index, so writer and recovery agree on which record wins. The index
-//! covers only the unbroken end of the log. Otherwise:
+//! covers only the contiguous suffix of the log. Otherwise:
 //!
 //! 1. A replica holds the uncommitted entries 100 to 110, and installs a snapshot at 500.
 //! 2. It becomes the leader, and a follower asks for the entries after 99.
@@ -25,7 +25,7 @@ use crate::format::wal::SnapshotRef;
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) segment: SegmentId,
-    /// The batches with its entries. The end is 0 until the last of them is complete.
+    /// The byte range of the batches with these entries. The end is 0 until the last batch is complete.
     pub(super) offsets: Range<u32>,
     first: Index,
     pub(super) last: Index,
@@ -33,7 +33,7 @@ pub(super) struct Run {
     positions: Range<u64>,
 }
 
-/// The entries after `base` up to `last`.
+/// The locations and terms of a group's entries after `base` up to `last`.
 ///
 /// Invariants: the runs cover exactly these entries, in order; `terms` begins at or before `base`, and rises.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct EntryIndex {
 }
 
 impl EntryIndex {
-    /// The index of a log that has nothing after this snapshot.
+    /// Returns the index of a log that has no entries after `snapshot`.
     pub(super) fn after(snapshot: SnapshotRef) -> Self {
         Self {
             base: snapshot.index,
@@ -58,15 +58,15 @@ impl EntryIndex {
         }
     }
 
-    /// Forgets all entries: the log continues after this one.
+    /// Forgets all entries. The log continues after the entry with this index and term.
     pub(super) fn restart(&mut self, index: Index, term: Term) {
         (self.base, self.last) = (index, index);
         self.terms = VecDeque::from([(index, term)]);
         self.runs.clear();
     }
 
-    /// Notes entries in the batch at `spot`, which replace all from the first of them on. A run takes batches
-    /// that begin within `run_bytes` of it.
+    /// Indexes the entries of a batch. They replace all entries from the first one's index on. A run is
+    /// extended by batches that begin within `run_bytes` of its start.
     pub(super) fn append(
         &mut self,
         (segment, offset): Spot,
@@ -78,7 +78,7 @@ impl EntryIndex {
         match first.index.prev() {
             previous if self.term_at(previous).is_some() => self.truncate(previous),
             previous if previous == snapshot.index => self.restart(previous, snapshot.term),
-            // An append names the term of the entry before its own, so this entry can only be that one.
+            // An AppendEntries needs the previous term, so this entry can only serve as the base.
             _ => self.restart(first.index, first.term),
         }
         let base = self.base;
@@ -105,7 +105,7 @@ impl EntryIndex {
         }
     }
 
-    /// The batch that was noted last ends at this offset.
+    /// Records the offset at which the most recently indexed batch ends.
     pub(super) fn end_batch(&mut self, end: u32) {
         if let Some(run) = self.runs.back_mut().filter(|run| run.offsets.end == 0) {
             run.offsets.end = end;
@@ -142,7 +142,7 @@ impl EntryIndex {
         })
     }
 
-    /// The last index up to `index` whose term is at most `term_max`, if the entries after it are here.
+    /// Returns the last index up to `index` with a term of at most `term_max`, if later entries are indexed.
     pub(crate) fn last_not_newer(&self, index: Index, term_max: Option<Term>) -> Option<Index> {
         let newer = term_max.and_then(|most| self.terms.iter().find(|(_, term)| *term > most));
         let found = match newer {
@@ -152,7 +152,7 @@ impl EntryIndex {
         (self.base..self.last).contains(&found).then_some(found)
     }
 
-    /// The terms of the entries from `first` on, each with its first index.
+    /// Returns the terms of the entries from `first` on, each with its first index.
     pub(super) fn terms_from(&self, first: Index) -> Vec<(Index, Term)> {
         let begun = self.terms.partition_point(|(start, _)| *start <= first);
         self.terms
@@ -161,18 +161,18 @@ impl EntryIndex {
             .collect()
     }
 
-    /// The run with the entry after `index`, or the oldest run if that entry is gone.
+    /// Returns the run with the entry after `index`, or the oldest run if that entry is gone.
     pub(super) fn run_after(&self, index: Index) -> Option<&Run> {
         self.runs
             .get(self.runs.partition_point(|run| run.last <= index))
     }
 
-    /// The bytes of all entries that were ever noted. Only differences of positions have a meaning.
+    /// Returns the total bytes of all entries ever indexed. Only differences of positions are meaningful.
     pub(crate) fn end_position(&self) -> u64 {
         self.end_position
     }
 
-    /// The position after an entry, estimated within its run; `None` if later entries are gone.
+    /// Returns the estimated byte position after entry `index`; `None` if its successor has been freed.
     pub(crate) fn position_after(&self, index: Index) -> Option<u64> {
         (index >= self.base).then(|| {
             self.run_after(index).map_or(self.end_position, |run| {
@@ -182,7 +182,7 @@ impl EntryIndex {
         })
     }
 
-    /// About the oldest index after which the entries have at most `bytes_max`, and lie in segments from
+    /// Estimates the oldest index whose later entries total at most `bytes_max` and lie in segments from
     /// `oldest` on.
     pub(crate) fn oldest_within(&self, bytes_max: u64, oldest: SegmentId) -> Index {
         let is_beyond =
@@ -208,7 +208,7 @@ mod tests {
 
     use super::*;
 
-    /// Notes one batch of 100 bytes with entries of 10 bytes, in runs of two batches.
+    /// Indexes one batch of 100 bytes with entries of 10 bytes, in runs of two batches.
     fn append(
         index: &mut EntryIndex,
         (segment, batch): (u32, u32),

@@ -1,8 +1,8 @@
-//! What the records so far amount to, for each group: all that a segment's head must say, and which
-//! segments hold entries that are still needed.
+//! The mirror: an in-memory summary of the log's records for each group. It has the data for a segment's
+//! head, and knows which segments hold entries that are still needed.
 //!
-//! Writer and recovery use the same [`Mirror::apply`], record by record in stream order, so that a
-//! checkpoint can be made from the one and checked against the other. The entries themselves are not
+//! Writer and recovery use the same [`Mirror::apply`], record by record in stream order, so that a checkpoint
+//! can be written from the writer's mirror and checked against recovery's. The entries themselves are not
 //! kept here.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,10 +17,10 @@ use super::index::EntryIndex;
 use super::{LogOptions, SegmentId};
 use crate::format::wal::{Checkpoint, Placed, Record, SnapshotRef};
 
-/// How exactly the bytes since a snapshot are known.
+/// The precision to which the bytes logged since a snapshot are known.
 const MARK_BYTES: u64 = 64 << 10;
 
-/// A read of old entries takes about one of so many parts of a segment.
+/// One read of old entries covers about a segment's size divided by this.
 const RUNS_PER_SEGMENT: u32 = 16;
 
 /// Consecutive entries of a group in one segment.
@@ -31,7 +31,7 @@ struct Span {
     last: Index,
 }
 
-/// One group.
+/// The summary of one group's log records.
 ///
 /// Invariants: spans are ascending, without overlap, and end at `last`; together they are the live
 /// entries, those above the snapshot, except that recovery may begin with some of them missing.
@@ -45,12 +45,12 @@ pub(crate) struct GroupMirror {
     last: Index,
     commit: Index,
     spans: VecDeque<Span>,
-    /// Record bytes of all entries ever written, and where that count stood at some indexes.
+    /// The total bytes of all entries ever written. `marks` samples this count at some indexes.
     bytes: u64,
     bytes_at_snapshot: u64,
     marks: VecDeque<(Index, u64)>,
     pub(super) index: EntryIndex,
-    /// Other members may need the entries after this index. No record says so.
+    /// The index after which entries are kept because other replicas may need them. It is not persisted.
     pub(super) retained_after: Option<Index>,
 }
 
@@ -106,8 +106,8 @@ impl GroupMirror {
         self.commit
     }
 
-    /// The number that this record gets as the group's next one. A checkpoint says nothing new and
-    /// repeats the last number: the same log can have more or fewer heads, since a restart writes one.
+    /// Returns the sequence number that `record` gets as the group's next record. A checkpoint repeats the
+    /// last number: it adds nothing new, and the number of heads varies, since a restart writes one.
     pub(crate) fn sequence_of(&self, record: &Record) -> u64 {
         match record {
             Record::Checkpoint(_) => self.sequence,
@@ -115,12 +115,12 @@ impl GroupMirror {
         }
     }
 
-    /// The oldest segment that holds a live entry.
+    /// Returns the oldest segment that holds a live entry, one that no snapshot covers.
     pub(crate) fn oldest_needed(&self) -> Option<SegmentId> {
         self.spans.front().map(|span| span.segment)
     }
 
-    /// The live entries that lie in this segment; for the bug that moves only those.
+    /// Returns the index of the last live entry in `segment`. Only the planted bug `CARRY_TRUNCATES` uses it.
     pub(crate) fn last_in(&self, segment: SegmentId) -> Option<Index> {
         self.spans
             .iter()
@@ -129,12 +129,12 @@ impl GroupMirror {
             .map(|span| span.last)
     }
 
-    /// About how many record bytes were written for entries above the newest snapshot.
+    /// Returns roughly how many bytes were written for entries after the newest snapshot.
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {
         self.bytes - self.bytes_at_snapshot
     }
 
-    /// Takes note of a record that changes the group.
+    /// Updates the group's summary with one record.
     fn apply(&mut self, spot: Spot, record: &Record, run_bytes: u32) -> Result<(), &'static str> {
         let (segment, _) = spot;
         match record {
@@ -279,13 +279,13 @@ impl GroupMirror {
     }
 }
 
-/// All groups of a log.
+/// The summary of the log's records, for all groups.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Mirror {
     pub(crate) groups: BTreeMap<GroupId, GroupMirror>,
-    /// The highest order to this node that is over.
+    /// The number of the last shard manager's order that this node has executed or refused for good.
     pub(crate) orders: OrderNumber,
-    /// Checkpoints are not compared: two planted bugs write wrong ones, which must do their harm.
+    /// True if checkpoints are not verified, so that two planted bugs that write wrong ones take effect.
     lenient: bool,
     /// See [`EntryIndex::append`].
     run_bytes: u32,
@@ -297,11 +297,10 @@ impl Mirror {
         self.run_bytes = options.segment_bytes / RUNS_PER_SEGMENT;
     }
 
-    /// Takes note of a record in the batch at this place. Heads are no group's and do nothing.
+    /// Updates the summary with a record of the batch at `spot`. `Head` records are ignored.
     ///
     /// # Errors
-    /// If the record cannot follow the ones before. Of the writer's own records that is a bug; of
-    /// records read it is damage.
+    /// If the record cannot follow the earlier ones. In the writer that is a bug; in recovery it is damage.
     pub(crate) fn apply(&mut self, spot: Spot, placed: &Placed) -> Result<(), &'static str> {
         let Placed {
             group,
@@ -345,22 +344,22 @@ impl Mirror {
         Ok(())
     }
 
-    /// All records of a batch have been noted, and it ends at this offset.
+    /// Records the offset at which the current batch ends, after all its records were applied.
     pub(crate) fn end_batch(&mut self, end: u32) {
         for mirror in self.groups.values_mut() {
             mirror.index.end_batch(end);
         }
     }
 
-    /// Begins with a group as the head of the oldest segment describes it; its live entries, if any,
-    /// are missing until a record makes them unnecessary.
+    /// Initializes a group from its checkpoint in the oldest segment. Its live entries, if any, count as
+    /// missing until a later record makes them unnecessary.
     pub(crate) fn begin_with(&mut self, group: GroupId, sequence: u64, checkpoint: &Checkpoint) {
         let mut mirror = GroupMirror::from_checkpoint(checkpoint);
         mirror.sequence = sequence;
         self.groups.insert(group, mirror);
     }
 
-    /// The oldest segment that any group needs.
+    /// Returns the oldest segment that any group needs.
     pub(crate) fn oldest_needed(&self) -> Option<SegmentId> {
         self.groups
             .values()
@@ -368,10 +367,10 @@ impl Mirror {
             .min()
     }
 
-    /// What must hold at any time.
+    /// Checks the invariants.
     ///
     /// # Panics
-    /// If it does not.
+    /// If one does not hold.
     pub(crate) fn check(&self) {
         for (group, mirror) in &self.groups {
             let mut next = mirror.snapshot.index.next();

@@ -1,29 +1,28 @@
 //! The write-ahead log as pure bytes: one stream of batches for all groups of a node.
 //!
-//! All groups of a node share one log, so that one write and one sync serve whatever all of them have
-//! to make durable in a turn. The log is a chain of *segments*, files of equal size that are recycled;
-//! each is filled with *batches* ([`frame`], what one sync makes durable), which hold *records*
-//! (`format::wal`).
+//! All groups of a node share one log, so that one write and one sync serve all that they have to persist in
+//! a turn. The log is a chain of *segments*, files of equal size that are recycled; each is filled with
+//! *batches* ([`frame`], what one sync makes durable), which hold *records* (`format::wal`).
 //!
-//! - [`segments`]: the writer as a whole; it opens new segments and gives old ones back. [`record`] is
-//!   where it collects what it is asked to keep, [`seal`] where that becomes a batch;
-//! - [`mirror`]: what the records amount to, group by group;
+//! - [`segments`]: the writer as a whole; it opens new segments and frees old ones. [`record`] queues the
+//!   records, and [`seal`] turns them into a batch;
+//! - [`mirror`]: a summary of the records, group by group;
 //! - [`index`], [`read`]: where old entries lie, and reading them for followers;
-//! - [`recover`]: the reader at a start: bytes of all segments in, groups out, or damage;
-//! - [`dump`]: the reader for people.
+//! - [`recover`]: the reader at startup, which turns all segments into groups or reports damage;
+//! - [`dump`]: a human-readable dump.
 //!
 //! Nothing here touches a file. The shell carries out `Effect::Append`, `Effect::PrepareSegment`,
 //! `Effect::FreeSegment` and `Effect::ReadLog`, and hands in what it reads.
 //!
-//! # What is promised
+//! # Guarantees
 //!
-//! What was synced is read back exactly, or recovery says *damage*: then every promise of this node
-//! may be lost, and it must not go on under its identity. What was not synced is read back as a
-//! prefix: a batch whole or not at all, none after one that is missing. After a restart nothing is
-//! promised before the part of the log that is not provably on the disk has been written again:
-//! a killed process leaves it in the page cache, where it can be read, and lost with the next power cut.
+//! Synced data is read back exactly, or recovery reports *damage*: then any vote or acknowledgement of this
+//! node may be lost, and it must not continue under its identity. Unsynced data is read back as a prefix: a
+//! batch whole or not at all, none after one that is missing. After a restart the node acknowledges nothing
+//! until it has rewritten the part of the log that is not provably on the disk: a killed process leaves that
+//! part in the page cache, where it is readable but lost with the next power cut.
 //!
-//! # What is asked of the shell
+//! # Requirements on the shell
 //!
 //! - A segment is reported ready when the file has its full size and its directory entry is durable.
 //! - The directory is synced before its segments are listed at a start.
@@ -60,7 +59,7 @@ pub(crate) use recover::entries_in;
 pub use recover::{Cut, Damage, Recovered, RecoveredGroup, Recovery, fuzz};
 pub use segments::{Blocker, Durable, Log, Room};
 
-/// Numbers the batches of a node's log, from 1; never reused except for what was never promised.
+/// The sequence number of a batch in a node's log, from 1. Only the number of an unproven batch is reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BatchSeq(pub u64);
 
@@ -76,8 +75,7 @@ impl fmt::Debug for BatchSeq {
     }
 }
 
-/// Names a segment, and is the use number stamped into each of its sectors: a recycled file gets a
-/// new one. From 1.
+/// The id of a segment, from 1. It is the use number in each sector's stamp: a recycled file gets a new one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SegmentId(pub u32);
 
@@ -99,27 +97,27 @@ impl fmt::Debug for SegmentId {
     }
 }
 
-/// How a log is laid out.
+/// The sizes and limits of a log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogOptions {
     /// The size of every segment file; a multiple of the sector size.
     pub segment_bytes: u32,
-    /// What the disk writes whole or not at all: 512, or 4096 where that is certain.
+    /// The disk's unit of atomic writes: 512, or 4096 where that is certain.
     pub sector_bytes: u32,
     /// The most bytes of records in one batch, checkpoints not counted; also of one record.
     pub batch_bytes_max: u32,
-    /// The largest encoded entry that will be recorded. [`Log::record`] only asserts it, since an entry
-    /// that consensus has taken can be refused no more. So it is checked where entries come in: a
-    /// client's command at admission, before it is proposed; a peer's entries when its message is read.
-    /// What a node proposes by itself is far smaller.
+    /// The size limit of an encoded entry. [`Log::record`] only asserts it, since an entry that Raft has
+    /// accepted cannot be refused any more. So it is checked where entries come in: a client's command at
+    /// admission, before it is proposed; a peer's entries when its message is read. The entries that a node
+    /// proposes by itself are far smaller.
     pub entry_bytes_max: u32,
-    /// Room in each segment for its head: about 80 bytes and 17 per member, for each group.
+    /// The space in each segment for its head. Each group needs about 80 bytes, plus 17 per member.
     pub checkpoint_bytes_max: u32,
-    /// Above this many bytes of segments idle groups are asked to make room ([`Log::blockers`]).
+    /// The log size above which idle groups must release their old segments ([`Log::blockers`]).
     pub target_bytes: u64,
     /// Mixed into every checksum; drawn when the directory is made and kept in its manifest.
     pub salt: u64,
-    /// A bug on purpose, for the simulator.
+    /// The planted bug, in a build for the simulator.
     pub planted: Planted,
 }
 
@@ -139,11 +137,11 @@ impl Default for LogOptions {
 }
 
 impl LogOptions {
-    /// A log of small segments, with everything else in proportion; entries can be as large as
-    /// a segment allows.
+    /// Returns options for small segments, with all other limits in proportion. Entries can be as large as a
+    /// segment allows.
     ///
     /// # Panics
-    /// Below 8 KiB, or if it is not a multiple of 512.
+    /// If `segment_bytes` is below 8 KiB, or not a multiple of 512.
     #[must_use]
     pub fn small(segment_bytes: u32) -> Self {
         let fits = frame::records_that_fit(segment_bytes as usize, 512) as u32;
@@ -161,17 +159,17 @@ impl LogOptions {
         options
     }
 
-    /// Whether a planted bug makes checkpoints say what is not so.
+    /// Returns whether a planted bug makes the log write wrong checkpoints.
     fn checkpoints_lie(&self) -> bool {
         self.planted.has(bugs::VOTE_FREED_WITH_SEGMENT) || self.planted.has(bugs::CARRY_TRUNCATES)
     }
 
-    /// The relations on which the log rests: the largest batch fits a fresh segment behind the
-    /// largest head, and the largest entry fits a batch. (A group whose entries do not fit one carry
-    /// record has a snapshot taken instead.)
+    /// Checks that the options are consistent: the largest batch fits a fresh segment after the largest head,
+    /// and the largest entry fits a batch. (A group whose entries do not fit one carry record takes a
+    /// snapshot instead.)
     ///
     /// # Panics
-    /// If one does not hold.
+    /// If the options are inconsistent.
     pub fn check(&self) {
         let sector = self.sector_bytes;
         assert!(
@@ -203,7 +201,7 @@ impl LogOptions {
     }
 }
 
-/// What an append adds to its entries, generously.
+/// A generous bound on the bytes that an append record adds to its entries.
 const RECORD_OVERHEAD_BYTES: u32 = 64;
 
 /// The log's requests to the shell. Each becomes the [`crate::Effect`] of the same name.
@@ -211,7 +209,7 @@ const RECORD_OVERHEAD_BYTES: u32 = 64;
 pub enum LogEffect {
     /// The segment, the offset in it, the batch and its bytes.
     Append(SegmentId, u32, BatchSeq, Bytes),
-    /// Make this segment's file.
+    /// Create this segment's file.
     PrepareSegment(SegmentId),
     /// Recycle or remove this segment's file.
     FreeSegment(SegmentId),

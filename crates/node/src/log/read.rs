@@ -2,7 +2,7 @@
 //!
 //! The log plans a read by its [index](super::index). The shell reads the bytes and has them decoded on its
 //! own thread. The segment is not freed meanwhile. If the bytes are unreadable, the follower gets a snapshot.
-//! The group then keeps that segment for nobody, since the next start would take it for damage.
+//! The group then stops retaining that segment, since the next start would report it as damage.
 
 use std::ops::Range;
 
@@ -20,7 +20,7 @@ pub struct LogRead {
     pub(crate) group: GroupId,
     /// The follower that needs the entries.
     pub(crate) to: ReplicaId,
-    /// The entry before the wanted ones.
+    /// The index and term of the entry before the wanted ones.
     pub(crate) base: (Index, Term),
     pub(crate) result: Result<Vec<Entry>, String>,
     last: Index,
@@ -32,13 +32,13 @@ pub struct LogRead {
 }
 
 impl LogRead {
-    /// The segment, and the bytes of it that are to be read.
+    /// Returns the segment and the byte range that the shell must read.
     #[must_use]
     pub fn place(&self) -> (SegmentId, Range<u32>) {
         (self.segment, self.offsets.clone())
     }
 
-    /// Takes these bytes, or the reason why they cannot be read.
+    /// Decodes the wanted entries from the bytes that the shell read, or stores the shell's error.
     pub fn decode(&mut self, bytes: Result<&[u8], String>) {
         let entries = bytes.and_then(|bytes| {
             let entries = self.wanted_entries(bytes);
@@ -53,13 +53,13 @@ impl LogRead {
         self.result = entries.map_err(|reason| format!("log segment {}: {reason}", self.segment));
     }
 
-    /// Why there are no entries.
+    /// Returns the error, if the read failed.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.result.as_ref().err().map(String::as_str)
     }
 
-    /// The wanted entries up to the first batch that cannot be read. The last batch may not be written yet.
+    /// Returns the wanted entries up to the first unreadable batch. The last batch may not be written yet.
     fn wanted_entries(&self, bytes: &[u8]) -> Vec<Entry> {
         let reader = SegmentReader::at(self.salt, (self.segment, self.offsets.start), bytes);
         let mut wanted = Vec::new();
@@ -75,7 +75,7 @@ impl LogRead {
 }
 
 impl Log {
-    /// The index of a group's entries, as of the last batch written.
+    /// Returns the index of a group's entries, as of the last batch written.
     pub(crate) fn entry_index(&self, group: GroupId) -> Option<&EntryIndex> {
         self.mirror.groups.get(&group).map(|mirror| &mirror.index)
     }
@@ -116,7 +116,7 @@ impl Log {
         }
     }
 
-    /// Keeps a group's entries after an index although a snapshot covers them; with `None` no longer.
+    /// Keeps a group's entries after the given index even if a snapshot covers them. `None` releases them.
     pub(crate) fn retain(&mut self, group: GroupId, after: Option<Index>) {
         if let Some(mirror) = self.mirror.groups.get_mut(&group) {
             mirror.retained_after = after;
@@ -129,7 +129,7 @@ impl Log {
         }
     }
 
-    /// The oldest segment from which on the log has at most so many bytes.
+    /// Returns the oldest of the newest segments that together take at most `bytes_max`.
     pub(crate) fn oldest_segment_within(&self, bytes_max: u64) -> SegmentId {
         let count = (bytes_max / u64::from(self.options.segment_bytes)).max(1);
         let first = (self.segments.len() as u64).saturating_sub(count);
@@ -139,7 +139,7 @@ impl Log {
             .unwrap_or_default()
     }
 
-    /// The oldest segment that is retained or being read.
+    /// Returns the oldest segment that is retained for a follower or is being read.
     pub(super) fn oldest_retained(&self) -> Option<SegmentId> {
         let retained = self.mirror.groups.values().filter_map(|mirror| {
             let run = mirror.index.run_after(mirror.retained_after?)?;

@@ -1,7 +1,7 @@
-//! What the log is asked to keep, on its way to the next batch.
+//! The queue of log records that wait for the next batch.
 //!
-//! Nothing is encoded here: a record's checksum depends on where it will stand, and a checkpoint on
-//! what stands before it. The queue holds values, entries as shared bytes.
+//! Nothing is encoded here: a record's checksum depends on its final position, and a checkpoint on the
+//! records before it. The queue holds values, with entries as shared bytes.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use crate::bugs;
 use crate::format::wal::{Checkpoint, RECORD_HEADER_BYTES, Record, SnapshotRef};
 
 impl Log {
-    /// Makes room for a group whose replica lives here from now on.
+    /// Queues the first record of a group that gets a replica on this node.
     ///
     /// # Panics
-    /// If the group is there already.
+    /// If the log already has the group.
     pub fn create_group(
         &mut self,
         group: GroupId,
@@ -35,27 +35,27 @@ impl Log {
         self.push(group, record, None);
     }
 
-    /// Forgets a group: its replica was taken out of it for good.
+    /// Queues the record that permanently removes this node's replica of a group.
     pub fn remove_group(&mut self, group: GroupId) {
         if self.recorded.contains_key(&group) {
             self.push(group, Record::Removed, None);
         }
     }
 
-    /// Notes that all orders to this node up to this one are over, as of what was asked for before.
+    /// Queues a record that the shard manager's orders up to `upto` are finished, after all earlier records.
     pub fn orders_over(&mut self, upto: OrderNumber) {
         self.orders = self.orders.max(upto);
         self.push(GroupId(0), Record::Orders(upto), None);
     }
 
-    /// The highest order to this node that is over, written or not.
+    /// Returns the number of the last finished order to this node, whether its record is written or queued.
     #[must_use]
     pub fn orders(&self) -> OrderNumber {
         self.orders
     }
 
-    /// Takes what a group's consensus wants durable. `covering` is the number of the durable snapshot
-    /// file that a reset rests on; of other requests it is ignored.
+    /// Queues a hard state, entries or a reset that a group's Raft needs persisted. For a reset, `covering`
+    /// is the number of the durable snapshot file that replaces the log; otherwise it is ignored.
     ///
     /// # Panics
     /// If the group is unknown, or an entry is larger than the options allow.
@@ -123,24 +123,23 @@ impl Log {
         }
     }
 
-    /// The highest written hint of a group, or its snapshot's index. The replica has once applied that entry.
+    /// Returns a group's last written commit index, or its snapshot's index. The replica has once applied it.
     pub(crate) fn hinted_commit(&self, group: GroupId) -> Index {
         (self.mirror.groups.get(&group)).map_or(Index::ZERO, |mirror| mirror.commit())
     }
 
-    /// Notes how far a group is known to be committed. Written with the next batch that is written
-    /// anyway; after a restart that much can be applied at once.
+    /// Notes a group's commit index. It is written with the next batch, but causes none. After a restart, the
+    /// entries up to it can be applied immediately.
     pub fn hint_commit(&mut self, group: GroupId, index: Index) {
         self.commits.insert(group, index);
     }
 
-    /// A snapshot file of the group is durable and was read back. Returns whether the log will refer to
-    /// it: not if it covers less than what the log refers to already (another one was installed
-    /// meanwhile), if its number is not above that one's, or if the group is gone; the file is then of
-    /// no use.
+    /// Queues a record for a snapshot file that is durable and was read back. Returns false if the file is of
+    /// no use: it covers less than the log's current snapshot (another was installed meanwhile), its number
+    /// is not higher, or the group is gone.
     ///
-    /// One that covers the same is taken. The older file may have gone bad, and this is what came in
-    /// its place: were it refused, each restart would find the bad one again.
+    /// A file that covers the same entries is accepted. It may be the replacement for a corrupt older file;
+    /// if it were refused, each restart would find the corrupt one again.
     pub fn snapshot_stored(
         &mut self,
         group: GroupId,
@@ -159,15 +158,14 @@ impl Log {
         newer
     }
 
-    /// Writes a group's whole live state again, so that older segments need not be kept for it.
-    /// `entries` are all entries that the group has above its snapshot (older ones are left out), up
-    /// to the last one recorded. Returns false if they are not, if they do not fit one batch with what
-    /// waits, or if the disk is full and little is left: then only a snapshot helps.
+    /// Queues a rewrite of a group's whole live state, so that its older segments can be freed. `entries`
+    /// must include all entries after the snapshot, up to the last one recorded. Returns false if they do
+    /// not, if they do not fit one batch with the queued records, or if the disk is full and little of the
+    /// segment is left. Then only a snapshot helps.
     ///
-    /// The carry takes its place behind what waits, so when it is written the group's log ends at the
-    /// last entry recorded so far, which is where these end. Some may be newer than those recorded, if
-    /// consensus has replaced entries and not said so yet. That is no harm: they are recorded next, and
-    /// having an entry early promises nothing.
+    /// The carry is queued behind the pending records, so when it is written the group's log ends where
+    /// `entries` ends. Some may be newer than those recorded, if Raft has replaced entries and not reported
+    /// that yet. That is harmless: they are recorded next, and having an entry early promises nothing.
     pub fn carry(&mut self, group: GroupId, mut entries: Vec<Entry>) -> bool {
         let Some(recorded) = self.recorded.get(&group) else {
             return false;
@@ -180,8 +178,7 @@ impl Log {
         );
         let whole = ends == (Some(covered.next()), Some(recorded.last))
             && entries.len() as u64 == recorded.last - covered;
-        // What the checkpoint says is filled in when the record's place in the stream is known; its
-        // size is known now.
+        // The checkpoint's fields are filled in when the record is written. Only its size matters now.
         let checkpoint = Checkpoint {
             replica: ReplicaId::default(),
             hard_state: HardState::default(),
@@ -201,7 +198,7 @@ impl Log {
         taken
     }
 
-    /// Keeps `recorded` in step with what is queued: as the mirror does with what is written.
+    /// Updates `recorded` for a queued record, as the mirror is updated for a written one.
     pub(super) fn note_recorded(&mut self, group: GroupId, record: &Record) {
         if record.is_of_node() {
             return;

@@ -1,18 +1,18 @@
-//! Reading the log at a start: what is there, and whether anything that was promised is missing.
+//! Log recovery: reads the log at startup, and detects whether any synced data is missing.
 //!
-//! Segments are fed in the order of their numbers and read once. A batch is *proven* when a later
-//! header says that it had been synced; only the last batches of the log can be without proof, and
-//! they are held back until it comes. At the end what has no proof is the *tail*: valid, so it counts,
-//! but maybe only in the page cache, so it is written again before anything is promised on it.
+//! Segments are fed in the order of their numbers and read once. A batch is *proven* when a later header says
+//! that it had been synced. Only the last batches of the log can lack proof, and they are held back until it
+//! comes. The batches still unproven at the end are the *tail*. The tail is valid, so it counts, but it may
+//! be only in the page cache, so it is rewritten before anything in it is acknowledged.
 //!
 //! # Where the log ends
 //!
-//! Reading a segment stops at the first place without a valid batch. That is the end of the log, or of
-//! the segment, unless
+//! Reading a segment stops at the first offset without a valid batch. That is the end of the log, or of the
+//! segment, unless
 //!
-//! - what stands there lacks no sector and is wrong (`frame` tells): damage;
+//! - the batch there lacks no sector and is corrupt (see `frame`): damage;
 //! - a later header, in this segment or another, says that it follows a batch there: damage;
-//! - batches follow in a later segment: then that one must go on where this one stopped.
+//! - batches follow in a later segment: then that segment must continue where this one stopped.
 //!
 //! # Superseding
 //!
@@ -29,10 +29,10 @@
 //! # Missing segments
 //!
 //! Segments are freed oldest first, but a removal may reach the disk before an earlier one does: an old
-//! segment can reappear below a gap. So what stands below a gap in the numbers is forgotten, and the
-//! head above the gap is the beginning: it says which entries of each group are live, and if the
-//! segments from there on do not hold them all, a segment was lost that was needed: damage. Above
-//! the last batch there is no head to tell, and no removal either: a gap there is damage.
+//! segment can reappear below a gap. So the segments below a gap in the numbers are ignored, and the log
+//! begins at the head above the gap. That head says which entries of each group are live. If the segments
+//! from there on do not hold them all, a needed segment was lost: damage. A gap above the last batch has no
+//! head after it, and no removal explains it, so it is damage.
 //!
 //! A segment that was made ready and never written holds no sector of its use. It does not count, and
 //! its number is used again.
@@ -51,12 +51,12 @@ use super::{BatchSeq, LogOptions, SegmentId};
 use crate::bugs;
 use crate::format::wal::{Placed, Record, SnapshotRef};
 
-/// The log is not what was synced: promises may be lost. The node must not go on under its identity.
+/// The error for a log that has lost or corrupted synced data. The node must not continue under its identity.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
-    /// Where, if at one place.
+    /// The damaged segment, if the damage is in a single one.
     pub segment: Option<SegmentId>,
-    /// What, for the operator.
+    /// A description for the operator.
     pub text: String,
 }
 
@@ -71,16 +71,15 @@ impl fmt::Display for Damage {
 
 impl std::error::Error for Damage {}
 
-/// Where a torn batch was cut off: nobody was promised anything on it.
+/// The location at which a torn batch was cut off. Nothing in that batch was acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cut {
-    /// The segment.
     pub segment: SegmentId,
-    /// Where the batch would have begun, in bytes.
+    /// The byte offset at which the batch would have begun.
     pub offset: u32,
 }
 
-/// What the log knows of one group.
+/// The Raft state of one group, as recovered from the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecoveredGroup {
     /// This node's replica.
@@ -93,20 +92,20 @@ pub struct RecoveredGroup {
     pub membership: Arc<Membership>,
     /// The entries above the snapshot, without a gap.
     pub entries: Vec<Entry>,
-    /// Everything up to here is committed, at least; never above the last entry.
+    /// A lower bound on the commit index; never above the last entry.
     pub commit: Index,
-    /// If its state is loaded after the node has started: the bytes of its largest snapshot file.
+    /// The size of the group's largest snapshot file, if its state is loaded only after the node has started.
     pub late_bytes: Option<u64>,
 }
 
 impl RecoveredGroup {
-    /// How many of the first entries were emptied by [`Recovery::shed`].
+    /// Returns how many leading entries were emptied by [`Recovery::shed`].
     pub(crate) fn shed_len(&self) -> usize {
         self.entries.partition_point(|entry| entry.data.is_empty())
     }
 }
 
-/// All entries of some groups in a segment, whether they still count or not.
+/// Returns all entries of `groups` in a segment, including entries that were replaced later.
 pub(crate) fn entries_in(
     salt: u64,
     segment: SegmentId,
@@ -117,7 +116,7 @@ pub(crate) fn entries_in(
     entries_of(SegmentReader::new(salt, segment, bytes), groups)
 }
 
-/// The same for the batches that a reader finds.
+/// Returns all entries of `groups` in the batches that `reader` finds, including replaced ones.
 pub(super) fn entries_of(
     mut reader: SegmentReader<'_>,
     groups: Vec<GroupId>,
@@ -133,31 +132,30 @@ pub(super) fn entries_of(
 /// A log that was read without damage.
 #[derive(Debug)]
 pub struct Recovered {
-    /// The groups.
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// The highest order to this node that is over.
+    /// The number of the last shard manager's order that this node has executed or refused for good.
     pub orders: OrderNumber,
-    /// The last life of this node that wrote a segment; 0 if none did.
+    /// The node's start count when it last wrote a segment; 0 if it never did.
     pub incarnation: u64,
     /// A torn batch that was cut off, if there was one.
     pub cut: Option<Cut>,
     pub(super) resume: Resume,
 }
 
-/// What the writer needs to go on.
+/// The state from which the log writer continues after recovery.
 #[derive(Debug)]
 pub(super) struct Resume {
     /// The state up to the last proven batch.
     pub(super) mirror: Mirror,
-    /// The records after it, without heads and checkpoints, and where they stand.
+    /// The records after the last proven batch, without heads and checkpoints, each with its location.
     pub(super) tail: Vec<(Spot, Placed)>,
     /// The number of the next batch: the tail's first, if there is a tail.
     pub(super) next: BatchSeq,
     /// The number after the last batch found.
     pub(super) end: BatchSeq,
-    /// Where the batch before `next` stands.
+    /// The location of the batch before `next`.
     pub(super) previous: Spot,
-    /// Where the batch before `end` stands.
+    /// The location of the batch before `end`.
     pub(super) last: Spot,
     /// All segments up to the last one that was written.
     pub(super) segments: Vec<SegmentId>,
@@ -165,7 +163,7 @@ pub(super) struct Resume {
 }
 
 impl Recovered {
-    /// A directory without a log.
+    /// Returns the result of recovery for a directory without a log.
     pub(crate) fn nothing() -> Self {
         Self {
             groups: BTreeMap::new(),
@@ -185,19 +183,19 @@ impl Recovered {
         }
     }
 
-    /// The last batch that was found. No earlier process has synced a later one.
+    /// Returns the last batch that was found. No earlier process has synced a later one.
     pub(crate) fn last_batch(&self) -> BatchSeq {
         BatchSeq(self.resume.end.0 - 1)
     }
 
-    /// About how many bytes of entries follow a group's snapshot.
+    /// Returns roughly how many bytes of entries follow a group's snapshot.
     pub(crate) fn bytes_since_snapshot(&self, group: GroupId) -> u64 {
         let mirror = self.resume.mirror.groups.get(&group);
         mirror.map_or(0, |mirror| mirror.bytes_since_snapshot())
     }
 }
 
-/// The groups while the log is being read.
+/// The state of all groups, built up while the log is read.
 #[derive(Debug, Default)]
 struct Image {
     mirror: Mirror,
@@ -247,7 +245,7 @@ impl Image {
                     return Err(format!("group {group}: entry {next} is missing"));
                 }
                 if entry.term < term {
-                    // Such as a tail that a newer snapshot replaced: it must not count in a vote.
+                    // For example a tail that a newer snapshot replaced. It must not count in an election.
                     let fallen = entry.term;
                     return Err(format!(
                         "group {group}: entry {next} of term {fallen} after {term}"
@@ -286,28 +284,28 @@ pub struct Recovery {
     options: LogOptions,
     started: bool,
     image: Image,
-    /// Batches without proof, in order.
+    /// The batches that no later header has yet proven to be synced, in order.
     held: VecDeque<(SegmentId, Batch)>,
     /// The number after the last batch of the chain; `None` before the first.
     next: Option<BatchSeq>,
-    /// Where the last proven batch stands; before one is, what the first says of the one before it.
+    /// The location of the last proven batch. Initially, that of the first batch's predecessor.
     proven: Spot,
     proofs: Proofs,
-    /// Where segments stopped since the chain last went on, and the batch expected there.
+    /// Where reading each segment stopped since the last valid batch, and the batch expected there.
     stops: Vec<(SegmentId, BatchSeq, Stop)>,
     incarnation: u64,
     last_fed: Option<SegmentId>,
     /// The first segment above a gap in the numbers, if no head has followed yet.
     gap: Option<SegmentId>,
     segments: Vec<SegmentId>,
-    /// How many of them there are up to the last one that was written.
+    /// The length of `segments` up to the last segment that was written.
     written: usize,
     damage: Option<Damage>,
 }
 
 impl Recovery {
-    /// `started` says whether the directory's manifest knows of a log: then an empty one is damage.
-    /// Of the options only the salt counts; segments of any size can be read.
+    /// Starts a recovery. If `started`, the directory's manifest records a log, so an empty one is damage.
+    /// Only the salt of the options matters; segments of any size can be read.
     #[must_use]
     pub fn new(options: &LogOptions, started: bool) -> Self {
         let mut image = Image::default();
@@ -366,8 +364,8 @@ impl Recovery {
         self.stops.push((segment, expected, stop.clone()));
     }
 
-    /// Empties the committed entries of each group but for the last so many bytes. They keep index and term,
-    /// and [`crate::replay`] reads them again.
+    /// Drops the data of each group's committed entries, except for the last `kept_bytes`. The entries keep
+    /// index and term, and [`crate::replay`] reads them again.
     pub fn shed(&mut self, kept_bytes: u64) {
         for (group, entries) in &mut self.image.entries {
             let Some(mirror) = self.image.mirror.groups.get(group) else {
@@ -387,7 +385,7 @@ impl Recovery {
         }
     }
 
-    /// Begins anew above a gap in the numbers.
+    /// Discards all that was read below a gap in the segment numbers, and starts over.
     fn forget_below(&mut self, gap: SegmentId) {
         self.image = Image::default();
         self.image.mirror.configure(&self.options);
@@ -398,7 +396,7 @@ impl Recovery {
         self.damage.take_if(|damage| damage.segment < Some(gap));
     }
 
-    /// Takes the next batch of a segment.
+    /// Checks that a batch continues the chain, and holds it until a later header proves it synced.
     fn take(&mut self, segment: SegmentId, mut batch: Batch) -> Result<(), String> {
         let seq = batch.header.seq;
         check_shape(&batch)?;
@@ -438,7 +436,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// Where the last batch of the chain stands.
+    /// Returns the location of the last batch of the chain.
     fn last_spot(&self) -> Spot {
         let last = self.held.back();
         last.map_or(self.proven, |(segment, batch)| (*segment, batch.offset))
@@ -456,8 +454,8 @@ impl Recovery {
         text
     }
 
-    /// The first batch of the chain: its head is the state to begin with, proven or not (had it not
-    /// been durable, the segments before would not have been freed).
+    /// Initializes the state from the head of the first batch, proven or not. Had that head not been durable,
+    /// the earlier segments would not have been freed.
     fn begin(&mut self, batch: &mut Batch) {
         self.proven = batch.header.previous;
         batch.records.retain(|placed| {
@@ -504,10 +502,10 @@ impl Recovery {
         Ok(())
     }
 
-    /// The verdict.
+    /// Ends recovery, and returns the recovered groups.
     ///
     /// # Errors
-    /// If what was read is not what was synced.
+    /// If synced data is missing or corrupt.
     pub fn finish(mut self) -> Result<Recovered, Damage> {
         if let Some(damage) = self.damage.take() {
             return Err(damage);
@@ -560,7 +558,7 @@ impl Recovery {
         })
     }
 
-    /// Whether where the log ends is an end: see "Where the log ends" above.
+    /// Checks that reading stopped at the true end of the log, not at damage: see "Where the log ends" above.
     fn judge_stops(&self) -> Result<(), Damage> {
         let planted = self.options.planted;
         for (segment, expected, stop) in &self.stops {
@@ -587,7 +585,7 @@ fn is_head(placed: &Placed) -> bool {
     matches!(placed.record, Record::Head { .. } | Record::Checkpoint(_))
 }
 
-/// A segment's first batch opens with a head and its checkpoints, and no other batch has any.
+/// Checks that a segment's first batch opens with a head and its checkpoints, and no other batch has any.
 fn check_shape(batch: &Batch) -> Result<(), String> {
     let heads = match batch.records.first().map(|placed| &placed.record) {
         Some(Record::Head { groups, .. }) if batch.offset == 0 => 1 + *groups as usize,
@@ -607,7 +605,7 @@ fn check_shape(batch: &Batch) -> Result<(), String> {
     Ok(())
 }
 
-/// Any bytes in any number of segments are read as a log or are damage.
+/// Fuzz target: arbitrary bytes in any number of segments are read as a log or reported as damage.
 pub fn fuzz(bytes: &[u8]) {
     let options = LogOptions::small(8 << 10);
     let mut recovery = Recovery::new(&options, false);

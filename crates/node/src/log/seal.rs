@@ -1,7 +1,7 @@
-//! From queued records to one batch: sealing, and what a sync makes of it.
+//! Sealing: encodes the queued records as one batch, and reports the results once the batch is synced.
 //!
-//! Every record passes through one place that gives it its number and its bytes and tells the mirror,
-//! in this order and for all kinds alike; so what the next head says is what stands before it.
+//! Every record passes through one function that numbers it, encodes it and updates the mirror, in this
+//! order. So the next segment's head always matches the records before it.
 
 use kvorum_base::GroupId;
 use kvorum_cluster::OrderNumber;
@@ -13,12 +13,12 @@ use super::{BatchSeq, LogEffect, SegmentId};
 use crate::bugs;
 use crate::format::wal::{Checkpoint, Placed, Record};
 
-/// Room for commit notes in a batch's memory, so that it is not moved for them.
+/// Extra capacity in a batch's buffer for commit index records, so that they cause no reallocation.
 const COMMITS_HINT_BYTES: usize = 512;
 
 impl Log {
-    /// The end of a turn: if no batch is on its way and something waits, writes one batch. Emits at
-    /// most one `Effect::Append`.
+    /// Writes the queued records as one batch at the end of a turn, unless a batch is still in flight. Emits
+    /// at most one `Effect::Append`.
     ///
     /// # Panics
     /// If a record cannot follow those before it: consensus or this log is broken.
@@ -37,7 +37,7 @@ impl Log {
         }
     }
 
-    /// Where the next batch goes, and how many bytes of pending records it takes there at most.
+    /// Returns the position of the next batch, and the most bytes of pending records that it may take.
     fn choose_place(&mut self) -> Option<(Current, usize)> {
         let first = self.pending.front().map_or(0, |pending| pending.len);
         let room = first.max(self.options.batch_bytes_max as usize);
@@ -45,7 +45,7 @@ impl Log {
         if let Some(current) = self.current {
             let rest = (self.options.segment_bytes - current.at) as usize;
             let fits = frame::records_that_fit(rest, self.options.sector_bytes as usize);
-            // Where no next segment is ready, what fits goes on its way.
+            // If the next segment is not ready, write the records that fit in the current one.
             if wanted <= fits || (self.ahead != Ahead::Ready && first <= fits) {
                 return Some((current, fits.min(room)));
             }
@@ -153,7 +153,7 @@ impl Log {
             );
         }
         if self.recovered_left > 0 {
-            // All of these are reported together, as the start.
+            // Rewritten recovered records are reported together, as `Durable::Started`.
             self.recovered_left -= 1;
         } else {
             self.note_outcome(group, &record, seq);
@@ -177,7 +177,7 @@ impl Log {
         self.outcome.extend(of_group);
     }
 
-    /// The one place where a record gets its number, its bytes and its effect on the mirror.
+    /// Numbers a record, encodes it and applies it to the mirror. No other function does.
     fn write_record(&mut self, writer: &mut FrameWriter, group: GroupId, record: Record) {
         let known = self.mirror.groups.get(&group);
         let sequence = match record.is_of_node() {
@@ -199,7 +199,7 @@ impl Log {
         }
     }
 
-    /// The bug: only what stands in the oldest segment is written again, as an append.
+    /// For the planted bug `CARRY_TRUNCATES`: turns a carry into an append of the oldest segment's entries.
     fn planted_carry(&self, group: GroupId, record: &Record) -> Option<Record> {
         let Record::Carry { entries, .. } = record else {
             return None;
@@ -213,9 +213,9 @@ impl Log {
         Some(Record::Append(old.cloned().collect()))
     }
 
-    /// Writes the commit indexes noted. Only with nothing pending: a commit index speaks of the log as
-    /// the group has it now, and where a pending append replaces entries 17 and 18, "committed up to 18"
-    /// in front of it would make the old ones applied after a crash between the two.
+    /// Writes the noted commit indexes. No record may be pending, since a commit index refers to the group's
+    /// newest log. If a pending append replaces entries 17 and 18 and "committed up to 18" were written
+    /// first, a crash between the two would get the old entries applied.
     fn write_commits(&mut self, writer: &mut FrameWriter, mut left: usize) {
         while let Some((group, index)) = self.commits.pop_first() {
             let Some(mirror) = self.mirror.groups.get(&group) else {
@@ -234,8 +234,8 @@ impl Log {
         }
     }
 
-    /// Every batch up to this one is durable. Appends what that means to `done`, in the order in which
-    /// it was asked for, and frees segments.
+    /// Handles the fsync of all batches up to `upto`. Appends the results to `done`, in the order in which
+    /// the records were queued, and frees segments.
     ///
     /// # Panics
     /// If that batch was never written.

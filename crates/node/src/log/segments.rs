@@ -1,33 +1,32 @@
-//! The writer of the log: collects records, seals batches, opens segments and gives them back.
+//! The writer of the log: collects records, seals batches, opens segments and frees them.
 //!
 //! # One batch at a time
 //!
-//! A batch is sealed at the end of a turn if none is on its way; while one is, records collect. So
-//! batches grow with the load by themselves, and since a batch is written only after the one before
-//! is durable, only the last one can ever be torn.
+//! A batch is sealed at the end of a turn if none is in flight; while one is, records queue up. So batches
+//! grow with the load by themselves, and since a batch is written only after the one before is durable, only
+//! the last one can ever be torn.
 //!
 //! # Heads, and what may be freed
 //!
-//! The first batch of every segment opens with a *head* and one *checkpoint* for each group, made of
-//! what the records before amount to ([`super::mirror`]). A durable head makes all hard states,
-//! memberships and references in older segments superfluous; what remains needed there are live
-//! entries: those above a group's newest *durable* snapshot of which a durable record says so. The
-//! oldest segment is freed when no group has live entries in it, and never a younger one before it:
-//! an older append would come back to life behind the truncation that a younger one was. The node may
-//! retain older entries for other replicas ([`super::read`]).
+//! The first batch of every segment opens with a *head* and one *checkpoint* for each group, which sums up
+//! the earlier records ([`super::mirror`]). A durable head makes all hard states, memberships and references
+//! in older segments superfluous. Only their live entries are still needed: those above a group's newest
+//! snapshot whose file and log record are both *durable*. The oldest segment is freed when no group has live
+//! entries in it, and never a younger one before it: that could revive an old append that the younger segment
+//! had truncated. The node may retain older entries for other replicas ([`super::read`]).
 //!
-//! A group that rests keeps its few entries in an old segment and all younger ones with it. When the
-//! log grows above its target, [`Log::blockers`] names such groups; the node takes a snapshot of them,
-//! or has them carried ([`Log::carry`]): the whole live state in one record, so that nothing depends
-//! on where the rest of it stands.
+//! An idle group with a few entries in an old segment pins that segment and all younger ones. When the log
+//! grows above its target, [`Log::blockers`] names such groups. The node takes a snapshot of them, or has
+//! them carried ([`Log::carry`]): their whole live state is rewritten in one record, which depends on no
+//! older segment.
 //!
 //! # A full disk
 //!
-//! One segment is made ahead. A disk can be full only where a segment is made, so that is the only
-//! place where it is noticed: then there is [`Room::None`] and writes that add data are refused. What
-//! is left of the present segment serves deletions, and its end only elections, memberships and cleaning.
-//! Asking again changes nothing of that; only a segment that was made does. Making one takes its time on any
-//! disk, and where writers are faster than that they have to wait ([`Room::Soon`]), but nobody is refused.
+//! One segment is allocated ahead, so a full disk shows when a segment is created. Then there is
+//! [`Room::None`], and writes that add data are refused. The rest of the current segment serves deletions,
+//! and its end only elections, membership changes and cleaning. A retry changes nothing of that; only a
+//! created segment does. Creating one takes time on any disk, and writers that are faster than that have to
+//! wait ([`Room::Soon`]), but nobody is refused.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -44,45 +43,44 @@ use super::{BatchSeq, LogEffect, LogOptions, SegmentId};
 use crate::bugs;
 use crate::format::wal::{Record, SnapshotRef};
 
-/// Something has become durable.
+/// A notice from the log that a record has become durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Durable {
-    /// What recovery found is on the disk again: from here on promises may be made. The first thing
-    /// that a log ever reports. Snapshot files with lower numbers than the recovered ones are not
-    /// needed any more; up to here they were.
+    /// The recovered tail is on the disk again, so the node may vote and acknowledge. This is always the
+    /// log's first notice. Only now may snapshot files with lower numbers than the recovered ones be deleted.
     Started,
-    /// Everything that this group asked for up to this number ([`Log::record`]).
+    /// All of the group's [`Log::record`] requests up to `seq` are durable.
     Persisted { group: GroupId, seq: PersistSeq },
     /// The log refers to this snapshot of the group: files with lower numbers are not needed.
     Snapshot {
         group: GroupId,
-        /// The number of the file.
+        /// The number in the snapshot file's name.
         number: u64,
     },
-    /// The group's creation. Whoever asked for a replica here can be told that there is one.
+    /// The group's creation is durable, so the node may report that the replica exists.
     Created { group: GroupId },
-    /// The group's removal: its snapshot files are not needed, not before.
+    /// The group's removal is durable. Only now may its snapshot files be deleted.
     Removed { group: GroupId },
-    /// All orders to this node up to this one are over, and stay so.
+    /// The record that all orders to this node up to this number are finished is durable.
     Orders(OrderNumber),
 }
 
-/// A group whose live entries keep the oldest segment.
+/// A group whose live entries prevent the oldest segment from being freed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Blocker {
     pub group: GroupId,
     /// The first live entry that a carry would have to write again.
     pub first: Index,
-    /// The last one: the last recorded, whether it has been written or waits.
+    /// The group's last recorded entry, whether it is written or still queued.
     pub last: Index,
 }
 
-/// What was recorded of a group, written or not: what the mirror will be when the queue is empty.
+/// A group's state including its queued records. The mirror reaches this state when the queue is empty.
 #[derive(Clone, Debug)]
 pub(super) struct Recorded {
     /// The newest snapshot.
     pub(super) snapshot: SnapshotRef,
-    /// The membership there.
+    /// The membership as of the snapshot.
     pub(super) membership: Arc<Membership>,
     pub(super) last: Index,
 }
@@ -93,7 +91,7 @@ pub(super) struct Pending {
     pub(super) group: GroupId,
     pub(super) record: Record,
     pub(super) len: usize,
-    /// What the group is told when this is durable.
+    /// The number to report to the group's Raft when this record is durable.
     pub(super) seq: Option<PersistSeq>,
 }
 
@@ -101,31 +99,29 @@ pub(super) struct Pending {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Room {
     Ready,
-    /// The next segment is being made and little is left of the present one: new writes should wait.
-    /// What others have proposed may still be recorded; it waits here, and a primary sends only so much
-    /// ahead of the acknowledgements.
+    /// The next segment is being created and the current one is nearly full, so new writes should wait.
+    /// Entries from other nodes may still be queued, since a primary limits its unacknowledged entries.
     Soon,
-    /// No next segment could be made, so new writes have to be refused, until one has been made. Also
-    /// of a log that is closed.
+    /// The next segment could not be created, or the log is closed. New writes must be refused.
     None,
 }
 
-/// The segment after the present one.
+/// The allocation state of the next segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Ahead {
-    /// To be asked for.
+    /// The segment has yet to be requested from the shell.
     Wanted,
     Asked,
     Ready,
-    /// There was no room, and it is not being asked for at the moment.
+    /// The disk was full, and no retry is in progress.
     Refused,
 }
 
-/// Where the log is being written.
+/// The log's write position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Current {
     pub(super) segment: SegmentId,
-    /// Where the next batch goes, in bytes.
+    /// The byte offset of the next batch.
     pub(super) at: u32,
 }
 
@@ -141,27 +137,27 @@ pub struct Log {
     /// Commit indexes that were noted and not yet written.
     pub(super) commits: BTreeMap<GroupId, Index>,
     pub(super) recorded: BTreeMap<GroupId, Recorded>,
-    /// The highest order to this node that is over.
+    /// The number of the last shard manager's order that this node has executed or refused for good.
     pub(super) orders: OrderNumber,
     pub(super) next: BatchSeq,
-    /// Where the batch before the next one stands.
+    /// The location of the last sealed batch.
     pub(super) previous: Spot,
     pub(super) outstanding: Option<BatchSeq>,
-    /// The outstanding batch found no room on the disk.
+    /// True if the write of the outstanding batch found the disk full.
     pub(super) waits_for_room: bool,
-    /// What the outstanding batch makes durable.
+    /// The notices to report once the outstanding batch is synced.
     pub(super) outcome: Vec<Durable>,
-    /// How many pending records are recovered ones to be written again.
+    /// The number of pending records that are rewrites of the recovered tail.
     pub(super) recovered_left: usize,
     pub(super) started: bool,
-    /// Nothing is ever written.
+    /// True if the log never writes: see [`Self::closed`].
     pub(super) closed: bool,
-    /// All segments that hold something, the present one last.
+    /// All segments that hold data, the current one last.
     pub(super) segments: VecDeque<SegmentId>,
     pub(super) current: Option<Current>,
     pub(super) next_segment: SegmentId,
     pub(super) ahead: Ahead,
-    /// The last segment asked for was refused, and none has been ready since.
+    /// True if the disk was too full for the last requested segment, and none has been created since.
     pub(super) refused: bool,
     /// See [`Self::set_tight`].
     is_tight: bool,
@@ -171,15 +167,15 @@ pub struct Log {
 }
 
 impl Log {
-    /// The log of a directory that never had one.
+    /// Creates the log of a directory that never had one.
     #[must_use]
     pub fn create(options: LogOptions) -> Self {
         Self::restart(options, Recovered::nothing())
     }
 
-    /// The log of a node whose log is damaged: it never writes and never starts. A new log must not be
-    /// begun in its place, since its first batch would supersede the damaged ones, and the next start
-    /// would find a log without fault, and without the promises that were lost.
+    /// Returns a log that never writes and never starts, for a node whose log is damaged. A new log must not
+    /// replace the damaged one: its first batch would supersede the damaged batches, and the next start would
+    /// see a valid log that silently lacks acknowledged data.
     #[must_use]
     pub fn closed(options: LogOptions) -> Self {
         let mut log = Self::create(options);
@@ -187,9 +183,9 @@ impl Log {
         log
     }
 
-    /// Goes on with a log that was read. What is not provably on the disk is written again, into
-    /// a segment of its own; [`Durable::Started`] says when that is done, and until then the node
-    /// makes no promise: it sends no vote, no acknowledgement and no reply.
+    /// Continues a recovered log. The batches that are not provably on the disk are rewritten into a new
+    /// segment. [`Durable::Started`] reports when that is done; until then the node sends no vote, no
+    /// acknowledgement and no reply.
     #[must_use]
     pub fn restart(options: LogOptions, recovered: Recovered) -> Self {
         options.check();
@@ -245,27 +241,27 @@ impl Log {
         log
     }
 
-    /// Which life of the node this is, from 1. Durable before [`Durable::Started`] is reported.
+    /// Returns the node's start count, from 1. It is durable before [`Durable::Started`] is reported.
     #[must_use]
     pub fn incarnation(&self) -> u64 {
         self.incarnation
     }
 
-    /// The number of the snapshot file that each group needs for a start.
+    /// Returns the number of the snapshot file that each group needs for a restart.
     pub fn snapshot_files(&self) -> impl Iterator<Item = (GroupId, u64)> {
         let numbers =
             (self.recorded.iter()).map(|(group, recorded)| (*group, recorded.snapshot.number));
         numbers.filter(|(_, number)| *number > 0)
     }
 
-    /// Whether promises may be made: [`Durable::Started`] was reported.
+    /// Returns whether [`Durable::Started`] was reported, so that the node may vote and acknowledge.
     #[must_use]
     pub fn is_started(&self) -> bool {
         self.started
     }
 
-    /// Frees what is neither needed nor retained. While no batch is outstanding the mirror tells what is
-    /// durable, and the head of the present segment is.
+    /// Frees the oldest segments that are neither needed nor retained. Does nothing while a batch is
+    /// outstanding: only otherwise are the mirror's state and the current segment's head durable.
     pub(crate) fn free(&mut self, effects: &mut Vec<impl From<LogEffect>>) {
         if !self.started || self.outstanding.is_some() {
             return;
@@ -286,7 +282,7 @@ impl Log {
         }
     }
 
-    /// The segment asked for can be written. Any other number is ignored.
+    /// Records that the requested segment can be written. Any other segment is ignored.
     pub fn segment_ready(&mut self, segment: SegmentId) {
         if segment == self.next_segment {
             self.ahead = Ahead::Ready;
@@ -294,8 +290,7 @@ impl Log {
         }
     }
 
-    /// There is no room to make the segment. Asked again when a segment is freed, or by
-    /// [`Self::ask_again`].
+    /// Records that the disk is too full for the segment. Freeing a segment or [`Self::ask_again`] retries.
     pub fn segment_refused(&mut self, segment: SegmentId) {
         if segment == self.next_segment && self.ahead == Ahead::Asked {
             self.ahead = Ahead::Refused;
@@ -303,21 +298,21 @@ impl Log {
         }
     }
 
-    /// The disk counts as full until this batch is synced. Any but the outstanding one is ignored.
+    /// Marks the disk as full until `batch` is synced. Any batch but the outstanding one is ignored.
     pub fn no_room_for(&mut self, batch: BatchSeq) {
         self.waits_for_room |= self.outstanding == Some(batch);
     }
 
-    /// Asks for a refused segment once more, with the next [`Self::seal`]. Room can appear at any time,
-    /// so the node does this every second or so. Until the answer the disk counts as full: otherwise
-    /// each question would let writes in, at the cost of what is kept for elections.
+    /// Requests a refused segment again, with the next [`Self::seal`]. Space can appear at any time, so the
+    /// node does this about once a second. The disk counts as full until the answer: otherwise each retry
+    /// would admit writes, which would use up the space reserved for elections.
     pub fn ask_again(&mut self) {
         if self.ahead == Ahead::Refused {
             self.ahead = Ahead::Wanted;
         }
     }
 
-    /// Whether there is room for more entries. What is queued counts as written.
+    /// Returns whether there is room for more entries. Queued records count as written.
     #[must_use]
     pub fn room(&self) -> Room {
         if self.refused || self.waits_for_room || self.closed {
@@ -330,7 +325,7 @@ impl Log {
         }
     }
 
-    /// The bytes of the present segment that are taken, with what is queued.
+    /// Returns the used bytes of the current segment, including the queued records.
     pub(crate) fn written_bytes(&self) -> usize {
         self.current
             .map_or(self.options.segment_bytes, |current| current.at) as usize
@@ -341,40 +336,38 @@ impl Log {
         self.written_bytes() + bytes + self.reserve() <= self.options.segment_bytes as usize
     }
 
-    /// Whether entries of so many bytes may be recorded. Without a next segment they must fit the present
-    /// one.
+    /// Returns whether `bytes` of entries may be recorded. On a full disk they must fit the current segment.
     #[inline]
     pub(crate) fn takes(&self, bytes: usize) -> bool {
         !self.waits_for_room && !self.closed && (!self.refused || self.fits_segment(bytes))
     }
 
-    /// Whether any entry may be recorded.
+    /// Returns whether any entry may be recorded.
     #[must_use]
     pub fn writable(&self) -> bool {
         self.takes(0)
     }
 
-    /// Says whether old segments should go as soon as they can, since the disk has little room.
+    /// Sets whether old segments should be freed as early as possible, because disk space is low.
     pub(crate) fn set_tight(&mut self, is_tight: bool) {
         self.is_tight = is_tight;
     }
 
-    /// Whether the disk is known to be full: a log that has not started yet has not asked.
+    /// Returns whether the disk is known to be full. A log that has not started yet does not know.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.is_started() && !self.writable()
     }
 
-    /// The bytes at the end of a segment that are kept for elections and for cleaning while no next
-    /// segment is ready.
+    /// Returns the bytes at a segment's end that are kept for elections and cleaning until the next is ready.
     fn reserve(&self) -> usize {
         self.options.segment_bytes as usize / 8
     }
 
-    /// The groups whose live entries keep the oldest segment, if the log is above its target or the
-    /// disk is full. Each should be carried ([`Self::carry`]) or have a snapshot taken. One that waits
-    /// for the disk to take such a record is not named again, and none is while a segment is being
-    /// made: whether a carry has a place is known when that is.
+    /// Returns the groups whose live entries pin the oldest segment, if the log is above its target or the
+    /// disk is full. Each should be carried ([`Self::carry`]) or take a snapshot. A group with such a record
+    /// queued is left out. None is returned while a segment is being created: only its outcome shows whether
+    /// a carry fits.
     #[must_use]
     pub fn blockers(&self) -> Vec<Blocker> {
         let above = (self.is_tight || self.bytes() > self.options.target_bytes)
@@ -399,12 +392,12 @@ impl Log {
             .collect()
     }
 
-    /// Whether the disk had no room for the next segment.
+    /// Returns whether the disk was too full for the next segment.
     pub(crate) fn lacks_room(&self) -> bool {
         self.refused
     }
 
-    /// Whether a record waits that frees segments of this group.
+    /// Returns whether a queued record will release old segments of this group.
     fn is_cleaning(&self, group: GroupId) -> bool {
         let of_group = self.pending.iter().filter(|pending| pending.group == group);
         of_group.map(|pending| &pending.record).any(|record| {
@@ -418,9 +411,9 @@ impl Log {
         })
     }
 
-    /// Whether a record of this size is sure to be written with the next batch, whatever becomes of the
-    /// next segment. While that is not ready, half of what is left is for others: a carry that found no
-    /// place would keep everything behind it off the disk, votes too.
+    /// Returns whether a record of `len` bytes certainly fits the next batch, even without a next segment.
+    /// Until that is ready, half of the remaining space is kept for other records: a carry that did not fit
+    /// would block all records behind it, including votes.
     pub(super) fn has_place_for(&self, len: usize) -> bool {
         let mut most = self.options.batch_bytes_max as usize;
         if self.ahead != Ahead::Ready {
@@ -432,25 +425,25 @@ impl Log {
         self.pending_bytes + len <= most
     }
 
-    /// The bytes of all segments that hold something.
+    /// Returns the total size of the segments that hold data.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.segments.len() as u64 * u64::from(self.options.segment_bytes)
     }
 
-    /// The bytes of records that wait for the next batch.
+    /// Returns the bytes of the records that wait for the next batch.
     #[must_use]
     pub fn pending_bytes(&self) -> usize {
         self.pending_bytes
     }
 
-    /// The batch that is on its way, if one is.
+    /// Returns the batch that is being written and synced, if there is one.
     #[must_use]
     pub fn outstanding(&self) -> Option<BatchSeq> {
         self.outstanding
     }
 
-    /// About how many bytes of the group's entries a restart would have to read and apply: those
+    /// Returns roughly how many bytes of the group's entries a restart would have to read and apply: those
     /// written since its newest snapshot. 0 for an unknown group.
     #[must_use]
     pub fn bytes_since_snapshot(&self, group: GroupId) -> u64 {
@@ -458,15 +451,15 @@ impl Log {
         mirror.map_or(0, |mirror| mirror.bytes_since_snapshot())
     }
 
-    /// Whether records wait for nothing but the next segment, which is being made. For those who wait that
-    /// is a disk that does not answer, though no batch is on its way.
+    /// Returns whether records wait only for the next segment to be created. To their writers that looks like
+    /// an unresponsive disk, although no batch is in flight.
     #[must_use]
     pub fn waits_for_segment(&self) -> bool {
         let being_made = matches!(self.ahead, Ahead::Wanted | Ahead::Asked) && !self.refused;
         self.started && being_made && self.outstanding.is_none() && !self.pending.is_empty()
     }
 
-    /// The snapshot that the log refers to, as of the last batch written.
+    /// Returns the group's snapshot that the log refers to, as of the last batch written.
     #[must_use]
     pub fn snapshot(&self, group: GroupId) -> Option<SnapshotRef> {
         self.mirror
@@ -475,8 +468,8 @@ impl Log {
             .map(|mirror| mirror.snapshot())
     }
 
-    /// What a start would find of a group up to `applied`, without its entries, and the terms of those
-    /// entries. `None` if the log lacks some of them.
+    /// Returns a group as recovery would find it up to `applied`, with the terms of its entries instead of
+    /// the entries. `None` if the log lacks some of them.
     pub(crate) fn recovered_upto(
         &self,
         group: GroupId,
@@ -503,10 +496,10 @@ impl Log {
         Some((found, mirror.index.terms_from(first)))
     }
 
-    /// What must hold at any time; for tests and the simulator.
+    /// Checks the invariants, for tests and the simulator.
     ///
     /// # Panics
-    /// If it does not.
+    /// If one does not hold.
     pub fn check(&self) {
         if self.started {
             self.mirror.check();

@@ -1,7 +1,7 @@
 //! Measures the load of this node, of its shards and of their slots, for the shard manager.
 //!
-//! The core has no clock that could time a request. The shell tells the processor time of the whole node once
-//! a second, and a *model* divides it: the work that commands count anyway, and fixed costs for socket reads,
+//! The core has no clock that could time a request. The shell reports the CPU time of the whole node once a
+//! second, and a *model* divides it: the work that commands count anyway, and fixed costs for socket reads,
 //! commands, entries and ticks. Only the proportions of the model matter.
 //!
 //! A request costs a subtraction. Each time that the work passes a *quantum*, the request at hand becomes a
@@ -43,13 +43,13 @@ const ENTRY_UNITS: u64 = 15_000;
 const HEARTBEAT_UNITS: u64 = 6_000;
 const TICK_UNITS: u64 = 20_000;
 
-/// The samples that a second should have. A slot with a tenth of the work is then known to within 6 %.
+/// The target number of samples per second. A slot with a tenth of the work is then known to within 6 %.
 const SAMPLES: usize = 512;
-/// A sample looks at so many keys of its request, and keeps so many bytes of one.
+/// The most keys of a request that a sample considers, and the most bytes that it keeps of a key's name.
 const KEYS_MAX: usize = 64;
 const KEY_BYTES_MAX: usize = 512;
 
-/// The counts since the node's start that the model needs beside the requests.
+/// The node's counters since its start, which the cost model needs in addition to the requests.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Activity {
     pub(crate) socket_reads: u64,
@@ -61,13 +61,13 @@ pub(crate) struct Activity {
     pub(crate) upkeep_units: u64,
 }
 
-/// The replica that has done some work, and its state.
+/// The group and the keyspace of the replica that did the work.
 pub(crate) type Place<'a> = (GroupId, &'a Keyspace);
 
-/// How a read came to a replica.
+/// The route by which a read came to a replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader {
-    /// It came from this node's own front end, which reads at any replica here.
+    /// True if the read came from this node's own front end, which reads at any local replica.
     pub(crate) is_local: bool,
     pub(crate) is_at_primary: bool,
 }
@@ -82,18 +82,18 @@ struct Units {
 #[derive(Debug)]
 struct Sample {
     group: GroupId,
-    /// `None` for a request without a key of the shard.
+    /// The slot of the sampled key; `None` for a request without a key of the shard.
     slot: Option<Slot>,
     name: Option<Box<[u8]>>,
     has_many_slots: bool,
     units: Units,
 }
 
-/// The time between two measurements of the shell.
+/// The interval between two of the shell's measurements of CPU time.
 #[derive(Debug)]
 struct Span {
     time: ProcessorTime,
-    /// All work, by the model.
+    /// The total work in the interval, according to the cost model.
     units: u64,
     entering_writes: u64,
     samples: Vec<Sample>,
@@ -106,14 +106,14 @@ pub(crate) struct Meter {
     quantum: u64,
     /// The front end's mean cost for a request in the last span.
     front_units: u64,
-    /// The work of all reads and writes on the states.
+    /// The work units of all reads and writes executed on the keyspaces.
     executed_units: u64,
     /// The reads that replicas here have served for this node's one-Redis clients.
     local_reads: u64,
-    /// The counts and the whole work at the beginning of this span.
+    /// The counters and the total work at the beginning of the current interval.
     before: (Activity, u64),
     samples: Vec<Sample>,
-    /// The last spans, the newest last.
+    /// The most recent measured intervals, the newest last.
     spans: VecDeque<Span>,
     prng: Prng,
 }
@@ -149,7 +149,7 @@ impl Meter {
         }
     }
 
-    /// Counts a read, or a burst of reads, that has counted `units` of work itself.
+    /// Counts a read, or a burst of reads, whose execution took `units` of work.
     #[inline]
     pub(crate) fn count_read(
         &mut self,
@@ -179,7 +179,7 @@ impl Meter {
         }
     }
 
-    /// Counts an applied command of so many bytes. `has_sender`: a cluster client or a link sent it here.
+    /// Counts an applied command of size `bytes`. `has_sender`: a cluster client or a link sent it here.
     #[inline]
     pub(crate) fn count_write(
         &mut self,
@@ -197,7 +197,7 @@ impl Meter {
         }
     }
 
-    /// Counts the commands of a burst that this shard has got as a trial. One key stands for them.
+    /// Counts the commands of a burst that this shard runs as a trial for another. Samples one of their keys.
     pub(crate) fn count_trial(&mut self, place: Place<'_>, trial: &[u8]) {
         let writes = burst::epoch::len_of_trial(trial);
         let units = writes * WRITE_UNITS + trial.len() as u64 * ENTRY_UNITS_PER_BYTE;
@@ -208,7 +208,7 @@ impl Meter {
         }
     }
 
-    /// One member stands for a burst.
+    /// Samples a write. For a burst, one randomly chosen command represents all.
     #[cold]
     fn sample_write(&mut self, place: Place<'_>, command: &Command<'_>, units: (u64, u64)) {
         if !command.is_burst() {
@@ -231,7 +231,7 @@ impl Meter {
         self.countdown < 0
     }
 
-    /// Makes a sample of a request, for one of its keys. Of its `all` units, `primary` follow the primary.
+    /// Samples one key of a request. Of its `all` work units, `primary` arise only at the primary.
     #[cold]
     fn sample<'a>(
         &mut self,
@@ -240,7 +240,7 @@ impl Meter {
         (primary, all): (u64, u64),
     ) {
         let weight = self.countdown.unsigned_abs().div_ceil(self.quantum) * self.quantum;
-        // Without jitter, clients that take turns could always be sampled at the same one.
+        // Without jitter, the samples could always hit the same one of several alternating clients.
         let jitter = self.prng.below(self.quantum + 1) as i64 - self.quantum as i64 / 2;
         self.countdown += weight as i64 + jitter;
         let mut names: Vec<&[u8]> = keys.take(KEYS_MAX).collect();
@@ -260,7 +260,7 @@ impl Meter {
                 primary,
             },
         });
-        // The load has risen, or no shell ends the spans.
+        // Too many samples: the load has risen, or the shell reports no CPU time. Sample less often.
         if self.samples.len() > SAMPLES && self.samples.len().is_multiple_of(SAMPLES) {
             self.quantum *= 4;
         }
@@ -270,7 +270,7 @@ impl Meter {
         self.local_reads
     }
 
-    /// All work since the node's start, by the model.
+    /// Returns the total work since the node's start, according to the cost model.
     pub(crate) fn work_units(&self, activity: &Activity) -> u64 {
         self.executed_units
             + activity.upkeep_units
@@ -281,7 +281,7 @@ impl Meter {
             + activity.ticks * TICK_UNITS
     }
 
-    /// Ends a span, for which the shell has measured `time`.
+    /// Ends the current interval, for which the shell has measured the CPU time `time`.
     pub(crate) fn end_span(&mut self, time: ProcessorTime, now: Activity) {
         let units = self.work_units(&now);
         let (before, units_before) = std::mem::replace(&mut self.before, (now, units));
@@ -306,8 +306,8 @@ impl Meter {
         }
     }
 
-    /// The load of the last spans; `None` before the first. `served` tells whether a replica here
-    /// still serves a slot, or with `None` whether it exists.
+    /// Returns the load in the recent intervals; `None` before the first. `served` returns whether a local
+    /// replica still serves a slot, or for `None` whether the replica exists.
     pub(crate) fn load(&self, served: impl Fn(GroupId, Option<Slot>) -> bool) -> Option<NodeLoad> {
         report::load_of(&self.spans, served)
     }

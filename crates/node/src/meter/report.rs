@@ -1,4 +1,4 @@
-//! Sums the samples of the last spans by shard, slot and key, and scales them to processor time.
+//! Sums the samples of the recent intervals by shard, slot and key, and scales them to CPU time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,17 +8,17 @@ use kvorum_cluster::{HotSlot, NodeLoad, ShardLoad, Work};
 
 use super::{Sample, Span, Units};
 
-/// A slot is hot if it has one of so many parts of the node's sampled work. That bounds their number.
+/// A slot is hot if it has at least the node's sampled work divided by this. That bounds their number.
 const HOT_SLOT_DIVISOR: u64 = 200;
-/// The same for the slots whose key is named, if one key has two thirds of their work.
+/// A slot with at least the sampled work divided by this names its hot key, if one has 2/3 of its work.
 const HOT_KEY_DIVISOR: u64 = 20;
 
-/// The processor time in a second that so many units stand for.
+/// The conversion from work units to CPU time: `units` correspond to `used_us` per second.
 #[derive(Clone, Copy)]
 struct Scale {
     used_us: u64,
     units: u64,
-    /// The part of these units that is in samples.
+    /// The part of `units` that the samples cover.
     sampled_units: u64,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn load_of(
     let mut samples: Vec<&Sample> = spans.iter().flat_map(|span| &span.samples).collect();
     let sampled_units = units_of(&samples).total();
     let scale = Scale {
-        // The quota may have been higher.
+        // The CPU quota may have been higher earlier in the window.
         used_us: per_second(sum(|span| span.time.used_us)).min(capacity_us),
         units: sum(|span| span.units).max(sampled_units),
         sampled_units,
@@ -51,7 +51,7 @@ pub(super) fn load_of(
     })
 }
 
-/// `samples` are sorted by slot.
+/// Sums the samples of one shard, which must be sorted by slot.
 fn shard_load(samples: &[&Sample], scale: Scale) -> ShardLoad {
     let (mut hot_slots, mut buckets) = (BTreeMap::new(), BTreeMap::<u16, Units>::new());
     for of_slot in samples.chunk_by(|one, other| one.slot == other.slot) {

@@ -1,20 +1,20 @@
-//! The operator's limit on the bytes of moves that a node sends: one account for all of its groups.
+//! The operator's rate limit on a node's outgoing slot moves: one token bucket for all of its groups.
 //!
-//! A piece leaves whenever the account is above zero, and a pass that clients wait for leaves in any case.
-//! What they take beyond the account is a debt, which later ticks pay back. So the limit holds as a mean.
+//! A chunk is sent whenever the balance is above zero, and a pass that clients wait for is sent in any case.
+//! The overdraft is a debt, which later ticks pay back. So the limit holds on average.
 
 use crate::config::Config;
 use crate::limits::MOVE_PIECE_BYTES;
 
-/// For how many ticks unused bandwidth is saved up.
+/// The most ticks' worth of unused bandwidth that is saved up.
 const SAVED_TICKS: u64 = 10;
 
-/// A move repeats pieces with at most one of so many parts of the bandwidth.
+/// A move's retransmissions may use at most the bandwidth divided by this.
 const REPEATED_PART: u64 = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct Bandwidth {
-    /// What each tick adds; `None` without a limit.
+    /// The bytes that each tick adds to the balance; `None` without a limit.
     bytes_per_tick: Option<u64>,
     balance: i64,
 }
@@ -29,13 +29,13 @@ impl Bandwidth {
             .min(self.saved_max());
     }
 
-    /// Whether a piece may leave.
+    /// Returns whether a chunk may be sent now.
     pub(crate) fn has_room(&self) -> bool {
         self.balance > 0
     }
 
-    /// Whether so many bytes may leave again after so many ticks. A move whose target is down must leave the
-    /// bandwidth to the others.
+    /// Returns whether `bytes` may be retransmitted after `waited_ticks`. A move whose target is down must
+    /// leave the bandwidth to the others.
     pub(crate) fn may_repeat(&self, bytes: usize, waited_ticks: u64) -> bool {
         let earned = self
             .bytes_per_tick
@@ -44,12 +44,12 @@ impl Bandwidth {
         self.has_room() && bytes as u64 <= earned / REPEATED_PART
     }
 
-    /// How large a piece may be: under a low limit a full one would be a second's worth.
+    /// Returns the size limit of a chunk. Under a low rate limit, a full chunk would be a second's worth.
     pub(crate) fn piece_bytes_max(&self) -> usize {
         self.saved_max().min(MOVE_PIECE_BYTES as i64) as usize
     }
 
-    /// So many bytes have left.
+    /// Charges sent bytes to the balance.
     pub(crate) fn spend(&mut self, bytes: usize) {
         self.balance -= bytes as i64;
     }

@@ -1,40 +1,39 @@
-//! What the shard manager wants: the moves that are open.
+//! The slot moves that the shard manager has ordered and not yet closed.
 
 use kvorum_base::{GroupId, MoveId, SlotSet};
 
 /// One open move.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MoveOrder {
-    /// Its number, which no other move ever has.
+    /// The move's number, which is never reused.
     pub id: MoveId,
-    /// The slots.
     pub slots: SlotSet,
-    /// The group that has them.
+    /// The source group.
     pub from: GroupId,
-    /// The group that is to have them.
+    /// The target group.
     pub to: GroupId,
-    /// It is to be ended without effect, if that can still be.
+    /// True if the move should be aborted, if that is still possible.
     pub cancel: bool,
 }
 
 /// All open moves.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct MoveOrders {
-    /// Every move up to this number is either here or over.
+    /// Every move up to this number is either in `open` or finished.
     pub through: MoveId,
-    /// By number.
+    /// The open moves, sorted by number.
     pub open: Vec<MoveOrder>,
 }
 
 impl MoveOrders {
-    /// What the shard manager has open at this entry of its log.
+    /// Returns the open moves in this state of the shard manager.
     #[must_use]
     pub fn of(cluster: &kvorum_cluster::State) -> Self {
         let order = |(id, open): (&MoveId, &kvorum_cluster::Move)| {
             Some(MoveOrder {
                 id: *id,
                 slots: SlotSet::of_runs(open.slots.runs().iter().copied()),
-                // Nobody has slots to give away that nobody ever had.
+                // Slots that never had an owner have no source to move from.
                 from: open.from?,
                 to: open.to,
                 cancel: open.cancel_requested,
@@ -46,13 +45,13 @@ impl MoveOrders {
         }
     }
 
-    /// The move with this number, if it is open.
+    /// Returns the move with this number, if it is open.
     #[must_use]
     pub fn get(&self, id: MoveId) -> Option<&MoveOrder> {
         self.open.iter().find(|order| order.id == id)
     }
 
-    /// Whether it is known to be over.
+    /// Returns whether the move is known to be finished.
     #[must_use]
     pub fn is_over(&self, id: MoveId) -> bool {
         id <= self.through && self.get(id).is_none()

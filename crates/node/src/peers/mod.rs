@@ -1,8 +1,8 @@
-//! The other nodes: what is to be sent to each in this turn, and what is known of them.
+//! The other nodes: the messages queued for each in this turn, and their last known status.
 //!
-//! Messages of all groups are gathered by peer and link and leave as one frame at the end of the turn.
-//! Votes and heartbeats have a link of their own: behind a large entry on a slow network they would
-//! come too late, and a healthy primary would be voted out.
+//! Messages of all groups are gathered by peer and link and leave as one frame at the end of the turn. Votes
+//! and heartbeats have a link of their own: behind a large entry on a slow network they would come too late,
+//! and a healthy primary would be deposed.
 
 mod published;
 pub(crate) mod witness;
@@ -39,29 +39,30 @@ pub(crate) const LEVEL_WITNESSING: u32 = LEVEL_FIRST + 5;
 struct Peer {
     urgent: Vec<PeerMessage>,
     bulk: Vec<PeerMessage>,
-    /// Its memory limit, once heard; 0 for none.
+    /// The peer's last reported memory limit; 0 for none.
     memory_limit: u64,
     memory_used: u64,
-    /// Since when it is among the nodes.
+    /// The tick at which the peer became known as a member.
     known_tick: u64,
-    /// When it was last heard.
+    /// The tick at which the peer's last frame arrived.
     heard_tick: Option<u64>,
-    /// The highest level that it can apply, once heard.
+    /// The highest level that the peer can apply; `None` before its first frame.
     level: Option<u16>,
     hold: Hold,
-    /// The highest count of its starts that was heard.
+    /// The highest start count that the peer has reported.
     incarnation: u64,
     lost: bool,
-    /// Whether a link to it has broken since it was last heard.
+    /// True if a link to the peer has broken since its last frame.
     is_reset: bool,
-    /// Whether a frame was sent to it since the last greetings.
+    /// True if a frame was sent to the peer since the last round of keep-alive frames.
     is_spoken_to: bool,
-    /// Whether it gets a frame in this turn even if there is no message.
+    /// True if the peer gets a keep-alive frame in this turn, even without a message.
     is_greeted: bool,
 }
 
 impl Peer {
-    /// Once the level is in use no older program can return, so the first frame of a link has a report too.
+    /// Returns whether the peer can decode sync reports. Once their level is in use no older binary can
+    /// return, so even the first frame of a link has one.
     fn reads_reports(&self, own_level: u16, level_in_use: u32) -> bool {
         let knows = |level: u16| u32::from(level) >= LEVEL_WITNESSING;
         let is_certain = level_in_use >= LEVEL_WITNESSING;
@@ -78,16 +79,16 @@ pub(crate) struct Peers {
     own: NodeId,
     peers: BTreeMap<NodeId, Peer>,
     header: PeerHeader,
-    /// Whether another node has ever said that its memory is full. Until then no write needs to look.
+    /// True if a peer has ever reported that its memory is full. Until then writes skip that check.
     was_any_full: bool,
-    /// This node has lost promises. It says only that, and passes on its clients' messages.
+    /// True if this node has lost acknowledged data. It only reports that, and forwards pub/sub messages.
     pub(crate) is_silenced: bool,
     pub(crate) witness: Witness,
     /// Messages of pub/sub that may be dropped, with their receivers.
     published: Vec<(Vec<NodeId>, Vec<PeerMessage>)>,
-    /// What one group here says to another one here about loans.
+    /// Loan messages between two groups on this node.
     pub(crate) loopback: Vec<LoanMessage>,
-    /// Who leads a group, by the highest term heard of. Never used for a decision.
+    /// The leader of each group in the highest term announced. Only a routing hint, never for a decision.
     primaries: BTreeMap<GroupId, (Term, NodeId)>,
     /// The primaries of the groups that have a replica here.
     pub(crate) local_primaries: BTreeMap<GroupId, NodeId>,
@@ -134,7 +135,7 @@ impl Peers {
         self.push(node, link, message);
     }
 
-    /// Tells a replica that its state differs from the majority's.
+    /// Notifies a replica that its state differs from the majority's.
     pub(crate) fn report_divergence(
         &mut self,
         node: NodeId,
@@ -152,14 +153,14 @@ impl Peers {
         self.push(node, Link::Bulk, message);
     }
 
-    /// Sends something that may be lost, unless the node is known to be too old to read it.
+    /// Sends a best-effort message, unless the node's version is known to be too old to decode it.
     pub(crate) fn send_unless_older(&mut self, node: NodeId, message: PeerMessage) {
         if self.can_apply(node, level_of(&message)) {
             self.push(node, Link::Bulk, message);
         }
     }
 
-    /// Tells all nodes that this one's disk is short of space.
+    /// Notifies all peers that this node's disk is short of space.
     pub(crate) fn tell_short_of_disk(&mut self) {
         let least = level_of(&PeerMessage::ShortOfDisk);
         let peers = self.peers.values_mut();
@@ -172,7 +173,7 @@ impl Peers {
         self.send_if_known(node, PeerMessage::Hint(hint));
     }
 
-    /// Sends something that may be lost, if the node is known to read it.
+    /// Sends a best-effort message, if the node's version is known to decode it.
     pub(crate) fn send_if_known(&mut self, node: NodeId, message: PeerMessage) {
         if let Some(peer) = self.peers.get_mut(&node)
             && peer.level.map(u32::from) >= Some(level_of(&message))
@@ -181,7 +182,7 @@ impl Peers {
         }
     }
 
-    /// Tells a replica from which index on it may read.
+    /// Sends a replica the answer to its ReadIndex request.
     pub(crate) fn tell_read_index(&mut self, node: NodeId, ask: Ask, index: Index) {
         self.push(node, Link::Urgent, PeerMessage::ReadIndex(ask, index));
     }
@@ -197,7 +198,7 @@ impl Peers {
         }
     }
 
-    /// These are all nodes, this one perhaps among them.
+    /// Sets the members of the cluster. `nodes` may include this node.
     pub(crate) fn set_nodes(&mut self, nodes: impl Iterator<Item = NodeId> + Clone, now_tick: u64) {
         let own = self.own;
         self.peers
@@ -212,7 +213,7 @@ impl Peers {
         }
     }
 
-    /// The link to this node is gone: what was to be sent is lost anyway.
+    /// Records that the link to `node` has broken, and drops the messages queued for it.
     pub(crate) fn reset(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.urgent.clear();
@@ -227,7 +228,7 @@ impl Peers {
         *known = (*known).max(said);
     }
 
-    /// One frame for each peer and link that has messages.
+    /// Encodes the queued messages into frames for each peer and link, and emits them as effects.
     pub(crate) fn flush(&mut self, wall: UnixMillis, effects: &mut Vec<Effect>) {
         self.header.wall = wall;
         if self.witness.is_suspended() {
@@ -270,7 +271,8 @@ impl Peers {
         }
     }
 
-    /// A suspended node only greets the nodes that read why, and tells them where it has voted.
+    /// Drops all messages of a suspended node. It sends only keep-alives with the groups in which it wrongly
+    /// voted, and only to peers that can decode sync reports.
     fn keep_silence(&mut self) {
         self.published.clear();
         for (node, peer) in &mut self.peers {
@@ -287,14 +289,14 @@ impl Peers {
         }
     }
 
-    /// Passes a member's report to the witness.
+    /// Passes a member's sync report to the witness, which detects nodes with old data.
     pub(crate) fn hear_report(&mut self, node: NodeId, report: &SyncReport) {
         if self.peers.contains_key(&node) {
             self.witness.hear(node, report);
         }
     }
 
-    /// What a frame says about its sender.
+    /// Updates a peer's status from the header of its frame.
     pub(crate) fn heard(&mut self, node: NodeId, header: &PeerHeader, now_tick: u64) {
         if let Some(peer) = self.peers.get_mut(&node) {
             (peer.heard_tick, peer.is_reset) = (Some(now_tick), false);
@@ -310,7 +312,7 @@ impl Peers {
         }
     }
 
-    /// Whether one of these other nodes was heard since a tick.
+    /// Returns whether a frame from any of these peers has arrived since `since_tick`.
     pub(crate) fn hears_any(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -323,12 +325,12 @@ impl Peers {
             .any(|tick| tick >= since_tick)
     }
 
-    /// How much the groups of this node hold and cannot evict, to be told to the others.
+    /// Sets the bytes of non-evictable data on this node, which its frames report to the peers.
     pub(crate) fn set_memory_used(&mut self, bytes: u64) {
         self.header.memory_used = bytes;
     }
 
-    /// Replaces what a silent node has said last. Without a `limit`, its last one stays.
+    /// Overrides the memory use that a silent node last reported. Without a `limit`, its last one stays.
     pub(crate) fn assume_memory(&mut self, node: NodeId, used: u64, limit: Option<u64>) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.memory_used = used;
@@ -336,7 +338,7 @@ impl Peers {
         }
     }
 
-    /// How many bytes a node holds, and its limit or 0; `None` if it was never heard.
+    /// Returns a node's used bytes and its memory limit or 0; `None` if it has sent no frame yet.
     pub(crate) fn memory_at(&self, node: NodeId) -> Option<(u64, u64)> {
         match self.peers.get(&node) {
             Some(peer) => peer
@@ -346,19 +348,19 @@ impl Peers {
         }
     }
 
-    /// How many bytes more a node can hold, as far as was heard; `None` for any number.
+    /// Returns a node's free memory in bytes, as last reported; `None` if unlimited or unknown.
     pub(crate) fn room_at(&self, node: NodeId) -> Option<u64> {
         let (used, limit) = self.memory_at(node)?;
         (limit > 0).then(|| limit.saturating_sub(used))
     }
 
-    /// False only if all nodes have room, as far as was heard.
+    /// Returns whether any node's memory may be full. If false, all nodes have reported free memory.
     #[inline]
     pub(crate) fn may_lack_room(&self) -> bool {
         self.was_any_full || is_full(&self.header)
     }
 
-    /// Sends something about a loan to the node that leads the other group, which may be this one.
+    /// Sends a loan message to the node that leads the other group, which may be this node.
     pub(crate) fn send_loan(&mut self, node: NodeId, message: LoanMessage) {
         match node == self.own {
             true => self.loopback.push(message),
@@ -366,7 +368,7 @@ impl Peers {
         }
     }
 
-    /// Sends something to the shard manager's primary, or from it.
+    /// Sends a message to or from the shard manager's primary.
     pub(crate) fn send_manager(&mut self, node: NodeId, message: ManagerMessage) {
         self.push(node, Link::Bulk, PeerMessage::Manager(message));
     }
@@ -378,12 +380,12 @@ impl Peers {
         }
     }
 
-    /// Frames tell the other nodes this limit from now on.
+    /// Sets the memory limit that this node's frames report to the peers.
     pub(crate) fn set_memory_limit(&mut self, bytes: Option<u64>) {
         self.header.memory_limit = bytes.unwrap_or(0);
     }
 
-    /// For how long another node was not heard; if never, since it is known.
+    /// Returns the ticks since a peer's last frame, or since it became known if it has sent none.
     pub(crate) fn silent_ticks(&self, node: NodeId, now_tick: u64) -> u64 {
         let peer = self.peers.get(&node);
         peer.map_or(0, |peer| {
@@ -391,7 +393,7 @@ impl Peers {
         })
     }
 
-    /// What was heard from each of them.
+    /// Returns the last known status of each peer.
     pub(crate) fn status(&self, now_tick: u64) -> Vec<PeerStatus> {
         let peers = self.peers.iter().map(|(node, peer)| PeerStatus {
             node: *node,
@@ -402,37 +404,37 @@ impl Peers {
         peers.collect()
     }
 
-    /// Whether a node has said that it lost promises.
+    /// Returns whether `node` is known to have lost acknowledged data.
     pub(crate) fn is_lost(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.lost)
     }
 
-    /// The nodes that have said so, or of which others have heard it.
+    /// Returns the nodes that have lost acknowledged data, as reported by themselves or by others.
     pub(crate) fn lost(&self) -> impl Iterator<Item = NodeId> + '_ {
         let lost = self.peers.iter().filter(|(_, peer)| peer.lost);
         lost.map(|(node, _)| *node)
     }
 
-    /// Tells all nodes but these that this one leads the group.
+    /// Announces to all nodes except `members` that this node leads the group.
     pub(crate) fn announce(&mut self, group: GroupId, term: Term, members: &[NodeId]) {
         for (_, peer) in (self.peers.iter_mut()).filter(|(node, _)| !members.contains(node)) {
             peer.bulk.push(PeerMessage::Leads { group, term });
         }
     }
 
-    /// The node that leads a group, as far as known here; for where to send something, never to decide.
+    /// Returns the node that is believed to lead a group. Use it for routing, never for a decision.
     pub(crate) fn primary_of(&self, group: GroupId) -> Option<NodeId> {
         let here = self.local_primaries.get(&group).copied();
         here.or_else(|| self.announced_primary(group).map(|(_, node)| node))
     }
 
-    /// The last node that said that it leads the group, and the term.
+    /// Returns the term and node of the newest leadership announcement for the group.
     pub(crate) fn announced_primary(&self, group: GroupId) -> Option<(Term, NodeId)> {
         self.primaries.get(&group).copied()
     }
 
-    /// The highest level that this node and all others that count can apply and allow; `None` while one
-    /// was not heard.
+    /// Returns the highest level that this node and all peers selected by `counts` can apply and allow;
+    /// `None` while one of them has sent no frame.
     pub(crate) fn common_level(&self, counts: impl Fn(NodeId) -> bool) -> Option<u16> {
         let allowed = |level: u16, hold| match hold {
             Hold::At(_) => level.min(self.level_in_use as u16),
@@ -445,7 +447,7 @@ impl Peers {
         })
     }
 
-    /// Whether this node, or another that counts, cannot tell yet whether the upgrade is held.
+    /// Returns whether this node, or a peer selected by `counts`, does not know yet if the upgrade is held.
     pub(crate) fn is_any_unsure(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         let is_unsure = |(node, peer): (&NodeId, &Peer)| peer.hold == Hold::Unsure && counts(*node);
         self.header.hold == Hold::Unsure || self.peers.iter().any(is_unsure)
@@ -459,29 +461,29 @@ impl Peers {
         matches!(self.header.hold, Hold::At(_))
     }
 
-    /// Sends something that may be lost, if this node and the other both know it.
+    /// Sends a best-effort message on the urgent link, if the versions of both nodes support it.
     pub(crate) fn send_if_shared(&mut self, node: NodeId, message: PeerMessage) {
         if self.shares_level(node, level_of(&message)) {
             self.push(node, Link::Urgent, message);
         }
     }
 
-    /// Whether this node and another both know a level. After a broken link the other node may be an older
-    /// program, so its level counts only once it is heard again.
+    /// Returns whether this node and `node` both support level `wanted`. After a broken link the peer may run
+    /// an older binary, so its level counts only once it has sent another frame.
     pub(crate) fn shares_level(&self, node: NodeId, wanted: u32) -> bool {
         let peer = self.peers.get(&node).filter(|peer| !peer.is_reset);
         let level = peer.and_then(|peer| peer.level);
         level.is_some_and(|level| u32::from(level.min(self.header.level)) >= wanted)
     }
 
-    /// Whether a node can apply entries of this level, as far as was heard.
+    /// Returns whether `node` can apply entries of this level. True if its level is not known yet.
     pub(crate) fn can_apply(&self, node: NodeId, level: u32) -> bool {
         let heard = self.peers.get(&node).and_then(|peer| peer.level);
         heard.is_none_or(|heard| u32::from(heard) >= level)
     }
 
-    /// Sends an empty frame now and then to the nodes that got no other. Two nodes that only follow have
-    /// nothing to say to each other, and yet each must know whether the other lives and which level it can
+    /// Periodically sends an empty keep-alive frame to the peers that got no other. Two nodes that only
+    /// follow exchange no messages, yet each must know whether the other is alive and which level it can
     /// apply.
     pub(crate) fn greet(&mut self, config: &Config, now_tick: u64) {
         let every_ticks = u64::from(config.election_ticks_min).div_ceil(2);
@@ -492,7 +494,7 @@ impl Peers {
         }
     }
 
-    /// The nodes to which cluster clients should send nothing: silent for two elections, or out of service.
+    /// Returns the nodes for cluster clients to avoid: silent for two election timeouts, or out of service.
     pub(crate) fn failed(
         &self,
         config: &Config,
@@ -501,7 +503,7 @@ impl Peers {
     ) -> BTreeSet<NodeId> {
         let all_greet = self.level_in_use > LEVEL_FIRST;
         let has_failed = |(node, peer): &(&NodeId, &Peer)| {
-            // A program of the first level does not greet, so its silence says nothing.
+            // A binary of level 1 sends no keep-alives, so its silence means nothing.
             let greets = peer
                 .level
                 .map_or(all_greet, |level| u32::from(level) > LEVEL_FIRST);
@@ -515,12 +517,12 @@ impl Peers {
         failed.map(|(node, _)| *node).collect()
     }
 
-    /// Notes that a node has lost promises. Returns whether that is news.
+    /// Records that `node` has lost acknowledged data. Returns true if that was not known yet.
     pub(crate) fn mark_lost(&mut self, node: NodeId) -> bool {
         (self.peers.get_mut(&node)).is_some_and(|peer| !std::mem::replace(&mut peer.lost, true))
     }
 
-    /// The count of this node's starts.
+    /// Returns this node's start count.
     pub(crate) fn incarnation(&self) -> u64 {
         self.header.incarnation
     }
@@ -530,7 +532,7 @@ fn is_full(header: &PeerHeader) -> bool {
     (1..=header.memory_used).contains(&header.memory_limit)
 }
 
-/// How many of these messages go into the next frame: at least one.
+/// Returns how many of these messages go into the next frame: at least one.
 fn frame_count(messages: &[PeerMessage]) -> usize {
     let mut bytes = 0;
     let fits = messages.iter().take_while(|message| {
@@ -541,7 +543,7 @@ fn frame_count(messages: &[PeerMessage]) -> usize {
     fits.count()
 }
 
-/// The lowest level that a program has to know to read a message.
+/// Returns the lowest level that a binary must support to decode a message.
 pub(crate) fn level_of(message: &PeerMessage) -> u32 {
     let level = match message {
         PeerMessage::Raft { message, .. } => {

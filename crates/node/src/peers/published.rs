@@ -24,7 +24,7 @@ impl Peers {
         }
     }
 
-    /// Makes the frames of the droppable messages, once for all their receivers.
+    /// Encodes the droppable pub/sub messages into frames, once for all their receivers.
     pub(super) fn flush_published(&mut self, effects: &mut Vec<Effect>) {
         for (receivers, messages) in self.published.drain(..) {
             let mut rest = messages.as_slice();
@@ -41,7 +41,7 @@ impl Peers {
         }
     }
 
-    /// Queues the front end's messages for the other nodes. `is_recent` judges when a node was heard.
+    /// Queues the front end's pub/sub messages. A peer is alive if `is_recent` accepts its last frame's tick.
     pub(crate) fn forward_published(&mut self, front: &mut Front, is_recent: impl Fn(u64) -> bool) {
         let nodes = (self.peers.keys()).map(|node| self.describe(*node, &is_recent));
         for delivery in front.take_deliveries(nodes) {

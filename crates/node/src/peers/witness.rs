@@ -1,20 +1,21 @@
-//! Notices a node that has less than it promised: its log was cut, or its directory is an old copy.
+//! Detects a node that has lost acknowledged data: its log was truncated, or its directory is an old copy.
 //!
-//! Such a log looks sound. But each frame tells the last batch that its sender has synced, and the peers keep
-//! that *watermark* on their disks. Each frame also tells its receiver's watermark, before any message. So a
-//! node that lacks that batch learns of it before it can answer a peer that knows. It is then *suspended*: it
-//! takes part in nothing, also after a restart. A node keeps its own watermark too, which shows a cut log at
-//! once.
+//! Such a log looks sound. But each frame reports the last batch that its sender has synced, and the peers
+//! keep that *watermark* on their disks. Each frame also carries its receiver's watermark, before any
+//! message. So a node that lacks that batch learns of it before it can answer a peer that knows. It is then
+//! *suspended*: it takes part in nothing, also after a restart. A node keeps its own watermark too, which
+//! shows a cut log at once.
 //!
-//! Only a sync makes a watermark, and a start finds each synced batch under its number. So no crash or power
-//! failure accuses a node, and neither does a restore of all directories. The end of a Raft log would: a
-//! leader sends entries before its sync, and tails are truncated.
+//! Only an fsync advances a watermark, and a start finds each synced batch under its number. So no crash or
+//! power failure gets a node suspended, and neither does a restore of all directories. Comparing last Raft
+//! indexes would: a leader sends entries before its fsync, and tails are truncated.
 //!
 //! # Lives
 //!
-//! An old copy may run for a while among peers that do not know, and write past its watermark. So a watermark
-//! names the process that reported it. One of an earlier process is compared with what this process *found*
-//! at its start, and a peer replaces no watermark that speaks against its sender.
+//! An old copy may run among peers that do not know its watermark, and write past it. So a watermark names
+//! the process (the *life*) that reported it. A watermark of an earlier process is compared with the position
+//! that this process *found* at its start, and a peer never replaces a watermark that shows its sender to be
+//! an old copy.
 //!
 //! The copy may have voted meanwhile, and elected a leader without committed entries. Terms need not show
 //! that:
@@ -48,16 +49,16 @@ const PARDON_STEP: u64 = 1 << 48;
 pub(crate) struct Witness {
     own: NodeId,
     life: u64,
-    /// The last batch that this process found in the log, and the last one that it has synced.
+    /// The last batch that this process found in the log at its start. `synced` is the last that it synced.
     found: BatchSeq,
     synced: BatchSeq,
     evidence: Evidence,
     /// Whether the evidence differs from its file.
     has_changed: bool,
-    /// The groups in which this process has voted, by the members that have not reported since. A report that
-    /// convicts nobody shows that the vote was sound, as far as that member knows.
+    /// For each member, the groups in which this process has voted since that member's last report. A report
+    /// that exposes no lost data shows that the vote was sound, as far as that member knows.
     unchecked_votes: BTreeMap<NodeId, BTreeSet<GroupId>>,
-    /// Whether this process has learned that its state is old.
+    /// True if this process has learned that its data is an old copy.
     is_convicted: bool,
     planted: Planted,
 }
@@ -128,8 +129,8 @@ impl Witness {
         }
     }
 
-    /// Whether a node's watermark speaks against its report. So it does if the frame is a late one of an
-    /// earlier process. That is why only the node itself judges.
+    /// Returns whether a node reports less than its known watermark. A delayed frame of an earlier process
+    /// looks the same, which is why only the node itself decides on its suspension.
     pub(crate) fn convicts(&self, node: NodeId, report: &SyncReport) -> bool {
         let known = self.watermark_of(node);
         known.position
@@ -176,19 +177,19 @@ impl Witness {
         self.evidence.suspension.is_some()
     }
 
-    /// The groups in which this process has voted with an old state, without a member.
+    /// Returns the groups in which this process voted with old data, before `member` could check it.
     pub(super) fn voted_in_error(&self, member: NodeId) -> impl Iterator<Item = GroupId> {
         let is_told = self.is_convicted && !self.planted.has(bugs::WRONG_VOTE_UNTOLD);
         let groups = self.unchecked_votes.get(&member).filter(|_| is_told);
         groups.into_iter().flatten().copied()
     }
 
-    /// Whether a replica of this node must stay out of its group.
+    /// Returns whether a replica of this node must stay out of its group.
     pub(crate) fn bars(&self, replica: ReplicaId) -> bool {
         self.is_suspended() || self.evidence.barred.contains(&replica)
     }
 
-    /// Ends a suspension, and bars the replicas that are here.
+    /// Lifts this node's suspension, and bars its replicas from their groups until they are recovered.
     pub(crate) fn pardon(&mut self, replicas: impl Iterator<Item = ReplicaId>) {
         if self.evidence.suspension.take().is_some() {
             let highest = (self.watermark_of(self.own).position).max(self.evidence.offset);
@@ -208,7 +209,7 @@ impl Witness {
         (self.evidence.watermarks).retain(|node, _| *node == self.own || is_member(*node));
     }
 
-    /// The new bytes of the file, if it is out of date.
+    /// Returns the new contents of the evidence file, if they have changed since the last call.
     pub(crate) fn take_file(&mut self) -> Option<Bytes> {
         let is_due =
             std::mem::take(&mut self.has_changed) && !self.planted.has(bugs::EVIDENCE_NOT_KEPT);
