@@ -2,7 +2,7 @@
 //!
 //! All replicas run the same code on the same input, so a bug that ends one node ends them all. Work that
 //! changes no replicated state therefore runs [`contained`]. Its caller discards all that the work may have
-//! left half done. Apply and consensus never run so: a wrong state is worse than a dead node.
+//! left half done. Apply and consensus are never contained: a wrong state is worse than a dead node.
 //!
 //! Only a server [turns this on](enable). In the simulator and in tests every panic must still show.
 
@@ -16,22 +16,22 @@ thread_local! {
     static IS_INSIDE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The error for a request whose work has panicked.
+/// The error reply for a request whose work has panicked.
 pub const FAILED: &str =
     "ERR this request met a bug in kvorum, and changed nothing; see the node's log";
 
-/// From now on [`contained`] catches panics in this process.
+/// Makes [`contained`] catch panics in this process from now on.
 pub fn enable() {
     IS_ENABLED.store(true, Ordering::Relaxed);
 }
 
-/// Whether a panic on this thread would be caught now. The panic hook asks this before it aborts.
+/// Returns whether a panic on this thread would be caught now. The panic hook checks this before it aborts.
 #[must_use]
 pub fn is_inside() -> bool {
     IS_INSIDE.get()
 }
 
-/// Runs some work; `None` if it has panicked.
+/// Runs `work`. Returns `None` if it panics, provided that containment is [enabled](enable).
 #[must_use]
 #[inline]
 pub fn contained<T>(work: impl FnOnce() -> T) -> Option<T> {

@@ -1,13 +1,12 @@
 //! CRC32C (Castagnoli), the checksum of every record, entry and chunk.
 
-/// The CRC of these bytes.
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     ::crc32c::crc32c(bytes)
 }
 
-/// The CRC of these bytes after what `seed` already covers. A seed made of where the bytes stand
-/// keeps a valid record from being believed in another place.
+/// Continues the CRC `seed` over `bytes`. A seed derived from a record's location keeps a valid record from
+/// being accepted at another location.
 #[must_use]
 pub fn crc32c_from(seed: u32, bytes: &[u8]) -> u32 {
     ::crc32c::crc32c_append(seed, bytes)

@@ -5,12 +5,12 @@
 
 use std::fmt;
 
-/// The bytes are not what the format says: too short, or a field out of its range.
+/// The error for bytes that do not match their format: too short, or a field out of its range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Malformed {
-    /// What was being read.
+    /// The name of the field that was being read.
     pub what: &'static str,
-    /// Where in the input, in bytes from its start.
+    /// The byte offset in the input.
     pub at: usize,
 }
 
@@ -30,13 +30,12 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Starts at the first byte.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: 0 }
     }
 
-    /// A copy that ends at a later position.
+    /// Returns a copy of the reader whose input ends at offset `end`.
     #[must_use]
     pub fn ending_at(&self, end: usize) -> Self {
         Self {
@@ -45,37 +44,36 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// How many bytes were read.
+    /// Returns the number of bytes read so far.
     #[must_use]
     pub fn position(&self) -> usize {
         self.at
     }
 
-    /// How many bytes are left.
     #[must_use]
     pub fn remaining(&self) -> usize {
         self.bytes.len() - self.at
     }
 
-    /// Whether everything was read.
+    /// Returns whether all input has been read.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.remaining() == 0
     }
 
-    /// What is left, without moving.
+    /// Returns the unread bytes, without consuming them.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         &self.bytes[self.at..]
     }
 
-    /// An error at the current position, for a field that has the right length and a wrong value.
+    /// Returns an error at the current position, for a field that has the right length and a wrong value.
     #[must_use]
     pub fn malformed(&self, what: &'static str) -> Malformed {
         Malformed { what, at: self.at }
     }
 
-    /// The next `len` bytes.
+    /// Reads the next `len` bytes.
     ///
     /// # Errors
     /// If fewer are left.
@@ -95,7 +93,7 @@ impl<'a> Reader<'a> {
         Ok(array)
     }
 
-    /// One byte.
+    /// Reads one byte.
     ///
     /// # Errors
     /// At the end of the input.
@@ -104,7 +102,7 @@ impl<'a> Reader<'a> {
         Ok(self.array::<1>(what)?[0])
     }
 
-    /// Two bytes, little-endian.
+    /// Reads two bytes, little-endian.
     ///
     /// # Errors
     /// If fewer are left.
@@ -113,7 +111,7 @@ impl<'a> Reader<'a> {
         Ok(u16::from_le_bytes(self.array(what)?))
     }
 
-    /// Four bytes, little-endian.
+    /// Reads four bytes, little-endian.
     ///
     /// # Errors
     /// If fewer are left.
@@ -121,7 +119,7 @@ impl<'a> Reader<'a> {
         Ok(u32::from_le_bytes(self.array(what)?))
     }
 
-    /// Eight bytes, little-endian.
+    /// Reads eight bytes, little-endian.
     ///
     /// # Errors
     /// If fewer are left.
@@ -129,7 +127,7 @@ impl<'a> Reader<'a> {
         Ok(u64::from_le_bytes(self.array(what)?))
     }
 
-    /// Sixteen bytes, little-endian.
+    /// Reads sixteen bytes, little-endian.
     ///
     /// # Errors
     /// If fewer are left.
@@ -137,7 +135,7 @@ impl<'a> Reader<'a> {
         Ok(u128::from_le_bytes(self.array(what)?))
     }
 
-    /// An LEB128 number as [`put_varint`] writes it; only the shortest form is taken, so that one
+    /// Reads an LEB128 number as [`put_varint`] writes it. Only the shortest form is accepted, so that one
     /// value has one encoding.
     ///
     /// # Errors
@@ -170,7 +168,7 @@ impl<'a> Reader<'a> {
         Err(self.malformed(what))
     }
 
-    /// A varint length and that many bytes.
+    /// Reads a varint length and that many bytes.
     ///
     /// # Errors
     /// If the length is malformed or more than what is left.
@@ -181,10 +179,10 @@ impl<'a> Reader<'a> {
         self.take(len, what)
     }
 
-    /// Insists that nothing is left.
+    /// Checks that all input has been read.
     ///
     /// # Errors
-    /// If something is.
+    /// If bytes are left.
     #[inline]
     pub fn end(&self, what: &'static str) -> Result<(), Malformed> {
         if self.is_empty() {

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-/// A number as a type of its own.
+/// Defines a newtype around an integer.
 #[macro_export]
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident, $inner:ty) => {
@@ -14,7 +14,6 @@ macro_rules! number {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// The number itself.
             #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
@@ -35,7 +34,7 @@ macro_rules! number {
     };
 }
 
-/// A number as a type of its own, which is counted up.
+/// Defines a newtype around a `u64` counter, with `next`, `prev` and arithmetic.
 #[macro_export]
 macro_rules! counter {
     ($(#[$doc:meta])* $name:ident) => {
@@ -45,7 +44,7 @@ macro_rules! counter {
             /// The smallest value: "none yet".
             pub const ZERO: Self = Self(0);
 
-            /// The value after this one.
+            /// Returns the value plus one.
             ///
             /// # Panics
             /// On overflow, which 2^64 steps do not reach.
@@ -54,7 +53,7 @@ macro_rules! counter {
                 Self(self.0 + 1)
             }
 
-            /// The value before this one, or zero.
+            /// Returns the value minus one, or zero.
             #[must_use]
             pub const fn prev(self) -> Self {
                 Self(self.0.saturating_sub(1))
@@ -85,8 +84,8 @@ macro_rules! counter {
 }
 
 number!(
-    /// A process with a data directory. Never reused: a directory that lost promises, or an empty
-    /// one, is a new node.
+    /// The id of a process with a data directory. Never reused: a directory that lost acknowledged data, or
+    /// an empty one, is a new node.
     NodeId,
     u64
 );
@@ -96,8 +95,8 @@ number!(
     u64
 );
 number!(
-    /// One replica of one group on one node. Never reused, so that a late message to a removed
-    /// replica finds nobody.
+    /// The id of one replica of one group on one node. Never reused, so that a late message to a removed
+    /// replica is not delivered to a new one.
     ReplicaId,
     u64
 );
@@ -107,7 +106,7 @@ number!(
     u64
 );
 number!(
-    /// A cluster, drawn at random when it is made; keeps strangers' messages out.
+    /// The random id of a cluster, drawn at its creation. It keeps messages of other clusters out.
     ClusterId,
     u64
 );
@@ -118,8 +117,8 @@ number!(
 );
 
 counter!(
-    /// A move of slots from one shard to another: the index, in the shard manager's log, of the entry that
-    /// opened it. Never reused. Zero is no move: what a slot has that never moved.
+    /// The id of a move of slots between shards: the index of the entry that opened it in the shard manager's
+    /// log. Never reused. Zero means no move, as for a slot that has never moved.
     MoveId
 );
 counter!(
@@ -140,13 +139,13 @@ counter!(
     UnixMillis
 );
 
-/// A client connection: a place in the shell's table and how often that place was used before, so
-/// that a late reply never reaches the place's next user.
+/// The id of a client connection: an index into the shell's table plus a generation, so that a late reply
+/// never reaches the next connection with that index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ConnId {
-    /// The place in the table; places are reused.
+    /// The index in the table; indexes are reused.
     pub index: u32,
-    /// How many connections had this place before.
+    /// The number of earlier connections with this index.
     pub generation: u32,
 }
 

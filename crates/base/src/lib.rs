@@ -1,13 +1,12 @@
-//! The leaf: what two crates that do not know each other both need, and nothing of the project's
-//! own logic.
+//! The lowest crate: utilities that two independent crates both need, and none of the project's own logic.
 //!
 //! - [`ids`]: one type per kind of number, so that a term is never passed where an index belongs;
 //! - [`planted`]: bugs on purpose, which only a build for the simulator can have;
 //! - [`containment`]: panics that fail only one request;
-//! - [`prng`]: the only source of chance in the pure crates, seeded and handed in;
+//! - [`prng`]: the only source of randomness in the pure crates, seeded and handed in;
 //! - [`cursor`]: reading binary formats without panics;
 //! - [`crc`]: CRC32C, with a seed;
-//! - [`name`]: keys of several databases, as names;
+//! - [`name`]: internal key names, which include the database;
 //! - [`size`]: numbers of bytes as operators write them;
 //! - [`slot`]: key to slot, as every Redis Cluster client computes it;
 //! - [`slots`]: sets of slots;

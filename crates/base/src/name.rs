@@ -1,23 +1,22 @@
 //! The names of keys: a database and a key in one.
 //!
-//! A client chooses a database (SELECT), and its keys are others than those of the same text in the next one.
-//! Inside there is no such thing as a database: there are keys with names. In database 0 a key is its own
-//! name. In the others a mark and the number of the database stand before it, and so they do in database 0
-//! where a key happens to begin with the mark. Where clients come in their keys become names, and where names
-//! go out they become keys again; whatever lies between (log, slots, moves, transactions) sees names alone.
+//! A client chooses a database (SELECT), and each database has its own keys. Internally there are no
+//! databases, only keys with *names*. In database 0 a key is its own name. In the others the name is a marker
+//! byte, the number of the database and the key; so it is in database 0 if a key happens to begin with the
+//! marker. Keys become names on the way in from clients, and names become keys on the way out. Everything in
+//! between (log, slots, moves, transactions) sees only names.
 //!
-//! A slot is that of the key, whatever the database: so clients that know slots find their way, and one
-//! key of two databases is in one slot.
+//! The slot depends only on the key, not on the database. So cluster clients route correctly, and equal keys
+//! of two databases are in one slot.
 
 use std::borrow::Cow;
 
-/// How many databases there are.
 pub const DATABASES: u8 = 16;
 
-/// Never a byte of text in UTF-8, so hardly a key begins with it.
+/// The first byte of a name with a database prefix. It never occurs in UTF-8, so hardly a key begins with it.
 const MARK: u8 = 0xff;
 
-/// The name of a key.
+/// Returns the internal name of a key, which includes its database.
 #[must_use]
 pub fn name_of(database: u8, key: &[u8]) -> Cow<'_, [u8]> {
     match is_its_own_name(database, key) {
@@ -26,13 +25,13 @@ pub fn name_of(database: u8, key: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// What stands for a whole database in a request that names no key.
+/// Returns the argument that stands for a whole database in a request that names no key.
 #[must_use]
 pub fn sign_of(database: u8) -> [u8; 2] {
     [MARK, database]
 }
 
-/// The database that an argument stands for, if it is such a sign.
+/// Returns the database that an argument stands for, if [`sign_of`] made it.
 #[must_use]
 pub fn by_sign(argument: &[u8]) -> Option<u8> {
     match argument {
@@ -41,13 +40,13 @@ pub fn by_sign(argument: &[u8]) -> Option<u8> {
     }
 }
 
-/// Whether the name of a key is the key.
+/// Returns whether a key's internal name is the key itself, without a database prefix.
 #[must_use]
 pub fn is_its_own_name(database: u8, key: &[u8]) -> bool {
     database == 0 && key.first() != Some(&MARK)
 }
 
-/// The database and the key of a name.
+/// Splits an internal name into its database and its key.
 #[must_use]
 pub fn parts_of(name: &[u8]) -> (u8, &[u8]) {
     match name {
@@ -56,13 +55,13 @@ pub fn parts_of(name: &[u8]) -> (u8, &[u8]) {
     }
 }
 
-/// The key of a name, as its client knows it.
+/// Returns the key in an internal name, as its client knows it.
 #[must_use]
 pub fn key_of(name: &[u8]) -> &[u8] {
     parts_of(name).1
 }
 
-/// The database of a name.
+/// Returns the database of an internal name.
 #[must_use]
 pub fn database_of(name: &[u8]) -> u8 {
     parts_of(name).0

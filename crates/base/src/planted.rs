@@ -1,23 +1,23 @@
-//! Bugs on purpose, so that the checkers can be checked.
+//! Deliberate (planted) bugs, which test the simulator's checkers.
 //!
-//! A checker that never spoke proves nothing. In a debug build, or with the feature `planted`, a replica can
+//! A checker that never fired proves nothing. In a debug build, or with the feature `planted`, a replica can
 //! be given one [`Bug`]; the simulator must then catch it. Otherwise [`Planted`] has no size, `has` is the
 //! constant `false`, and the buggy branches are compiled away.
 //!
 //! Each crate declares its own bugs in its module `bugs`, so a new one rebuilds no crate below it.
 
-/// One planted bug. Its name tells it from all others.
+/// One planted bug, identified by its unique name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bug(&'static str);
 
 impl Bug {
-    /// For [`bugs!`](crate::bugs).
+    /// Creates a bug. Use [`bugs!`](crate::bugs) instead of calling this.
     #[must_use]
     pub const fn named(name: &'static str) -> Self {
         Self(name)
     }
 
-    /// The name on the command line.
+    /// Returns the bug's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.0
@@ -42,14 +42,14 @@ pub struct Planted {
 }
 
 impl Planted {
-    /// One with this bug.
+    /// Plants `bug`.
     #[cfg(any(debug_assertions, feature = "planted"))]
     #[must_use]
     pub const fn with(bug: Bug) -> Self {
         Self { bug: Some(bug) }
     }
 
-    /// Whether it has this bug.
+    /// Returns whether `bug` is the planted one.
     #[cfg(any(debug_assertions, feature = "planted"))]
     #[inline]
     #[must_use]
@@ -57,7 +57,7 @@ impl Planted {
         self.bug == Some(bug)
     }
 
-    /// Whether it has this bug: never, in this build.
+    /// Returns false: this build has no planted bugs.
     #[cfg(not(any(debug_assertions, feature = "planted")))]
     #[inline]
     #[must_use]

@@ -1,5 +1,5 @@
-//! The one source of chance in the pure crates: xoshiro256** (Blackman and Vigna, 2018), seeded
-//! through SplitMix64.
+//! The one source of randomness in the pure crates: xoshiro256** (Blackman and Vigna, 2018), seeded through
+//! SplitMix64.
 //!
 //! Integers only: floating point may differ between machines, and a seed must replay everywhere.
 //! Not for secrets.
@@ -17,7 +17,7 @@ impl Default for Prng {
 }
 
 impl Prng {
-    /// A generator for this seed; any seed is as good as any other.
+    /// Creates a generator. Any seed is as good as any other.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let mut mix = seed;
@@ -33,7 +33,7 @@ impl Prng {
         }
     }
 
-    /// Any `u64`, all alike likely.
+    /// Returns a uniformly distributed `u64`.
     pub fn next_u64(&mut self) -> u64 {
         let result = self.state[1].wrapping_mul(5).rotate_left(7).wrapping_mul(9);
         let shifted = self.state[1] << 17;
@@ -46,7 +46,7 @@ impl Prng {
         result
     }
 
-    /// A number in `0..bound`, without bias (Lemire 2019, with the rejection step).
+    /// Returns a number in `0..bound`, without bias (Lemire 2019, with the rejection step).
     ///
     /// # Panics
     /// If `bound` is zero.
@@ -61,7 +61,7 @@ impl Prng {
         }
     }
 
-    /// A number in `low..=high`.
+    /// Returns a number in `low..=high`.
     ///
     /// # Panics
     /// If `low > high`.
@@ -73,12 +73,12 @@ impl Prng {
         }
     }
 
-    /// True `numerator` times out of `denominator`.
+    /// Returns true with probability `numerator / denominator`.
     pub fn chance(&mut self, numerator: u64, denominator: u64) -> bool {
         self.below(denominator) < numerator
     }
 
-    /// An index into something of this length.
+    /// Returns a random index in `0..len`.
     ///
     /// # Panics
     /// If `len` is zero.
@@ -86,7 +86,7 @@ impl Prng {
         self.below(len as u64) as usize
     }
 
-    /// One of the items, or `None` of an empty slice.
+    /// Returns a random item, or `None` for an empty slice.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         if items.is_empty() {
             None
@@ -103,7 +103,7 @@ impl Prng {
         }
     }
 
-    /// A generator of its own, so that one part's number of draws does not shift another's.
+    /// Derives an independent generator, so that one component's number of draws does not shift another's.
     #[must_use]
     pub fn fork(&mut self) -> Self {
         Self::new(self.next_u64())

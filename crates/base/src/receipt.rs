@@ -1,4 +1,4 @@
-//! The id of a write, and the question about it. Front ends write them, and shards read them.
+//! The id of a write, and the query for its outcome. Front ends encode them, and shards decode them.
 //!
 //! An id has the same bytes on a link and in a log: 255, 254, the sender (8 bytes), then as varints the
 //! number, its distance from the oldest, the group and the term. A question is 255, 253, an id, and the index
@@ -10,32 +10,31 @@ use crate::{GroupId, Index, Reader, Term};
 const ID_MARK: [u8; 2] = [255, 254];
 const QUESTION_MARK: [u8; 2] = [255, 253];
 
-/// Names one attempt of a write.
+/// The id of one attempt of a write. Replicas keep the write's reply (its receipt) under this id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReceiptId {
-    /// The front end, by its incarnation.
+    /// The incarnation of the front end that sent the write.
     pub sender: u64,
-    /// Counts the sender's attempts at this group.
+    /// The sequence number among the sender's attempts at this group.
     pub number: u64,
     /// The sender needs no receipt of this group with a lower number.
     pub oldest: u64,
     /// The only group that may run the write.
     pub group: GroupId,
-    /// The only term in which it may.
+    /// The only term in which the write may run.
     pub term: Term,
 }
 
-/// Asks a group what became of a write.
+/// A front end's query to a group for the outcome of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Question {
-    /// The write.
     pub id: ReceiptId,
-    /// The write lies behind this index, if it is in the log.
+    /// If the write is in the log, it comes after this index.
     pub behind: Index,
 }
 
 impl ReceiptId {
-    /// Appends its bytes.
+    /// Appends the encoded id to `out`.
     pub fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&ID_MARK);
         out.extend_from_slice(&self.sender.to_le_bytes());
@@ -49,7 +48,7 @@ impl ReceiptId {
         }
     }
 
-    /// The id that these bytes begin with, if any, and the other bytes.
+    /// Splits `bytes` into the id that they begin with, if any, and the rest.
     #[must_use]
     #[inline]
     pub fn split(bytes: &[u8]) -> (Option<Self>, &[u8]) {
@@ -80,7 +79,6 @@ impl ReceiptId {
 }
 
 impl Question {
-    /// Its bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = QUESTION_MARK.to_vec();
@@ -89,7 +87,7 @@ impl Question {
         bytes
     }
 
-    /// `None` if the bytes are anything else.
+    /// Decodes a question; `None` if the bytes are anything else.
     #[must_use]
     #[inline]
     pub fn decode(bytes: &[u8]) -> Option<Self> {

@@ -24,14 +24,14 @@ use std::path::{Path, PathBuf};
 pub struct Command {
     /// The first word.
     pub name: String,
-    /// The words without `=`, in order.
+    /// The positional arguments: the words without `=`, in order.
     pub args: Vec<String>,
-    /// The words with `=`, in order.
+    /// The `name=value` arguments, in order.
     pub named: Vec<(String, String)>,
 }
 
 impl Command {
-    /// The named argument's value, if given.
+    /// Returns the value of the argument `name=value`, if given.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.named
@@ -40,7 +40,7 @@ impl Command {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The named argument as a number, or `default` where it is absent.
+    /// Returns the named argument as a number, or `default` where it is absent.
     ///
     /// # Errors
     /// If it is not a number.
@@ -53,7 +53,7 @@ impl Command {
         }
     }
 
-    /// The positional argument as a number.
+    /// Returns the positional argument at `position` as a number.
     ///
     /// # Errors
     /// If it is absent or not a number.
@@ -62,7 +62,7 @@ impl Command {
         text.parse().map_err(|_| format!("{text} is not a number"))
     }
 
-    /// The positional argument.
+    /// Returns the positional argument at `position`.
     ///
     /// # Errors
     /// If it is absent.
@@ -74,7 +74,7 @@ impl Command {
     }
 }
 
-/// What a script's commands run on.
+/// The system under test, which executes a script's commands.
 pub trait Runner {
     /// Runs one command and returns its trace: any number of lines.
     ///
@@ -83,7 +83,7 @@ pub trait Runner {
     fn run(&mut self, command: &Command) -> Result<String, String>;
 }
 
-/// Runs every script below `folder`, each on a runner of its own, and compares.
+/// Runs every script below `folder` on a runner of its own, and compares its trace with the expected one.
 ///
 /// # Panics
 /// With the differences, if a script's trace is not the expected one, if a block has no sentence,
@@ -131,7 +131,7 @@ fn run_file(path: &Path, runner: &mut impl Runner) -> Result<(), String> {
     ))
 }
 
-/// The script with its outputs replaced by what the runner says now.
+/// Runs a script, and returns its text with the expected outputs replaced by the actual ones.
 fn replay(text: &str, runner: &mut impl Runner) -> Result<String, String> {
     let mut out = String::new();
     for block in text.split("\n\n").map(|block| block.trim_matches('\n')) {
@@ -193,7 +193,7 @@ fn parse(line: &str) -> Result<Command, String> {
     Ok(command)
 }
 
-/// The words of a line, and whether each opened with a quote.
+/// Splits a line into words, each with whether it began with a quote.
 fn split(line: &str) -> Result<Vec<(bool, String)>, String> {
     let mut words = Vec::new();
     let mut chars = line.chars().peekable();
@@ -234,7 +234,7 @@ fn escape(chars: &mut impl Iterator<Item = char>) -> Result<char, String> {
     }
 }
 
-/// The first lines where the two differ, with some context.
+/// Returns a diff of the first lines that differ, with some context.
 fn difference(expected: &str, actual: &str) -> String {
     let (expected, actual): (Vec<&str>, Vec<&str>) =
         (expected.lines().collect(), actual.lines().collect());

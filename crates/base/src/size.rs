@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-/// The bytes of a whole number with a unit or without: `4096`, `64k`, `512mb`, `2GiB`, `1Ti`. All units are
-/// powers of 1024, in either case.
+/// Parses a size in bytes, a whole number with an optional unit: `4096`, `64k`, `512mb`, `2GiB`, `1Ti`. All
+/// units are powers of 1024, in either case.
 ///
 /// # Errors
 /// With a sentence for the operator, if the text is no size or the size is not in `allowed`.

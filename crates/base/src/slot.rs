@@ -4,18 +4,17 @@
 use crate::ids::Slot;
 use crate::name::{key_of, name_of};
 
-/// How many slots the key space has.
 pub const SLOT_COUNT: u16 = 16384;
 
-/// The slot of a key by its name. If it has a `{`, and the first `}` after the first `{` leaves something
-/// between, only that part is hashed, so that related keys can be kept together.
+/// Returns the slot of a key, given its internal name. If it has a non-empty hash tag (between the first `{`
+/// and the next `}`), only the tag is hashed, so that related keys can be kept together.
 #[must_use]
 pub fn slot_of(name: &[u8]) -> Slot {
     let key = key_of(name);
     Slot(crc16(hash_tag(key).unwrap_or(key)) % SLOT_COUNT)
 }
 
-/// The slot of a key as clients write it, or of a channel, which has a slot like one.
+/// Returns the slot of a key as clients write it, or of a channel, which is hashed like a key.
 #[must_use]
 pub fn slot_of_key(key: &[u8]) -> Slot {
     slot_of(&name_of(0, key))
@@ -31,7 +30,7 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     (len > 0).then(|| &rest[..len])
 }
 
-/// Whether there is a `{`. Most keys have none, and eight bytes are compared at once.
+/// Returns whether the key contains a `{`. Most keys do not, so eight bytes are compared at a time.
 fn has_brace(key: &[u8]) -> bool {
     let (words, rest) = key.as_chunks::<8>();
     let is_in = |bytes: &[u8]| bytes.iter().fold(false, |is, &byte| is | (byte == b'{'));
@@ -41,7 +40,7 @@ fn has_brace(key: &[u8]) -> bool {
 /// CRC16-XMODEM: polynomial 0x1021, initial value 0.
 #[must_use]
 pub fn crc16(bytes: &[u8]) -> u16 {
-    // Eight look-ups at a time that do not wait for each other.
+    // Slicing-by-8: eight independent table look-ups per step.
     let (words, rest) = bytes.as_chunks::<8>();
     let crc = words.iter().fold(0u16, |crc, word| {
         let word = (u64::from_be_bytes(*word) ^ u64::from(crc) << 48).to_le_bytes();
@@ -56,7 +55,7 @@ const fn crc16_with(crc: u16, byte: u8) -> u16 {
     (crc << 8) ^ CRC16_TABLE[((crc >> 8) as u8 ^ byte) as usize]
 }
 
-/// The checksum of each byte with none to seven zeros behind it.
+/// The slicing-by-8 tables: the CRC of each byte followed by zero to seven zero bytes.
 static CRC16_BEFORE_ZEROS: [[u16; 256]; 8] = {
     let mut tables = [CRC16_TABLE; 8];
     let mut at = 256;

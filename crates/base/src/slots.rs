@@ -1,4 +1,4 @@
-//! Sets of slots: what a group serves, what a move takes along.
+//! Sets of slots, such as those that a group serves or that a move transfers.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use crate::slot::SLOT_COUNT;
 const WORD_BITS: usize = u64::BITS as usize;
 const WORDS: usize = SLOT_COUNT as usize / WORD_BITS;
 
-/// A set of slots: one bit for each, so that asking costs one look at two kilobytes.
+/// A set of slots, as a bitmap of two kilobytes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SlotSet {
     words: Box<[u64; WORDS]>,
@@ -21,7 +21,6 @@ impl Default for SlotSet {
 }
 
 impl SlotSet {
-    /// The set without slots.
     #[must_use]
     pub fn none() -> Self {
         Self {
@@ -29,7 +28,6 @@ impl SlotSet {
         }
     }
 
-    /// The set of all slots.
     #[must_use]
     pub fn all() -> Self {
         Self {
@@ -37,10 +35,10 @@ impl SlotSet {
         }
     }
 
-    /// The slots of these runs, each from its first to its last slot.
+    /// Returns the set of these ranges (runs), each given by its first and last slot.
     ///
     /// # Panics
-    /// If a run ends behind the last slot there is.
+    /// If a run ends beyond the last slot.
     #[must_use]
     pub fn of_runs(runs: impl IntoIterator<Item = (u16, u16)>) -> Self {
         let mut set = Self::none();
@@ -50,7 +48,7 @@ impl SlotSet {
         set
     }
 
-    /// Puts in the slots from one to another.
+    /// Inserts the slots from `first` to `last`, inclusive.
     pub fn insert_run(&mut self, first: u16, last: u16) {
         let (mut at, end) = (usize::from(first), usize::from(last) + 1);
         while at < end {
@@ -65,17 +63,17 @@ impl SlotSet {
         }
     }
 
-    /// Whether a slot is in it.
+    /// Returns whether the set contains `slot`.
     ///
     /// # Panics
-    /// If there is no such slot, here and below.
+    /// If the slot is out of range. So do the other methods.
     #[must_use]
     pub fn contains(&self, slot: Slot) -> bool {
         let (word, bit) = place_of(slot);
         self.words[word] & bit != 0
     }
 
-    /// Puts a slot in; says whether it was not there.
+    /// Inserts a slot. Returns true if it was not in the set.
     pub fn insert(&mut self, slot: Slot) -> bool {
         let (word, bit) = place_of(slot);
         let was_there = self.words[word] & bit != 0;
@@ -83,7 +81,7 @@ impl SlotSet {
         !was_there
     }
 
-    /// Takes a slot out; says whether it was there.
+    /// Removes a slot. Returns true if it was in the set.
     pub fn remove(&mut self, slot: Slot) -> bool {
         let (word, bit) = place_of(slot);
         let was_there = self.words[word] & bit != 0;
@@ -91,21 +89,21 @@ impl SlotSet {
         was_there
     }
 
-    /// Takes the slots of another set out.
+    /// Removes all slots of `other`.
     pub fn remove_all(&mut self, other: &Self) {
         for (word, other) in self.words.iter_mut().zip(other.words.iter()) {
             *word &= !other;
         }
     }
 
-    /// Whether a slot is in both.
+    /// Returns whether the two sets intersect.
     #[must_use]
     pub fn meets(&self, other: &Self) -> bool {
         let mut pairs = self.words.iter().zip(other.words.iter());
         pairs.any(|(one, other)| one & other != 0)
     }
 
-    /// The slots that both have.
+    /// Returns the intersection of the two sets.
     #[must_use]
     pub fn common(&self, other: &Self) -> Self {
         let mut common = self.clone();
@@ -115,31 +113,29 @@ impl SlotSet {
         common
     }
 
-    /// How many slots it has.
     #[must_use]
     pub fn len(&self) -> u32 {
         self.words.iter().map(|word| word.count_ones()).sum()
     }
 
-    /// Whether it has none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.next_from(0).is_none()
     }
 
-    /// The first slot in it from one on.
+    /// Returns the first slot of the set that is at least `from`.
     #[must_use]
     pub fn next_from(&self, from: u16) -> Option<Slot> {
         next_from(&self.words, from, false).map(Slot)
     }
 
-    /// Its slots in order.
+    /// Iterates over the slots in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> {
         self.runs()
             .flat_map(|(first, last)| (first..=last).map(Slot))
     }
 
-    /// Its runs in order: first and last slot of each longest stretch without a gap.
+    /// Iterates over the maximal ranges of consecutive slots (runs), as first and last slot, ascending.
     #[must_use]
     pub fn runs(&self) -> Runs<'_> {
         Runs {
@@ -148,14 +144,14 @@ impl SlotSet {
         }
     }
 
-    /// The last slot of the run that a slot of the set is in.
+    /// Returns the last slot of the range of consecutive slots that contains `slot`.
     #[must_use]
     pub fn end_of_run(&self, slot: Slot) -> Slot {
         let gap = next_from(&self.words, slot.get(), true).unwrap_or(SLOT_COUNT);
         Slot(gap.saturating_sub(1).max(slot.get()))
     }
 
-    /// Whether all slots from one to another are in it.
+    /// Returns whether the set contains all slots from `first` to `last`, inclusive.
     #[must_use]
     pub fn covers(&self, first: u16, last: u16) -> bool {
         next_from(&self.words, first, true).is_none_or(|gap| gap > last)
@@ -168,7 +164,7 @@ impl fmt::Debug for SlotSet {
     }
 }
 
-/// The runs of a set.
+/// An iterator over a set's ranges of consecutive slots.
 #[derive(Clone, Debug)]
 pub struct Runs<'a> {
     words: &'a [u64; WORDS],
@@ -186,14 +182,14 @@ impl Iterator for Runs<'_> {
     }
 }
 
-/// The first slot from one on that is in the set, or, inverted, that is not.
+/// Returns the first slot from `from` on that is in the set, or if `inverted`, that is not.
 fn next_from(words: &[u64; WORDS], from: u16, inverted: bool) -> Option<u16> {
     let (mut at, shift) = (usize::from(from) / WORD_BITS, u32::from(from) % u64::BITS);
     let look = |word: u64| if inverted { !word } else { word };
     let mut word = look(*words.get(at)?) >> shift << shift;
     while word == 0 {
         at += 1;
-        // Runs are long, and eight words take about as long as one.
+        // Skip eight 64-bit words at a time: runs are long, and that costs about as much as one.
         while let Some(eight) = words[at..].first_chunk::<8>()
             && eight.iter().fold(0, |bits, word| bits | look(*word)) == 0
         {

@@ -9,7 +9,7 @@
 //! text       | number, varint | length, varint | if the number is the next one: its bytes |
 //! ```
 //!
-//! A sender may start again at any time, with no text that stays.
+//! A sender may reset the table at any time, by sending 0 as the number of texts that stay.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,17 +18,17 @@ use std::sync::Arc;
 use crate::crc::crc32c_from;
 use crate::cursor::{Malformed, Reader, put_block, put_varint};
 
-/// A shorter text is not worth a place in a table.
+/// The shortest text that is worth deduplicating in a table.
 pub const TEXT_BYTES_MIN: usize = 64;
 
-/// The texts of one table. Further ones stay in their message, and the next message starts a new table. A
-/// receiver refuses more, so another number needs a level.
+/// The most bytes of texts in one table. Further texts stay in their message, and the next message starts a
+/// new table. A receiver refuses more, so changing this needs a new level.
 pub const TABLE_BYTES_MAX: usize = 1 << 20;
 
-/// A longer message has no short form: its receiver would hold it twice. Another number needs a level.
+/// The longest message with a short form: its receiver holds it twice. Changing this needs a new level.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
-/// The sender's table.
+/// The sender's table of the texts that it has sent, and can now refer to by number.
 #[derive(Default, Debug)]
 pub struct SentTexts {
     numbers: BTreeMap<Box<[u8]>, usize>,
@@ -36,7 +36,7 @@ pub struct SentTexts {
     is_full: bool,
 }
 
-/// The receiver's table. A clone shares the texts.
+/// The receiver's table of the texts that messages may refer to by number. A clone shares the texts.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct KeptTexts {
     texts: Arc<Vec<Arc<[u8]>>>,
@@ -44,12 +44,12 @@ pub struct KeptTexts {
     hash: u32,
 }
 
-/// A well-formed short form.
+/// A validated short form: a message whose known texts are replaced by their numbers.
 #[derive(Clone, Copy, Debug)]
 pub struct ShortForm<'a> {
     encoded: &'a [u8],
     staying: usize,
-    /// The length of the message.
+    /// The length of the expanded message.
     len: usize,
 }
 
@@ -59,7 +59,7 @@ enum Piece<'a> {
     Known { number: usize, len: usize },
 }
 
-/// Where a part of a slice lies in it.
+/// Returns the range that the subslice `part` occupies in `whole`.
 #[must_use]
 pub fn range_in(whole: &[u8], part: &[u8]) -> Range<usize> {
     let start = part.as_ptr().addr() - whole.as_ptr().addr();
@@ -67,8 +67,8 @@ pub fn range_in(whole: &[u8], part: &[u8]) -> Range<usize> {
 }
 
 impl SentTexts {
-    /// Appends the short form of a message whose texts lie in these rising ranges. That must reach the
-    /// receiver before any later one; else the table must be dropped.
+    /// Appends the short form of a message whose texts lie in the ascending ranges `texts`. It must reach the
+    /// receiver before any later one; otherwise the table must be dropped.
     pub fn shorten(&mut self, message: &[u8], texts: &[Range<usize>], out: &mut Vec<u8>) {
         assert!(
             message.len() <= MESSAGE_BYTES_MAX,
@@ -102,7 +102,7 @@ impl SentTexts {
 }
 
 impl<'a> ShortForm<'a> {
-    /// Checks all that can be checked without the table.
+    /// Parses a short form, and checks all that can be checked without the table.
     ///
     /// # Errors
     /// If the bytes are no short form, or the message would be too long.
@@ -122,7 +122,7 @@ impl<'a> ShortForm<'a> {
         })
     }
 
-    /// The bytes that were read.
+    /// Returns the encoded short form.
     #[must_use]
     pub fn encoded(&self) -> &'a [u8] {
         self.encoded
@@ -143,10 +143,10 @@ impl<'a> ShortForm<'a> {
 }
 
 impl KeptTexts {
-    /// Appends the message of a short form, and keeps its new texts.
+    /// Appends the full message of a short form to `out`, and adds its new texts to the table.
     ///
     /// # Errors
-    /// If the sender had another table. This one is then useless.
+    /// If the sender's table differs from this one, which is then useless.
     pub fn expand(&mut self, short: ShortForm<'_>, out: &mut Vec<u8>) -> Result<(), Malformed> {
         if short.staying == 0 {
             *self = Self::default();
@@ -166,7 +166,7 @@ impl KeptTexts {
         })
     }
 
-    /// Adds a text. Returns false if no sender would have.
+    /// Adds a text. Returns false if it is too short or the table is full, which no sender would allow.
     #[must_use]
     pub fn push(&mut self, text: &[u8]) -> bool {
         let fits = text.len() >= TEXT_BYTES_MIN && self.bytes + text.len() <= TABLE_BYTES_MAX;
@@ -177,25 +177,24 @@ impl KeptTexts {
         fits
     }
 
-    /// The texts, by number.
+    /// Iterates over the texts in the order of their numbers.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         self.texts.iter().map(|text| &**text)
     }
 
-    /// Whether the table has no text.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.texts.is_empty()
     }
 
-    /// The checksum of all texts in their order; 0 for none.
+    /// Returns the checksum of all texts in their order; 0 for none.
     #[must_use]
     pub fn hash(&self) -> u32 {
         self.hash
     }
 }
 
-/// Calls `takes` with each piece of a short form. It is an error if that returns false.
+/// Calls `takes` with each fragment of a short form, and fails if it returns false.
 fn each_piece<'a>(
     encoded: &'a [u8],
     mut takes: impl FnMut(Piece<'a>) -> bool,
@@ -233,7 +232,7 @@ mod tests {
     use super::*;
     use crate::Prng;
 
-    /// The short form of these texts, each between two dashes, and the message.
+    /// Builds a message of these texts, each between two dashes. Returns its short form and the message.
     fn shortened(sent: &mut SentTexts, texts: &[Vec<u8>]) -> (Vec<u8>, Vec<u8>) {
         let (mut message, mut ranges, mut short) = (vec![b'-'], Vec::new(), Vec::new());
         for text in texts {

@@ -1,6 +1,6 @@
-//! Counts in messages for people.
+//! Singular and plural after counts, in messages for people.
 
-/// A count before a phrase in the plural: "2 keys are left". For a count of one, the phrase's first noun and
+/// Formats a count before a plural phrase: "2 keys are left". For a count of one, the phrase's first noun and
 /// the verb after that noun become singular: "1 key is left".
 #[must_use]
 pub fn counted(count: impl std::fmt::Display, plural: &str) -> String {
