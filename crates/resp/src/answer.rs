@@ -1,26 +1,26 @@
-//! Replies as a client gets them: where one ends, and what is in it.
+//! Parses replies on the client's side: finds where one ends, and reads its elements.
 //!
 //! Of most replies only their end has to be found, and whether they are an error: a router passes them on as
 //! they are, and a benchmark counts them. The few that matter are read element by element.
 
 use crate::number::parse_integer;
 
-/// The longest line of a reply: a header, a simple string or an error, in bytes. What is longer is no
-/// server of this protocol, and nobody else should make a client keep and search more than this.
+/// The longest line of a reply (a header, a simple string or an error), in bytes. No RESP server sends a
+/// longer one, and no other server should make a client buffer and search more than this.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// Bytes that are not a reply. There is no way on from there: the connection is given up.
+/// The error for bytes that are not a RESP reply. The stream cannot be resynchronized: close the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NoReply;
 
-/// How far the first reply in a buffer is understood.
+/// An incremental scanner that finds the end of the first reply in a buffer.
 ///
-/// What was looked at is not looked at again when more bytes come, but for the line that is unfinished.
+/// When more bytes arrive, only an unfinished line is scanned again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Scanner {
-    /// Everything before this is understood. It may be the end of a bulk string that has not all come.
+    /// The offset up to which the reply is scanned. It may be the end of an incomplete bulk string.
     at: usize,
-    /// Elements to come.
+    /// The number of elements still expected.
     missing: u64,
 }
 
@@ -31,11 +31,11 @@ impl Default for Scanner {
 }
 
 impl Scanner {
-    /// Goes on over `bytes`, which start with the reply and include all that was given before. Gives the
-    /// length of the reply once it is whole.
+    /// Continues scanning `bytes`, which must start with the reply and include all bytes of earlier calls.
+    /// Returns the length of the reply once it is complete.
     ///
     /// # Errors
-    /// If they are no reply.
+    /// If the bytes are not a reply.
     pub fn advance(&mut self, bytes: &[u8]) -> Result<Option<usize>, NoReply> {
         while self.missing > 0 {
             let Some((line, body)) = line_at(bytes, self.at)? else {
@@ -57,7 +57,7 @@ impl Scanner {
         Ok(Some(self.at).filter(|end| *end <= bytes.len()))
     }
 
-    /// Removes the bytes that it has passed, for a reply of which only the end is wanted.
+    /// Removes the scanned bytes from the buffer, for a caller that only needs to find the reply's end.
     pub fn discard(&mut self, bytes: &mut Vec<u8>) {
         let passed = self.at.min(bytes.len());
         *bytes = bytes[passed..].to_vec();
@@ -65,7 +65,7 @@ impl Scanner {
     }
 }
 
-/// The line that begins with the type at `at`, without it, and where the next begins.
+/// Returns the line at `at` without its type byte, and the offset of the next line.
 fn line_at(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, NoReply> {
     let rest = bytes.get(at..).unwrap_or_default();
     match rest.iter().position(|byte| *byte == b'\n') {
@@ -79,7 +79,7 @@ fn line_at(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, NoReply> {
     }
 }
 
-/// A length or count; `None` for the null of version 2.
+/// Parses a length or count; `None` for the null of RESP2.
 fn length(line: &[u8]) -> Result<Option<usize>, NoReply> {
     /// No node sends more elements or bytes than its own limits let it hold.
     const MOST: i64 = 1 << 40;
@@ -90,20 +90,18 @@ fn length(line: &[u8]) -> Result<Option<usize>, NoReply> {
     }
 }
 
-/// One element of a whole reply of version 2 or 3.
+/// One element of a complete RESP2 or RESP3 reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Element<'a> {
     /// A simple or bulk string.
     Text(&'a [u8]),
     /// An error, its prefix included.
     Error(&'a [u8]),
-    /// An integer.
     Integer(i64),
-    /// No value.
     Null,
-    /// So many elements follow.
+    /// The header of an array, set, push or map, with the number of elements that follow.
     Array(usize),
-    /// Anything else.
+    /// Any other type, such as a double or a boolean.
     Other,
 }
 
@@ -115,7 +113,7 @@ pub struct Elements<'a> {
 }
 
 impl<'a> Elements<'a> {
-    /// Of a reply that is whole.
+    /// Creates a reader. `reply` must be complete.
     #[must_use]
     pub fn new(reply: &'a [u8]) -> Self {
         Self {
@@ -124,7 +122,7 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// The next element.
+    /// Reads the next element.
     pub fn element(&mut self) -> Option<Element<'a>> {
         let (line, body) = line_at(self.bytes, self.at).ok()??;
         let kind = self.bytes[self.at];
@@ -151,7 +149,7 @@ impl<'a> Elements<'a> {
         })
     }
 
-    /// The next element, which must be a list; its length.
+    /// Reads an array header and returns its length; `None` for any other element.
     pub fn array(&mut self) -> Option<usize> {
         match self.element()? {
             Element::Array(len) => Some(len),
@@ -159,7 +157,7 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// The next element, which must be an integer.
+    /// Reads an integer; `None` for any other element.
     pub fn integer(&mut self) -> Option<i64> {
         match self.element()? {
             Element::Integer(value) => Some(value),
@@ -167,7 +165,7 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// The next element, which must be a string.
+    /// Reads a string; `None` for any other element.
     pub fn text(&mut self) -> Option<&'a [u8]> {
         match self.element()? {
             Element::Text(text) => Some(text),
@@ -175,13 +173,13 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// The bytes of all that is still to come: behind [`Self::array`] those of its elements.
+    /// Returns the unread bytes. After [`Self::array`], they begin with the array's elements.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         self.bytes.get(self.at..).unwrap_or_default()
     }
 
-    /// The bytes of the next element with everything in it.
+    /// Reads the next element with all its nested elements, and returns its encoded bytes.
     pub fn raw(&mut self) -> Option<&'a [u8]> {
         let rest = self.bytes.get(self.at..)?;
         let len = Scanner::default().advance(rest).ok()??;

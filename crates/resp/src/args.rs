@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use crate::words::Words;
 
-/// The arguments of one request, its name first. Copied freely: two slices.
+/// The arguments of one request, the command name first. Cheap to copy: two slices.
 #[derive(Clone, Copy)]
 pub struct Args<'a> {
     bytes: &'a [u8],
@@ -17,26 +17,26 @@ pub struct Args<'a> {
 }
 
 impl<'a> Args<'a> {
-    /// Arguments at these ranges of `bytes`. A range beyond its end panics in [`Args::get`], so
-    /// whoever makes the ranges checks them.
+    /// Creates arguments from `ranges` of `bytes`. The caller must check the ranges: one that is out of
+    /// bounds panics in [`Args::get`].
     #[must_use]
     pub fn new(bytes: &'a [u8], ranges: &'a [Range<u32>]) -> Self {
         Self { bytes, ranges }
     }
 
-    /// The number of arguments, the name included.
+    /// Returns the number of arguments, the command name included.
     #[must_use]
     pub fn len(&self) -> usize {
         self.ranges.len()
     }
 
-    /// Whether there is not even a name. Never so for a parsed request.
+    /// Returns whether there is not even a command name. Never true for a parsed request.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    /// The argument at this position.
+    /// Returns the argument at `position`.
     ///
     /// # Panics
     /// If there is none: arity is checked before a command runs.
@@ -47,20 +47,20 @@ impl<'a> Args<'a> {
         &self.bytes[range.start as usize..range.end as usize]
     }
 
-    /// The argument at a position in lower case, if there is one.
+    /// Returns the argument at `position` in lower case, if there is one.
     #[must_use]
     pub fn keyword(&self, position: usize) -> Option<Vec<u8>> {
         self.iter().nth(position).map(<[u8]>::to_ascii_lowercase)
     }
 
-    /// A cursor over the arguments from this position on, which may lie beyond the last.
+    /// Returns a cursor over the arguments from `position` on, which may lie beyond the last.
     #[must_use]
     #[inline]
     pub fn words_from(&self, position: usize) -> Words<'a> {
         Words::new(self.skip(position.min(self.len())))
     }
 
-    /// These arguments behind other words.
+    /// Returns a copy of these arguments with `head` prepended.
     #[must_use]
     pub fn behind(&self, head: &[&str]) -> ArgsBuf {
         let mut all: ArgsBuf = head.iter().collect();
@@ -68,7 +68,6 @@ impl<'a> Args<'a> {
         all
     }
 
-    /// The arguments in order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &'a [u8]> + ExactSizeIterator + use<'a> {
         let bytes = self.bytes;
         self.ranges
@@ -76,7 +75,7 @@ impl<'a> Args<'a> {
             .map(move |range| &bytes[range.start as usize..range.end as usize])
     }
 
-    /// The arguments from this position on: the inner command of a wrapped one.
+    /// Returns the arguments from `position` on, such as the inner command of a wrapped one.
     ///
     /// # Panics
     /// If `position` is beyond the last argument by more than one.
@@ -88,14 +87,14 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// The sum of the arguments' lengths in bytes, without what the protocol puts around them.
+    /// Returns the sum of the arguments' lengths in bytes, without the protocol's framing.
     #[must_use]
     #[inline]
     pub fn payload_bytes(&self) -> usize {
         self.ranges.iter().map(|range| range.len()).sum()
     }
 
-    /// `len` arguments from a position on; `None` if there are fewer.
+    /// Returns `len` arguments from `position` on; `None` if there are fewer.
     #[must_use]
     pub fn part(&self, position: usize, len: usize) -> Option<Self> {
         let ranges = self.ranges.get(position..position.checked_add(len)?)?;
@@ -133,13 +132,13 @@ pub struct ArgsBuf {
 }
 
 impl ArgsBuf {
-    /// No arguments, no memory.
+    /// Creates an empty list, without allocating.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// No arguments, and room for so many with so many bytes in all.
+    /// Creates an empty list with capacity for `arguments` arguments of `bytes` bytes in total.
     #[must_use]
     #[inline]
     pub fn with_capacity(arguments: usize, bytes: usize) -> Self {
@@ -161,19 +160,18 @@ impl ArgsBuf {
         self.ranges.push(start as u32..end as u32);
     }
 
-    /// The arguments, borrowed.
     #[must_use]
     pub fn as_args(&self) -> Args<'_> {
         Args::new(&self.bytes, &self.ranges)
     }
 
-    /// Forgets the arguments and keeps the memory.
+    /// Removes all arguments, and keeps the allocation.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.ranges.clear();
     }
 
-    /// What it costs in memory, in bytes, for limits on queued requests.
+    /// Returns the memory used in bytes, for limits on queued requests.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.bytes.capacity() + self.ranges.capacity() * size_of::<Range<u32>>()

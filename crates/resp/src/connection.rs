@@ -1,8 +1,8 @@
 //! One client's connection as a state machine: bytes in, numbered requests out; replies in, in any
 //! order; bytes out, in the order of the requests.
 //!
-//! A reply that comes early is parked. With the common case, the next reply in turn, this is one
-//! comparison; and no group, read or event loop has to know of another to keep a client's order.
+//! A reply that is ready before its turn is *parked*. In the common case, the next reply in turn, this costs
+//! one comparison. So groups, reads and event loops need not coordinate to keep a client's order.
 //!
 //! Three things have an order of their own:
 //!
@@ -13,8 +13,8 @@
 //! - *The end*: after QUIT or a protocol error no more requests are read, all replies up to its own
 //!   are sent, and then the connection is closed.
 //!
-//! A link between two servers may have its replies *numbered* instead: each leaves at once, behind the number
-//! of its request.
+//! A link between two servers may have its replies *numbered* instead: each is sent immediately, preceded by
+//! the number of its request.
 //!
 //! What is not here: what commands mean, who may run them, sockets, and time (ticks are handed in).
 //! An idle connection owns no memory beyond itself.
@@ -31,22 +31,22 @@ use crate::outbuf::OutBuf;
 use crate::replies::{Outcome, Replies, Version};
 use crate::transaction::Transaction;
 
-/// One request, with the number its reply is given under.
+/// One request, with the sequence number under which it must be answered.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// Its number on this connection: one more than the last one's, wrapping.
+    /// The sequence number on this connection: one more than the previous request's, wrapping.
     pub seq: u32,
-    /// Its arguments, the name first.
+    /// The arguments, the command name first.
     pub args: Args<'a>,
 }
 
-/// A reply's place in the order.
+/// The state of one reply in the reorder queue.
 #[derive(Clone, Debug)]
 enum Slot {
     Awaited,
-    /// The reply, and the pushes that came behind it.
+    /// A reply that waits for earlier ones, followed by the pushes that came after it.
     Parked(OutBuf),
-    /// The same, but it stays until [`Connection::release`].
+    /// A parked reply that also waits for [`Connection::release`].
     Withheld(OutBuf),
 }
 
@@ -55,7 +55,7 @@ enum Slot {
 pub struct Connection {
     input: Input,
     authenticated: bool,
-    /// Replies leave in any order; `next_reply` only counts them.
+    /// True if replies carry their request's number and are sent in any order. `next_reply` then only counts.
     is_numbered: bool,
     /// The number of the next request.
     next_request: u32,
@@ -63,8 +63,8 @@ pub struct Connection {
     next_reply: u32,
     modes: Modes,
     out: OutBuf,
-    /// The place of `next_reply` and of those after it, as far as one is parked. The front is never
-    /// `Parked`, and the back never `Awaited`.
+    /// The reorder queue, from request `next_reply` up to the last parked reply. The front is never `Parked`,
+    /// and the back never `Awaited`.
     parked: VecDeque<Slot>,
     /// The bytes in `parked`.
     parked_bytes: usize,
@@ -73,33 +73,33 @@ pub struct Connection {
     transaction: Option<Box<Transaction>>,
 }
 
-// Thousands of them are idle.
+// Keep it small: a server has thousands of idle connections.
 const _: () = assert!(size_of::<Connection>() <= 320);
 
 impl Connection {
-    /// A connection in version 2, not authenticated, even where nobody need authenticate: see
+    /// Creates a RESP2 connection. It starts unauthenticated, even if the server needs no login: see
     /// [`Connection::set_authenticated`].
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether the client has authenticated, or need not.
+    /// Returns whether the client has authenticated, or need not.
     #[must_use]
     pub fn is_authenticated(&self) -> bool {
         self.authenticated
     }
 
-    /// Says whether the client has authenticated; before, requests must be small.
+    /// Sets whether the client has authenticated. Until then its requests must be small.
     pub fn set_authenticated(&mut self, authenticated: bool) {
         self.authenticated = authenticated;
     }
 
-    /// The next request that is whole, and moves `data` behind it; `None` once `data` is used up.
-    /// Every request that is given out must be answered by [`Connection::reply`].
+    /// Parses the next complete request and advances `data` past it; `None` once `data` is used up. Every
+    /// returned request must be answered by [`Connection::reply`].
     ///
     /// Bytes that are not a request are answered here, as the last reply of the connection. A request that is
-    /// too large is answered here as well, and the connection goes on.
+    /// too large is answered here as well, and the connection continues.
     #[inline]
     pub fn next_request_or_reply<'s, 'd: 's>(
         &mut self,
@@ -143,27 +143,27 @@ impl Connection {
         self.reply(seq, |replies| replies.error(&limits.refusal()));
     }
 
-    /// How many bytes of an unfinished request are in memory.
+    /// Returns the memory that an unfinished request holds, in bytes.
     #[must_use]
     pub fn input_bytes(&self) -> usize {
         self.input.held_bytes()
     }
 
-    /// How many requests were given out and are not answered in turn yet.
+    /// Returns the number of parsed requests whose replies are not in the output yet.
     #[must_use]
     #[inline]
     pub fn outstanding(&self) -> u32 {
         self.next_request.wrapping_sub(self.next_reply)
     }
 
-    /// Whether this request and all before it are answered. Not for a connection with numbered replies.
+    /// Returns whether request `seq` and all before it are answered. Not valid with numbered replies.
     #[must_use]
     #[inline]
     pub fn is_answered(&self, seq: u32) -> bool {
         crate::is_before(seq, self.next_reply)
     }
 
-    /// Whether all requests before this outstanding one are answered.
+    /// Returns whether all requests before the outstanding request `seq` are answered.
     #[must_use]
     pub fn is_next(&self, seq: u32) -> bool {
         match self.is_numbered {
@@ -172,13 +172,13 @@ impl Connection {
         }
     }
 
-    /// From now on each reply leaves when it is written, behind the number of its request as an integer.
+    /// Switches to out-of-order replies: each is sent when written, after its request's number as an integer.
     pub fn number_replies(&mut self) {
         self.is_numbered = true;
     }
 
-    /// Writes the reply to a request. Replies may come in any order and leave in that of the
-    /// requests. The reply is dropped if the client does not want it or the connection ends before.
+    /// Writes the reply to request `seq`. Replies may be written in any order, and are sent in request order.
+    /// The reply is dropped if the client has turned replies off or the connection ends before it.
     ///
     /// # Panics
     /// If the request is not outstanding, was answered before, or `write` does not write exactly one
@@ -188,8 +188,8 @@ impl Connection {
         self.reply_in(self.modes.of(seq), seq, write)
     }
 
-    /// The same, but parked replies stay, so that pushes can be put between them. The caller then calls
-    /// [`Connection::release_next`] until that returns false.
+    /// Like [`Connection::reply`], but leaves parked replies in the queue, so that pushes can be put between
+    /// them. The caller then calls [`Connection::release_next`] until that returns false.
     ///
     /// # Panics
     /// As [`Connection::reply`].
@@ -200,7 +200,7 @@ impl Connection {
         }
     }
 
-    /// The same for the confirmations of SUBSCRIBE and its relatives, which CLIENT REPLY does not suppress.
+    /// Writes the confirmation of SUBSCRIBE or a related command, which CLIENT REPLY does not suppress.
     ///
     /// # Panics
     /// As [`Connection::reply`].
@@ -209,7 +209,7 @@ impl Connection {
         self.reply_in(Mode { version, replies }, seq, write);
     }
 
-    /// Writes a confirmation, which leaves only after [`Connection::release`]. Later replies and pushes wait
+    /// Writes a confirmation, which is sent only after [`Connection::release`]. Later replies and pushes wait
     /// behind it.
     ///
     /// # Panics
@@ -228,7 +228,7 @@ impl Connection {
         }
     }
 
-    /// Lets a withheld confirmation leave in its turn, unless the connection ends before it.
+    /// Lets a withheld confirmation be sent in its turn, unless the connection ends before it.
     pub fn release(&mut self, seq: u32) {
         if let Some(slot) = self.slot(seq)
             && let Slot::Withheld(out) = slot
@@ -281,7 +281,7 @@ impl Connection {
         outcome
     }
 
-    /// Sends something that no request asked for. It comes behind every reply that is ready.
+    /// Sends an unsolicited message (a push), after every reply that is ready.
     ///
     /// # Panics
     /// If `write` does not write exactly one whole message.
@@ -289,8 +289,8 @@ impl Connection {
         self.push_in(None, write);
     }
 
-    /// The same in the form of a version, whatever the client speaks: a router's link of version 2 tells a
-    /// push of version 3 from a reply.
+    /// Like [`Connection::push`], but encodes in `version` if given, whatever the client speaks. That lets a
+    /// router's RESP2 link distinguish a RESP3 push from a reply.
     ///
     /// # Panics
     /// As [`Connection::push`].
@@ -315,7 +315,7 @@ impl Connection {
         }
     }
 
-    /// Sends a push ahead of the parked replies, unless one of them changes the version.
+    /// Sends a push ahead of the parked replies, unless one of them changes the protocol version.
     ///
     /// # Panics
     /// As [`Connection::push`].
@@ -331,35 +331,35 @@ impl Connection {
         );
     }
 
-    /// The version that this request is answered in.
+    /// Returns the protocol version in which request `seq` is answered.
     #[must_use]
     pub fn version(&self, seq: u32) -> Version {
         self.modes.of(seq).version
     }
 
-    /// Switches the version for the reply to this request, if it is not answered yet, and for those
-    /// after it.
+    /// Switches the protocol version from request `seq` on, including its own reply if that is not written
+    /// yet.
     pub fn set_version(&mut self, seq: u32, version: Version) {
         self.modes.set_version(seq, version);
         self.modes.answered(self.next_reply);
     }
 
-    /// Does what CLIENT REPLY asks for in this request, which is not answered yet.
+    /// Applies CLIENT REPLY, from the unanswered request `seq` on.
     pub fn set_reply_mode(&mut self, seq: u32, mode: ReplyMode) {
         self.modes.set_replies(seq, mode);
     }
 
-    /// Answers this request, which is RESET, and those after it, unless CLIENT REPLY SKIP came just
-    /// before: that holds for any request, as in Redis.
+    /// Turns replies back on from the RESET request `seq` on. A CLIENT REPLY SKIP just before it still
+    /// applies, as in Redis.
     pub fn reset_reply_mode(&mut self, seq: u32) {
         self.modes.reset_replies(seq);
     }
 
-    /// Reads no more requests, and ends after the reply to this one, or at once if that has left.
-    /// Of two such calls the earlier request counts.
+    /// Stops reading requests, and closes after the reply to `seq`, or immediately if that has been sent. Of
+    /// two such calls the earlier request counts.
     pub fn close_after(&mut self, seq: u32) {
         let left = |end: u32| end.wrapping_sub(self.next_reply) as i32;
-        // Below zero: later replies have left already, so the end is now.
+        // A negative count means that later replies were already sent, so close now.
         let replies = left(seq.wrapping_add(1)).max(0);
         let replies = self.end.map_or(replies, |end| replies.min(left(end)));
         self.end = Some(self.next_reply.wrapping_add(replies as u32));
@@ -377,54 +377,53 @@ impl Connection {
         self.transaction = None;
     }
 
-    /// Reads no more requests, and ends without the reply to this one.
+    /// Stops reading requests, and closes after the replies before `seq`, without answering `seq`.
     pub fn close_before(&mut self, seq: u32) {
         self.close_after(seq.wrapping_sub(1));
     }
 
-    /// Reads no more requests, and ends once all that were given out are answered.
+    /// Stops reading requests, and closes once all outstanding ones are answered.
     pub fn close_when_answered(&mut self) {
         self.close_before(self.next_request);
     }
 
-    /// Whether no more requests are read.
+    /// Returns whether the connection has stopped reading requests.
     #[must_use]
     pub fn is_closing(&self) -> bool {
         self.end.is_some()
     }
 
-    /// Whether everything the client will ever get is in the output: to be closed once that is
-    /// written.
+    /// Returns whether the last reply is in the output, so the socket can be closed once that is written.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.end == Some(self.next_reply)
     }
 
-    /// What is to be written to the client now.
+    /// Returns the bytes that are ready to be written to the client.
     #[must_use]
     pub fn output(&mut self) -> &mut OutBuf {
         &mut self.out
     }
 
-    /// How many bytes are to be written now.
+    /// Returns the number of bytes that are ready to be written.
     #[must_use]
     pub fn ready_bytes(&self) -> usize {
         self.out.len()
     }
 
-    /// How many bytes of replies are in memory: to be written, or parked.
+    /// Returns the bytes of all buffered replies, ready or parked.
     #[must_use]
     pub fn output_bytes(&self) -> usize {
         self.out.len() + self.parked_bytes
     }
 
-    /// The memory that its output holds: see [`OutBuf::held_bytes`]. Parked replies count in full.
+    /// Returns the memory that the output holds: see [`OutBuf::held_bytes`]. Parked replies count in full.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.out.held_bytes() + self.parked_bytes
     }
 
-    /// The transaction being queued, if MULTI was given.
+    /// Returns the transaction being queued, if the client has sent MULTI.
     #[must_use]
     pub fn transaction(&mut self) -> Option<&mut Transaction> {
         self.transaction.as_deref_mut()
@@ -440,15 +439,15 @@ impl Connection {
         true
     }
 
-    /// Ends the queueing: EXEC, DISCARD, RESET.
+    /// Ends the queueing and returns the transaction, for EXEC, DISCARD and RESET.
     pub fn take_transaction(&mut self) -> Option<Transaction> {
         self.transaction.take().map(|transaction| *transaction)
     }
 
-    /// Checks what must hold between two calls. O(n); for tests and simulations.
+    /// Checks the invariants. O(n); for tests and simulations.
     ///
     /// # Panics
-    /// If it does not hold.
+    /// If one does not hold.
     pub fn check(&self) {
         assert!(self.parked.len() <= self.outstanding() as usize);
         let ready = |slot: &Slot| matches!(slot, Slot::Parked(_));
@@ -481,7 +480,7 @@ impl Connection {
             .get_mut(seq.wrapping_sub(self.next_reply) as usize)
     }
 
-    /// Whether the connection ends before the reply to this outstanding request.
+    /// Returns whether the connection ends before the reply to the outstanding request `seq`.
     fn ends_before(&self, seq: u32) -> bool {
         self.end.is_some_and(|end| {
             seq.wrapping_sub(self.next_reply) >= end.wrapping_sub(self.next_reply)
@@ -508,7 +507,7 @@ impl Connection {
         outcome
     }
 
-    /// Moves the next reply into the output, if it is parked. Says whether it was.
+    /// Moves the next reply into the output if it is parked, and returns whether it was.
     pub fn release_next(&mut self) -> bool {
         let is_ready = matches!(self.parked.front(), Some(Slot::Parked(_)));
         if is_ready && let Some(Slot::Parked(out)) = self.parked.pop_front() {
@@ -539,7 +538,7 @@ fn write_in_mode(
     let outcome = write_reply(&mut replies, seq, write);
     let error = match replies.is_cut() {
         true => REPLY_LACKS_MEMORY,
-        // Else the connection would be closed, which others may share behind a router.
+        // Send an error instead. Otherwise the connection would be closed, and a router's clients share it.
         _ if out.len() > OUTPUT_BYTES_MAX && out.len() - before > REPLY_BYTES_MAX => REPLY_TOO_LONG,
         _ => return outcome,
     };

@@ -1,17 +1,17 @@
-//! The caller's side of commands that name slots: the words of a request, and the slots that a reply covers.
+//! The caller's side of commands that name slots: a request's arguments, and the slots that a reply covers.
 
 use kvorum_base::SlotSet;
 use kvorum_base::slot::SLOT_COUNT;
 
 use crate::answer::Elements;
 
-/// The words that name these slots in a request: the first and the last slot of each run.
+/// Returns the arguments that name these slots in a request: the first and the last slot of each range.
 pub fn slot_words(slots: &SlotSet) -> impl Iterator<Item = Vec<u8>> {
     let ends = slots.runs().flat_map(<[u16; 2]>::from);
     ends.map(|slot| slot.to_string().into_bytes())
 }
 
-/// Reads the first and the last slot of a run from a reply. `None` if they are malformed.
+/// Reads the first and the last slot of a range from a reply. `None` if they are malformed.
 pub fn read_run(elements: &mut Elements<'_>) -> Option<(u16, u16)> {
     let mut slot = || {
         let slot = u16::try_from(elements.integer()?).ok()?;
@@ -25,14 +25,15 @@ pub fn read_run(elements: &mut Elements<'_>) -> Option<(u16, u16)> {
 pub struct Covered<'a> {
     /// The slots that the result is about. A caller that repeats a request must refuse an empty set.
     pub slots: SlotSet,
-    /// The seam of an ordered database, or 0. A sweep counts only if the seams of its replies add up to 0.
+    /// For an ordered database, a check value that detects keys moving between slots; otherwise 0. A scan of
+    /// all slots is valid only if the seams of its replies add up to 0.
     pub seam: i64,
     /// The rest of the reply.
     pub result: Elements<'a>,
 }
 
 impl<'a> Covered<'a> {
-    /// `None` if the reply is malformed.
+    /// Parses a reply; `None` if it is malformed.
     #[must_use]
     pub fn read(reply: &'a [u8]) -> Option<Self> {
         let (mut result, mut slots) = (Elements::new(reply), SlotSet::none());

@@ -1,26 +1,26 @@
-//! Protocol errors: the bytes are not a request, so nothing behind them can be read either.
+//! Protocol errors: the bytes are not a request, so nothing after them can be read either.
 //!
 //! The texts are those of Redis, since tests and proxies compare them. "Incomplete" is no error and
 //! has no value here.
 
 use std::fmt;
 
-/// Why a client's bytes are not a request. Answered, and then the connection is closed.
+/// The reason why a client's bytes are not a request. The server replies with it, and closes the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProtocolError {
-    /// A list's header does not hold a number, or one out of range.
+    /// The `*` header of a request has no number, or one out of range.
     InvalidArgsCount,
-    /// A bulk's header does not hold a number, or one out of range.
+    /// The `$` header of a bulk string has no number, or one out of range.
     InvalidBulkLength,
-    /// Where a bulk must begin stands this byte.
+    /// This byte was found where the `$` of a bulk string must be.
     ExpectedBulk(u8),
-    /// An inline request does not end.
+    /// An inline request exceeds the line length limit.
     TooBigInline,
-    /// A list's header does not end.
+    /// The `*` header of a request exceeds the line length limit.
     TooBigArgsCount,
-    /// A bulk's header does not end.
+    /// The `$` header of a bulk string exceeds the line length limit.
     TooBigBulkCount,
-    /// An inline request with an open quote, or with text directly behind a closing one.
+    /// An inline request with an open quote, or with text directly after a closing one.
     UnbalancedQuotes,
     /// Too many arguments for a client that has not authenticated.
     UnauthenticatedArgsCount,
@@ -31,7 +31,7 @@ pub enum ProtocolError {
 }
 
 impl ProtocolError {
-    /// The full text of the error reply. Not always UTF-8: one of them quotes a byte.
+    /// Returns the full text of the error reply. Not always UTF-8: `ExpectedBulk` quotes a byte.
     #[must_use]
     pub fn text(self) -> Vec<u8> {
         let mut text = b"ERR Protocol error: ".to_vec();

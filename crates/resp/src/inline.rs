@@ -1,15 +1,14 @@
-//! Inline requests: a line of words, for people at a terminal and for health checks.
+//! Inline requests: a line of arguments, for people at a terminal and for health checks.
 //!
-//! Words are parted by spaces and may be quoted. Double quotes know `\n \r \t \b \a`, `\xHH` and a
-//! backslash before any other character; single quotes know only `\'`. A quote may open in the
-//! middle of a word, but behind a closing quote the word must end: this catches the forgotten
-//! backslash.
+//! Arguments are separated by spaces and may be quoted. Double quotes support `\n \r \t \b \a`, `\xHH` and a
+//! backslash before any other character; single quotes only `\'`. A quote may open in the middle of an
+//! argument, but the argument must end at the closing quote: this catches a forgotten backslash.
 
 use std::ops::Range;
 
 use crate::error::ProtocolError;
 
-/// Appends the words of a line (without its end) to `bytes`, and where they are to `ranges`.
+/// Splits a line (without its end) into arguments. Appends their bytes to `bytes`, their ranges to `ranges`.
 pub(crate) fn split(
     line: &[u8],
     bytes: &mut Vec<u8>,
@@ -31,7 +30,7 @@ pub(crate) fn split(
     }
 }
 
-/// Appends one word; gives what follows it.
+/// Appends one unquoted argument to `bytes`, and returns the rest of the line.
 fn word<'a>(mut rest: &'a [u8], bytes: &mut Vec<u8>) -> Result<&'a [u8], ProtocolError> {
     loop {
         match rest {
@@ -94,7 +93,7 @@ fn after_quote(rest: &[u8]) -> Result<&[u8], ProtocolError> {
     }
 }
 
-/// What parts words; a little more than what ends an unquoted one.
+/// Returns whether a byte is skipped between arguments. Fewer bytes end an unquoted argument.
 fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)
 }

@@ -1,4 +1,4 @@
-//! Requests out of the bytes that a socket delivers, wherever they are cut.
+//! Extracts requests from the bytes that a socket delivers, however the reads split them.
 //!
 //! A request that lies whole in one read is parsed where it lies: its arguments are ranges of the
 //! read, and nothing is allocated. Only an unfinished request is copied, once, into a buffer of its
@@ -18,7 +18,7 @@ use crate::limits::{BULK_GROWTH, InputLimits, SCRATCH_BYTES_MAX, SIZED_BULK_BYTE
 use crate::oversize::Oversize;
 use crate::parse::{Progress, Rules, Step};
 
-/// Memory for the request at hand, one for all connections of a thread.
+/// The buffer for the current request, shared by all connections of a thread.
 #[derive(Clone, Default, Debug)]
 pub struct Scratch {
     bytes: Vec<u8>,
@@ -26,13 +26,13 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Without memory yet.
+    /// Creates an empty buffer, without allocating.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Forgets the last request, and memory beyond what is worth keeping after a large one.
+    /// Clears the last request, and frees the memory if a large request has grown it.
     #[inline]
     fn reset(&mut self) {
         const RANGES_MAX: usize = SCRATCH_BYTES_MAX / size_of::<Range<u32>>();
@@ -50,16 +50,16 @@ impl Scratch {
 /// An unfinished request.
 #[derive(Clone, Debug)]
 struct Partial {
-    /// Its bytes so far.
+    /// The request's bytes received so far.
     bytes: Vec<u8>,
-    /// Its arguments so far.
+    /// The ranges of the arguments parsed so far.
     ranges: Vec<Range<u32>>,
     progress: Progress,
-    /// What is left of it if it is too large; then nothing of it is kept.
+    /// For a request that is too large, the part still to be skipped. Nothing of such a request is kept.
     oversize: Option<Oversize>,
 }
 
-/// Where one connection is in its input.
+/// The input state of one connection: its unfinished request, if any.
 #[derive(Clone, Default, Debug)]
 pub struct Input {
     partial: Option<Box<Partial>>,
@@ -74,7 +74,7 @@ pub(crate) enum RequestBytes<'d> {
 }
 
 impl<'d> RequestBytes<'d> {
-    /// The arguments of the request.
+    /// Returns the arguments of the request; `None` if it was dropped.
     #[inline]
     pub(crate) fn args(self, scratch: &'d Scratch) -> Option<Args<'d>> {
         match self {
@@ -86,13 +86,12 @@ impl<'d> RequestBytes<'d> {
 }
 
 impl Input {
-    /// At the start of a request.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How much memory the unfinished request holds, in bytes.
+    /// Returns the memory that the unfinished request holds, in bytes.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.partial.as_ref().map_or(0, |partial| {
@@ -100,12 +99,10 @@ impl Input {
         })
     }
 
-    /// The next request that is whole, and moves `data` behind it. `None` once all of `data` is
-    /// used up. Empty lines and lists without arguments are passed over, so a request has a name,
-    /// though that may be empty.
+    /// Parses the next complete request and advances `data` past it; `None` once `data` is used up. Empty
+    /// lines and empty arrays are skipped, so a request has a command name, though that may be empty.
     ///
-    /// Whether the client has authenticated is asked anew for each request: it may change between
-    /// two requests of one read.
+    /// `authenticated` is passed for each request, since it may change between two requests of one read.
     ///
     /// # Errors
     /// If the bytes are not a request, or one that is too large. The input must not be used again.
@@ -122,7 +119,7 @@ impl Input {
         args.transpose()
     }
 
-    /// The same for a connection, which goes on behind a request that is too large.
+    /// Like [`Self::next`], but a request that is too large is skipped and is no error.
     #[inline]
     pub(crate) fn next_place<'d>(
         &mut self,
@@ -151,7 +148,7 @@ impl Input {
         Ok(None)
     }
 
-    /// Parses a request that starts with `data`; keeps it if it is unfinished.
+    /// Parses the request at the start of `data` without copying. An unfinished request is copied and kept.
     #[inline]
     fn in_place<'d>(
         &mut self,
@@ -196,7 +193,7 @@ impl Input {
         }
     }
 
-    /// Keeps nothing of a request that is too large, and passes over the rest of it from here on.
+    /// Discards a request that is too large, and starts skipping the rest of its bytes.
     #[cold]
     fn drop_rest(&mut self, progress: Progress) {
         self.partial = Some(Box::new(Partial {
@@ -207,7 +204,7 @@ impl Input {
         }));
     }
 
-    /// Adds as much of `data` to the unfinished request as belongs to it, until it is whole.
+    /// Appends bytes of `data` to the unfinished request, until it is complete or `data` is used up.
     #[cold]
     fn continued(
         &mut self,
@@ -263,8 +260,8 @@ impl Input {
 }
 
 impl Partial {
-    /// Moves the first `count` bytes of `data` here. The room for a large bulk grows with the bytes that
-    /// have come, and ends where the bulk does: a header alone reserves nothing.
+    /// Moves the first `count` bytes of `data` into the buffer. For a large bulk string the buffer grows with
+    /// the received bytes, up to the announced length: a header alone reserves nothing.
     fn take(&mut self, data: &mut &[u8], count: usize) {
         let (taken, rest) = data.split_at(count);
         if let Some(len) = self.progress.awaited_bulk()
@@ -285,8 +282,8 @@ impl Partial {
     }
 }
 
-/// Cuts the input anywhere and asks for the same requests and the same error as without a cut. For
-/// fuzzing: the first bytes say where to cut, the rest is the input; panics on a find.
+/// Fuzz target: panics unless split input gives the same requests and the same error as unsplit input. The
+/// first bytes of `data` choose the splits, the rest is the input.
 pub fn fuzz(data: &[u8]) {
     let (cuts, stream) = data.split_at(data.len().min(4));
     let limits = InputLimits {
@@ -346,7 +343,7 @@ mod tests {
         out
     }
 
-    /// Feeds byte by byte; gives how many bytes were looked at.
+    /// Feeds the stream byte by byte, and returns how many bytes the parser examined.
     fn trickle(stream: &[u8], requests_expected: usize) -> usize {
         let (limits, mut scratch, mut input) =
             (InputLimits::default(), Scratch::new(), Input::new());

@@ -1,49 +1,50 @@
-//! What a client may ask of the protocol's side of a connection, and who is told "no" and how.
+//! The protocol's limits on a client's connection, and the refusal that the client gets beyond each.
 
-/// The longest line: an inline request, or the header of a list or bulk, in bytes up to its end.
+/// The longest line in bytes: an inline request, or the header of an array or bulk string.
 ///
-/// Refused with a protocol error. A header is a number of at most ten digits; what is longer is not
-/// a client of this protocol, and nobody else should make us keep and search more than this.
+/// A longer one is refused with a protocol error. A header has at most ten digits, so no RESP client sends
+/// one, and nobody else should make the server buffer and search more than this.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// The arguments of a request before authentication: AUTH and HELLO with all their options.
+/// The most arguments of a request before authentication: AUTH and HELLO with all their options.
 ///
-/// Refused with a protocol error, since strangers should not be able to make a server allocate.
+/// More are refused with a protocol error, so that unauthenticated clients cannot make a server allocate.
 pub const UNAUTHENTICATED_ARGS_MAX: u32 = 10;
 
-/// The length of one argument before authentication, in bytes. Refused with a protocol error.
+/// The longest argument before authentication, in bytes. A longer one is refused with a protocol error.
 pub const UNAUTHENTICATED_BULK_BYTES_MAX: u32 = 16 * 1024;
 
-/// From this length on, the buffer of an unfinished request ends where the bulk's header says, in bytes.
-/// Below, it grows by doubling as usual.
+/// For a bulk string of at least this many bytes, the input buffer grows no further than the announced
+/// length. For a shorter one it doubles as usual.
 pub const SIZED_BULK_BYTES_MIN: usize = 64 * 1024;
 
-/// Such a buffer is at most so many times as large as what has come. With 4 a third of it is copied again.
+/// The most that a large bulk string's buffer may be, as a multiple of the bytes received. With 4, a third of
+/// it is copied again.
 pub const BULK_GROWTH: usize = 4;
 
 /// The most bytes that an event loop's scratch space keeps from one request to the next.
 pub const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 
-/// How many bytes of a request that is too large are read and dropped: the longest value that Redis takes. A
-/// request that announces more is refused at once with a protocol error, which closes the connection.
+/// The most bytes of an oversized request that are read and dropped: the longest value that Redis accepts. A
+/// request that announces more gets a protocol error immediately, which closes the connection.
 pub const DROPPED_BYTES_MAX: usize = 512 << 20;
 
-/// What one request may be. A larger one is read, dropped and answered with an error that names the limits;
-/// the connection goes on.
+/// The size limits of one request. A larger one is read, dropped and answered with an error that names the
+/// limits; the connection stays open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InputLimits {
-    /// Its arguments, the name included.
+    /// The most arguments, the command name included.
     pub args_max: u32,
-    /// The length of one argument, in bytes.
+    /// The longest argument, in bytes.
     pub bulk_bytes_max: u32,
-    /// All of it, headers included, in bytes.
+    /// The size limit of the whole request, headers included, in bytes.
     pub request_bytes_max: u32,
-    /// The end of the error: why the limits are lower than their setting, if they are.
+    /// A suffix for the error reply, which explains why the limits are lower than their setting, if they are.
     pub advice: &'static str,
 }
 
 impl InputLimits {
-    /// The reply to a request that is larger.
+    /// Returns the error reply to a request that exceeds the limits.
     pub(crate) fn refusal(&self) -> String {
         let size = |bytes: u32| match bytes.is_multiple_of(1 << 20) {
             true => format!("{} MiB", bytes >> 20),
@@ -72,15 +73,15 @@ impl Default for InputLimits {
     }
 }
 
-/// Reply bytes waiting for one client, in all. Beyond it the connection is closed: a client that asks and
-/// never reads would take the memory of all others. One reply is not written any further then: a short
-/// request can ask for gigabytes.
+/// The most reply bytes that may wait for one client. Beyond it the connection is closed: a client that never
+/// reads would take the memory of all others. A reply in progress is cut off there too, since a short request
+/// can ask for gigabytes.
 pub const OUTPUT_BYTES_MAX: usize = REPLY_BYTES_MAX + (128 << 20);
 
-/// The longest reply, in bytes, where there is no room for more. An error stands in its place.
+/// The longest reply in bytes, if the output has no room for more. A longer one is replaced by an error.
 pub const REPLY_BYTES_MAX: usize = 512 << 20;
 
-/// That error.
+/// The error that replaces a reply longer than [`REPLY_BYTES_MAX`].
 pub const REPLY_TOO_LONG: &str =
     "ERR the reply is longer than 512 MiB and is left out; what the command changes is done";
 const _: () = assert!(REPLY_BYTES_MAX == 512 << 20, "the text says so");
@@ -93,17 +94,17 @@ pub const REPLY_LACKS_MEMORY: &str = "ERR the reply needs more memory than this 
 /// doubling would hold it twice. Pages that it does not reach take no memory.
 pub const DOUBLED_BYTES_MAX: usize = 16 << 20;
 
-/// What a transaction may queue. Beyond it the command is refused and the transaction will be.
+/// The limits on a transaction's queue. Beyond them the command is refused, and so is the later EXEC.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransactionLimits {
-    /// Commands.
+    /// The most queued commands.
     pub commands_max: usize,
-    /// Their memory, in bytes.
+    /// The most memory of the queued commands, in bytes.
     pub bytes_max: usize,
 }
 
 impl Default for TransactionLimits {
-    /// A million commands, with room for what each takes beside its words.
+    /// A million commands, with room for the overhead of each in addition to its arguments.
     fn default() -> Self {
         Self {
             commands_max: 1 << 20,

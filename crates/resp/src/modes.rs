@@ -1,4 +1,4 @@
-//! From which request on a connection speaks which version, and whether it is answered at all.
+//! The protocol version and the CLIENT REPLY mode of a connection, tracked per request.
 //!
 //! Requests are answered in any order inside the server, so "from now on" means a request's number
 //! and not a moment: HELLO 3 must not change the reply to a GET that came before it and is still
@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 
 use crate::replies::Version;
 
-/// What CLIENT REPLY asks for.
+/// The mode that CLIENT REPLY sets.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum ReplyMode {
     /// Requests are answered.
     #[default]
     On,
-    /// This request and the next one are not. Without effect while replies are off.
+    /// This request and the next one get no reply. Without effect while replies are off.
     Skip,
     /// No request is answered, this one included.
     Off,
@@ -32,12 +32,12 @@ pub(crate) struct Mode {
 pub(crate) struct Modes {
     /// The mode of the request last answered.
     last: Mode,
-    /// From which request on what holds, ascending. Nearly always empty.
+    /// The mode changes, each with its first request, in ascending order. Nearly always empty.
     changes: VecDeque<(u32, Mode)>,
 }
 
 impl Modes {
-    /// The mode of a request that is not answered yet.
+    /// Returns the mode of a request that is not answered yet.
     #[inline]
     pub(crate) fn of(&self, seq: u32) -> Mode {
         if self.changes.is_empty() {
@@ -51,12 +51,12 @@ impl Modes {
         change.map_or(self.last, |(_, mode)| *mode)
     }
 
-    /// The mode of the request last answered: that of what is sent between two replies.
+    /// Returns the mode of the last answered request, which also applies to pushes between two replies.
     pub(crate) fn last(&self) -> Mode {
         self.last
     }
 
-    /// All requests before `next` have been answered.
+    /// Records that all requests before `next` have been answered.
     #[inline]
     pub(crate) fn answered(&mut self, next: u32) {
         while let Some((from, mode)) = self.changes.front()
@@ -83,8 +83,7 @@ impl Modes {
         }
     }
 
-    /// Takes CLIENT REPLY OFF back. What CLIENT REPLY SKIP keeps from being answered stays so: it ends by
-    /// itself.
+    /// Undoes CLIENT REPLY OFF from request `from` on. CLIENT REPLY SKIP is left alone: it ends by itself.
     pub(crate) fn reset_replies(&mut self, from: u32) {
         if self.of(from).replies == ReplyMode::Off {
             self.change(from, |mode| mode.replies = ReplyMode::On);
@@ -103,7 +102,7 @@ impl Modes {
     }
 }
 
-/// Whether a request came before another. Numbers wrap; fewer than 2^31 are outstanding.
+/// Returns whether request `one` came before `other`. Numbers wrap; fewer than 2^31 are outstanding.
 #[must_use]
 pub fn is_before(one: u32, other: u32) -> bool {
     (one.wrapping_sub(other) as i32) < 0

@@ -29,8 +29,8 @@ pub fn put_unsigned(out: &mut Vec<u8>, mut value: u64) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// The integer this text is, in the one form that [`put_integer`] writes: no plus sign, no leading
-/// zeros, no spaces, no `-0`.
+/// Parses an integer, only in the canonical form that [`put_integer`] writes: no plus sign, no leading zeros,
+/// no spaces, no `-0`.
 #[must_use]
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
@@ -48,7 +48,7 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
             return None;
         }
         let digit = i64::from(digit - b'0');
-        // Downwards, since the lowest number has no positive twin.
+        // Accumulate as a negative number, since `i64::MIN` has no positive counterpart.
         value = value.checked_mul(10)?.checked_sub(digit)?;
     }
     if negative {

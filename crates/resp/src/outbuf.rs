@@ -1,8 +1,8 @@
 //! Bytes on their way to a client: a chain of parts.
 //!
-//! Small replies are appended to a growing part, so that a turn's replies leave in one write. A
-//! value from [`SHARED_BYTES_MIN`] up becomes a part of its own that shares the stored value's
-//! memory: copying it would cost more than one more element of a gathered write.
+//! Small replies are appended to a growing part, so that a turn's replies leave in one write. A value from
+//! [`SHARED_BYTES_MIN`] up becomes a part of its own that shares the stored value's memory: copying it would
+//! cost more than one more element of a vectored write.
 //!
 //! So a buffer may *hold* far less memory than it has bytes to send. Limits on memory go by what it holds.
 //!
@@ -13,18 +13,17 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes};
 
-/// From this length on a value is shared instead of copied, in bytes.
+/// The length in bytes from which a value is shared instead of copied.
 pub const SHARED_BYTES_MIN: usize = 16 * 1024;
 
-/// Less than this much already sent is not worth moving the rest for, in bytes.
+/// The fewest sent bytes for which it pays to move the unsent rest to the buffer's front.
 const COMPACT_BYTES_MIN: usize = 4 * 1024;
 
 /// The first allocation, in bytes: a few small replies.
 const FIRST_BYTES: usize = 128;
 
-/// A part of this length grows no further, in bytes. Each doubling leaves the old copy with the
-/// allocator for a while, and no limit counts that. The buffers of many subscribers double at the same
-/// moment.
+/// The length in bytes at which a part stops growing. Each doubling leaves the old copy with the allocator
+/// until it is purged, and no limit counts that. The buffers of many subscribers double at the same moment.
 const PART_BYTES: usize = 128 << 10;
 
 /// A chain of bytes to be written out.
@@ -36,9 +35,9 @@ pub struct OutBuf {
     chain_len: usize,
     /// The memory that `chain` holds.
     chain_held: usize,
-    /// What follows the chain and still grows.
+    /// The last part, which follows the chain and still grows.
     tail: Vec<u8>,
-    /// How much of `tail` is sent; more than nothing only while `chain` is empty.
+    /// The bytes of `tail` that are already sent. Nonzero only while `chain` is empty.
     tail_sent: usize,
 }
 
@@ -49,37 +48,35 @@ struct Part {
     held: usize,
 }
 
-/// A place in a buffer.
+/// A saved end position of a buffer, to which it can be truncated later.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct End {
     parts: usize,
     chain_len: usize,
     tail_len: usize,
-    /// How much of the tail was not sent.
+    /// The bytes of the tail that were not sent yet.
     unsent: usize,
 }
 
 impl OutBuf {
-    /// An empty buffer.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How many bytes wait.
+    /// Returns the number of unsent bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.chain_len + self.tail.len() - self.tail_sent
     }
 
-    /// About how much memory is freed once everything is sent.
+    /// Returns roughly how much memory is freed once everything is sent.
     #[must_use]
     #[inline]
     pub fn held_bytes(&self) -> usize {
         self.chain_held + self.tail.len()
     }
 
-    /// Whether nothing waits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -113,7 +110,7 @@ impl OutBuf {
         }
     }
 
-    /// All that waits, if it is one finished part.
+    /// Returns the unsent bytes, if they are a single finished part.
     #[must_use]
     pub fn sole_part(&self) -> Option<&Bytes> {
         let first = self.chain.front().map(|part| &part.bytes);
@@ -127,7 +124,7 @@ impl OutBuf {
         self.chain.push_back(Part { bytes, held });
     }
 
-    /// Moves everything that waits in `other` behind what waits here.
+    /// Moves all unsent bytes of `other` to the end of this buffer.
     pub fn append(&mut self, mut other: OutBuf) {
         if other.chain.is_empty() {
             self.put(&other.tail[other.tail_sent..]);
@@ -137,21 +134,21 @@ impl OutBuf {
         self.chain_len += other.chain_len;
         self.chain_held += other.chain_held;
         self.chain.append(&mut other.chain);
-        // Nothing of it was sent: it stood behind a chain.
+        // No byte of `other.tail` was sent, since a chain came before it.
         self.tail = other.tail;
     }
 
-    /// The parts that wait, in order, none of them empty: what a gathered write takes.
+    /// Returns the unsent parts in order, none of them empty, for a vectored write.
     pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
         let tail = &self.tail[self.tail_sent..];
         let tail = (!tail.is_empty()).then_some(tail);
         self.chain.iter().map(|part| &part.bytes[..]).chain(tail)
     }
 
-    /// Forgets the first `count` bytes: they were written.
+    /// Drops the first `count` bytes, after they were written to the socket.
     ///
     /// # Panics
-    /// If fewer wait.
+    /// If the buffer has fewer.
     pub fn advance(&mut self, mut count: usize) {
         let len = self.len();
         assert!(count <= len, "{count} bytes were written of {len}");
@@ -179,7 +176,7 @@ impl OutBuf {
         }
     }
 
-    /// Takes out the first bytes, at most so many, without copying them.
+    /// Splits off at most `most` bytes from the front, without copying them.
     #[must_use]
     pub fn take_front(&mut self, most: usize) -> Self {
         if self.len() <= most {
@@ -196,7 +193,7 @@ impl OutBuf {
         front
     }
 
-    /// The end of what waits now: see [`Self::cut_back`].
+    /// Returns the current end position, for [`Self::cut_back`].
     #[must_use]
     pub(crate) fn end(&self) -> End {
         End {
@@ -207,12 +204,12 @@ impl OutBuf {
         }
     }
 
-    /// Forgets what was put behind this end, since when nothing was written out.
+    /// Truncates the buffer to `end`. No bytes may have been sent since `end` was taken.
     pub(crate) fn cut_back(&mut self, end: End) {
         if self.chain.len() == end.parts {
             return self.tail.truncate(end.tail_len);
         }
-        // The tail of then was finished, with what came behind it, unless all of it had been sent.
+        // The old tail has become a finished part, unless all of it had been sent. Restore its bytes.
         let tail = match end.unsent {
             0 => Vec::new(),
             len => self.chain[end.parts].bytes[..len].to_vec(),
@@ -222,7 +219,7 @@ impl OutBuf {
         (self.chain_len, self.tail, self.tail_sent) = (end.chain_len, tail, 0);
     }
 
-    /// Everything that waits, copied into one piece.
+    /// Returns a contiguous copy of all unsent bytes.
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
         self.parts()
@@ -232,7 +229,7 @@ impl OutBuf {
             })
     }
 
-    /// The part that grows, with room for so many bytes more.
+    /// Returns the growing last part, with capacity for `additional` more bytes.
     #[inline]
     pub(crate) fn grow(&mut self, additional: usize) -> &mut Vec<u8> {
         if self.tail.capacity() - self.tail.len() < additional {
@@ -296,7 +293,7 @@ mod tests {
             for step in 0..100u8 {
                 match prng.below(7) {
                     6 => {
-                        // What is taken back was never there.
+                        // Bytes that are cut back must leave no trace.
                         let end = out.end();
                         for _ in 0..prng.below(4) {
                             match prng.chance(1, 2) {

@@ -7,35 +7,35 @@ use crate::error::ProtocolError;
 use crate::limits::{DROPPED_BYTES_MAX, LINE_BYTES_MAX};
 use crate::number::parse_integer;
 
-/// The longest header of a bulk that holds a number, with its line end.
+/// The longest valid header of a bulk string, with its line end.
 const HEADER_BYTES_MAX: usize = 24;
 
-/// What is left of such a request.
+/// The part of an oversized request that is still to be skipped.
 #[derive(Clone, Debug)]
 pub(crate) struct Oversize {
-    /// Bytes of the present bulk, its line end included.
+    /// The remaining bytes of the current bulk string, its line end included.
     bytes: usize,
-    /// Bulks behind it.
+    /// The number of bulk strings after the current one.
     bulks: u32,
-    /// The next header, as far as it has come.
+    /// The bytes of the next header received so far.
     header: Vec<u8>,
-    /// How many bytes those bulks may have together.
+    /// The most bytes that the remaining bulk strings may have together.
     room: usize,
 }
 
 impl Oversize {
-    /// So many bytes follow, and then so many bulks.
+    /// Starts skipping `bytes` bytes, followed by `bulks` bulk strings.
     pub(crate) fn new(bytes: usize, bulks: u32) -> Self {
         Self {
             bytes,
             bulks,
             header: Vec::new(),
-            // The longest value may have options behind it.
+            // Even the longest value may be followed by options.
             room: DROPPED_BYTES_MAX.saturating_sub(bytes).max(LINE_BYTES_MAX),
         }
     }
 
-    /// Moves `data` behind what belongs to the request; says whether the request has ended.
+    /// Advances `data` past the bytes of the oversized request. Returns whether the request has ended.
     pub(crate) fn pass(&mut self, data: &mut &[u8]) -> Result<bool, ProtocolError> {
         loop {
             let passed = self.bytes.min(data.len());

@@ -1,13 +1,12 @@
-//! How far one request is understood.
+//! The incremental parser for one request.
 //!
-//! The same steps run over a request that lies whole in what a socket read delivered, and over one
-//! that comes in pieces. What was understood is never looked at again: a client that sends a large
-//! request byte by byte costs as much as one that sends it at once.
+//! The same steps run over a request that one socket read delivered whole, and over one that arrives in
+//! fragments. Parsed bytes are never scanned again: a client that sends a large request byte by byte costs as
+//! much as one that sends it in one write.
 //!
-//! Where a line ends does not depend on how it was cut, and neither does any error: a header or
-//! inline request is too long exactly if its first [`LINE_BYTES_MAX`] + 1 bytes hold no line end.
-//! As in Redis, only the carriage return of a header's end is looked at, and the two bytes behind a
-//! bulk are not looked at at all.
+//! Where a line ends does not depend on how it was cut, and neither does any error: a header or inline
+//! request is too long exactly if its first [`LINE_BYTES_MAX`] + 1 bytes hold no line end. As in Redis, only
+//! the carriage return of a header's end is checked, and the two bytes after a bulk are not checked at all.
 
 use std::ops::Range;
 
@@ -19,32 +18,32 @@ use crate::limits::{
 use crate::number::parse_integer;
 use crate::oversize::Oversize;
 
-/// What holds for the next request.
+/// The limits and the authentication state that apply to the next request.
 #[derive(Clone, Copy)]
 pub(crate) struct Rules<'a> {
     pub(crate) limits: &'a InputLimits,
     pub(crate) authenticated: bool,
 }
 
-/// What stands at [`Progress::at`].
+/// The syntax element that the parser expects at [`Progress::at`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     /// The first byte of the request.
     Start,
-    /// The header of a bulk.
+    /// The header of a bulk string.
     Header,
-    /// This many bytes of a bulk.
+    /// The body of a bulk string of this length.
     Bulk(usize),
 }
 
-/// The result of looking at what has come so far.
+/// The result of parsing the bytes received so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     /// More bytes are needed.
     Incomplete,
-    /// The bytes up to [`Progress::at`] are nothing to be answered: a list without arguments.
+    /// The bytes up to [`Progress::at`] are an empty array, which gets no reply.
     Ignored,
-    /// The bytes up to [`Progress::at`] are a request of bulks.
+    /// The bytes up to [`Progress::at`] are a complete array of bulk strings.
     Request,
     /// The bytes up to [`Progress::at`] are an inline request, with its line end.
     Inline,
@@ -52,18 +51,18 @@ pub(crate) enum Step {
     Oversize,
 }
 
-/// How far one request is understood. Positions count from its first byte.
+/// The parser's state within one request. Positions count from the request's first byte.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Progress {
-    /// Everything before this is understood.
+    /// The position up to which the request is parsed.
     pub(crate) at: usize,
-    /// Between `at` and here is no line end. It may be *at* this position, with its second byte
-    /// still to come.
+    /// The position up to which the current line has no line end. One may begin here, its second byte
+    /// missing.
     searched: usize,
     stage: Stage,
     /// Arguments to come, the one at `at` included.
     missing: u32,
-    /// How many bytes were looked at, for the test that it stays linear.
+    /// The number of bytes examined, for the test that parsing stays linear.
     #[cfg(test)]
     pub(crate) work: usize,
 }
@@ -81,8 +80,8 @@ impl Progress {
         }
     }
 
-    /// Goes on over `bytes`, which start with the request's first byte and include all that was
-    /// given before. Arguments found are appended to `ranges`.
+    /// Continues parsing `bytes`, which must start with the request's first byte and include all bytes of
+    /// earlier calls. Appends the arguments found to `ranges`.
     #[inline]
     pub(crate) fn advance(
         &mut self,
@@ -144,8 +143,8 @@ impl Progress {
         }
     }
 
-    /// How many of the bytes in `data`, which follow `held`, surely belong to this request. At least
-    /// one if there is one; never one of the next request's.
+    /// Returns how many bytes of `data`, which follow `held`, certainly belong to this request: at least one
+    /// if `data` has any, and none of the next request.
     pub(crate) fn wants(&mut self, held: &[u8], data: &[u8]) -> usize {
         let wanted = match self.stage {
             Stage::Bulk(len) => self.at + len + 2 - held.len(),
@@ -163,7 +162,7 @@ impl Progress {
         wanted.min(data.len())
     }
 
-    /// What is left of the request after [`Step::Oversize`].
+    /// Returns the part of the request that must be skipped after [`Step::Oversize`].
     pub(crate) fn rest(&self) -> Oversize {
         match self.awaited_bulk() {
             Some(len) => Oversize::new(len + 2, self.missing - 1),
@@ -171,7 +170,7 @@ impl Progress {
         }
     }
 
-    /// The length of the bulk that is being waited for, if one is.
+    /// Returns the length of the bulk string whose body is expected next, if any.
     pub(crate) fn awaited_bulk(&self) -> Option<usize> {
         match self.stage {
             Stage::Bulk(len) => Some(len),
@@ -179,8 +178,8 @@ impl Progress {
         }
     }
 
-    /// The number in the line at `at`, behind its first byte, and moves behind the line. `None` if
-    /// the line is not whole. What is not a number counts as [`NOT_A_NUMBER`].
+    /// Parses the number in the header line at `at`, and advances past the line. `None` if the line is
+    /// incomplete. Text that is not a number gives [`NOT_A_NUMBER`].
     #[inline(always)]
     fn header(
         &mut self,
@@ -225,7 +224,7 @@ impl Progress {
         Ok(Step::Inline)
     }
 
-    /// Moves `searched` to the next line end, and says whether there is one.
+    /// Moves `searched` to the next line end, and returns whether there is one.
     fn find(
         &mut self,
         bytes: &[u8],
@@ -253,7 +252,7 @@ impl Progress {
     }
 }
 
-/// Out of every range that a header's number may be in.
+/// The value of a header without a valid number. It fails every range check.
 const NOT_A_NUMBER: i64 = i64::MAX;
 
 impl Rules<'_> {
@@ -282,7 +281,7 @@ impl Rules<'_> {
         Ok(len as usize)
     }
 
-    /// Whether a request may have a bulk of this length at this position.
+    /// Returns whether a bulk string of `len` bytes at position `at` fits the limits.
     #[inline]
     fn has_room(self, at: usize, len: usize) -> bool {
         len <= self.limits.bulk_bytes_max as usize
@@ -290,9 +289,8 @@ impl Rules<'_> {
     }
 }
 
-/// The number that starts at `at` and where its line ends, if it is of the usual kind: one to eight
-/// digits in the one form allowed, with the line end behind them. Everything else takes the long
-/// way.
+/// The fast path for a header: parses one to eight canonical digits at `at`, followed by the line end.
+/// Returns the number and the start of the next line; `None` sends anything else to the slow path.
 #[inline(always)]
 fn short_number(bytes: &[u8], at: usize) -> Option<(u32, usize)> {
     const DIGITS_MAX: usize = 8;

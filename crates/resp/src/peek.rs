@@ -1,12 +1,12 @@
-//! A look at requests that wait behind the present one, to prefetch their keys. It checks nothing.
+//! Peeks at the pipelined requests after the current one, to prefetch their keys. It validates nothing.
 
 use crate::number::parse_integer;
 
 /// The most bytes of a line with a length.
 const HEADER_BYTES_MAX: usize = 12;
 
-/// The second word of each whole request at the start of these bytes, which is the key of most commands. It
-/// ends at any request that is not a list of two to eight bulks.
+/// Yields the second argument of each complete request at the start of `data`, which is the key of most
+/// commands. Stops at any request that is not an array of two to eight bulk strings.
 pub fn second_words(mut data: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let count = take_len(&mut data, b'*').filter(|count| (2..=8).contains(count))?;

@@ -1,4 +1,4 @@
-//! The first word of an error: which kind it is. Clients act on it, and errors are counted by it.
+//! The error code, the first word of an error reply. Clients act on it, and errors are counted by it.
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $reason:ident = $word:literal,)*) => {
@@ -6,15 +6,15 @@ macro_rules! reasons {
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Reason {
             $($(#[$doc])* $reason,)*
-            /// A word that is not in this list.
+            /// An error code that is not in this list.
             Other,
         }
 
         impl Reason {
-            /// All of them, in the order of their numbers.
+            /// All reasons, in the order of their discriminants.
             pub const ALL: &'static [Self] = &[$(Self::$reason,)* Self::Other];
 
-            /// The word.
+            /// Returns the error code, such as `MOVED`.
             #[must_use]
             pub const fn word(self) -> &'static str {
                 match self {
@@ -29,13 +29,13 @@ macro_rules! reasons {
 reasons! {
     /// The slot is served elsewhere.
     Moved = "MOVED",
-    /// Not now.
+    /// The request did not run, and may be retried.
     TryAgain = "TRYAGAIN",
     /// Nobody serves the slot.
     ClusterDown = "CLUSTERDOWN",
     /// The outcome is not known.
     Unknown = "UNKNOWN",
-    /// The request is wrong.
+    /// A generic error, usually an invalid request.
     Err = "ERR",
     /// The value is of another type.
     WrongType = "WRONGTYPE",
@@ -47,9 +47,9 @@ reasons! {
     Misconf = "MISCONF",
     /// The client has not logged in.
     NoAuth = "NOAUTH",
-    /// It gave a wrong password.
+    /// The client gave a wrong password.
     WrongPass = "WRONGPASS",
-    /// It asked for a version of the protocol that there is not.
+    /// The client requested a protocol version that does not exist.
     NoProto = "NOPROTO",
     /// A write at the port for replicas.
     Readonly = "READONLY",
@@ -60,7 +60,7 @@ reasons! {
 }
 
 impl Reason {
-    /// The kind of an error with this text.
+    /// Classifies an error reply by its first word.
     #[must_use]
     pub fn of(text: &[u8]) -> Self {
         let end = text.iter().position(|byte| !byte.is_ascii_uppercase());

@@ -1,12 +1,11 @@
 //! Where a command writes its reply.
 //!
-//! A command calls one method per element and does not know who listens: a client in either protocol
-//! version, a session that keeps the reply for a retry, or nobody (a replica applies the same entry
-//! and answers no one). There is no value that stands for a reply: it would be built and dropped on
-//! every node.
+//! A command calls one method per element and does not know the receiver: a client in either protocol
+//! version, a session that keeps the reply for a retry, or nobody (a replica applies the same entry and
+//! answers no one). There is no value that stands for a reply: it would be built and dropped on every node.
 //!
-//! Version 2 has fewer types. Its clients get what Redis gives them: a map is a flat array of twice
-//! the length, a set an array, a double its text in a bulk, true and false are 1 and 0.
+//! RESP2 has fewer types. Its clients get what Redis gives them: a map is a flat array of twice the length, a
+//! set an array, a double its text in a bulk, true and false are 1 and 0.
 //!
 //! Elements are counted. A reply one element short would shift every later reply of its connection
 //! to the wrong request, so [`crate::Connection`] insists that a reply is whole.
@@ -22,15 +21,15 @@ use crate::reason::Reason;
 /// The version of the protocol that a connection speaks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Version {
-    /// The one every client knows, and every connection starts with.
+    /// RESP2, which every client knows and every connection starts with.
     #[default]
     Resp2,
-    /// The one with maps, sets, doubles, booleans and pushes.
+    /// RESP3, which adds maps, sets, doubles, booleans and pushes.
     Resp3,
 }
 
 impl Version {
-    /// The number that HELLO takes and gives.
+    /// Returns the version's number in HELLO.
     #[must_use]
     pub fn number(self) -> u8 {
         match self {
@@ -40,25 +39,25 @@ impl Version {
     }
 }
 
-/// What a reply turned out to be.
+/// The kind of reply that was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
     /// Nothing was written yet.
     Nothing,
     /// Anything but an error; a list of replies that holds errors is a value too.
     Value,
-    /// No list: what a transaction replies that was not run.
+    /// A null array, the reply to a transaction that was not run.
     NoList,
     /// An error, of this kind.
     Error(Reason),
 }
 
-/// The form that bytes are written in.
+/// The encoding in which a reply is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     Resp2,
     Resp3,
-    /// As version 3, and what version 3 cannot tell apart and version 2 does, has types of its own.
+    /// RESP3, plus extra types for the distinctions that only RESP2 makes.
     Stored,
 }
 
@@ -75,17 +74,17 @@ pub struct Start {
     stored: usize,
 }
 
-/// Takes one reply, element by element.
+/// A writer for one reply, element by element.
 pub struct Replies<'a> {
     sink: Sink<'a>,
     outcome: Outcome,
-    /// How many elements are still to come. Below zero: more than announced.
+    /// The number of elements still expected; negative if more were written than announced.
     missing: i64,
-    /// The beginning of its text, if the whole reply is an error.
+    /// The beginning of the error text, if the whole reply is an error.
     failure: Option<Box<[u8]>>,
-    /// It is stored only until it is known to count.
+    /// True if the reply is stored only until it is known that the command will not be rolled back.
     is_draft: bool,
-    /// It has an element that the two versions write differently.
+    /// True if the reply has an element that RESP2 and RESP3 encode differently.
     is_versioned: bool,
     /// The most memory that the sink may hold.
     bytes_max: usize,
@@ -95,7 +94,7 @@ pub struct Replies<'a> {
 }
 
 impl<'a> Replies<'a> {
-    /// Writes for a client that speaks this version.
+    /// Creates a writer into the output of a client that speaks `version`.
     #[must_use]
     pub fn client(out: &'a mut OutBuf, version: Version) -> Self {
         let form = match version {
@@ -105,14 +104,14 @@ impl<'a> Replies<'a> {
         Self::new(Sink::Client(out, form))
     }
 
-    /// Appends the reply in a form that [`crate::replay_stored`] can write in either version.
+    /// Creates a writer of the stored form, which [`crate::replay_stored`] can turn into RESP2 or RESP3.
     #[must_use]
     pub fn stored(out: &'a mut Vec<u8>) -> Self {
         Self::stored_within(out, usize::MAX)
     }
 
-    /// The same, as long as `out` gets no longer than so many bytes. What would, is left out, and
-    /// [`Replies::is_cut`] says so: then the bytes are no reply.
+    /// Like [`Replies::stored`], but `out` grows to at most `bytes_max`. Beyond that, elements are dropped
+    /// and [`Replies::is_cut`] returns true: the bytes are then not a valid reply.
     #[must_use]
     pub fn stored_within(out: &'a mut Vec<u8>, bytes_max: usize) -> Self {
         Self {
@@ -121,7 +120,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// The stored form for a reply that may turn out void, up to so many bytes.
+    /// Creates a writer of the stored form, up to `bytes_max`, for a reply that may yet be discarded.
     #[must_use]
     pub fn draft(out: &'a mut Vec<u8>, bytes_max: usize) -> Self {
         Self {
@@ -130,7 +129,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Writes nowhere.
+    /// Creates a writer that discards the reply.
     #[must_use]
     pub fn nobody() -> Self {
         Self::new(Sink::Nobody)
@@ -159,20 +158,20 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Whether the reply, as far as it was begun, is an error. Counted for every sink alike.
+    /// Returns the kind of the reply written so far, such as a value or an error. The sink does not matter.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         self.outcome
     }
 
-    /// The beginning of its text, if the whole reply is an error.
+    /// Returns the beginning of the error text, if the whole reply is an error.
     #[must_use]
     #[inline]
     pub fn failure(&self) -> Option<&[u8]> {
         self.failure.as_deref()
     }
 
-    /// The first word of an error, if it is not among the known ones and can stand in a line of INFO.
+    /// Returns the error's code (its first word), if that is no [`Reason`] and is safe to print in INFO.
     #[must_use]
     pub fn own_code(&self) -> Option<&str> {
         const CODE_BYTES_MAX: usize = 32;
@@ -184,7 +183,7 @@ impl<'a> Replies<'a> {
         std::str::from_utf8(code).ok().filter(|_| is_own)
     }
 
-    /// The version that [`Replies::encoded`] takes.
+    /// Returns the protocol version that [`Replies::encoded`] expects.
     #[must_use]
     pub fn version(&self) -> Version {
         match self.sink {
@@ -193,60 +192,60 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// The reply is this error.
+    /// Records that the whole reply is an error with this text.
     fn fail(&mut self, text: &[u8]) {
         const KEPT_BYTES_MAX: usize = 512;
         self.outcome = Outcome::Error(Reason::of(text));
         self.failure = Some(text[..text.len().min(KEPT_BYTES_MAX)].into());
     }
 
-    /// Whether the reply is whole: every element that was announced was written, and no more.
+    /// Returns whether the reply is complete: every announced element was written, and no more.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.missing == 0
     }
 
-    /// How many elements are still to come; below zero, how many there are too many.
+    /// Returns the number of elements still expected; negative if too many were written.
     #[must_use]
     pub fn missing(&self) -> i64 {
         self.missing
     }
 
-    /// About how many bytes it has, the same for every sink. A burst ends by it on every replica, so another
-    /// way to count needs a level.
+    /// Returns the reply's approximate size, the same for every sink. Every replica ends a burst by it, so
+    /// changing how it is counted needs a new level.
     #[must_use]
     pub fn size(&self) -> usize {
         self.size
     }
 
-    /// About how much memory its stored form takes on the way to a client, the same for every sink. Unless it
-    /// [is plain](Self::is_plain), the stored form is held beside the client's. Steps end by this on every
-    /// replica, so another way to count needs a level.
+    /// Returns roughly how much memory the stored reply takes on its way to a client, the same for every
+    /// sink. Unless it [is plain](Self::is_plain), the stored form is held beside the client's. Every replica
+    /// stops commands by this, so changing how it is counted needs a new level.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         (self.size - self.bulks * BULK_SPARE_BYTES) * (1 + usize::from(self.is_versioned))
     }
 
-    /// Whether the reply is kept for a retry instead of being sent.
+    /// Returns whether the reply is kept for a retry instead of being sent.
     #[must_use]
     pub fn is_kept(&self) -> bool {
         matches!(self.sink, Sink::Stored(..)) && !self.is_draft
     }
 
-    /// Whether there was no room for all of it.
+    /// Returns whether the reply was truncated because it exceeded its memory limit.
     #[must_use]
     pub fn is_cut(&self) -> bool {
         self.is_cut
     }
 
-    /// Whether its bytes are the same in the stored form and in both versions.
+    /// Returns whether the reply has the same bytes in the stored form, RESP2 and RESP3.
     #[must_use]
     pub fn is_plain(&self) -> bool {
         !self.is_versioned && self.outcome == Outcome::Value
     }
 
-    /// As [`Self::encoded`] for a value that is in memory already, without a copy. `held` is this client's
-    /// share of that memory.
+    /// Like [`Self::encoded`], but shares the bytes of `reply` instead of copying them. `held` is this
+    /// client's share of their memory.
     pub fn adopt(&mut self, reply: &Bytes, held: usize) {
         let Sink::Client(out, _) = &mut self.sink else {
             return self.encoded(reply);
@@ -256,7 +255,7 @@ impl<'a> Replies<'a> {
             (self.missing - 1, self.size + reply.len(), Outcome::Value);
     }
 
-    /// Has the whole reply written. After a [contained] panic the reply is an error, and this returns false.
+    /// Runs `write` for the whole reply. After a [contained] panic, writes an error and returns false.
     #[inline]
     pub fn contained(&mut self, write: impl FnOnce(&mut Self)) -> bool {
         let start = self.start();
@@ -267,7 +266,7 @@ impl<'a> Replies<'a> {
         has_returned
     }
 
-    /// Call this before the first element, if the reply may have to be replaced.
+    /// Returns the start position for [`Self::replace_by_error`]. Call it before the first element.
     #[must_use]
     #[inline]
     pub fn start(&self) -> Start {
@@ -279,7 +278,7 @@ impl<'a> Replies<'a> {
         Start { end, stored }
     }
 
-    /// Drops all that was written.
+    /// Replaces everything written since the given start by an error.
     #[cold]
     pub fn replace_by_error(&mut self, Start { end, stored }: Start, text: &str) {
         match (&mut self.sink, end) {
@@ -297,15 +296,15 @@ impl<'a> Replies<'a> {
         self.missing += 1;
     }
 
-    /// A whole reply as another server wrote it, in the version that the client speaks.
+    /// Writes a complete reply that another server has encoded, in the version that the client speaks.
     ///
-    /// It is not looked into: whoever passes it on has found its end.
+    /// The reply is not parsed: the caller has already found its end.
     pub fn encoded(&mut self, reply: &[u8]) {
         if self.outcome == Outcome::Nothing {
             if let Some(text) = error_text(reply) {
                 self.fail(text);
             } else if matches!(reply, b"*-1\r\n" | b"_\r\n") {
-                // Version 3 does not tell no list from no value.
+                // RESP3 does not distinguish a null array from a null value.
                 self.outcome = Outcome::NoList;
             }
         }
@@ -314,7 +313,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// A simple string, such as `PONG`. No line ends in it.
+    /// Writes a simple string, such as `PONG`. It must contain no line end.
     pub fn simple(&mut self, text: &str) {
         debug_assert!(!text.contains(['\r', '\n']), "a line end in {text:?}");
         if let Some((out, _)) = self.element(text.len() + 3) {
@@ -322,7 +321,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// The simple string `OK`.
+    /// Writes the simple string `OK`.
     #[inline]
     pub fn ok(&mut self) {
         if let Some((out, _)) = self.element(5) {
@@ -330,12 +329,12 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// An error: its full text with the prefix, such as `ERR syntax error`.
+    /// Writes an error. `text` includes the error code, as in `ERR syntax error`.
     pub fn error(&mut self, text: &str) {
         self.error_bytes(text.as_bytes());
     }
 
-    /// An error whose text quotes what a client sent. Line ends at its end are left out and others
+    /// Writes an error whose text may quote a client's bytes. Trailing line ends are dropped and others
     /// become spaces, since they would end the reply.
     pub fn error_bytes(&mut self, text: &[u8]) {
         let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
@@ -352,7 +351,6 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// An integer.
     #[inline]
     pub fn integer(&mut self, value: i64) {
         if let Some((out, _)) = self.element(24) {
@@ -362,7 +360,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// A bulk string: any bytes.
+    /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.bulks += 1;
@@ -371,7 +369,6 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// A bulk string, or no value.
     pub fn bulk_or_null(&mut self, bytes: Option<&[u8]>) {
         match bytes {
             Some(bytes) => self.bulk(bytes),
@@ -379,18 +376,18 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// A bulk string for each of these texts.
+    /// Writes a bulk string for each of these texts, without an array header.
     pub fn texts(&mut self, texts: &[&str]) {
         texts.iter().for_each(|text| self.bulk(text.as_bytes()));
     }
 
-    /// An array of bulk strings.
+    /// Writes an array of bulk strings.
     pub fn bulk_array(&mut self, all: impl ExactSizeIterator<Item = impl AsRef<[u8]>>) {
         self.array(all.len());
         all.for_each(|bytes| self.bulk(bytes.as_ref()));
     }
 
-    /// OK, or the error with this text.
+    /// Writes `OK`, or the error with the given text.
     pub fn ok_or_error(&mut self, result: Result<(), impl AsRef<[u8]>>) {
         match result {
             Ok(()) => self.ok(),
@@ -398,7 +395,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// A bulk string that is shared with whoever holds it, if it is large.
+    /// Writes a bulk string. A large one is shared with its owner instead of copied.
     pub fn bulk_shared(&mut self, bytes: &Bytes) {
         if !matches!(self.sink, Sink::Client(..)) {
             return self.bulk(bytes);
@@ -421,7 +418,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// As [`Self::bulk_shared`], for a string of so many bytes in pieces.
+    /// Like [`Self::bulk_shared`], for a string of `len` bytes that is stored in chunks.
     pub fn bulk_in_pieces(&mut self, len: usize, pieces: impl Iterator<Item = Bytes>) {
         let shared = if matches!(self.sink, Sink::Client(..)) {
             len
@@ -442,7 +439,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// No value.
+    /// Writes a null value.
     #[inline]
     pub fn null(&mut self) {
         if let Some((out, form)) = self.versioned_element(5) {
@@ -453,7 +450,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// No list, which version 2 tells apart from no value.
+    /// Writes a null array, which RESP2 distinguishes from a null value.
     pub fn null_array(&mut self) {
         if self.outcome == Outcome::Nothing {
             self.outcome = Outcome::NoList;
@@ -466,28 +463,28 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// A list: `len` elements follow.
+    /// Begins an array. `len` elements must follow.
     pub fn array(&mut self, len: usize) {
         self.aggregate(b'*', len, 1);
     }
 
-    /// A map: `len` keys follow, each with its value behind it.
+    /// Begins a map. `len` keys must follow, each followed by its value.
     pub fn map(&mut self, len: usize) {
         self.aggregate(b'%', len, 2);
     }
 
-    /// A set: `len` elements follow.
+    /// Begins a set. `len` elements must follow.
     pub fn set(&mut self, len: usize) {
         self.aggregate(b'~', len, 1);
     }
 
-    /// A message out of turn: `len` elements follow, the first its kind.
+    /// Begins a push message. `len` elements must follow, the first being its kind.
     pub fn push(&mut self, len: usize) {
         self.aggregate(b'>', len, 1);
     }
 
-    /// A list of `len` pairs, each opened by [`Replies::pair`]: nested lists in version 3, one flat
-    /// list in version 2 (ZRANGE WITHSCORES, HRANDFIELD WITHVALUES, ...).
+    /// Begins a list of `len` pairs, each opened by [`Replies::pair`]: nested arrays in RESP3, one flat array
+    /// in RESP2 (ZRANGE WITHSCORES, HRANDFIELD WITHVALUES, ...).
     pub fn pairs(&mut self, len: usize) {
         self.missing += len as i64;
         if let Some((out, form)) = self.versioned_element(24) {
@@ -499,7 +496,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// One pair of [`Replies::pairs`]: two elements follow.
+    /// Begins one pair of [`Replies::pairs`]. Two elements must follow.
     pub fn pair(&mut self) {
         self.missing += 2;
         if let Some((out, form)) = self.versioned_element(4) {
@@ -511,7 +508,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// A map of `len` keys, each opened by [`Replies::row`], that version 2 writes as a list of lists: XREAD.
+    /// Begins a map of `len` keys, each opened by [`Replies::row`]. RESP2 gets nested arrays, as in XREAD.
     pub fn table(&mut self, len: usize) {
         self.missing += len as i64;
         if let Some((out, form)) = self.versioned_element(24) {
@@ -524,7 +521,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// One key of [`Replies::table`], and its value: two elements follow.
+    /// Begins one entry of [`Replies::table`]. The key and its value must follow.
     pub fn row(&mut self) {
         self.missing += 2;
         if let Some((out, form)) = self.versioned_element(4) {
@@ -536,24 +533,24 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// A double, with the fewest digits that read back as the same.
+    /// Writes a double, with the fewest digits that parse back to the same value.
     pub fn double(&mut self, value: f64) {
         let mut text = Vec::with_capacity(32);
         put_double(&mut text, value);
         self.line_or_bulk(b',', &text);
     }
 
-    /// A double whose digits are chosen by whoever tells it, as its decimal text.
+    /// Writes a double that the caller has already formatted as decimal text.
     pub fn decimal(&mut self, digits: &str) {
         self.line_or_bulk(b',', digits.as_bytes());
     }
 
-    /// An integer of any size, as its decimal text.
+    /// Writes an integer of any size, given as decimal text.
     pub fn big_number(&mut self, digits: &str) {
         self.line_or_bulk(b'(', digits.as_bytes());
     }
 
-    /// True or false.
+    /// Writes a boolean; in RESP2 as 1 or 0.
     pub fn boolean(&mut self, value: bool) {
         if let Some((out, form)) = self.versioned_element(4) {
             out.extend_from_slice(match (form, value) {
@@ -565,10 +562,10 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// Text for people. `format` has three letters: `txt`, or `mkd` for markdown.
+    /// Writes a verbatim string. `format` has three letters: `txt`, or `mkd` for markdown.
     ///
     /// # Panics
-    /// If `format` has not: a client would take the text's first bytes for it.
+    /// If `format` is not three bytes long: a client would misread the start of the text.
     pub fn verbatim(&mut self, format: &str, text: &str) {
         assert!(
             format.len() == 3,
@@ -586,14 +583,14 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// One element whose shapes in the two versions have nothing in common. `write` is called for both.
+    /// Writes an element whose RESP2 and RESP3 shapes have nothing in common. `write` is called for both.
     pub fn by_version(&mut self, write: impl Fn(Version, &mut Replies<'_>)) {
         let [old, new] = [Version::Resp2, Version::Resp3]
             .map(|version| crate::store(|replies| write(version, replies)));
         self.either(&old, &new);
     }
 
-    /// One element, given as a stored reply for each version.
+    /// Writes one element, given as two stored replies: `old` for RESP2 and `new` for RESP3.
     pub(crate) fn either(&mut self, old: &[u8], new: &[u8]) {
         let version = self.version();
         match self.versioned_element(old.len() + new.len() + 48) {
@@ -610,7 +607,7 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// A type that version 2 writes as a bulk and the others as a line.
+    /// Writes a type that is a bulk string in RESP2, and a line with type byte `kind` otherwise.
     pub(crate) fn line_or_bulk(&mut self, kind: u8, text: &[u8]) {
         if let Some((out, form)) = self.versioned_element(text.len() + 32) {
             if form == Form::Resp2 {
@@ -639,7 +636,7 @@ impl<'a> Replies<'a> {
         self.element(bytes)
     }
 
-    /// Counts an element and gives where it goes, with room for about so many bytes.
+    /// Counts an element, and returns its buffer with capacity for about `bytes`; `None` to skip writing.
     #[inline]
     fn element(&mut self, bytes: usize) -> Option<(&mut Vec<u8>, Form)> {
         self.missing -= 1;
@@ -648,7 +645,7 @@ impl<'a> Replies<'a> {
             self.outcome = Outcome::Value;
         }
         match &mut self.sink {
-            // Its connection is closed at the end of the turn.
+            // The output limit is exceeded, so the connection is closed at the end of the turn.
             Sink::Client(out, _) if out.len() > OUTPUT_BYTES_MAX => None,
             Sink::Client(out, form) => {
                 self.is_cut |= out.held_bytes() + bytes > self.bytes_max;
@@ -676,25 +673,25 @@ pub fn reserve_within(buffer: &mut Vec<u8>, additional: usize, bytes_max: usize)
     }
 }
 
-/// By about this much [`Replies::size`] overstates a bulk string.
+/// The approximate number of bytes by which [`Replies::size`] overstates a bulk string.
 const BULK_SPARE_BYTES: usize = 24;
 
-/// In the stored form: a list of pairs, and one pair. No type of the protocol has these letters.
+/// The stored form's type bytes for a list of pairs, and for one pair. No RESP type has these letters.
 pub(crate) const PAIRS: u8 = b'P';
 pub(crate) const PAIR: u8 = b'p';
 
-/// The same for a table, and one row of it.
+/// The stored form's type bytes for a table, and for one row of it.
 pub(crate) const TABLE: u8 = b'T';
 pub(crate) const ROW: u8 = b't';
 
 /// In the stored form: each of the two shapes of [`Replies::by_version`], framed like a bulk string.
 pub(crate) const EITHER: u8 = b'V';
 
-/// The text of an encoded reply, if it is an error in either of its two forms.
+/// Returns the text of an encoded reply, if it is a simple error or a bulk error.
 fn error_text(reply: &[u8]) -> Option<&[u8]> {
     match reply.split_first()? {
         (b'-', text) => Some(text),
-        // The length comes first.
+        // Skip the length line of a bulk error.
         (b'!', rest) => Some(rest.split_inclusive(|byte| *byte == b'\n').nth(1)?),
         _ => None,
     }

@@ -3,15 +3,15 @@
 use crate::outbuf::OutBuf;
 use crate::replies::put_header;
 
-/// A header: its type, a number, the line's end.
+/// The space reserved for a header: its type byte, a number and the line end.
 const HEADER_BYTES: usize = 16;
 
-/// Appends a request of these words.
+/// Appends a RESP request with these arguments.
 pub fn put_words(out: &mut Vec<u8>, words: &[&[u8]]) {
     put_list(out, words.len(), words.iter().copied());
 }
 
-/// Appends a request of these words to what a socket is to send.
+/// Appends a RESP request with these arguments to a socket's output buffer.
 pub fn put_request<'a>(out: &mut OutBuf, words: impl ExactSizeIterator<Item = &'a [u8]>) {
     put_list(out.grow(HEADER_BYTES), words.len(), words);
 }

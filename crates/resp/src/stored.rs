@@ -1,10 +1,10 @@
 //! Replies that outlive their request: a session keeps them for a retry, which may come over another
 //! connection in another version of the protocol.
 //!
-//! The stored form is version 3 of the protocol, with additions for what version 2 tells apart and
-//! version 3 does not: `*-1` (no list), `P<count>` (a list of pairs) and `p` (one pair), `T<count>` (a
-//! table), `t` (one row), and `V<length>` twice (a shape for each version). It is part of the replicated
-//! state, so the same reply always has the same bytes.
+//! The stored form is RESP3, with additions for the distinctions that only RESP2 makes: `*-1` (a null array),
+//! `P<count>` (a list of pairs) and `p` (one pair), `T<count>` (a table), `t` (one row), and `V<length>`
+//! twice (a shape for each version). It is part of the replicated state, so the same reply always has the
+//! same bytes.
 
 use kvorum_base::Malformed;
 
@@ -13,7 +13,7 @@ use crate::number::parse_integer;
 use crate::replies::{EITHER, PAIR, PAIRS, ROW, Replies, TABLE};
 use crate::{OutBuf, Version};
 
-/// The stored form of the reply that `write` makes.
+/// Returns the stored form, independent of the protocol version, of the reply that `write` makes.
 pub fn store(write: impl FnOnce(&mut Replies<'_>)) -> Vec<u8> {
     let mut stored = Vec::new();
     write(&mut Replies::stored(&mut stored));
@@ -29,7 +29,7 @@ pub fn replay_stored(stored: &[u8], replies: &mut Replies<'_>) -> Result<(), Mal
     walk(stored, false, replies)
 }
 
-/// The same for a reply that was checked before, or stored by this program.
+/// Writes a stored reply that was checked before, or that this binary has stored.
 ///
 /// # Panics
 /// If it is malformed.
@@ -47,7 +47,7 @@ pub fn check_stored(stored: &[u8]) -> Result<(), Malformed> {
     check(stored, false)
 }
 
-/// `is_shape`: the bytes are one shape of an element, and so must not have further shapes.
+/// Checks a stored reply. If `is_shape`, it is one version's variant of an element, and must not nest more.
 fn check(stored: &[u8], is_shape: bool) -> Result<(), Malformed> {
     let mut nobody = Replies::nobody();
     walk(stored, is_shape, &mut nobody)?;
@@ -58,8 +58,8 @@ fn check(stored: &[u8], is_shape: bool) -> Result<(), Malformed> {
     }
 }
 
-/// Whether bytes from outside are a stored reply that is exactly one reply in either version. A pair outside
-/// of a list of pairs, for example, is two: on a shared link the second would go to another client.
+/// Returns whether untrusted bytes are a stored reply that is exactly one reply in both RESP2 and RESP3. A
+/// stray pair, for example, is two replies: on a shared link the second would go to another client.
 #[must_use]
 pub fn is_one_reply(stored: &[u8]) -> bool {
     [Version::Resp2, Version::Resp3].into_iter().all(|version| {
@@ -69,7 +69,7 @@ pub fn is_one_reply(stored: &[u8]) -> bool {
     })
 }
 
-/// Writes element by element. Aggregates need no stack: [`Replies`] counts what is missing.
+/// Writes a stored reply element by element. Aggregates need no stack: [`Replies`] counts what is missing.
 fn walk(stored: &[u8], is_shape: bool, replies: &mut Replies<'_>) -> Result<(), Malformed> {
     let mut at = 0;
     while at < stored.len() {
@@ -109,7 +109,7 @@ fn shape<'a>(stored: &'a [u8], at: &mut usize) -> Result<&'a [u8], Malformed> {
     check(shape, true).map(|()| shape)
 }
 
-/// Writes the element at `at` whose first line is `line`; gives where the next one starts.
+/// Writes the element at `at` whose first line is `line`; returns where the next one starts.
 fn element(
     stored: &[u8],
     at: usize,
@@ -121,7 +121,7 @@ fn element(
     let count = || {
         parse_integer(line)
             .and_then(|count| usize::try_from(count).ok())
-            // An element takes at least three bytes, so more are not there.
+            // An element takes at least three bytes, so a larger count cannot be valid.
             .filter(|count| *count <= stored.len())
             .ok_or(malformed("stored count", at))
     };
@@ -169,7 +169,7 @@ fn malformed(what: &'static str, at: usize) -> Malformed {
     Malformed { what, at }
 }
 
-/// Any bytes either are refused or replay to the same stored reply. For fuzzing; panics on a find.
+/// Fuzz target: panics unless arbitrary bytes are refused or replay to the same stored reply.
 pub fn fuzz(data: &[u8]) {
     let mut again = Vec::new();
     if replay_stored(data, &mut Replies::stored(&mut again)).is_ok() {

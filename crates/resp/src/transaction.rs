@@ -1,12 +1,12 @@
-//! What a client queued between MULTI and EXEC.
+//! The commands that a client queues between MULTI and EXEC.
 //!
-//! Only the queue is kept here. Which commands may be queued, what makes a transaction fail and what
-//! EXEC does with it is for whoever knows commands.
+//! Only the queue is kept here. Which commands may be queued, what makes a transaction fail and what EXEC
+//! does with it is up to the caller.
 
 use crate::args::{Args, ArgsBuf};
 use crate::limits::TransactionLimits;
 
-/// The queue would be larger than allowed. The transaction is dirty now.
+/// The error for a transaction that exceeds its limits. The transaction is then dirty: EXEC will fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct QueueFull;
 
@@ -19,29 +19,28 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// The commands in order. None once it is dirty, since they will never run.
+    /// Returns the queued commands in order. A dirty transaction has none, since they will never run.
     #[must_use]
     pub fn queued(&self) -> &[ArgsBuf] {
         &self.queued
     }
 
-    /// Whether a command was refused while queueing: EXEC must refuse them all.
+    /// Returns whether a command was refused while queueing, so that EXEC must refuse them all.
     #[must_use]
     pub fn is_dirty(&self) -> bool {
         self.dirty
     }
 
-    /// What the queue costs, in bytes.
+    /// Returns the memory that the queue uses, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Queues a copy of a command. A dirty transaction only pretends to: its client is still told
-    /// QUEUED.
+    /// Queues a copy of a command. A dirty transaction drops it, but its client still gets QUEUED.
     ///
     /// # Errors
-    /// If it would be too many or too large; then the transaction is dirty.
+    /// If the queue would exceed `limits`. The transaction is then dirty.
     pub fn queue(&mut self, args: Args<'_>, limits: &TransactionLimits) -> Result<(), QueueFull> {
         if self.dirty {
             return Ok(());
@@ -57,7 +56,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// A command was refused while queueing. Frees the queue.
+    /// Marks the transaction as dirty, after a command was refused while queueing. Frees the queue.
     pub fn refuse(&mut self) {
         *self = Self {
             dirty: true,
@@ -65,7 +64,6 @@ impl Transaction {
         };
     }
 
-    /// The commands, to be run.
     #[must_use]
     pub fn into_queued(self) -> Vec<ArgsBuf> {
         self.queued

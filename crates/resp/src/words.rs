@@ -19,15 +19,15 @@ use std::ops::Deref;
 use crate::args::Args;
 use crate::number::parse_integer;
 
-/// The arguments of a command that are not read yet. As an iterator, it takes them one by one.
+/// A cursor over the unread arguments of a command. As an iterator, it consumes them one by one.
 #[derive(Clone, Copy, Debug)]
 pub struct Words<'a, L = Args<'a>>(L, PhantomData<&'a [u8]>);
 
 /// A list that [`Words`] can read: [`Args`], or a slice of byte strings.
 pub trait WordList<'a>: Copy {
-    /// The first word, and the list behind it.
+    /// Splits off the first argument.
     fn split_first(self) -> Option<(&'a [u8], Self)>;
-    /// The first `count` words, and the list behind them.
+    /// Splits off the first `count` arguments.
     fn split(self, count: usize) -> Option<(Self, Self)>;
 }
 
@@ -53,48 +53,47 @@ impl<'a> WordList<'a> for &'a [&'a [u8]] {
 }
 
 impl<'a, L: WordList<'a>> Words<'a, L> {
-    /// A cursor at the first word.
     pub fn new(words: L) -> Self {
         Self(words, PhantomData)
     }
 
-    /// The words that are not read yet.
+    /// Returns the arguments that are not read yet.
     pub fn rest(&self) -> L {
         self.0
     }
 
-    /// The next word, which stays unread.
+    /// Returns the next argument without consuming it.
     pub fn peek(&self) -> Option<&'a [u8]> {
         Some(self.0.split_first()?.0)
     }
 
-    /// Whether at least `count` words are left.
+    /// Returns whether at least `count` arguments are left.
     pub fn has(&self, count: usize) -> bool {
         self.0.split(count).is_some()
     }
 
-    /// Takes the next word, for a `match` on lower-case names.
+    /// Consumes the next argument, and returns it for a `match` on lower-case names.
     pub fn keyword(&mut self) -> Option<Keyword<'a>> {
         self.next().map(Keyword::of)
     }
 
-    /// Takes the next word if it is this keyword.
+    /// Consumes the next argument if it is `keyword` in any case, and returns whether it was.
     pub fn accept(&mut self, keyword: &str) -> bool {
         let is_keyword = |word: &[u8]| word.eq_ignore_ascii_case(keyword.as_bytes());
         self.peek().is_some_and(is_keyword) && self.next().is_some()
     }
 
-    /// Takes the value of an option.
+    /// Consumes the next argument as the value of an option.
     pub fn value(&mut self) -> Result<&'a [u8], BadOption> {
         self.next().ok_or(BadOption::Syntax)
     }
 
-    /// Takes the value of an option, which must be an integer.
+    /// Consumes the next argument as the value of an option, which must be an integer.
     pub fn integer(&mut self) -> Result<i64, BadOption> {
         parse_integer(self.value()?).ok_or(BadOption::NotAnInteger)
     }
 
-    /// Takes `count` words, or none if fewer are left.
+    /// Consumes `count` arguments, or none if fewer are left.
     pub fn values(&mut self, count: usize) -> Option<L> {
         let (taken, rest) = self.0.split(count)?;
         self.0 = rest;
@@ -113,20 +112,20 @@ impl<'a, L: WordList<'a>> Iterator for Words<'a, L> {
     }
 }
 
-/// Longer than the name of any option.
+/// The size of a [`Keyword`]'s buffer, longer than the name of any option.
 const KEYWORD_BYTES: usize = 32;
 
-/// A word that dereferences to its lower case. A word that is too long for an option dereferences to no
+/// An argument that dereferences to its lower case. One that is too long for an option dereferences to no
 /// bytes, so it matches no name.
 #[derive(Clone, Copy, Debug)]
 pub struct Keyword<'a> {
-    /// The word as the client sent it.
+    /// The argument as the client sent it.
     pub text: &'a [u8],
     lower: [u8; KEYWORD_BYTES],
 }
 
 impl<'a> Keyword<'a> {
-    /// Prepares a word for a `match`.
+    /// Converts an argument to lower case, for a `match`.
     #[must_use]
     #[inline]
     pub fn of(text: &'a [u8]) -> Self {
@@ -157,7 +156,7 @@ pub enum BadOption {
 }
 
 impl BadOption {
-    /// The error reply, in Redis's words.
+    /// Returns the error reply, with the same text as in Redis.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
