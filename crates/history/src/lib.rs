@@ -1,4 +1,4 @@
-//! What clients asked and were told, and whether that is linearizable.
+//! Histories of clients' requests and replies, and the check that they are linearizable.
 //!
 //! The simulator and the process tests both record histories. The crate is never shipped, and shares no code
 //! with the store.

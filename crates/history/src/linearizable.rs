@@ -1,18 +1,17 @@
-//! Is there an order of the operations that explains what every client was told?
+//! The linearizability checker: is there an order of the operations that explains every reply?
 //!
-//! The search of Wing and Gong (1993) with the memory of Lowe (2017): at each step some operation
-//! must come next that was called before any other one returned. Try each, and give up a branch that
-//! stands where another one stood before: the same operations done and the same state reached.
+//! The search of Wing and Gong (1993) with the memoization of Lowe (2017): at each step some operation must
+//! come next that was called before any other one returned. Try each, and abandon a branch that reaches a
+//! position seen before: the same operations placed and the same state reached.
 //!
-//! Operations with an unknown outcome need not be placed at all. They are tried last, since a history
-//! usually explains itself without most of them, and they would drown the search (they stay open for
-//! ever, and pile up) if it did not know two things. Those that ask for the same are interchangeable,
-//! so one of them is tried. And placing one is pointless if whatever is placed right after it leads
-//! to the same state without it: leaving it for later can only be better. Long chains of them are
-//! tried only after orders without such chains were.
+//! Operations with an unknown outcome need not be placed at all. They are tried last, since a history usually
+//! explains itself without most of them. They stay open for ever and pile up, so two rules keep them from
+//! drowning the search. Those with the same input are interchangeable, so only one of them is tried. And
+//! placing one is pointless if the next operation leads to the same state without it: leaving it for later
+//! can only be better. Long chains of them are tried only after the orders without such chains.
 //!
-//! What is remembered is a fingerprint of 128 bits, not the position itself. Two positions with one
-//! fingerprint could make a right history look wrong, never a wrong one right.
+//! The search remembers a fingerprint of 128 bits, not the position itself. A collision could make a correct
+//! history look wrong, but never a wrong one look correct.
 
 use std::collections::HashSet;
 use std::fmt::{Debug, Write as _};
@@ -21,20 +20,20 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 use crate::operations::{Operation, Outcome};
 use crate::time::Time;
 
-/// What one object is, and what operations do to it.
+/// The sequential specification of one object: its state, and the effect of each operation.
 pub trait Model {
-    /// What is asked.
+    /// The request of an operation.
     type Input: Debug + PartialEq;
-    /// What is answered.
+    /// The reply to an operation.
     type Output: Debug;
-    /// What the object holds. The hash stands for the state, and must tell different states apart.
+    /// The object's state. The search remembers only its hash, which must tell different states apart.
     type State: Clone + Hash + Debug;
 
-    /// The state before the first operation.
+    /// Returns the state before the first operation.
     fn initial(&self) -> Self::State;
 
-    /// Pushes every state that the operation can lead to from `state` with what it returned. None
-    /// means that it could not return that. An unknown outcome fits whatever happens.
+    /// Pushes to `next` every state that the operation can lead to from `state`, given its reply. Pushes none
+    /// if that reply is impossible. An unknown outcome matches any reply.
     fn step(
         &self,
         state: &Self::State,
@@ -42,12 +41,11 @@ pub trait Model {
         next: &mut Vec<Self::State>,
     );
 
-    /// Whether the operation changes nothing wherever it fits, be it by what it asks or by what it
-    /// returned.
+    /// Returns whether the operation never changes the state, judging by its request or by its reply.
     fn is_read(&self, operation: &Operation<Self::Input, Self::Output>) -> bool;
 
-    /// Whether `read` can come to fit after some of `others`, in some order, from this state on.
-    /// "Yes" is never wrong, and "no" saves the search from trying every order of them.
+    /// Returns whether some of `others`, in some order, can lead from `state` to one that explains `read`.
+    /// True is always safe; false saves the search from trying every order of them.
     fn within_reach<'a>(
         &self,
         _state: &Self::State,
@@ -65,18 +63,18 @@ pub trait Model {
 /// The verdict on one object's history.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Some order explains everything.
+    /// Some order of the operations explains all replies.
     Linearizable,
-    /// No order does; the text shows how far the search came.
+    /// No order explains all replies. The text shows how far the search came.
     Violated(String),
-    /// The search was not finished within the budget. A failure too: nothing was shown.
+    /// The search exceeded its budget. This is a failure too, since nothing was proven.
     GaveUp,
 }
 
 /// How many steps a search may take by default; a step takes well under a microsecond.
 pub const BUDGET: u64 = 3_000_000;
 
-/// Looks for an order, in at most `budget` steps.
+/// Searches for a linearization of `operations`, in at most `budget` steps.
 pub fn check<M: Model>(
     model: &M,
     operations: &[&Operation<M::Input, M::Output>],
@@ -95,10 +93,10 @@ pub fn check<M: Model>(
     }
 }
 
-/// How many reads to come are looked at to see that a branch is hopeless.
+/// The number of upcoming reads that are checked to prune a hopeless branch.
 const LOOKAHEAD: usize = 12;
 
-/// A call or a return, as a link of a list in order of time.
+/// A call or a return event, as a node of a linked list in time order.
 #[derive(Clone, Copy)]
 struct Link {
     operation: usize,
@@ -111,7 +109,7 @@ struct Link {
 struct Frame<S> {
     operation: usize,
     before: S,
-    /// Where to go on with the choice if this one was wrong.
+    /// The position from which to continue after backtracking over this choice.
     after: Cursor,
     /// Successor states of the same operation that are still to be tried.
     others: Vec<S>,
@@ -122,16 +120,16 @@ struct Frame<S> {
 enum Cursor {
     /// Nothing was tried yet.
     Start,
-    /// The known operations up to this return were tried: the one that is over first comes first,
-    /// since the others can wait longer.
+    /// The operations with known outcomes were tried up to this return time. The one that returned first is
+    /// tried first, since the others can wait longer.
     Known(Time, usize),
-    /// This many of the unknown ones were tried.
+    /// This many of the operations with unknown outcomes were tried.
     Unknown(usize),
     /// There is no other choice.
     Forced,
 }
 
-/// A choice: the operation, where to go on after it, and what it leads to.
+/// A choice: the operation, the cursor for backtracking, and the possible next states.
 type Choice<S> = (usize, Cursor, Vec<S>);
 
 struct Search<'a, M: Model> {
@@ -139,20 +137,20 @@ struct Search<'a, M: Model> {
     operations: Vec<&'a Operation<M::Input, M::Output>>,
     /// Link 0 is the head and the tail of the ring.
     links: Vec<Link>,
-    /// By operation: its call link and its return link; of an unknown one, nothing.
+    /// For each operation, the indexes of its call and return links; `None` if its outcome is unknown.
     places: Vec<Option<(usize, usize)>>,
     /// The operations with an unknown outcome, in order of their calls.
     unknown: Vec<usize>,
-    /// By operation, if it is unknown: the one before it in `unknown` that asks for the same.
+    /// For each operation with an unknown outcome, the previous one in `unknown` with the same input.
     twins: Vec<Option<usize>>,
     is_placed: Vec<bool>,
-    /// By operation: whether it changes nothing.
+    /// For each operation, whether it never changes the state.
     reads: Vec<bool>,
-    /// The sum of the placed operations' random words.
+    /// The fingerprint of the set of placed operations: the sum of their `prints`.
     placed_print: u128,
     prints: Vec<u128>,
     seen: HashSet<u128, BuildHasherDefault<Identity>>,
-    /// The most operations ever placed at once, and what could not follow.
+    /// For the failure report: the longest order found, and a description of what could not follow it.
     best: (usize, String),
 }
 
@@ -231,8 +229,8 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Whether an order exists in which no more than `chain_max` unknown operations follow each
-    /// other; `None` if the budget did not suffice.
+    /// Returns whether a linearization exists with at most `chain_max` consecutive unknown operations; `None`
+    /// if the budget ran out.
     fn run(&mut self, budget: u64, chain_max: usize) -> Option<bool> {
         let mut state = self.model.initial();
         let mut stack: Vec<Frame<M::State>> = Vec::new();
@@ -297,7 +295,7 @@ impl<'a, M: Model> Search<'a, M> {
         self.places[operation].is_none()
     }
 
-    /// The next operation from the cursor on that can come next; an unknown one only if it may.
+    /// Picks the next candidate from `cursor` on. One with an unknown outcome is picked only if `may_chain`.
     fn choose(
         &self,
         state: &M::State,
@@ -319,9 +317,8 @@ impl<'a, M: Model> Search<'a, M> {
         })
     }
 
-    /// A known read that fits. It may as well come at once: in any order that explains the rest it
-    /// can be moved to here. (Not so a write that happens to change nothing here: it may be needed
-    /// where it does.)
+    /// Picks a completed read that `state` explains. It can safely go first: any valid order stays valid with
+    /// the read moved here. (Not so a write that changes nothing here: it may be needed where it does.)
     fn choose_read(&self, state: &M::State) -> Option<Choice<M::State>> {
         let print = print_of_state(state);
         let mut nexts = Vec::new();
@@ -336,7 +333,7 @@ impl<'a, M: Model> Search<'a, M> {
         None
     }
 
-    /// A known operation that fits, the first by return from this one on.
+    /// Picks the completed operation that `state` explains with the earliest return from `returned` on.
     fn choose_known(
         &self,
         state: &M::State,
@@ -360,7 +357,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// An unknown operation that fits, after those that were tried.
+    /// Picks an operation with an unknown outcome that can come next, skipping the first `tried`.
     fn choose_unknown(&self, state: &M::State, tried: usize) -> Option<Choice<M::State>> {
         let mut nexts = Vec::new();
         let latest = self.first_return();
@@ -368,7 +365,7 @@ impl<'a, M: Model> Search<'a, M> {
             if self.operations[operation].called > latest {
                 return None;
             }
-            // Of twins the first comes first: both stay open for ever, so which one is no matter.
+            // Of two with the same input, try only the first: both stay open, so they are equivalent.
             let twin_waits = self.twins[operation].is_some_and(|twin| !self.is_placed[twin]);
             if !self.is_placed[operation] && !twin_waits {
                 self.model
@@ -381,7 +378,7 @@ impl<'a, M: Model> Search<'a, M> {
         None
     }
 
-    /// The known operations that can come next: called before any other one returned.
+    /// Returns the completed operations that can come next: those called before any other one returned.
     fn candidates(&self) -> impl Iterator<Item = usize> + '_ {
         let mut at = self.links[HEAD].next;
         std::iter::from_fn(move || {
@@ -391,8 +388,7 @@ impl<'a, M: Model> Search<'a, M> {
         })
     }
 
-    /// When the first of the operations that are not placed returned: whatever comes next was called
-    /// by then.
+    /// Returns the earliest return time of the unplaced operations. The next one must be called by then.
     fn first_return(&self) -> Time {
         let mut at = self.links[HEAD].next;
         while at != HEAD {
@@ -414,14 +410,14 @@ impl<'a, M: Model> Search<'a, M> {
         nexts.retain(|next| !without.contains(&print_of_state(next)));
     }
 
-    /// Whether only one operation can come next. Placing it rules nothing out that was not ruled out
-    /// before, so nothing has to be looked at for that: most clients of most histories are alone, and
-    /// a look far ahead costs more than all other steps.
+    /// Returns whether only one operation can come next. Placing it rules out nothing new, so the lookahead
+    /// can be skipped. That is the usual case in most histories, and the lookahead costs more than all other
+    /// steps.
     fn is_alone(&self) -> bool {
         self.unknown.is_empty() && self.candidates().nth(1).is_none()
     }
 
-    /// A state that was not seen before, and from which the next reads can come to fit.
+    /// Pops the first state of `nexts` that was not seen before, and that can still explain the next reads.
     fn first_unseen(&mut self, nexts: &mut Vec<M::State>, is_forced: bool) -> Option<M::State> {
         while let Some(next) = nexts.pop() {
             let is_new = self.seen.insert(print_of_state(&next) ^ self.placed_print);
@@ -432,7 +428,7 @@ impl<'a, M: Model> Search<'a, M> {
         None
     }
 
-    /// Whether one of the next reads cannot come to fit any more.
+    /// Returns whether one of the next reads can no longer be explained from `state`.
     fn is_hopeless(&self, state: &M::State) -> bool {
         let mut at = self.links[HEAD].next;
         let mut looked_at = 0;
@@ -457,7 +453,7 @@ impl<'a, M: Model> Search<'a, M> {
         false
     }
 
-    /// What is not placed yet and was called by then.
+    /// Returns the operations that are not placed yet and were called by `moment`.
     fn placeable_before(
         &self,
         moment: Time,
@@ -554,7 +550,7 @@ fn describe<I: Debug, O: Debug>(operation: &Operation<I, O>) -> String {
     format!("client {client} [{called}, {returned}] {input:?} -> {outcome:?}")
 }
 
-/// A random word for each operation, so that a set of them is the sum of its words.
+/// Returns a pseudo-random fingerprint for an operation. That of a set of operations is their sum.
 fn print_of(number: u64) -> u128 {
     let mut hasher = Fingerprint::default();
     hasher.write_u64(number);
@@ -617,7 +613,7 @@ impl Hasher for Fingerprint {
     }
 }
 
-/// Fingerprints are hashes already.
+/// A hasher that passes its input through, since fingerprints are hashes already.
 #[derive(Default)]
 struct Identity(u64);
 

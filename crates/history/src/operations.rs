@@ -1,4 +1,4 @@
-//! What clients asked, when, and what they were told, if anything.
+//! The record of clients' operations: each request, its times, and its reply if there was one.
 //!
 //! An operation took effect at one moment between its call and its return, both included: intervals
 //! are closed. It is safe to close them because a return is noted after the reply arrived and a call
@@ -12,26 +12,25 @@ use crate::time::Time;
 /// How an operation ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome<O> {
-    /// It happened, and this is what it returned.
+    /// The operation happened, with this reply.
     Done(O),
-    /// It certainly did not happen.
+    /// The operation certainly did not happen.
     Refused,
-    /// Nobody knows. Also the outcome of what is still under way when the history ends.
+    /// The operation may or may not have happened. Also for operations in flight when the history ends.
     Unknown,
 }
 
 /// One operation of one client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation<I, O> {
-    /// Who asked; only for reading a history.
+    /// The client that sent the request; only for people who read a history.
     pub client: usize,
-    /// What was asked.
+    /// The request.
     pub input: I,
-    /// When, at the latest, it was not under way yet.
+    /// The call time, taken just before the request was sent.
     pub called: Time,
-    /// When it was over; [`Time::NEVER`] if unknown.
+    /// The return time; [`Time::NEVER`] if the outcome is unknown.
     pub returned: Time,
-    /// How it ended.
     pub outcome: Outcome<O>,
 }
 
@@ -54,7 +53,7 @@ impl<I, O> Default for History<I, O> {
 }
 
 impl<I, O> History<I, O> {
-    /// Notes that a client is about to ask. Until [`History::returned`] its outcome is unknown.
+    /// Records that a client is about to send a request. Until [`History::returned`] its outcome is unknown.
     pub fn called(&mut self, client: usize, input: I, now: Time) -> OperationId {
         self.operations.push(Operation {
             client,
@@ -66,10 +65,10 @@ impl<I, O> History<I, O> {
         OperationId(self.operations.len() - 1)
     }
 
-    /// Notes how an operation ended.
+    /// Records how an operation ended.
     ///
     /// # Panics
-    /// If it was noted before.
+    /// If it has already returned.
     pub fn returned(&mut self, id: OperationId, outcome: Outcome<O>, now: Time) {
         let operation = &mut self.operations[id.0];
         assert!(
@@ -84,7 +83,7 @@ impl<I, O> History<I, O> {
         operation.outcome = outcome;
     }
 
-    /// All operations in order of their calls.
+    /// Returns all operations in order of their calls.
     #[must_use]
     pub fn operations(&self) -> &[Operation<I, O>] {
         &self.operations

@@ -1,10 +1,9 @@
-//! What one key that holds a string is: the model that histories of string commands are checked
-//! against. Written from the commands' documentation, and naive on purpose: it must not share a
-//! mistake with the store.
+//! The model of one key that holds a string, against which histories of string commands are checked. Written
+//! from the commands' documentation, and naive on purpose: it must not share a mistake with the store.
 //!
-//! Time to live is decided by the store's logged clock, which follows real clocks within a slack.
-//! Around a deadline the key may be seen either way, but it never comes back: seeing it gone is a
-//! change of the state.
+//! Time to live is decided by the store's logged clock, which follows real clocks within a slack. Around its
+//! expiry time the key may be seen either way, but it never comes back: seeing it gone is a change of the
+//! state.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
@@ -23,9 +22,8 @@ pub type Value = Rc<[u8]>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Input {
     Get,
-    /// SET, SETNX, GETSET, PSETEX and the labs' put.
+    /// SET, SETNX, GETSET, PSETEX, and the put of the 6.824 labs.
     Set {
-        /// The new value.
         value: Value,
         /// NX is `Some(false)`, XX is `Some(true)`: whether the key must exist.
         exists: Option<bool>,
@@ -41,9 +39,9 @@ pub enum Input {
     Exists,
     StrLen,
     IncrBy(i64),
-    /// APPEND; the labs' append returns OK instead of the length.
+    /// APPEND. The append of the 6.824 labs returns OK instead of the length.
     Append(Value),
-    /// The same behind a WATCH and a GET: only if the key still holds what that returned.
+    /// APPEND after a WATCH and a GET: it runs only if the key still holds the value that GET returned.
     AppendTo(Option<Value>, Value),
     /// PEXPIRE without conditions.
     Expire(Duration),
@@ -53,16 +51,16 @@ pub enum Input {
 /// What a SET does to the time to live.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ttl {
-    /// It ends.
+    /// The TTL is removed.
     None,
-    /// It goes on.
+    /// The TTL is kept.
     Keep,
-    /// It begins anew.
+    /// The TTL is set to this duration.
     Set(Duration),
 }
 
 impl Input {
-    /// A SET without options.
+    /// Returns a SET without options.
     #[must_use]
     pub fn set(value: &[u8]) -> Self {
         Self::Set {
@@ -85,16 +83,16 @@ pub enum Output {
     NotAnInteger,
 }
 
-/// What the key holds.
+/// The state of the key: its value and its expiry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct State {
     value: Option<Value>,
-    /// The earliest and the latest moment at which it can be gone.
+    /// The earliest and the latest moment at which the key can expire.
     deadline: Option<(Time, Time)>,
 }
 
 impl State {
-    /// The value, if the key exists.
+    /// Returns the value, if the key exists.
     #[must_use]
     pub fn value(&self) -> Option<&Value> {
         self.value.as_ref()
@@ -125,10 +123,10 @@ const ABSENT: State = State {
 /// The model of a key.
 #[derive(Clone, Copy, Debug)]
 pub struct Strings {
-    /// How far the logged clock may be ahead of virtual time: how much too early a key may be gone.
+    /// How far the logged clock may be ahead of virtual time, and so how much too early a key may expire.
     pub early: Duration,
-    /// How far the logged clock may be behind: how much too late. It stands still while a shard has no
-    /// primary.
+    /// How far the logged clock may be behind, and so how much too late a key may expire. The clock stands
+    /// still while a shard has no primary.
     pub late: Duration,
 }
 
@@ -148,7 +146,7 @@ impl Model for Strings {
             Outcome::Unknown => None,
         };
         let (may_live, may_be_gone) = fate(state, operation);
-        // The first choice is pushed last.
+        // The search pops from the end, so push the preferred choice last.
         for (possible, before) in [(may_be_gone, &ABSENT), (may_live, state)] {
             let fits = match &operation.input {
                 Input::AppendTo(read, _) => before.value == *read,
@@ -217,7 +215,7 @@ impl Model for Strings {
                 } => starts.push(&value[..]),
                 Input::Append(piece) | Input::AppendTo(_, piece) => pieces.push(&piece[..]),
                 _ if self.is_read(other) => {}
-                // Too many ways to follow up.
+                // Too many possible values to follow, so assume that the read is reachable.
                 _ => return true,
             }
         }
@@ -232,7 +230,7 @@ impl Model for Strings {
     }
 }
 
-/// Whether `whole` is `start` and then some of these pieces, as far as is seen without guessing.
+/// Returns whether `whole` can be `start` followed by some of `pieces`. True if that is ambiguous.
 fn is_made_of(whole: &[u8], start: &[u8], pieces: &[&[u8]]) -> bool {
     let Some(mut rest) = whole.strip_prefix(start) else {
         return false;
@@ -250,7 +248,7 @@ fn is_made_of(whole: &[u8], start: &[u8], pieces: &[&[u8]]) -> bool {
     true
 }
 
-/// What a GET returned.
+/// Returns the value that a completed GET returned; `None` for any other operation.
 fn value_read(read: &Operation<Input, Output>) -> Option<Option<&Value>> {
     match (&read.input, &read.outcome) {
         (Input::Get, Outcome::Done(Output::Value(value))) => Some(value.as_ref()),
@@ -258,7 +256,7 @@ fn value_read(read: &Operation<Input, Output>) -> Option<Option<&Value>> {
     }
 }
 
-/// Whether the key can be alive, and whether it can have expired, somewhere in the interval.
+/// Returns whether the key can be alive, and whether it can have expired, during the operation.
 fn fate(state: &State, operation: &Operation<Input, Output>) -> (bool, bool) {
     match state.deadline {
         None => (true, false),
@@ -266,7 +264,7 @@ fn fate(state: &State, operation: &Operation<Input, Output>) -> (bool, bool) {
     }
 }
 
-/// The labs' append does not say how long the value is.
+/// Compares replies. The append of the 6.824 labs returns OK, which matches any length.
 fn agrees(input: &Input, expected: &Output, output: &Output) -> bool {
     expected == output || (matches!(input, Input::Append(_)) && *expected == Output::Ok)
 }
@@ -360,7 +358,7 @@ impl Strings {
     }
 }
 
-/// A number as Redis takes it: no sign but a minus, no leading zeros, no spaces.
+/// Parses an integer as Redis does: no sign but a minus, no leading zeros, no spaces.
 fn integer(bytes: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(bytes).ok()?;
     let number: i64 = text.parse().ok()?;
@@ -371,7 +369,6 @@ fn integer(bytes: &[u8]) -> Option<i64> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyInput {
     pub key: Value,
-    /// The command.
     pub input: Input,
 }
 
@@ -379,7 +376,7 @@ pub struct KeyInput {
 /// search for one key does not pay for the others.
 ///
 /// # Errors
-/// What is wrong with the first key whose history is not linearizable, or not shown to be.
+/// With a description of the first key whose history is not linearizable, or not shown to be.
 pub fn check_keys<M: Model<Input = Input, Output = Output>>(
     model: &M,
     operations: &[Operation<KeyInput, Output>],

@@ -12,13 +12,11 @@ impl Time {
     /// Later than everything that happens.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// This many milliseconds from the start.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis * 1000)
     }
 
-    /// Whole milliseconds from the start.
     #[must_use]
     pub const fn as_millis(self) -> u64 {
         self.0 / 1000
