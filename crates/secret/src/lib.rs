@@ -1,11 +1,11 @@
 //! The secret that processes share, and what is proved with it.
 //!
-//! Every node of a cluster, and every worker of a job, holds the same 32 bytes. They never travel where
-//! others could listen: whoever has to show that he knows them shows a MAC (HMAC-SHA256) over what is at
-//! stake, and the other side computes the same. A label opens each MAC, so that a proof made for one purpose
-//! is none for another.
+//! Every node of a cluster, and every worker of a job, holds the same 32 bytes. They are never sent where
+//! others could listen: a process proves that it knows them with a MAC (HMAC-SHA256) over the message, and
+//! the other side computes the same. A label opens each MAC, so that a proof made for one purpose is not
+//! valid for another.
 //!
-//! Beside it the only source of chance of all crates: the system's generator.
+//! This crate also has the only true source of randomness of all crates: the system's generator.
 
 use std::fmt;
 use std::io::Read;
@@ -14,7 +14,7 @@ use std::path::Path;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-/// Bytes of a MAC.
+/// The length of a MAC in bytes.
 pub const MAC_LEN: usize = 32;
 
 /// A secret that processes share.
@@ -28,19 +28,18 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
-    /// These bytes as a secret.
     #[must_use]
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// A new one, from the system's generator.
+    /// Generates a new secret from the system's random generator.
     #[must_use]
     pub fn draw() -> Self {
         Self(random())
     }
 
-    /// The bytes, to be stored in the process's own directory and nowhere else.
+    /// Returns the raw bytes, to be stored in the process's own directory and nowhere else.
     #[must_use]
     pub const fn bytes(&self) -> &[u8; 32] {
         &self.0
@@ -61,26 +60,26 @@ impl Secret {
         })
     }
 
-    /// The secret with these 64 hexadecimal digits.
+    /// Parses a secret from 64 hexadecimal digits.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
         from_hex(text).map(Self)
     }
 
-    /// Its 64 hexadecimal digits.
+    /// Formats the secret as 64 hexadecimal digits.
     #[must_use]
     pub fn to_hex(&self) -> String {
         to_hex(&self.0)
     }
 
-    /// The MAC of the parts under this label. Parts are length-prefixed: moving a byte from one to
+    /// Returns the MAC of the parts under this label. Parts are length-prefixed: moving a byte from one to
     /// the next gives another MAC.
     #[must_use]
     pub fn mac(&self, label: &str, parts: &[&[u8]]) -> [u8; MAC_LEN] {
         self.begin(label, parts).finalize().into_bytes().into()
     }
 
-    /// Whether `mac` is the MAC of the parts, in time that does not depend on where they differ.
+    /// Returns whether `mac` is the MAC of the parts under this label. The comparison takes constant time.
     #[must_use]
     pub fn verify(&self, label: &str, parts: &[&[u8]], mac: &[u8]) -> bool {
         self.begin(label, parts).verify_slice(mac).is_ok()
@@ -97,7 +96,7 @@ impl Secret {
     }
 }
 
-/// Bytes from the system's generator.
+/// Returns `N` bytes from the system's random generator.
 ///
 /// # Panics
 /// If the system has none: nothing secret could be made then.
@@ -110,7 +109,7 @@ pub fn random<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// A random number other than zero.
+/// Returns a random id other than zero.
 #[must_use]
 pub fn random_id() -> u64 {
     loop {
@@ -122,13 +121,13 @@ pub fn random_id() -> u64 {
     }
 }
 
-/// Lower-case hexadecimal digits.
+/// Formats bytes as lower-case hexadecimal digits.
 #[must_use]
 pub fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Exactly `N` bytes from twice as many hexadecimal digits.
+/// Parses exactly `N` bytes from twice as many hexadecimal digits.
 #[must_use]
 pub fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     if text.len() != 2 * N || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
