@@ -1,4 +1,4 @@
-//! Asks the JSON pages of a node or a router, and waits for the answer.
+//! A blocking client for the HTTP JSON API of a node or a router.
 
 use std::io;
 use std::time::Duration;
@@ -12,24 +12,23 @@ use crate::credentials::{PROOF_HEADER, login_header, proof_header, prove};
 use crate::http::{Failure, Request, Response};
 use crate::runtime::wait;
 
-/// How long an answer may take that needs no other node.
+/// The timeout for a request that a node answers without any other node.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
-/// How long an answer may take: longer than a node waits for the shard manager, so that what it then says is
-/// heard.
+/// The default timeout: longer than a node waits for the shard manager, so that the node's own error arrives.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(40);
-/// Longest answer.
+/// The size limit of a response body.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// How a node refuses the proof of a secret that it does not accept.
+/// The text with which a node refuses the proof of a secret that it does not accept.
 pub const OTHER_SECRET: &str = "the secret is not this cluster's";
 
-/// Why there is no answer, or none that helps. Most variants begin with the address that was asked.
+/// The error of an API request. Most variants begin with the server's address.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The connection failed.
     #[error("cannot ask {0}: {1}")]
     Io(String, #[source] io::Error),
-    /// No answer came within so many seconds.
+    /// No response came within this many seconds.
     #[error("{0} does not answer within {1} s")]
     Timeout(String, u64),
     /// The port refuses plain connections.
@@ -56,7 +55,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the node has understood and said no: asked again it says the same.
+    /// Returns whether the node has understood and refused the request, so that a retry cannot help.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Status(400..500, _) | Self::NeedsTls(_))
@@ -75,15 +74,15 @@ impl From<Error> for String {
     }
 }
 
-/// Asks for a page.
+/// Sends a GET request, and parses the JSON response.
 ///
 /// # Errors
-/// If the node cannot be reached, or says no; then with what it said.
+/// If the node cannot be reached, or refuses; then with its reason.
 pub fn get<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Error> {
     wait(request(address, path, None, None, ANSWER_PATIENCE))?.and_then(|body| read(address, &body))
 }
 
-/// Asks for a page that a process answers by itself, and gives up on a process that hangs within seconds.
+/// Like [`get`], with a timeout of a few seconds, for a page that needs no other node.
 ///
 /// # Errors
 /// As for [`get`].
@@ -91,7 +90,7 @@ pub fn get_soon<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Err
     wait(request(address, path, None, None, PATIENCE))?.and_then(|body| read(address, &body))
 }
 
-/// Gives an order, with a proof if there is a secret to make one with.
+/// Sends a POST request with a JSON body, authenticated by `secret` if there is one.
 ///
 /// # Errors
 /// As for [`get`].
@@ -106,10 +105,10 @@ pub fn post<T: DeserializeOwned>(
     read(address, &answer?)
 }
 
-/// Asks one of these nodes after the other, until one has an answer.
+/// Calls `ask` with each address in turn, and returns the first success.
 ///
 /// # Errors
-/// If none has, with what all of them said.
+/// If all fail, with all their errors.
 pub fn ask_any<T>(
     addresses: &[String],
     ask: impl Fn(&str) -> Result<T, Error>,
@@ -128,7 +127,7 @@ fn read<T: DeserializeOwned>(address: &str, body: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(body).map_err(|error| Error::Json(address.to_owned(), error))
 }
 
-/// The body of a successful answer.
+/// Sends a GET, or a POST if there is a `body`. Returns the body of a successful response.
 pub(crate) async fn request(
     address: &str,
     path: &str,
@@ -147,7 +146,7 @@ pub(crate) async fn request(
         takes_any_name: false,
     };
     let mut response = send(&request).await?;
-    // A password is sent only to a port that asks for it, and has not taken the secret.
+    // Send a password only to a port that demands a login and has not accepted the secret.
     for credential in [proof_header(path), login_header()] {
         if credential.is_some() && response.asks_for_login {
             request.credential = credential;

@@ -13,28 +13,28 @@ use kvorum_resp::request::put_words;
 use crate::link::REPLY_PATIENCE;
 use crate::{Error, Link, Login, Places, Result, Retry, error_text, ports};
 
-/// Between two tries.
+/// The pause between two attempts of a request.
 const PAUSE: Duration = Duration::from_millis(30);
-/// After so many redirects in one pipeline the client asks for the owners of all slots.
+/// After this many redirects in one pipeline, the client fetches the whole slot map.
 const REDIRECTS_FOR_MAP: usize = 16;
 
-/// An encoded request, and the slot that says where it goes.
+/// An encoded request, and the slot by which it is routed.
 #[derive(Clone)]
 pub struct Request {
-    /// The slot of its first key.
+    /// The slot of the request's first key.
     pub slot: u16,
-    /// One command.
+    /// One command, encoded in RESP.
     pub bytes: Vec<u8>,
 }
 
 impl Request {
-    /// A command for the shard of this key.
+    /// Encodes a command that is routed to the shard of `key`.
     #[must_use]
     pub fn new(key: &[u8], words: &[&[u8]]) -> Self {
         Self::with(key, |out| put_words(out, words))
     }
 
-    /// A command that `write` encodes.
+    /// Creates a request for the shard of `key`, which `write` encodes.
     pub fn with(key: &[u8], write: impl FnOnce(&mut Vec<u8>)) -> Self {
         let mut bytes = Vec::new();
         write(&mut bytes);
@@ -42,7 +42,7 @@ impl Request {
         Self { slot, bytes }
     }
 
-    /// Some commands as one transaction, with these words before them.
+    /// Encodes `commands` as one `KVORUM.EXEC` transaction, prefixed with the arguments `before`.
     #[must_use]
     pub fn step(key: &[u8], before: &[&[u8]], commands: &[Vec<&[u8]>]) -> Self {
         let lens = commands.iter().map(Vec::len);
@@ -56,7 +56,7 @@ impl Request {
         Self::new(key, &words)
     }
 
-    /// The command's name and arguments.
+    /// Returns the command's name and arguments.
     #[must_use]
     pub fn words(&self) -> Vec<&[u8]> {
         let mut elements = Elements::new(&self.bytes);
@@ -65,12 +65,12 @@ impl Request {
     }
 }
 
-/// What a client asks for.
+/// The kind of requests that a client sends, which decides how they are routed and retried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// Keys. Nodes find the shards of an ordered database, and requests wait for the end of a restore.
+    /// Requests for keys. Nodes route those of an ordered database, and they wait for the end of a restore.
     Keys,
-    /// Slots, views and the catalog. Each node answers for its own shards.
+    /// Requests about slots, views and the catalog. Each node answers for its own shards.
     Shards,
 }
 
@@ -79,14 +79,14 @@ pub struct Cluster {
     login: Login,
     pub(crate) purpose: Purpose,
     places: Places,
-    /// By address, each with the database that it has selected.
+    /// The open connections by address, each with the database that it has selected.
     links: BTreeMap<String, (Link, u8)>,
-    /// Chooses the server for slots without a known owner. It moves on when a server fails.
+    /// The round-robin counter that picks a server for slots without a known owner. It advances on a failure.
     turn: usize,
     name: Option<&'static str>,
     /// The database of all further requests.
     pub database: u8,
-    /// How long a new connection waits for a silent server.
+    /// The reply timeout of new connections.
     pub reply_patience: Duration,
 }
 
@@ -96,14 +96,14 @@ struct Attempt {
     replies: Vec<Option<(u16, Vec<u8>)>>,
     /// For each request the server to ask next, if that is known.
     servers: Vec<Option<u16>>,
-    /// How many connections were denied.
+    /// The number of connections that failed authentication, by login or certificate.
     denials: usize,
-    /// Why the last request without a final reply has none.
+    /// The last retryable error, to be reported if the call times out.
     trouble: String,
 }
 
 impl Cluster {
-    /// `seeds` are client or HTTP addresses of nodes or routers; there must be one.
+    /// Creates a client. `seeds` are client or HTTP addresses of nodes or routers; at least one is needed.
     #[must_use]
     pub fn new(seeds: &[String], login: Login, purpose: Purpose) -> Self {
         Self {
@@ -118,8 +118,8 @@ impl Cluster {
         }
     }
 
-    /// Another client with the same settings and its own connections. Clients with different numbers begin
-    /// at different servers.
+    /// Returns another client with the same settings and its own connections. Clients with different numbers
+    /// begin at different servers.
     #[must_use]
     pub fn sibling(&self, number: usize) -> Self {
         Self {
@@ -131,13 +131,13 @@ impl Cluster {
         }
     }
 
-    /// Sends all further requests over connections of this name.
+    /// Sets the CLIENT SETNAME of this client's connections, and closes those that are open.
     pub fn set_name(&mut self, name: &'static str) {
         self.name = Some(name);
         self.links.clear();
     }
 
-    /// Repeats requests for up to `patience`, until each has a final reply. Gives the replies in their order.
+    /// Retries requests for up to `patience`, until each has a final reply. Returns the replies in order.
     pub async fn ask(&mut self, requests: &[Request], patience: Duration) -> Result<Vec<Vec<u8>>> {
         let owners = requests
             .iter()
@@ -146,7 +146,7 @@ impl Cluster {
         Ok(replies.into_iter().map(|(_, reply)| reply).collect())
     }
 
-    /// Repeats one request without a key, beginning at this address. Gives the address that answered, too.
+    /// Retries one keyless request, starting at `address`. Returns the address that answered, and its reply.
     pub async fn ask_from(
         &mut self,
         address: &str,
@@ -169,7 +169,7 @@ impl Cluster {
         error.map_or_else(|| Ok(replies.swap_remove(0)), Err)
     }
 
-    /// Sends `count` encoded requests to one server, once. Gives the replies that came before any failure.
+    /// Sends `count` encoded requests to one server, once. Returns the replies that came before any failure.
     pub async fn pipeline(
         &mut self,
         address: &str,
@@ -205,7 +205,7 @@ impl Cluster {
             }
             Ok(replies)
         };
-        // The other connections may have replies on their way.
+        // After an error, close all connections: the others may have replies in flight.
         exchange.await.inspect_err(|_| self.links.clear())
     }
 
@@ -235,7 +235,7 @@ impl Cluster {
             if tries > 0 && began.elapsed() > patience {
                 return Err(Error::Unavailable(attempt.trouble));
             }
-            // The first redirect is followed at once; two nodes that send each other a request are not.
+            // Follow the first redirect immediately. Pause before more, as two nodes may redirect in a loop.
             if tries > 1 {
                 tokio::time::sleep(PAUSE).await;
             }
@@ -262,7 +262,7 @@ impl Cluster {
         let mut has_failed = error.is_some();
         let redirects = replies.iter().filter(|reply| reply.starts_with(b"-MOVED "));
         if !has_failed && redirects.count() >= REDIRECTS_FOR_MAP {
-            // Otherwise keys in the order of their slots would all be sent twice. Redirects work without it.
+            // Without the map, keys sorted by slot would all be sent twice. Redirects work without it.
             let map = self.ask_at(&address, &[b"CLUSTER", b"SLOTS"]).await;
             drop(map.and_then(|map| self.places.learn(&map)));
         }
@@ -284,7 +284,7 @@ impl Cluster {
         }
         if has_failed {
             self.places.lost(server);
-            // A server that redirects to a dead one may be cut off itself, so any failure ends its turn.
+            // Try the next server after any failure: one that redirects to a dead node may be cut off itself.
             self.turn += 1;
         }
         if let Some(error) = error {
@@ -298,7 +298,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The connection to this server, opened if there is none.
+    /// Returns the connection to `address`, and opens one if there is none.
     pub(crate) async fn link(&mut self, address: &str) -> Result<&mut Link> {
         if self.links.get(address).map(|(_, selected)| *selected) != Some(self.database) {
             // The link is out of the map meanwhile, so a cancelled call leaves no unread reply there.

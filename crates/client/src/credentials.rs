@@ -1,4 +1,4 @@
-//! What this process shows to nodes and routers, for all of its threads: a login, or proofs of the secret.
+//! The credentials that this process presents to nodes and routers: a login, or proofs of the cluster secret.
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::UNIX_EPOCH;
@@ -17,10 +17,10 @@ pub const PROOF_HEADER: &str = "x-kvorum-proof";
 pub const PROOF_LABEL: &str = "kvorum admin";
 
 static SECRET: Mutex<Option<Secret>> = Mutex::new(None);
-/// A user and a password, as HTTP writes them.
+/// The user and password, in the base64 form of HTTP Basic authentication.
 static LOGIN: OnceLock<String> = OnceLock::new();
 
-/// From now on this process proves this secret.
+/// Sets the cluster secret with which this process authenticates from now on.
 pub fn set_secret(secret: Secret) {
     *SECRET.lock().unwrap_or_else(PoisonError::into_inner) = Some(secret);
 }
@@ -32,26 +32,26 @@ fn secret() -> Option<Secret> {
         .clone()
 }
 
-/// This process logs in so wherever an HTTP port asks for it. The first call counts.
+/// Sets the login that this process sends when an HTTP port demands one. Only the first call counts.
 pub fn set_login(user: &str, password: &str) {
     let _ = LOGIN.set(STANDARD.encode(format!("{user}:{password}")));
 }
 
-/// The value of [`PROOF_HEADER`] for a request that is sent now.
+/// Returns the value of [`PROOF_HEADER`] for a request that is sent now.
 #[must_use]
 pub fn prove(secret: &Secret, path: &str, body: &[u8]) -> String {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default();
     prove_at(secret, path, body, now.as_millis() as u64)
 }
 
-/// The value of [`PROOF_HEADER`] for a request that is sent at this Unix time.
+/// Returns the value of [`PROOF_HEADER`] for a request that is sent at Unix time `ms`.
 #[must_use]
 pub fn prove_at(secret: &Secret, path: &str, body: &[u8], ms: u64) -> String {
     let mac = secret.mac(PROOF_LABEL, &[path.as_bytes(), &ms.to_le_bytes(), body]);
     format!("{ms}:{}", to_hex(&mac))
 }
 
-/// The header that proves the secret for reading this page, if the process has a secret.
+/// Returns the header that proves the secret for a GET of `page`, if the process has a secret.
 #[must_use]
 pub fn proof_header(page: &str) -> Option<Header> {
     let path = page.split('?').next().unwrap_or(page);
@@ -62,13 +62,13 @@ pub(crate) fn login_header() -> Option<Header> {
     Some(("authorization", format!("Basic {}", LOGIN.get()?)))
 }
 
-/// The key with which a connection to a client port proves the secret.
+/// Derives the key with which a connection to a client port proves the secret.
 #[must_use]
 pub fn link_key(secret: &Secret) -> [u8; 32] {
     secret.mac("kvorum link", &[])
 }
 
-/// The answer to the challenge of a client port, if the process has a secret.
+/// Returns the response to a client port's challenge, if the process has a secret.
 pub(crate) fn link_proof(challenge: &[u8]) -> Option<[u8; 32]> {
     let mac = Hmac::<Sha256>::new_from_slice(&link_key(&secret()?)).ok()?;
     Some(mac.chain_update(challenge).finalize().into_bytes().into())

@@ -1,17 +1,16 @@
-//! Why a request has no reply, and what an error reply means for a client that may ask again.
+//! The errors of requests, and the classification of error replies for retries.
 
 use std::io;
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_tls::PLAIN_REFUSAL;
 
-/// The result of a request.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a request has no reply. Most variants begin with the address of the server.
+/// The reason why a request has no reply. Most variants begin with the address of the server.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No request was sent.
+    /// Connecting failed, so no request was sent.
     #[error("cannot connect to {0}: {1}")]
     Connect(String, #[source] io::Error),
     /// The server refuses the login, with this reply.
@@ -29,19 +28,19 @@ pub enum Error {
     /// An HTTP server answers that is neither a node nor a router.
     #[error("{0} is an HTTP server, but does not answer like a kvorum node")]
     ForeignHttp(String),
-    /// The reply to CLUSTER SLOTS, which is no map of slots.
+    /// The reply to CLUSTER SLOTS is not a slot map. This is its first line.
     #[error("CLUSTER SLOTS answers {0}")]
     NoSlots(String),
-    /// A request was repeated until its time was over. This is the reason of the last try.
+    /// A request was retried until its timeout. This is the error of the last attempt.
     #[error("the cluster does not answer: {0}")]
     Unavailable(String),
-    /// The system gives no event loop.
+    /// The async runtime or its thread could not be started.
     #[error("cannot start: {0}")]
     Start(#[source] io::Error),
 }
 
 impl Error {
-    /// Whether the server refuses this client or the client its certificate, so that a retry cannot help.
+    /// Returns whether a login, a certificate or a plain connection was refused, so that a retry cannot help.
     #[must_use]
     pub fn is_denied(&self) -> bool {
         match self {
@@ -75,7 +74,7 @@ pub enum Retry<'a> {
 }
 
 impl<'a> Retry<'a> {
-    /// Reads the text of an error reply; `None` if the error is final.
+    /// Classifies the text of an error reply; `None` if the error is final.
     #[must_use]
     pub fn of(error: &'a str) -> Option<Self> {
         let mut words = error.split(' ');
@@ -92,14 +91,14 @@ impl<'a> Retry<'a> {
     }
 }
 
-/// The text of a reply, if it is an error.
+/// Returns the text of a reply, if it is an error.
 #[must_use]
 pub fn error_text(reply: &[u8]) -> Option<String> {
     let text = reply.strip_prefix(b"-")?;
     Some(String::from_utf8_lossy(text).trim_end().to_owned())
 }
 
-/// A reply as text, without the dash of an error.
+/// Returns a reply as text, without the dash of an error.
 #[must_use]
 pub fn reply_text(reply: &[u8]) -> String {
     let text = String::from_utf8_lossy(reply);

@@ -17,9 +17,9 @@ use crate::link::open_socket;
 /// The name and the value of a header.
 pub type Header = (&'static str, String);
 
-/// How long connecting may take.
+/// The timeout for connecting.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
-/// Bytes that are kept of an answer's beginning: enough for an error reply of the Redis protocol.
+/// The number of a response's first bytes that are kept: enough for an error reply of the Redis protocol.
 const BEGINNING_BYTES: usize = 512;
 
 /// A request to a node or a router.
@@ -32,9 +32,9 @@ pub struct Request<'a> {
     pub body: Option<&'a [u8]>,
     /// A login or a proof of the secret.
     pub credential: Option<Header>,
-    /// How long the whole exchange may take.
+    /// The timeout for the whole exchange.
     pub patience: Duration,
-    /// The longest body of a response.
+    /// The size limit of the response body.
     pub bytes_max: usize,
     /// Whether a certificate for any host name is accepted.
     pub takes_any_name: bool,
@@ -43,11 +43,9 @@ pub struct Request<'a> {
 /// A response of any status.
 #[derive(Debug)]
 pub struct Response {
-    /// The status code.
     pub status: u16,
     /// Whether the server has refused or redacted the response for lack of a login.
     pub asks_for_login: bool,
-    /// The whole body.
     pub body: Vec<u8>,
 }
 
@@ -56,7 +54,7 @@ pub struct Response {
 pub enum Failure {
     /// The connection failed.
     Io(io::Error),
-    /// The request's time is over.
+    /// The request timed out.
     Timeout,
     /// A port for Redis clients has answered, with this error reply.
     Redis(String),
@@ -79,7 +77,7 @@ impl Request<'_> {
     async fn connect(&self) -> io::Result<Stream> {
         let (tls, address) = (kvorum_tls::of_process(), self.address);
         let socket = open_socket(address, CONNECT_PATIENCE).await?;
-        // The handshake gives up first, since its error names the likely cause.
+        // Let the TLS handshake time out first, since its error names the likely cause.
         let patience = self.patience.mul_f32(0.9);
         match self.takes_any_name {
             true => tls.dial_any_name(socket, address, patience).await,
@@ -178,7 +176,7 @@ mod tests {
 
     use super::*;
 
-    /// Asks a server that answers with `first`, and then repeats `again` while anybody reads.
+    /// Sends a request to a mock server that answers `first`, and then repeats `again` endlessly.
     fn ask(first: &'static str, again: &'static str) -> Result<Response, Failure> {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = &listener.local_addr().expect("an address").to_string();

@@ -1,10 +1,10 @@
 //! The client that `ctl`, `bench`, backups and MapReduce share.
 //!
 //! - A [`Link`] is one connection that speaks the Redis protocol.
-//! - A [`Cluster`] has links to many nodes. It follows redirects, and repeats requests through failovers.
-//!   [`Places`] is its map of slots, and [`Retry`] its reading of error replies.
+//! - A [`Cluster`] has links to many nodes. It follows redirects, and retries requests through failovers.
+//!   [`Places`] is its map of slots, and [`Retry`] its classification of error replies.
 //! - [`mark`] pins views of all shards at one moment.
-//! - [`http`] sends one HTTP request, and [`api`] asks a node's JSON pages with it.
+//! - [`http`] sends one HTTP request, and [`api`] calls a node's JSON API with it.
 //! - [`credentials`] has the secret and the login of this process, and [`ports`] finds a client port.
 //! - [`printable`] escapes what a tool has read, before the tool prints it.
 //!

@@ -1,4 +1,4 @@
-//! A connection to a server that speaks the Redis protocol, as a client has it.
+//! A client's connection to one server that speaks the Redis protocol.
 
 use std::io;
 use std::time::Duration;
@@ -13,17 +13,17 @@ use tokio::time::timeout;
 
 use crate::{Error, Result, credentials, error_text};
 
-/// How long a connection may take, and by default a reply.
+/// The timeout for connecting, and the default timeout for a reply.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
 pub(crate) const REPLY_PATIENCE: Duration = Duration::from_secs(30);
-/// How long a reply is still awaited after its timeout.
+/// The grace period for one more read after a reply has timed out.
 const LAST_LOOK: Duration = Duration::from_millis(20);
-/// Room for replies that arrive together.
+/// The buffer space reserved for each socket read.
 const READ_BYTES: usize = 16 << 10;
-/// Twice the longest string of Redis. A longer reply is taken for another protocol.
+/// The size limit of a reply: twice the longest string of Redis. A longer one counts as a protocol error.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 
-/// Who a client is at the server.
+/// The way in which a client authenticates.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub enum Login {
     /// The user `default` without a password, or the user of the client's certificate.
@@ -36,7 +36,7 @@ pub enum Login {
 }
 
 impl Login {
-    /// A user counts only with a password.
+    /// Creates a password login, or an anonymous one without a password, in which case `user` is ignored.
     #[must_use]
     pub fn new(user: Option<String>, password: Option<String>) -> Self {
         password.map_or(Self::Anonymous, |password| Self::Password(user, password))
@@ -50,15 +50,15 @@ pub struct Link {
     input: Input,
 }
 
-/// What has come, and how far it is understood.
+/// The reading half of a connection, with its buffer and parser state.
 struct Input {
     reader: Reader,
     patience: Duration,
-    /// What was read, and not dropped yet.
+    /// The buffer of received bytes.
     held: Vec<u8>,
-    /// The number of those bytes that the caller has taken.
+    /// The number of bytes in `held` that the caller has consumed.
     taken: usize,
-    /// How far the reply behind them is understood.
+    /// The scanner's progress in the first unconsumed reply.
     scanner: Scanner,
 }
 
@@ -82,7 +82,7 @@ impl Input {
         self.held.reserve(READ_BYTES);
         let mut read = timeout(self.patience, self.reader.read_buf(&mut self.held)).await;
         if read.is_err() {
-            // A process that was suspended sees its timers before its sockets, where the reply may wait.
+            // Read once more: after a suspension, timers fire before sockets, where the reply may wait.
             read = timeout(LAST_LOOK, self.reader.read_buf(&mut self.held)).await;
         }
         let error = match read {
@@ -150,7 +150,7 @@ impl Link {
         Ok(())
     }
 
-    /// Sends a command without which the connection is of no use.
+    /// Sends a setup command, such as AUTH or SELECT. An error reply becomes [`Error::Login`].
     pub(crate) async fn set_up(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
         let reply = self.ask(words).await?;
         error_text(&reply).map_or(Ok(reply), |text| {
@@ -158,7 +158,7 @@ impl Link {
         })
     }
 
-    /// The server's address, as it was dialled.
+    /// Returns the server's address, as it was dialled.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
@@ -169,47 +169,47 @@ impl Link {
         self.input.patience = patience;
     }
 
-    /// Sends encoded requests. Their replies must be few enough to wait in the sockets meanwhile.
+    /// Sends encoded requests without reading. Their replies must fit the socket buffers meanwhile.
     pub async fn send(&mut self, requests: &[u8]) -> Result<()> {
         write(&mut self.writer, requests, &self.address).await
     }
 
-    /// The next reply, if it has been read whole.
+    /// Returns the next reply, if it has been received completely.
     pub fn next_reply(&mut self) -> Result<Option<&[u8]>> {
         self.input.next_reply(&self.address)
     }
 
-    /// Reads what has come, or waits for it. Nothing is lost if the future is dropped.
+    /// Reads the available bytes, or waits for some. Cancel-safe: nothing is lost if the future is dropped.
     pub async fn read(&mut self) -> Result<()> {
         self.input.read(&self.address).await
     }
 
-    /// The bytes that were read and not taken, for a stream that does not consist of replies.
+    /// Returns the received bytes that are not consumed yet, for a stream that does not consist of replies.
     #[must_use]
     pub fn unread(&self) -> &[u8] {
         &self.input.held[self.input.taken..]
     }
 
-    /// Takes the first `len` of the [unread](Self::unread) bytes.
+    /// Consumes the first `len` of the [unread](Self::unread) bytes.
     pub fn consume(&mut self, len: usize) {
         self.input.taken += len;
     }
 
-    /// Sends one request and gives its reply.
+    /// Sends one request and returns its reply.
     pub async fn ask(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
         let mut request = Vec::new();
         put_words(&mut request, words);
         Ok(self.exchange(&request, 1).await?.swap_remove(0))
     }
 
-    /// Sends encoded requests, and gives `count` replies.
+    /// Sends encoded requests, and returns `count` replies.
     pub async fn exchange(&mut self, requests: &[u8], count: usize) -> Result<Vec<Vec<u8>>> {
         let mut replies = Vec::with_capacity(count);
         self.exchange_into(requests, count, &mut replies).await?;
         Ok(replies)
     }
 
-    /// Reads while it writes: otherwise each side could wait for the other to read.
+    /// Sends requests and reads their replies concurrently. Otherwise both sides could block on full buffers.
     pub(crate) async fn exchange_into(
         &mut self,
         requests: &[u8],
@@ -234,7 +234,7 @@ impl Link {
     }
 }
 
-/// Connects to the first of a name's addresses that answers. Each of them has `patience`.
+/// Connects to the first resolved address that answers. The timeout `patience` applies to each.
 pub(crate) async fn open_socket(address: &str, patience: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for target in lookup_host(address).await? {

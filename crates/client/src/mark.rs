@@ -6,7 +6,7 @@
 //! Failovers and late messages can never fake a mark. These are the choices behind it:
 //!
 //! - **The check is a read**, instead of an entry directly behind the first. Both prove that nothing was
-//!   committed in between. The read needs no sync, and clocks and checkpoints may go on.
+//!   committed in between. The read needs no sync, and clocks and checkpoints may continue.
 //! - **The views must cover all slots**, instead of a shard manager that stands still to say which shards
 //!   there are. A slot has one owner at any moment, and a sealed slot has none. So coverage names the shards
 //!   and rules out seals.
@@ -29,9 +29,9 @@ use kvorum_resp::request::put_words;
 
 use crate::{Cluster, Purpose, Retry, reply_text};
 
-/// For how many milliseconds the shards hold writes back at most, at the first try.
+/// The most milliseconds for which the shards delay writes, in the first attempt at a mark.
 pub const FIRST_HOLD_MS: u64 = 100;
-/// The limit of that time. CALM asks for twice as much, and a shard grants at most two seconds.
+/// The longest delay of writes in any attempt. CALM requests twice as much, and a shard grants at most 2 s.
 pub const HOLD_MS_MAX: u64 = 1000;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
@@ -45,7 +45,7 @@ pub struct Shard {
     pub slots: SlotSet,
 }
 
-/// A mark that counts.
+/// A successful mark: pinned views of all shards that show one moment.
 pub struct Mark {
     /// The latest clock of any view, in milliseconds since 1970.
     pub clock_ms: u64,
@@ -53,19 +53,19 @@ pub struct Mark {
     pub lent: SlotSet,
 }
 
-/// Why a try gave no mark. The caller drops the views of that try.
+/// The reason why an attempt at a mark failed. The caller drops the views of that attempt.
 pub enum Failure {
-    /// A shard resumed writes before its check. This many milliseconds were too few.
+    /// A shard resumed writes before its check, because a hold of this many milliseconds was too short.
     Late(u64),
-    /// Another try may succeed; with the reason.
+    /// A transient failure, with its reason. Another attempt may succeed.
     Spoiled(String),
     /// The text of a final error reply.
     Refused(String),
 }
 
-/// Paces the tries of one mark.
+/// The exponential backoff between the attempts at one mark.
 pub struct Backoff {
-    /// For how long the next try holds writes back at most.
+    /// The most milliseconds for which the next attempt delays writes.
     pub hold_ms: u64,
     pause: Duration,
     timeout: Duration,
@@ -73,7 +73,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// No try is repeated once `timeout` has passed.
+    /// Starts a backoff that allows no retry once `timeout` has passed.
     #[must_use]
     pub fn new(timeout: Duration) -> Self {
         Self {
@@ -145,8 +145,8 @@ async fn pin_and_check(
     Ok(Mark { clock_ms, lent })
 }
 
-/// Sends one step to all shards at once, and returns their results. `step` makes the arguments from the name
-/// of a view.
+/// Sends one `KVORUM.MARK` step to all shards concurrently, and returns their results. `step` makes the
+/// arguments from the name of a view.
 async fn ask_all(
     cluster: &mut Cluster,
     shards: &[&Shard],
@@ -174,7 +174,7 @@ async fn ask_all(
 
 fn failure_of(error: String, purpose: Purpose) -> Failure {
     match (Retry::of(&error), purpose) {
-        // The views of clients that were killed end soon.
+        // Worth a retry: the views that killed clients have left expire soon.
         (None, _) if error.starts_with("VIEWLIMIT ") => Failure::Spoiled(error),
         (None, _) | (Some(Retry::Loading), Purpose::Shards) => Failure::Refused(error),
         (Some(_), _) => Failure::Spoiled(error),

@@ -1,4 +1,4 @@
-//! Who serves which slot, for a client that goes to owners itself.
+//! A client's slot map, with which it sends requests directly to the slots' owners.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +8,17 @@ use kvorum_resp::answer::Elements;
 
 use crate::{Error, Result};
 
-/// The map of a cluster. Servers are numbered.
+/// A client's map from slots to servers. Servers are identified by their index in `addresses`.
 #[derive(Clone)]
 pub struct Places {
     addresses: Vec<String>,
     owners: Vec<Option<u16>>,
-    /// Servers in the order in which clients without a slot use them.
+    /// The number of seed servers, which come first in `addresses`.
     seeds: usize,
 }
 
 impl Places {
-    /// Knows only the servers that were named.
+    /// Creates a map that knows only the seed servers, and no slot's owner.
     pub fn new(seeds: &[String]) -> Self {
         Self {
             addresses: seeds.to_vec(),
@@ -27,17 +27,16 @@ impl Places {
         }
     }
 
-    /// The address of a server.
     pub fn address(&self, server: u16) -> &str {
         &self.addresses[usize::from(server)]
     }
 
-    /// One of the named servers.
+    /// Picks a seed server, round-robin by `number`.
     pub fn seed(&self, number: usize) -> u16 {
         (number % self.seeds) as u16
     }
 
-    /// One of all servers that are known, the named ones first.
+    /// Picks any known server, round-robin by `number`, the seeds first.
     pub(crate) fn anybody(&self, number: usize) -> u16 {
         (number % self.addresses.len()) as u16
     }
@@ -46,12 +45,12 @@ impl Places {
         self.seeds
     }
 
-    /// The server of a slot, if it is known.
+    /// Returns the server of a slot, if it is known.
     pub fn owner(&self, slot: u16) -> Option<u16> {
         self.owners[usize::from(slot)]
     }
 
-    /// Takes what CLUSTER SLOTS answered.
+    /// Updates the map from a reply to CLUSTER SLOTS.
     pub fn learn(&mut self, reply: &[u8]) -> Result<()> {
         self.learn_runs(Elements::new(reply)).ok_or_else(|| {
             let text = String::from_utf8_lossy(reply);
@@ -76,14 +75,14 @@ impl Places {
         Some(())
     }
 
-    /// Takes a [redirect](crate::Retry::Moved), and gives the server that it names.
+    /// Updates the map from a [redirect](crate::Retry::Moved), and returns the slot's new server.
     pub fn moved(&mut self, slot: u16, address: &str) -> u16 {
         let server = self.number(address);
         self.owners[usize::from(slot)] = Some(server);
         server
     }
 
-    /// Nobody is known to serve what this one served: the next answer will say.
+    /// Forgets the slots of a failed server. Later redirects fill them in again.
     pub fn lost(&mut self, server: u16) {
         for owner in &mut self.owners {
             if *owner == Some(server) {
@@ -92,7 +91,7 @@ impl Places {
         }
     }
 
-    /// The slots that each server is known to serve.
+    /// Returns the slots that each server is known to serve.
     pub fn shares(&self) -> BTreeMap<&str, SlotSet> {
         let mut shares = BTreeMap::new();
         for (slot, owner) in (0..).zip(&self.owners) {

@@ -9,8 +9,8 @@ use crate::{Error, Link, Result, api, error_text};
 /// The page on which a node or a router describes itself.
 pub const STATUS_PATH: &str = "/api/v1/status";
 
-/// The address for clients that an address of either kind stands for. An address at which nothing answers
-/// stays as it is.
+/// Resolves a client address or an HTTP address to the client address. An address at which nothing answers is
+/// returned unchanged.
 ///
 /// # Errors
 /// If an HTTP server answers that is no node and no router, or if the port takes only TLS.
@@ -27,7 +27,7 @@ pub fn client_address(address: &str) -> Result<String> {
     }
 }
 
-/// The address for clients of the process with this HTTP address.
+/// Returns the client address of the node or router with this HTTP address.
 pub async fn client_address_of_http(http: &str) -> Result<String> {
     let foreign = || Error::ForeignHttp(http.to_owned());
     let status: Value = match api::request(http, STATUS_PATH, None, None, api::PATIENCE).await {
@@ -41,8 +41,8 @@ pub async fn client_address_of_http(http: &str) -> Result<String> {
     of_node.or_else(of_router).ok_or_else(foreign)
 }
 
-/// The address for clients, if a new link has reached an HTTP port. Any Redis may be there, so HTTP is sent
-/// only to a server that has spoken it.
+/// Returns the client address, if a new link has reached an HTTP port. The server may be any Redis, so HTTP
+/// is sent only after the server has answered in HTTP.
 pub(crate) async fn other_port(link: &mut Link) -> Result<Option<String>> {
     match link.ask(&[b"PING"]).await {
         Ok(reply) if error_text(&reply).is_some_and(|text| text.ends_with(PLAIN_REFUSAL)) => {
@@ -56,7 +56,7 @@ pub(crate) async fn other_port(link: &mut Link) -> Result<Option<String>> {
     }
 }
 
-/// The same host with another port.
+/// Returns `address` with its port replaced.
 #[must_use]
 pub fn with_port(address: &str, port: u16) -> String {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);

@@ -6,7 +6,7 @@ use crate::{Error, Result};
 pub struct Runtime(Option<tokio::runtime::Runtime>);
 
 impl Runtime {
-    /// Fails if the process has no file descriptors left.
+    /// Creates a runtime. Fails if the process has no file descriptors left.
     pub fn new() -> Result<Self> {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         Ok(Self(Some(
@@ -32,7 +32,7 @@ impl Drop for Runtime {
     }
 }
 
-/// Waits for one request. Event loops cannot nest, so a caller that has one gets a thread for the request.
+/// Blocks on one request. Runtimes cannot nest, so inside a runtime the request gets its own thread.
 pub(crate) fn wait<T: Send>(request: impl Future<Output = T> + Send) -> Result<T> {
     let run = || Ok(Runtime::new()?.block_on(request));
     if tokio::runtime::Handle::try_current().is_err() {
