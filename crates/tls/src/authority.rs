@@ -9,10 +9,10 @@ use rcgen::{
 };
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// How long a certificate is valid: some browsers take none of more than 825 days.
+/// The validity period of a certificate. Some browsers accept none of more than 825 days.
 const LIFE: Duration = Duration::from_secs(800 * DAY.as_secs());
 
-/// Signs certificates.
+/// A certificate authority.
 #[derive(Debug)]
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -20,14 +20,12 @@ pub struct Authority {
 
 /// A certificate and its private key, in PEM.
 pub struct Issued {
-    /// The certificate.
     pub cert: String,
-    /// The key.
     pub key: String,
 }
 
 impl Authority {
-    /// A new one with this common name.
+    /// Creates a self-signed authority with this common name.
     ///
     /// # Errors
     /// If the system has no random numbers.
@@ -40,21 +38,21 @@ impl Authority {
         Ok(Self { issuer })
     }
 
-    /// Its own certificate, in PEM.
+    /// Returns the authority's own certificate, in PEM.
     #[must_use]
     pub fn cert(&self) -> String {
         self.issuer.pem()
     }
 
-    /// A certificate with this common name: for a server at these hosts, or without any for a client.
+    /// Issues a certificate with common name `name`: for a server at `hosts`, or if none for a client.
     ///
     /// # Errors
-    /// If a host is no name and no address.
+    /// If a host is neither a DNS name nor an IP address.
     pub fn issue(&self, name: &str, hosts: &[&str]) -> Result<Issued, String> {
         self.issue_until(name, hosts, SystemTime::now() + LIFE)
     }
 
-    /// The same, expiring at this time.
+    /// Like [`Self::issue`], with the given expiry time.
     ///
     /// # Errors
     /// As for [`Self::issue`].
@@ -88,7 +86,7 @@ fn params(name: &str, hosts: &[&str], expiry: SystemTime) -> Result<CertificateP
     params.distinguished_name.push(DnType::CommonName, name);
     let since_1970 = expiry.duration_since(UNIX_EPOCH).unwrap_or_default();
     params.not_after = rcgen::date_time_ymd(1970, 1, 1) + since_1970;
-    // A day earlier, for clocks that are behind.
+    // Backdate the certificate by a day, for clocks that are behind.
     params.not_before = params.not_after - LIFE - DAY;
     Ok(params)
 }

@@ -12,17 +12,17 @@ use tokio::io::ReadBuf;
 use crate::session::{READ_BYTES, Session};
 use crate::{Arrival, HANDSHAKE, Tls, lock, reasons};
 
-/// A connection. Of it and its clones, one reads and one writes at a time.
+/// A blocking connection. Among it and its clones, only one may read and one may write at a time.
 #[derive(Debug)]
 pub struct Stream {
     socket: TcpStream,
     session: Option<Arc<Mutex<Session>>>,
-    /// Room for sealed bytes that are read.
+    /// The buffer for ciphertext read from the socket.
     room: Vec<u8>,
 }
 
 impl Tls {
-    /// Begins a connection that was dialled to this address, `HOST:PORT`.
+    /// Wraps a socket that was dialled to `address` (`HOST:PORT`), with a handshake if TLS is on.
     ///
     /// # Errors
     /// If the handshake fails; with the reason.
@@ -34,7 +34,7 @@ impl Tls {
         Stream::shake(socket, *session).map_err(reasons::of_dialling)
     }
 
-    /// Begins a connection that was accepted.
+    /// Wraps an accepted socket, with a handshake if the client begins one.
     ///
     /// # Errors
     /// If the handshake fails.
@@ -56,7 +56,7 @@ impl Tls {
 }
 
 impl Stream {
-    /// One without encryption.
+    /// Wraps a socket without encryption.
     #[must_use]
     pub fn plain(socket: TcpStream) -> Self {
         Self {
@@ -76,7 +76,7 @@ impl Stream {
                 _ => {}
             }
             let processed = session.process();
-            // After a failure this is the alert that tells the other side why.
+            // After a failure this sends the TLS alert with the reason.
             let written = socket.write_all(&take_sealed(&mut session)?);
             processed.and(written)?;
         }
@@ -86,16 +86,16 @@ impl Stream {
         })
     }
 
-    /// The socket, for its options and to shut it down.
+    /// Returns the socket, to set its options or to shut it down.
     #[must_use]
     pub fn socket(&self) -> &TcpStream {
         &self.socket
     }
 
-    /// The same connection, for another thread.
+    /// Returns another handle to the same connection, for another thread.
     ///
     /// # Errors
-    /// If there is no descriptor for it.
+    /// If the process has no file descriptor left.
     pub fn try_clone(&self) -> io::Result<Self> {
         Ok(Self {
             session: self.session.clone(),

@@ -1,4 +1,4 @@
-//! What rustls does not tell of a certificate: when it is valid, its common name and key (RFC 5280, 4.1).
+//! Parses the certificate fields that rustls does not expose: validity, common name and key (RFC 5280, 4.1).
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use yasna::{ASN1Result, BERReader, BERReaderSeq, Tag};
 /// The type of the attribute `commonName`.
 const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
 
-/// What a certificate says. Nothing here is verified.
+/// The parsed fields of a certificate. Nothing here is verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Facts {
-    /// In Unix time.
+    /// The start of the validity period, in Unix time.
     pub(crate) start_seconds: u64,
     pub(crate) expiry_seconds: u64,
-    /// `None` if it has none, or several.
+    /// The subject's common name; `None` if it has none, or several.
     pub(crate) common_name: Option<String>,
-    /// Its `subjectPublicKeyInfo`, in DER.
+    /// The `subjectPublicKeyInfo`, in DER.
     pub(crate) public_key: Vec<u8>,
 }
 
@@ -57,7 +57,7 @@ fn seconds(time: BERReader<'_, '_>) -> ASN1Result<u64> {
     Ok(u64::try_from(seconds).unwrap_or(0))
 }
 
-/// All of a subject; `None` for one that is not in UTF-8.
+/// Returns all common names of a subject, with `None` for one that is not UTF-8.
 fn common_names(subject: BERReader<'_, '_>) -> ASN1Result<Vec<Option<String>>> {
     let mut names = Vec::new();
     let mut attribute = |pair: &mut BERReaderSeq<'_, '_>| {
@@ -79,7 +79,7 @@ fn skip_rest(fields: &mut BERReaderSeq<'_, '_>) -> ASN1Result<()> {
     Ok(())
 }
 
-/// A Unix time for people, up to the year 9999 as in certificates.
+/// Formats a Unix time for people, up to the year 9999 as in certificates.
 pub(crate) fn moment(seconds: u64) -> String {
     const LAST: u64 = 253_402_300_799;
     let time = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds.min(LAST));

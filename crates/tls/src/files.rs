@@ -1,4 +1,4 @@
-//! From the files to what rustls needs, with every check that can be made before somebody connects.
+//! Builds the rustls configurations from the PEM files, with every check that needs no connection.
 //!
 //! Sessions are not resumed. So every connection is judged by the files as they are now.
 
@@ -53,17 +53,17 @@ impl Texts {
     }
 }
 
-/// Files that have passed the checks.
+/// The TLS configurations built from files that have passed the checks.
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(crate) texts: Texts,
     pub(crate) dial: Arc<ClientConfig>,
     pub(crate) dial_any_name: Arc<ClientConfig>,
-    /// Without a certificate there is none.
+    /// The configuration for accepting connections; `None` without a certificate.
     pub(crate) accept: Option<Arc<ServerConfig>>,
-    /// Asks for the client's certificate, if the operator has named the authorities for that.
+    /// Like `accept`, but requests a client certificate if the operator has named the authorities for that.
     pub(crate) accept_client: Option<Arc<ServerConfig>>,
-    /// Of the certificate of the chain that expires first.
+    /// The earliest expiry time in the certificate chain, in Unix time.
     pub(crate) expiry_seconds: Option<u64>,
     own: Option<Arc<CertifiedKey>>,
     servers: Arc<WebPkiServerVerifier>,
@@ -85,7 +85,7 @@ impl Loaded {
             Role::Worker => is_for_clients(own, &*clients),
         });
         let accept = |clients| (own.as_ref()).map(|own| server_config(&provider, clients, own));
-        // Anybody can have a certificate from an authority of the system.
+        // Never trust the system's authorities for clients: anybody can get a certificate from them.
         let clients = match settings.ca {
             Some(_) => clients,
             None => WebPkiClientVerifier::no_client_auth(),
@@ -109,7 +109,7 @@ impl Loaded {
         })
     }
 
-    /// Checks the certificate as somebody would who has the same authorities and dials this host.
+    /// Verifies this process's certificate like a client that trusts the same authorities and dials `host`.
     pub(crate) fn check_host(&self, settings: &Settings, host: &str) -> Result<(), String> {
         let (Some(own), Some(path)) = (&self.own, &settings.cert) else {
             return Err(settings.no_certificate());
@@ -141,7 +141,7 @@ fn named(settings: &Settings, path: &Path, name: &str) -> String {
     format!("{} ({})", path.display(), settings.flag(name))
 }
 
-/// At least one.
+/// Parses the certificates in a PEM file. Fails if there is none.
 fn certificates(file: &str, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     match CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>() {
         Ok(all) if all.is_empty() => Err(format!(
@@ -174,7 +174,7 @@ fn authorities(settings: &Settings, text: &[u8]) -> Result<RootCertStore, String
     Ok(roots)
 }
 
-/// The chain with its key, and when it expires.
+/// Loads this process's certificate chain and key, and returns them with the earliest expiry time.
 fn own_certificate(
     settings: &Settings,
     texts: &Texts,
@@ -201,7 +201,7 @@ fn own_certificate(
     let private = PrivateKeyDer::from_pem_slice(&texts.key)
         .map_err(|_| format!("{key} holds no private key in PEM, or one with a passphrase"))?;
     let own = match settings.role {
-        // Redis takes a client's certificate of X.509 version 1, which rustls cannot parse.
+        // Redis accepts a client's certificate of X.509 version 1, which rustls cannot parse.
         Role::Import | Role::PinnedImport => provider
             .key_provider
             .load_private_key(private)
@@ -231,7 +231,7 @@ fn own_certificate(
     }
 }
 
-/// A server refuses a client who shows a certificate that is made for servers alone.
+/// Returns whether the certificate may be presented as a client's. Servers refuse a server-only one.
 fn is_for_clients(own: &CertifiedKey, clients: &dyn ClientCertVerifier) -> bool {
     !matches!(
         clients.verify_client_cert(&own.cert[0], &own.cert[1..], UnixTime::now()),
@@ -276,7 +276,7 @@ fn server_config(
     Arc::new(config)
 }
 
-/// Checks everything but the name.
+/// A verifier of server certificates that checks everything but the host name.
 #[derive(Debug)]
 struct AnyName(Arc<WebPkiServerVerifier>);
 
@@ -290,7 +290,7 @@ impl ServerCertVerifier for AnyName {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self.0.verify_server_cert(own, between, name, ocsp, now) {
-            // The name is looked at last.
+            // The name is checked last, so all other checks have passed.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),

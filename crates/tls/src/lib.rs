@@ -3,19 +3,20 @@
 //! **TLS has no ports of its own.** A handshake begins with a byte that begins none of our protocols, so one
 //! port takes both kinds of connection. A node keeps its addresses, and `MOVED` is right for every client.
 //!
-//! **Who dials never falls back.** Otherwise anybody in between could turn the encryption off. A running
-//! cluster changes over in the three steps of [`Mode`]; processes that are one step apart work together.
+//! **The dialer never falls back to plain text.** Otherwise anybody in between could turn the encryption off.
+//! A running cluster changes over in the three steps of [`Mode`]; processes that are one step apart work
+//! together.
 //!
 //! A process has one [`Tls`], which it installs at its start. A thread reads the files again every second.
 //! New files count for new connections, and only if they pass the checks of the start.
 //!
-//! - [`settings`]: what a process is given;
-//! - `files`, `certificate`, `pinned`, `reasons`: reading and checking it, and saying what is wrong;
+//! - [`settings`]: the files and flags that a process is given;
+//! - `files`, `certificate`, `pinned`, `reasons`: reading and checking them, and explaining errors;
 //! - `session`: one encrypted connection, without a socket;
-//! - [`stream`], [`blocking`]: that on a socket of tokio, and on one of the standard library;
+//! - [`stream`], [`blocking`]: a connection on a socket of tokio, and on one of the standard library;
 //! - [`authority`]: making certificates.
 //!
-//! No core knows of TLS: the shell hands in plain text, and the front end hears only the name in a client's
+//! No core knows of TLS: the shell hands in plain text, and the front end gets only the name in a client's
 //! certificate. The loop reads and writes encrypted sockets as it does plain ones, and other threads compute
 //! the handshakes. A certificate shows the dialer that it has reached the right host. The cluster's secret,
 //! proved inside, shows membership. Without TLS a process in between can relay that proof.
@@ -38,11 +39,11 @@ use std::time::Duration;
 use files::{Loaded, Texts};
 pub use settings::{Flags, Mode, Role, Settings};
 
-/// What a port says to a plain connection that it does not take.
+/// The error text with which a port refuses a plain connection.
 pub const PLAIN_REFUSAL: &str = "this port takes only TLS: connect with --tls, or give --tls-ca";
 /// The first byte of a handshake.
 const HANDSHAKE: u8 = 0x16;
-/// How often the files are read again.
+/// The interval at which the certificate files are checked for changes.
 const LOOK: Duration = Duration::from_secs(1);
 
 static OF_PROCESS: OnceLock<Tls> = OnceLock::new();
@@ -65,33 +66,33 @@ struct State {
 /// A connection that was accepted.
 #[derive(Debug)]
 pub enum Arrival<S> {
-    /// It may go on.
+    /// The connection may proceed.
     Allowed(S),
-    /// It is plain, and the mode asks for TLS.
+    /// The connection is plain, but the mode requires TLS.
     Forbidden(S),
 }
 
-/// What an operator watches.
+/// The TLS metrics, for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Figures {
     /// When the certificate in use expires, in Unix time.
     pub expiry_seconds: Option<u64>,
-    /// Whether the files have changed and cannot be used.
+    /// True if the certificate files have changed and the new ones cannot be used.
     pub are_files_refused: bool,
-    /// Connections that were accepted without TLS beside those with it.
+    /// The number of plain connections that were accepted although TLS is on.
     pub plain_connections: u64,
     /// Handshakes of accepted connections that failed.
     pub failed_handshakes: u64,
 }
 
-/// What this process has installed; plain until then.
+/// Returns the TLS configuration that this process has installed, or the plain one until then.
 #[must_use]
 pub fn of_process() -> &'static Tls {
     OF_PROCESS.get().unwrap_or(Tls::plain())
 }
 
 impl Tls {
-    /// No encryption.
+    /// Returns the configuration without encryption.
     #[must_use]
     pub fn plain() -> &'static Self {
         static PLAIN: Tls = Tls(None);
@@ -115,8 +116,8 @@ impl Tls {
         }))))
     }
 
-    /// Checks that whoever dials this address, `HOST:PORT`, would accept the certificate. New files must pass
-    /// the same check.
+    /// Checks that a client that dials `address` (`HOST:PORT`) would accept the certificate. Reloaded files
+    /// must pass the same check.
     ///
     /// # Errors
     /// With the file and the reason.
@@ -130,8 +131,8 @@ impl Tls {
         Ok(())
     }
 
-    /// Makes it that of the process, and follows its files. `report` hears of new files that are in use, or
-    /// why they are not.
+    /// Makes this the process's TLS configuration, and starts a thread that reloads its files. `report` is
+    /// called when new files are in use, or with the reason why they are refused.
     ///
     /// # Errors
     /// If the thread cannot be started.
@@ -147,25 +148,24 @@ impl Tls {
             .map_err(|error| format!("cannot start a thread: {error}"))
     }
 
-    /// Whether there is any TLS.
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Whether plain connections are forbidden.
+    /// Returns whether plain connections are forbidden.
     #[must_use]
     pub fn is_required(&self) -> bool {
         (self.0.as_ref()).is_some_and(|state| state.settings.mode == Mode::Require)
     }
 
-    /// The variables that say the same to a tool that this process starts.
+    /// Returns the environment variables that pass these TLS settings to a child process.
     #[must_use]
     pub fn environment(&self) -> Vec<(&'static str, OsString)> {
         (self.0.as_ref()).map_or(Vec::new(), |state| state.settings.environment())
     }
 
-    /// How it does.
+    /// Returns the current TLS metrics.
     #[must_use]
     pub fn figures(&self) -> Figures {
         self.0.as_ref().map_or(Figures::default(), |state| Figures {
@@ -176,13 +176,13 @@ impl Tls {
         })
     }
 
-    /// The state, if connections are dialled with TLS.
+    /// Returns the state, if outgoing connections use TLS.
     fn dialling(&self) -> Option<&State> {
         (self.0.as_deref()).filter(|state| state.settings.mode != Mode::Allow)
     }
 }
 
-/// How a tool tells of files that have changed: only if something is wrong.
+/// The `report` callback of tools: prints a warning if changed TLS files are refused.
 pub fn report_on_stderr(news: Result<&str, &str>) {
     if let Err(text) = news {
         eprintln!("warning: {text}");
@@ -194,7 +194,7 @@ impl State {
         lock(&self.loaded).clone()
     }
 
-    /// What becomes of a connection that has begun without a handshake.
+    /// Allows or forbids an accepted connection that has begun without a handshake, according to the mode.
     fn judge_plain<S>(&self, stream: S) -> Arrival<S> {
         if self.settings.mode == Mode::Require {
             return Arrival::Forbidden(stream);
@@ -207,8 +207,8 @@ impl State {
         self.failed_handshakes.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A certificate and its key are replaced one after the other, and do not match in between. So a fault is
-    /// reported when it is seen for the second time.
+    /// Reloads the files every second. A certificate and its key are replaced one after the other, and do not
+    /// match in between, so an error is reported only when it is seen for the second time.
     fn follow_files(&self, report: fn(Result<&str, &str>)) -> ! {
         let (mut fault, mut looks) = (String::new(), 0u64);
         loop {
@@ -231,7 +231,7 @@ impl State {
         }
     }
 
-    /// Takes the files if they have changed, and says whether.
+    /// Loads the files if they have changed, and returns whether they had.
     fn reload(&self) -> Result<bool, String> {
         let texts = Texts::read(&self.settings)?;
         if texts == self.loaded().texts {
@@ -246,7 +246,7 @@ impl State {
     }
 }
 
-/// The host of `HOST:PORT`, without the brackets of IPv6.
+/// Returns the host of `HOST:PORT`, without the brackets of IPv6.
 fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_matches(['[', ']'])

@@ -1,4 +1,4 @@
-//! Why a certificate or a connection was refused, in words that name the file to look at.
+//! Error messages for refused certificates and connections, which name the file to check.
 
 use std::io;
 
@@ -7,11 +7,11 @@ use rustls::{AlertDescription, CertificateError, Error};
 use crate::certificate::moment;
 use crate::settings::{Role, Settings};
 
-/// Said of a server that answers a handshake with something else, or with nothing.
+/// The error for a server that answers a TLS handshake with something else, or with nothing.
 pub(crate) const NO_TLS: &str =
     "the server does not answer the TLS handshake: check that it has a certificate";
 
-/// What is wrong with a certificate, as the rest of a sentence about it.
+/// Describes what is wrong with a certificate, as a phrase to follow "the certificate".
 pub(crate) fn of_certificate(settings: &Settings, error: &Error) -> String {
     let Error::InvalidCertificate(error) = error else {
         return format!("cannot be used: {error}");
@@ -66,13 +66,13 @@ pub(crate) fn early(seconds: u64) -> String {
     format!("is not valid before {}", moment(seconds))
 }
 
-/// `db1` of `DnsName("db1")`.
+/// Extracts `db1` from `DnsName("db1")`.
 fn bare(name: &str) -> &str {
     let inner = name.split_once('(').map_or(name, |(_, inner)| inner);
     inner.trim_matches(['"', ')'])
 }
 
-/// Why a connection has ended. Its kind is `PermissionDenied` where another try would end in the same way.
+/// Converts a TLS error to an I/O error. Its kind is `PermissionDenied` if a retry would fail the same way.
 pub(crate) fn of_connection(settings: &Settings, error: &Error) -> io::Error {
     let text = match error {
         Error::InvalidCertificate(_) if settings.role == Role::Import => {
@@ -113,7 +113,7 @@ fn is_about_certificate(alert: AlertDescription) -> bool {
     )
 }
 
-/// Why the handshake of a connection that was dialled has failed.
+/// Explains why the handshake of an outgoing connection has failed.
 pub(crate) fn of_dialling(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::PermissionDenied => error,

@@ -1,4 +1,4 @@
-//! One encrypted connection without its socket: sealed bytes in, text out, and the other way.
+//! One encrypted connection without its socket: ciphertext in, plaintext out, and the other way.
 
 use std::io::{self, BufRead};
 use std::sync::Arc;
@@ -11,17 +11,17 @@ use crate::files::server_name;
 use crate::settings::Settings;
 use crate::{host_of, reasons};
 
-/// Most sealed bytes that are read from a socket at once.
+/// The most bytes of ciphertext in one socket read.
 pub(crate) const READ_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) connection: Connection,
-    /// Sealed bytes whose text found no room yet.
+    /// Ciphertext that is not decrypted yet, because the caller's buffer was full.
     left: Vec<u8>,
-    /// The first byte of the text, if somebody has looked at it and put it back.
+    /// The next byte of plaintext, if it was peeked at and put back.
     pub(crate) ahead: Option<u8>,
-    /// For the names of files in errors.
+    /// The settings, for the file names in error messages.
     settings: Arc<Settings>,
 }
 
@@ -54,7 +54,7 @@ impl Session {
         })
     }
 
-    /// Works on the sealed bytes that the connection has taken.
+    /// Processes the TLS records that the connection has received.
     pub(crate) fn process(&mut self) -> io::Result<()> {
         match self.connection.process_new_packets() {
             Ok(_) => Ok(()),
@@ -62,8 +62,8 @@ impl Session {
         }
     }
 
-    /// Fills `text` with what has arrived before. Says whether the socket is to be read now: there is room
-    /// left, and the other side has not said that it ends.
+    /// Fills `text` with plaintext from data that arrived earlier. Returns whether the socket should be read
+    /// now: `text` has room left, and the other side has not closed the session.
     pub(crate) fn open_left(&mut self, text: &mut ReadBuf<'_>) -> io::Result<bool> {
         if let Some(byte) = self.ahead.take_if(|_| text.remaining() > 0) {
             text.put_slice(&[byte]);
@@ -72,7 +72,7 @@ impl Session {
         self.open(&left, text)
     }
 
-    /// The same with what the socket has delivered after that.
+    /// Decrypts the ciphertext `sealed` into `text`. Returns whether the socket should be read again.
     pub(crate) fn open(&mut self, mut sealed: &[u8], text: &mut ReadBuf<'_>) -> io::Result<bool> {
         while text.remaining() > 0 {
             let mut reader = self.connection.reader();
@@ -95,7 +95,7 @@ impl Session {
         Ok(false)
     }
 
-    /// Of the certificate that the other side has proved.
+    /// Returns the common name of the other side's verified certificate.
     pub(crate) fn common_name(&self) -> Option<String> {
         Facts::of(self.connection.peer_certificates()?.first()?)?.common_name
     }

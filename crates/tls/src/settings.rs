@@ -1,4 +1,4 @@
-//! What a process is given for TLS: files, and how far its cluster has changed over.
+//! The TLS settings of a process: its files, and how far its cluster has migrated to TLS.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::Tls;
 
-/// All variables that say something about TLS.
+/// All environment variables that configure TLS.
 pub const VARIABLES: [&str; 5] = [
     "KVORUM_TLS",
     "KVORUM_TLS_MODE",
@@ -33,29 +33,29 @@ pub enum Mode {
 /// What a process does with its certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Role {
-    /// A tool shows it to the servers that it dials.
+    /// A tool presents its certificate to the servers that it dials.
     #[default]
     Tool,
-    /// The same for the server that an import reads, whose flags begin with `--from-tls`.
+    /// As `Tool`, towards the source server of an import. Its flags begin with `--from-tls`.
     Import,
     /// As `Import`, but [`Settings::ca`] holds the very certificates that the server may present.
     PinnedImport,
-    /// A node or a router shows it to those who connect. It proves the secret to those that it dials.
+    /// A node or a router presents its certificate when it accepts. When it dials, it proves the secret.
     Server,
-    /// An export shows it to the replicas that attach. Its flags begin with `--serve-tls`.
+    /// An export presents its certificate to the replicas that attach. Its flags begin with `--serve-tls`.
     Export,
-    /// A process of MapReduce does both, as far as the certificate is made for it.
+    /// A MapReduce process presents its certificate as a server, and as a client if the certificate allows.
     Worker,
 }
 
 /// The files, in PEM, and their use.
 #[derive(Clone, Default, Debug)]
 pub struct Settings {
-    /// The authorities that are trusted. Without the file those of the system are, for servers only.
+    /// The trusted authorities. Without this file, the system's authorities are trusted, for servers only.
     pub ca: Option<PathBuf>,
-    /// The certificate, followed by those between it and its authority.
+    /// The certificate, followed by its intermediate certificates.
     pub cert: Option<PathBuf>,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: Option<PathBuf>,
     /// Which connections are encrypted.
     pub mode: Mode,
@@ -64,7 +64,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Whether any file is named.
+    /// Returns whether any file is named.
     #[must_use]
     pub fn has_files(&self) -> bool {
         self.ca.is_some() || self.cert.is_some() || self.key.is_some()
@@ -87,7 +87,7 @@ impl Settings {
         )
     }
 
-    /// The flag for `ca`, `cert` or `key`.
+    /// Returns the command-line flag for the file `ca`, `cert` or `key` in this role.
     pub(crate) fn flag(&self, name: &str) -> String {
         match self.role {
             Role::PinnedImport if name == "ca" => "--from-tls-pin".to_owned(),
@@ -115,7 +115,7 @@ impl Settings {
     }
 }
 
-/// The TLS of a node or a router: none if nothing is said.
+/// Loads the TLS configuration of a node or a router. TLS is off if no file and no mode is given.
 ///
 /// # Errors
 /// With the file and the reason.
@@ -173,7 +173,7 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Installs for this process what they say.
+    /// Loads the TLS configuration that these flags describe, and installs it for this process.
     ///
     /// # Errors
     /// With the file and the reason.

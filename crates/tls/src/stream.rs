@@ -4,9 +4,9 @@
 //! and the writing one can be tried. For a plain connection each half is that of the socket, behind one
 //! comparison.
 //!
-//! An encrypted half keeps sealed bytes that the socket did not take. Whoever writes has to flush, too.
+//! An encrypted writer buffers the ciphertext that the socket did not accept, so a caller must flush too.
 //!
-//! The end of the socket is the end of the text, also without the closing message of TLS: many clients send
+//! The end of the socket is the end of the stream, also without the closing message of TLS: many clients send
 //! none, and every protocol here notices a message that is cut off.
 
 use std::io::{self, IoSlice, Read, Write};
@@ -29,20 +29,18 @@ use crate::files::Loaded;
 use crate::session::{READ_BYTES, Session};
 use crate::{Arrival, HANDSHAKE, Tls, lock, reasons};
 
-/// How long a handshake may take.
+/// The timeout for a TLS handshake.
 pub const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
-/// How long somebody who is turned away has to read why.
+/// The time that a refused client gets to read the reason, before its socket is closed.
 const FAREWELL: Duration = Duration::from_millis(500);
-/// Threads that compute the handshakes of clients. A signature takes up to milliseconds, and thousands of
-/// clients may come at once: on the thread that accepts them, they would hold up its heartbeats.
+/// The limit on threads that compute client handshakes. A signature takes up to milliseconds, and thousands
+/// of clients may connect together: on the accepting thread, they would delay its heartbeats.
 static CLIENT_HANDSHAKES: Semaphore = Semaphore::const_new(16);
 
-/// A connection.
+/// An async connection, plain or encrypted.
 #[derive(Debug)]
 pub struct Stream {
-    /// The half that reads.
     pub reader: Reader,
-    /// The half that writes.
     pub writer: Writer,
 }
 
@@ -53,7 +51,7 @@ pub struct Reader {
     session: Option<Arc<Mutex<Session>>>,
 }
 
-/// The half of a [`Stream`] that writes. Dropping it tells the other side that nothing more comes.
+/// The half of a [`Stream`] that writes. Dropping it shuts down the sending direction.
 #[derive(Debug)]
 pub struct Writer {
     socket: OwnedWriteHalf,
@@ -61,7 +59,7 @@ pub struct Writer {
 }
 
 impl Tls {
-    /// Begins a connection that was dialled to this address, `HOST:PORT`.
+    /// Wraps a socket that was dialled to `address` (`HOST:PORT`), with a handshake if TLS is on.
     ///
     /// # Errors
     /// If the handshake fails or takes longer than `patience`; with the reason.
@@ -75,8 +73,8 @@ impl Tls {
         self.dial_with(config, socket, address, patience).await
     }
 
-    /// The same for a server whose name is not known: any certificate of a trusted authority will do. Nothing
-    /// secret may be sent to it.
+    /// Like [`Self::dial`], but accepts a trusted authority's certificate for any host name. Nothing secret
+    /// may be sent over the connection.
     ///
     /// # Errors
     /// As for [`Self::dial`].
@@ -106,17 +104,17 @@ impl Tls {
         Ok(Stream::new(socket, Some(session)))
     }
 
-    /// Begins a connection that was accepted. With TLS it waits for the first byte, however long that takes.
-    /// The caller bounds how many do so at once.
+    /// Wraps an accepted socket. With TLS it waits for the first byte, without a timeout. The caller must
+    /// limit how many sockets wait concurrently.
     ///
     /// # Errors
-    /// If the handshake fails; `UnexpectedEof` if the other side has left without a word.
+    /// If the handshake fails; `UnexpectedEof` if the other side closes before sending a byte.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<Arrival<Stream>> {
         let config = |loaded: &Loaded| loaded.accept.clone();
         self.accept_with(config, socket, None).await
     }
 
-    /// The same for a client, who may show a certificate and may come in a crowd.
+    /// Like [`Self::accept`], but allows a client certificate, and limits the concurrent handshakes.
     ///
     /// # Errors
     /// As for [`Self::accept`].
@@ -162,7 +160,7 @@ async fn in_time<T>(
     timeout(patience, work).await.unwrap_or_else(late)
 }
 
-/// Does the handshake, and has other threads compute it.
+/// Performs the handshake. Its cryptography runs on blocking threads, limited by `queue`.
 async fn shake(
     socket: &TcpStream,
     mut session: Box<Session>,
@@ -189,7 +187,7 @@ async fn shake(
         let computed;
         (computed, session) = tokio::task::spawn_blocking(|| (session.process(), session)).await?;
         if let Err(error) = computed {
-            // An alert tells the other side why.
+            // Send the TLS alert with the reason.
             let _ = flush(&mut session, socket);
             return Err(error);
         }
@@ -203,7 +201,7 @@ fn is_blocked(result: io::Result<()>) -> io::Result<bool> {
     }
 }
 
-/// Hands the socket all sealed bytes, or fails with `WouldBlock`.
+/// Writes all buffered ciphertext to the socket, or fails with `WouldBlock`.
 fn flush(session: &mut Session, socket: &TcpStream) -> io::Result<()> {
     while session.connection.wants_write() {
         if session.connection.write_tls(&mut Trying(socket))? == 0 {
@@ -240,7 +238,7 @@ impl Write for Trying<'_> {
 }
 
 impl Stream {
-    /// One without encryption.
+    /// Wraps a socket without encryption.
     #[must_use]
     pub fn plain(socket: TcpStream) -> Self {
         Self::new(socket, None)
@@ -261,8 +259,8 @@ impl Stream {
         }
     }
 
-    /// Has another runtime watch the socket. No task may still wait for it. If the process has no descriptor
-    /// left, the old runtime keeps watching, which only costs time.
+    /// Moves the socket to another runtime. No task may still wait for it. If the process has no descriptor
+    /// left, the old runtime keeps polling it, which only costs time.
     pub fn move_to(&mut self, runtime: &Handle) {
         let _there = runtime.enter();
         let copy = self.writer.socket().as_fd().try_clone_to_owned();
@@ -274,14 +272,14 @@ impl Stream {
         }
     }
 
-    /// The common name in the certificate that the other side has proved, if any.
+    /// Returns the common name in the other side's verified certificate, if any.
     #[must_use]
     pub fn common_name(&self) -> Option<String> {
         lock(self.reader.session.as_ref()?).common_name()
     }
 
-    /// Says this and ends. Reads on for a moment: closing a socket with unread bytes resets the connection,
-    /// and the other side might not see the text.
+    /// Sends `text` and closes. It first drains the input briefly: closing a socket with unread bytes resets
+    /// the connection, and the other side might not see the text.
     pub async fn turn_away(mut self, text: &[u8]) {
         let farewell = async {
             self.write_all(text).await?;
@@ -293,10 +291,10 @@ impl Stream {
 }
 
 impl Reader {
-    /// The next byte, which stays to be read; `None` at the end.
+    /// Returns the next byte without consuming it; `None` at the end of the stream.
     ///
     /// # Errors
-    /// As reading has them.
+    /// If reading fails.
     pub async fn peek(&mut self) -> io::Result<Option<u8>> {
         let mut next = [0];
         let Some(session) = self.session.clone() else {
@@ -348,16 +346,16 @@ impl AsyncRead for Reader {
 }
 
 impl Writer {
-    /// The socket, to wait until it has room.
+    /// Returns the socket, to wait until it is writable.
     #[must_use]
     pub fn socket(&self) -> &TcpStream {
         self.socket.as_ref()
     }
 
-    /// Takes what it can without waiting.
+    /// Writes as many bytes as possible without waiting, and returns their number.
     ///
     /// # Errors
-    /// `WouldBlock` if that is nothing.
+    /// `WouldBlock` if no byte could be written.
     #[inline]
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match &self.session {
@@ -366,7 +364,7 @@ impl Writer {
         }
     }
 
-    /// The same for several parts.
+    /// Like [`Self::try_write`], for several buffers.
     ///
     /// # Errors
     /// As for [`Self::try_write`].
@@ -378,7 +376,7 @@ impl Writer {
         }
     }
 
-    /// Hands the socket what was taken; says whether that was all.
+    /// Writes buffered ciphertext to the socket without waiting. Returns whether all of it was written.
     ///
     /// # Errors
     /// If the connection is broken.
@@ -390,7 +388,7 @@ impl Writer {
         }
     }
 
-    /// Takes more only when the socket has all that was taken before: so little waits here.
+    /// Encrypts more data only once all earlier ciphertext is in the socket, which keeps the buffer small.
     fn seal(&self, session: &Mutex<Session>, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut session = lock(session);
         flush(&mut session, self.socket())?;
@@ -457,7 +455,7 @@ impl AsyncWrite for Stream {
         Pin::new(&mut self.writer).poll_write(context, bytes)
     }
 
-    /// Without it, HTTP copies every body.
+    /// Plain connections support vectored writes. Without them, HTTP copies every body.
     fn is_write_vectored(&self) -> bool {
         self.writer.session.is_none()
     }

@@ -80,7 +80,7 @@ type Ends = (
     std::io::Result<Arrival<stream::Stream>>,
 );
 
-/// Both ends of a connection to a server that is taken for this host. The client says `!` first.
+/// Connects a client to a server under the name `host`, and returns both ends. The client sends `!` first.
 async fn meet(client: &Tls, host: Option<&str>, server: &Tls) -> Ends {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
     let (listener, server) = (listener.expect("bound"), server.clone());
@@ -224,7 +224,7 @@ fn modes_that_are_one_step_apart_work_together() {
     assert_eq!(plain, [1, 1, 0]);
 }
 
-/// More than sockets hold, both ways at once, read in pieces of many sizes.
+/// Sends more than the socket buffers hold, both ways concurrently, and reads it in chunks of many sizes.
 #[test]
 fn bytes_come_back_as_they_were_sent() {
     let folder = Folder::new("bytes");
