@@ -1,4 +1,4 @@
-//! The account for S3: the variables that `object_store` knows, and those of the AWS tools that it does not.
+//! The S3 credentials: the variables that `object_store` knows, and those of the AWS tools that it does not.
 //!
 //! As in those tools, a variable wins over the profile that `AWS_PROFILE` names. The [options](crate::url) of
 //! a URL and the profile that they name win over both, since the variables are those of all buckets.
@@ -54,7 +54,7 @@ pub(super) fn builder(options: &Options) -> Result<AmazonS3Builder> {
     {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
-    // Not `from_env`: the options with the authorities would replace what it has read.
+    // Not `from_env`: setting the client options with the CA bundle would overwrite what it has read.
     for (name, value) in std::env::vars_os() {
         let name = name.to_str().filter(|name| name.starts_with("AWS_"));
         let key = name.and_then(|name| name.to_lowercase().parse().ok());
@@ -66,7 +66,7 @@ pub(super) fn builder(options: &Options) -> Result<AmazonS3Builder> {
         }
     }
     let builder = with_profile(with_own(builder, options, &own)?, &shared)?;
-    // Who gives an address without TLS means it.
+    // An explicit `http://` endpoint allows connections without TLS.
     let endpoints = [Key::Endpoint, Key::S3Endpoint].map(|key| builder.get_config_value(&key));
     Ok(
         match endpoints
@@ -102,7 +102,7 @@ fn with_own(
     Ok(builder)
 }
 
-/// Adds what the variables have left open.
+/// Fills in the settings that the environment variables have left unset from `profile`.
 fn with_profile(mut builder: AmazonS3Builder, profile: &Profile) -> Result<AmazonS3Builder> {
     let mut wanted = vec![(Key::Region, "region"), (Key::Endpoint, "endpoint_url")];
     if builder.get_config_value(&Key::AccessKeyId).is_none() {
@@ -195,7 +195,7 @@ fn add_section(text: &str, name: &str, profile: &mut Option<Profile>) {
             };
         } else if let Some((section, (setting, value))) = section.as_mut().zip(line.split_once('='))
         {
-            // A comment becomes a setting that nothing asks for.
+            // A comment line becomes a setting that nothing reads.
             section.insert(setting.trim().to_lowercase(), value.trim().to_owned());
         }
     }

@@ -1,5 +1,5 @@
-//! One object store, spoken to by the crate `object_store`, which only knows how to wait together: its
-//! requests run on a thread of their own, and whoever needs an answer waits for that.
+//! A blocking wrapper around one store of the async crate `object_store`. Its requests run on a thread of
+//! their own, and a caller that needs a result waits for it.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -25,20 +25,20 @@ use crate::{Error, Result};
 const PART_BYTES: u64 = 8 << 20;
 /// No store takes more than 10,000 parts.
 const PARTS_MAX: u64 = 9_000;
-/// Parts on their way at once.
+/// The most parts of an upload that are in flight concurrently.
 const PARTS_AT_ONCE: usize = 3;
-/// What a request may take, apart from the bytes that it sends.
+/// The timeout of a request, not counting the time to upload its bytes.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(60);
-/// The slowest link that an upload has time for.
+/// The lowest upload rate in bytes per second that the timeouts allow for.
 const BYTES_PER_SECOND_MIN: u64 = 16 << 10;
-/// How often the caller of an upload is asked whether it still wants it.
+/// The interval at which an upload polls its caller for cancellation.
 const UPLOAD_LOOK: Duration = Duration::from_millis(50);
 
-/// An answer that is on its way.
+/// The pending result of a request that is in flight.
 pub struct Coming<T>(Receiver<Result<T>>);
 
 impl<T> Coming<T> {
-    /// Waits for it.
+    /// Blocks until the result arrives.
     pub fn wait(self) -> Result<T> {
         let ended = |_| {
             Err(Error::new(
@@ -49,21 +49,20 @@ impl<T> Coming<T> {
     }
 }
 
-/// What is in a folder, by names without the folder's.
+/// The contents of a folder. The names are relative to it.
 pub struct Listing {
-    /// The objects.
     pub objects: Vec<String>,
-    /// The folders below.
+    /// The subfolders.
     pub folders: Vec<String>,
 }
 
-/// What tells one state of an object from another.
+/// The metadata that distinguishes one version of an object from another.
 pub struct Version {
-    /// In bytes.
+    /// The size in bytes.
     pub size: u64,
     /// The last write in nanoseconds since 1970; 0 if there is a tag.
     pub modified_ns: i64,
-    /// The entity tag; empty for none.
+    /// The ETag; empty for none.
     pub tag: String,
 }
 
@@ -72,13 +71,13 @@ pub struct Version {
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     root: String,
-    /// The options of its URL, as text and parsed.
+    /// The options of the bucket's URL as text. `options` has them parsed.
     query: String,
     options: Options,
 }
 
 impl Bucket {
-    /// Connections are kept for the next one of the same root and options.
+    /// Opens a bucket. Its client is cached, and reused for the same root and options.
     pub(crate) fn open(url: &Parts<'_>) -> Result<Self> {
         type Stores = BTreeMap<(String, Options), Arc<dyn ObjectStore>>;
         static OPEN: Mutex<Stores> = Mutex::new(BTreeMap::new());
@@ -95,12 +94,12 @@ impl Bucket {
         })
     }
 
-    /// The URL without a key and without options, for messages.
+    /// Returns the URL without a key and without options, for messages.
     pub fn root(&self) -> &str {
         &self.root
     }
 
-    /// The URL by which another process opens a key with the same options.
+    /// Returns the URL by which another process opens `key` with the same options.
     #[must_use]
     pub fn url_of(&self, key: &str) -> String {
         let url = format!("{}/{key}", self.root);
@@ -111,7 +110,7 @@ impl Bucket {
         }
     }
 
-    /// Asks for something about a key. The question goes out at once.
+    /// Starts a request about `key` immediately, and returns its pending result.
     fn ask<T, F>(
         &self,
         key: &str,
@@ -141,7 +140,7 @@ impl Bucket {
         Coming(coming)
     }
 
-    /// How large an object is, `None` if it is not there.
+    /// Returns the size of an object; `None` if it does not exist.
     pub fn size(&self, key: &str) -> Result<Option<u64>> {
         if key.is_empty() {
             return Ok(None);
@@ -154,15 +153,14 @@ impl Bucket {
         size.wait()
     }
 
-    /// So many of its first bytes, and its version.
+    /// Fetches the first `len` bytes of an object, and its version.
     pub fn head(&self, key: &str, len: u64) -> Coming<(Vec<u8>, Version)> {
         self.ask(key, async move |store, path| {
             let error = match bytes_of(&store, &path, 0, len).await {
                 Ok(found) => return Ok(found),
                 Err(error) => error,
             };
-            // An empty one has no first bytes to give. Some servers call every object empty in
-            // answer to HEAD.
+            // A range request fails for an empty object. Use GET: some servers report size 0 to any HEAD.
             let found = store.get(&path).await?;
             let version = version_of(&found.meta);
             if version.size > 0 || !found.bytes().await?.is_empty() {
@@ -172,14 +170,14 @@ impl Bucket {
         })
     }
 
-    /// So many of its bytes from some offset, fewer at its end, and its version.
+    /// Fetches `len` bytes of an object from offset `from`, fewer at its end, and its version.
     pub fn bytes(&self, key: &str, from: u64, len: u64) -> Coming<(Vec<u8>, Version)> {
         self.ask(key, async move |store, path| {
             bytes_of(&store, &path, from, len).await
         })
     }
 
-    /// All of a small object; `None` if it is not there.
+    /// Fetches a whole small object; `None` if it does not exist.
     pub fn content(&self, key: &str) -> Result<Option<Vec<u8>>> {
         let content = self.ask(key, async |store, path| match store.get(&path).await {
             Ok(found) => Ok(Some(found.bytes().await?.into())),
@@ -189,7 +187,7 @@ impl Bucket {
         content.wait()
     }
 
-    /// Writes an object that must not be there. False if it is.
+    /// Writes an object only if it does not exist yet. Returns false if it does.
     pub fn put_new(&self, key: &str, content: Vec<u8>) -> Result<bool> {
         let put = self.ask(key, async |store, path| {
             let put = store.put_opts(&path, content.into(), PutMode::Create.into());
@@ -205,8 +203,8 @@ impl Bucket {
         put.wait()
     }
 
-    /// Writes a file as an object: it is there when all of it is. Each request has a time limit by its size.
-    /// `go_on` is called often meanwhile, and its error ends the upload.
+    /// Uploads a file as an object, which appears only once it is complete. Each request's timeout depends on
+    /// its size. `go_on` is polled meanwhile, and its error cancels the upload.
     pub fn put_file<E: From<Error>>(
         &self,
         key: &str,
@@ -237,13 +235,13 @@ impl Bucket {
                     Ok(_) if sees_end.load(Ordering::Relaxed) => return upload.abort().await,
                     Ok(bytes) => upload.put(bytes.into()),
                     Err(error) => {
-                        // The parts of an open upload cost money. The first failure is the one to tell.
+                        // The parts of an open upload cost money. An error of the abort is ignored.
                         drop(upload.abort().await);
                         return Err(error);
                     }
                 }
             }
-            // It aborts the upload itself if it fails.
+            // `finish` aborts the upload itself if it fails.
             upload.finish().await.map(drop)
         });
         loop {
@@ -262,7 +260,7 @@ impl Bucket {
         self.ask(key, async |store, path| store.delete(&path).await)
     }
 
-    /// What is in a folder.
+    /// Lists the objects and subfolders of a folder.
     pub fn list(&self, folder: &str) -> Result<Listing> {
         let listed = self.ask(folder, async |store, path| {
             store.list_with_delimiter(Some(&path)).await
@@ -327,7 +325,7 @@ async fn bytes_of(
     Ok((bytes.into(), version))
 }
 
-/// A tag says more than a time, which may differ between the servers behind one name.
+/// Returns an object's version. An ETag is preferred: the time may differ between servers behind one name.
 fn version_of(meta: &ObjectMeta) -> Version {
     let time = meta
         .last_modified
@@ -340,7 +338,7 @@ fn version_of(meta: &ObjectMeta) -> Version {
     }
 }
 
-/// Some bytes of a file. The thread of all requests does this: there is one upload at a time.
+/// Reads one part of a file. This blocks the thread of all requests, but there is one upload at a time.
 fn part(file: &File, from: u64, len: u64) -> object_store::Result<Vec<u8>> {
     let mut bytes = vec![0; len as usize];
     let read = file.read_exact_at(&mut bytes, from);
@@ -351,7 +349,7 @@ fn part(file: &File, from: u64, len: u64) -> object_store::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The thread that all requests of this process run on.
+/// Returns the runtime on whose thread all requests of this process run, and starts it on first use.
 fn runtime() -> Result<&'static Handle, String> {
     static RUNTIME: OnceLock<Result<Handle, String>> = OnceLock::new();
     let start = || {

@@ -13,14 +13,14 @@ use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, ObjectStore, R
 use crate::url::Options;
 use crate::{Error, Result, aws};
 
-/// How long a request is repeated that fails for no reason of its own.
+/// The time for which a request is retried after transient failures.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The longest pause between two tries.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The store behind a root. Keys, regions and the like come from the options, or else from the environment,
-/// by the names that the tools of each store use. A request may take `patience`, unless the environment sets
-/// another limit.
+/// Creates the client for the store at `root`. Keys, regions and the like come from the options, or else from
+/// the environment, by the names that the tools of each store use. `patience` is the request timeout, unless
+/// the environment sets another.
 pub(super) fn connect(
     root: &str,
     options: &Options,
@@ -34,7 +34,7 @@ fn build(
     options: &Options,
     patience: Duration,
 ) -> Result<Arc<dyn ObjectStore>, Box<dyn std::error::Error>> {
-    // All of TLS here uses one library for its ciphers. Another call finds it installed.
+    // All TLS in kvorum uses the ciphers of `ring`. A repeated call fails harmlessly.
     #[expect(
         deprecated,
         reason = "it knows no post-quantum exchange; what does takes a C compiler and minutes"
@@ -42,7 +42,7 @@ fn build(
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig {
         retry_timeout: PATIENCE,
-        // Only the time ends the tries: the ten that are the default take a few seconds.
+        // Only the timeout should end the retries: the default of ten takes just a few seconds.
         max_retries: 1000,
         backoff: BackoffConfig {
             max_backoff: PAUSE_MAX,
@@ -94,7 +94,7 @@ pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Adds the variables of Azure's command line to those that the library knows, which win.
+/// Returns an Azure builder with the library's variables, and those of Azure's command line as a fallback.
 fn azure() -> MicrosoftAzureBuilder {
     let connection = variable("AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
     let part = |wanted: &str| {

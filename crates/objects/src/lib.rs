@@ -1,7 +1,7 @@
 //! Object stores, for MapReduce and for backups.
 //!
-//! A [`Bucket`] is one store, and an [`Object`] is read like a file. Accounts come from the environment,
-//! or from the profile that a URL names. Every call waits on the calling thread, or gives an answer that is
+//! A [`Bucket`] is one store, and an [`Object`] is read like a file. Accounts come from the environment, or
+//! from the profile that a URL names. Every call waits on the calling thread, or returns a pending result, a
 //! [`Coming`].
 
 mod aws;
@@ -14,11 +14,10 @@ pub use bucket::{Bucket, Coming, Listing, Version};
 pub use object::Object;
 pub use url::{check_folder, split_options};
 
-/// Why a store did not do what it was asked for. The text names the URL.
+/// The error of a request to an object store. The text names the URL.
 #[derive(Debug)]
 pub struct Error(String);
 
-/// The result of a request.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
@@ -41,7 +40,7 @@ impl From<Error> for String {
     }
 }
 
-/// The store and the key of a URL.
+/// Opens the bucket of a URL, and returns it with the URL's key.
 ///
 /// # Errors
 /// If the URL or its account is wrong.
@@ -50,7 +49,7 @@ pub fn open(url: &str) -> Result<(Bucket, String)> {
     Ok((Bucket::open(&parts)?, parts.key.to_owned()))
 }
 
-/// A name below a folder. The folder of everything has no name.
+/// Joins a folder and a name to a key. The root folder is the empty string.
 #[must_use]
 pub fn below(folder: &str, name: &str) -> String {
     if folder.is_empty() {

@@ -6,9 +6,9 @@ use std::io;
 
 use crate::{Bucket, Error, Result};
 
-/// What is asked for at once: long enough that the way there and back costs little.
+/// The size of one range request: large enough that its round trip time matters little.
 const BLOCK_BYTES: u64 = 8 << 20;
-/// So many blocks are kept, for a reader that goes back or reads at two places.
+/// The number of cached blocks, for a reader that seeks back or reads at two offsets.
 const BLOCKS_MAX: usize = 3;
 
 /// An object that does not change while it is read.
@@ -21,10 +21,10 @@ pub struct Object {
 }
 
 impl Object {
-    /// Finds an object.
+    /// Opens an object, and fetches its size.
     ///
     /// # Errors
-    /// If it is not there.
+    /// If the object does not exist.
     pub fn open(bucket: &Bucket, key: String) -> Result<Self> {
         let is_missing = || Error::new(format!("{}/{key} does not exist", bucket.root()));
         Ok(Self {
@@ -35,16 +35,16 @@ impl Object {
         })
     }
 
-    /// Its bytes.
+    /// Returns the object's size in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// Reads some bytes from an offset; none only at the end.
+    /// Reads bytes from `offset` into `into`, and returns their number, which is 0 only at the end.
     ///
     /// # Errors
-    /// If the store does not give them.
+    /// If the request to the store fails.
     pub fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
         if offset >= self.size {
             return Ok(0);

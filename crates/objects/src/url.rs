@@ -1,4 +1,4 @@
-//! The options behind a URL, by which each bucket has its own account:
+//! The query options of a URL, which give each bucket its own account:
 //!
 //! ```text
 //! s3://BUCKET/KEY?profile=east&region=eu-central-1&endpoint=https://s3.example
@@ -76,7 +76,7 @@ impl<'a> Parts<'a> {
         let (url, query) = split_options(url);
         let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
         let (host, key) = rest.split_once('/').unwrap_or((rest, ""));
-        // Azure's URLs may name the account behind an `@`.
+        // Azure's URLs may name the account after an `@`.
         if matches!(scheme, "s3" | "gs" | "az") && host.contains(':')
             || matches!(scheme, "s3" | "gs") && host.contains('@')
         {
@@ -114,7 +114,7 @@ impl Options {
     }
 }
 
-/// The checked address of a server. Without a scheme it has TLS.
+/// Validates an endpoint, and returns it as a URL. Without a scheme it gets `https://`.
 pub(crate) fn endpoint_of(text: &str) -> Result<String> {
     if text.contains(['@', '?', '#']) {
         return Err(Error::new(HAS_KEY));
