@@ -11,9 +11,9 @@ const MALFORMED: &str = "a command is malformed";
 /// A command that a server has logged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Command {
-    /// Its name in upper case, and its arguments.
+    /// The command's name in upper case, and its arguments.
     pub words: Vec<Vec<u8>>,
-    /// It is beyond the [limits](crate::limits), and `words` are only its first ones.
+    /// True if the command exceeds the [limits](crate::limits), so `words` has only its first arguments.
     pub is_cut: bool,
 }
 
@@ -24,7 +24,7 @@ pub struct Commands<R> {
 }
 
 impl<R: BufRead> Commands<R> {
-    /// Reads on from this place of a file.
+    /// Creates a reader. `from` is positioned at byte `offset` of the file, which is used in errors.
     pub fn new(from: R, offset: u64) -> Self {
         let mut input = Input::new(from);
         input.offset = offset;
@@ -34,7 +34,7 @@ impl<R: BufRead> Commands<R> {
         }
     }
 
-    /// The next command; `None` at the end.
+    /// Reads the next command; `None` at the end.
     ///
     /// # Errors
     /// If the file is damaged or truncated.
@@ -98,13 +98,13 @@ impl<R: BufRead> Commands<R> {
     }
 }
 
-/// Whether a file that begins with these bytes begins with a command or a timestamp.
+/// Returns whether a file with this beginning starts with a command or a timestamp, as an AOF does.
 #[must_use]
 pub fn is_commands(beginning: &[u8]) -> bool {
     matches!(beginning, [b'*', b'1'..=b'9', ..]) || beginning.starts_with(b"#TS:")
 }
 
-/// The names of the files that a manifest lists, in the order in which they are loaded.
+/// Returns the names of the files that a manifest lists, in the order in which they are loaded.
 ///
 /// # Errors
 /// If the manifest is damaged, or names a file outside its folder.
@@ -128,7 +128,7 @@ pub fn files_of(manifest: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
         ) {
             (Some(name), Some(b"b")) => files.insert(0, name.to_vec()),
             (Some(name), Some(b"i")) => files.push(name.to_vec()),
-            // A rewrite has replaced it.
+            // A history file, which an AOF rewrite has replaced.
             (Some(_), Some(b"h")) => {}
             _ => {
                 return Err(Error::Damaged(
@@ -141,7 +141,7 @@ pub fn files_of(manifest: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     (!files.is_empty()).then_some(files).ok_or(Error::Empty)
 }
 
-/// The words of a line. One with spaces or unusual bytes stands in quotes, with escapes.
+/// Splits a manifest line into words. One with spaces or unusual bytes is quoted, with escapes.
 fn words_of(mut line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (mut words, mut word, mut is_quoted) = (Vec::new(), Vec::new(), false);
     while let Some(&byte) = line.split_off_first() {

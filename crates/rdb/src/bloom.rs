@@ -22,28 +22,28 @@ use crate::output::Output;
 use crate::part::Visit;
 use crate::{Error, Part};
 
-/// The cursor of the header.
+/// The BF.SCANDUMP cursor of the header chunk.
 pub const HEADER_CURSOR: u64 = 1;
-/// The bytes of a chunk that kvorum makes.
+/// The size of the chunks that kvorum makes.
 pub const CHUNK_BYTES: u64 = 256 << 10;
 
-/// An option: the number of a layer's bits is not rounded to a power of two.
+/// The option bit for a filter whose layers' bit counts are not rounded to a power of two.
 pub const NO_ROUNDING: u32 = 1;
-/// An option: hashes have 64 bits. Every filter that kvorum takes has it.
+/// The option bit for 64-bit hashes. Every filter that kvorum accepts has it.
 pub const WIDE_HASHES: u32 = 4;
-/// An option: the filter does not grow.
+/// The option bit for a filter that does not grow.
 pub const NO_SCALING: u32 = 8;
 
-/// All of a filter but its bits.
+/// The metadata of a Bloom filter: everything but its bits.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Header {
-    /// The items that were added and looked new.
+    /// The number of added items that the filter did not already seem to contain.
     pub items: u64,
-    /// The options above, as bits.
+    /// The option bits, such as [`NO_SCALING`].
     pub options: u32,
-    /// How many times the capacity of a layer is that of the one before.
+    /// The factor by which each layer's capacity exceeds that of the previous one.
     pub growth: u32,
-    /// The oldest first.
+    /// The layers, the oldest first.
     pub layers: Vec<Layer>,
 }
 
@@ -58,12 +58,12 @@ pub struct Layer {
     pub bits_per_item: f64,
     pub hashes: u32,
     pub capacity: u64,
-    /// If not 0, only so many bits of a hash count.
+    /// The number of a hash's bits that are used; 0 for all.
     pub hash_bits: u8,
 }
 
 impl Layer {
-    /// The number of bits that hashes reach.
+    /// Returns the number of bit positions that a hash can select.
     #[must_use]
     pub fn modulus(&self) -> u64 {
         match self.hash_bits {
@@ -84,10 +84,10 @@ impl Layer {
 }
 
 impl Header {
-    /// The count of items stops here.
+    /// The value at which the count of items saturates.
     pub const ITEMS_MAX: u64 = (1 << 62) - 1;
 
-    /// `None` unless the chunk is a [sound](Self::is_sound) header.
+    /// Decodes a header chunk; `None` unless it is [sound](Self::is_sound).
     #[must_use]
     pub fn decode(chunk: &[u8]) -> Option<Self> {
         Self::read_chunk(&mut Reader::new(chunk))
@@ -118,7 +118,7 @@ impl Header {
         })
     }
 
-    /// The header as a chunk.
+    /// Encodes the header as a BF.SCANDUMP chunk.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = self.items.to_le_bytes().to_vec();
@@ -141,7 +141,7 @@ impl Header {
         out
     }
 
-    /// Whether commands can use such a filter, and it is within the limits.
+    /// Returns whether commands can use a filter with this header, and it is within the limits.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         (1..=FILTER_LAYERS_MAX).contains(&self.layers.len())
@@ -151,13 +151,13 @@ impl Header {
             && self.bytes() <= FILTER_BYTES_MAX
     }
 
-    /// The size of the bits of all layers.
+    /// Returns the total size of all layers' bit arrays, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.layers.iter().map(|layer| layer.bytes).sum()
     }
 
-    /// Each layer with the offsets of its bytes.
+    /// Returns each layer with the range of its bytes in the filter.
     pub fn extents(&self) -> impl Iterator<Item = (&Layer, Range<u64>)> {
         self.layers.iter().scan(0, |end, layer| {
             *end += layer.bytes;
@@ -165,7 +165,7 @@ impl Header {
         })
     }
 
-    /// Cuts a range of bytes into chunks.
+    /// Splits a range of the filter's bytes into chunks, none of which crosses a layer's end.
     pub fn chunks(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         self.extents().flat_map(move |(_, layer)| {
             let end = layer.end.min(range.end);
@@ -175,13 +175,13 @@ impl Header {
     }
 }
 
-/// The offset at which a chunk of bits begins; `None` for the header, or a cursor that is too low.
+/// Returns the offset at which a chunk of bits begins; `None` for the header, or a cursor that is too low.
 #[must_use]
 pub fn offset_of(cursor: u64, chunk: &[u8]) -> Option<u64> {
     cursor.checked_sub(1 + chunk.len() as u64)
 }
 
-/// Reads a filter of a file. The caller skips what is left of one that is too large.
+/// Reads a Bloom filter from an RDB file. If it is too large, the caller skips the rest of it.
 pub(crate) fn read<E: From<Error>>(
     input: &mut Input<impl BufRead>,
     visit: Visit<'_, E>,

@@ -12,7 +12,7 @@ const BFLOAT16_ARRAY: u64 = 0x1_0000;
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Failure {
     Malformed,
-    /// Too deep or too long.
+    /// The document is nested too deeply, or is too long.
     TooLarge,
 }
 
@@ -41,7 +41,7 @@ impl<'a> Converter<'a> {
             .ok_or(Failure::Malformed)
     }
 
-    /// The major type, the additional information and the argument of the next item.
+    /// Reads the major type, the additional information and the argument of the next item.
     fn head(&mut self) -> Result<(u8, u8, u64), Failure> {
         let first = self.take(1)?[0];
         let argument = match first & 31 {

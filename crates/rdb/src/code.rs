@@ -1,4 +1,4 @@
-//! The numbers of the format.
+//! The constants of the RDB format.
 
 use crc::{CRC_64_REDIS, Crc, Table};
 
@@ -7,7 +7,7 @@ pub(crate) static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CR
 pub(crate) const VERSION_REDIS_MAX: u16 = 14;
 pub(crate) const VERSION_VALKEY: u16 = 80;
 
-// The byte before a key: how its value is encoded.
+// The value type byte before a key, which gives the encoding of its value.
 pub(crate) const STRING: u8 = 0;
 pub(crate) const LIST: u8 = 1;
 pub(crate) const SET: u8 = 2;
@@ -37,8 +37,8 @@ pub(crate) const STREAM_PRODUCERS: u8 = 26;
 pub(crate) const STREAM_RELEASED: u8 = 27;
 pub(crate) const ARRAY: u8 = 28;
 
-// The byte before everything else.
-/// In Redis the notes of modules on the next key; in Valkey slots that were being imported.
+// The opcodes, which introduce everything other than a key.
+/// In Redis, modules' metadata for the next key; in Valkey, slots that were being imported.
 pub(crate) const NOTES: u8 = 243;
 pub(crate) const SLOT_SIZES: u8 = 244;
 pub(crate) const FUNCTIONS: u8 = 245;
@@ -52,10 +52,10 @@ pub(crate) const END_SECONDS: u8 = 253;
 pub(crate) const DATABASE: u8 = 254;
 pub(crate) const LAST: u8 = 255;
 
-// The first byte of a number that follows in four or eight.
+// The prefixes of a number that follows in four or eight bytes.
 pub(crate) const NUMBER_32: u8 = 0x80;
 pub(crate) const NUMBER_64: u8 = 0x81;
-/// The first byte of a string in LZF.
+/// The first byte of an LZF-compressed string.
 pub(crate) const COMPRESSED: u8 = 0xc3;
 
 // Flags of an entry of a stream.

@@ -1,36 +1,36 @@
-//! Why a file cannot be read, in words for the operator.
+//! The errors of reading a file, with messages for the operator.
 
 use std::{fmt, io};
 
 use crate::code::{VERSION_REDIS_MAX, VERSION_VALKEY};
 
-/// Why a file cannot be read.
+/// The reason why a file cannot be read.
 #[derive(Debug)]
 pub enum Error {
-    /// The system failed.
+    /// An I/O error.
     Io(io::Error),
-    /// It has no bytes.
+    /// The file is empty.
     Empty,
-    /// This program has packed it.
+    /// The file is compressed with the named tool.
     Compressed(&'static str),
-    /// It is no file of Redis.
+    /// The file is not an RDB or AOF file.
     Foreign,
-    /// It has this version, which is not known.
+    /// The file has this unknown RDB version.
     Version(u16),
-    /// It ends too early, after so many bytes.
+    /// The file ends too early, after this many bytes.
     Truncated(u64),
-    /// Before this byte, this is wrong.
+    /// The file is corrupt before this offset, for this reason.
     Damaged(u64, &'static str),
-    /// Before this byte stands this type, which is not known.
+    /// The file has this unknown type byte before this offset.
     UnknownType(u64, u8),
-    /// Valkey wrote it while slots came in, so it has only some of their keys.
+    /// Valkey wrote the file while it was importing slots, so it has only some of their keys.
     SlotsMoving,
     /// The strings of a payload are longer than its reader allows.
     TooLarge,
 }
 
 impl Error {
-    /// What a file is that begins with these bytes, and not as an RDB file does.
+    /// Returns the error for a file that is not RDB, and recognizes compressed files by their first bytes.
     pub(crate) fn of_beginning(bytes: &[u8]) -> Self {
         match bytes {
             [] => Self::Empty,

@@ -1,4 +1,4 @@
-//! Numbers and strings of a file, with the place and the checksum of what was read.
+//! Reads the numbers and strings of an RDB file, and tracks the offset and the checksum.
 //!
 //! ```text
 //! number  00 + 6 bits | 01 + 14 bits | 0x80 + 4 bytes | 0x81 + 8 bytes        big-endian
@@ -47,7 +47,7 @@ impl<R: BufRead> Input<R> {
         Ok(self.from.fill_buf()?.is_empty())
     }
 
-    /// Hands the next `len` bytes over as they come.
+    /// Streams the next `len` bytes to `take`, chunk by chunk.
     fn pass(&mut self, mut len: u64, mut take: impl FnMut(&[u8])) -> Result<(), Error> {
         while len > 0 {
             let held = self.from.fill_buf()?;
@@ -68,7 +68,7 @@ impl<R: BufRead> Input<R> {
         self.pass(len, |_| {})
     }
 
-    /// The next `len` bytes; `None` if they are too many, and were passed over.
+    /// Reads the next `len` bytes; `None` if they exceed the limit and were skipped.
     pub(crate) fn bytes(&mut self, len: u64) -> Result<Option<Vec<u8>>, Error> {
         // A payload is held whole, so a false length is found before it costs an allocation.
         if self.allowance.is_some() && len > self.from.fill_buf()?.len() as u64 {
@@ -118,7 +118,7 @@ impl<R: BufRead> Input<R> {
         })
     }
 
-    /// The next string; `None` if it is too long, and was passed over.
+    /// Reads the next string; `None` if it exceeds the limit and was skipped.
     pub(crate) fn string(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let integer: i32 = match self.byte()? {
             0xc0 => i8::from_le_bytes(self.array()?).into(),
@@ -130,7 +130,7 @@ impl<R: BufRead> Input<R> {
         Ok(Some(integer.to_string().into_bytes()))
     }
 
-    /// The same with another limit.
+    /// Like [`Self::string`], with `bytes_max` as the limit.
     pub(crate) fn string_within(&mut self, bytes_max: u64) -> Result<Option<Vec<u8>>, Error> {
         self.bytes_max = bytes_max;
         let string = self.string();

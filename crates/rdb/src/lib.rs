@@ -1,17 +1,17 @@
 //! The files of Redis and Valkey: RDB is read and written, AOF is read.
 //!
-//! No value is held whole. It passes as a row of [`Part`]s, which are the same for all its encodings.
+//! No value is held whole. It is streamed as a sequence of [`Part`]s, the same for all its encodings.
 //!
 //! - [`Reader`] walks over the keys of an RDB file, and [`Writer`] makes one.
 //! - [`read_value`] and [`ValueWriter`] are the codec of one value. They need no file around it:
 //!   [`open_payload`] finds the value in a payload of DUMP, and [`payload_of_value`] makes one.
 //! - [`aof`] reads manifests and commands.
 //!
-//! Replicas read payloads in apply. So a change to what the codec takes, or to the parts that it gives, needs
-//! a level.
+//! Replicas read payloads in apply. So a change to the input that the codec accepts, or to the parts that it
+//! returns, needs a new level.
 //!
-//! The crate opens no file and reads no clock. The caller hands in the bytes, and judges the deadlines. The
-//! reader does not look for members or keys that occur twice, since that takes memory for all of them.
+//! The crate opens no file and reads no clock. The caller hands in the bytes, and checks the expiry times.
+//! The reader does not look for members or keys that occur twice, since that takes memory for all of them.
 
 pub mod aof;
 pub mod bloom;

@@ -1,31 +1,30 @@
-//! Every limit of the readers. A value beyond one is passed over, and the caller gets
+//! Every limit of the readers. A value beyond one is skipped, and the caller gets
 //! [`Part::TooLarge`](crate::Part::TooLarge).
 
-/// The most bytes that are reserved for a length which the input only claims, and the longest document that
-/// is made of CBOR.
+/// The most bytes that are preallocated for a length which the input only claims, and the longest JSON
+/// document that is converted from CBOR.
 pub const PIECE_BYTES_MAX: u64 = 64 << 20;
 
-/// The longest string, element, packed collection or command that is held: as long as in Redis.
+/// The longest string, element, packed collection or command that is read into memory, as in Redis.
 pub const STRING_BYTES_MAX: u64 = 512 << 20;
 
-/// Words of one command or one entry of a stream: as many as a request to kvorum may have.
+/// The most arguments of one command or one stream entry: as many as a request to kvorum may have.
 pub const WORDS_MAX: u64 = 1 << 20;
 
-/// Pending entries of one group. The file names their consumers only after all of them, so they are held.
+/// The most pending entries of a consumer group. They are buffered, since their consumers come after them.
 pub const PENDING_MAX: u64 = 1 << 22;
 
 /// The most memory that a reader takes, beside the strings of one element. It follows from the limits above.
 pub const MEMORY_BYTES_MAX: usize = 512 << 20;
 
-/// The bits of a Bloom filter, in bytes. Its header is spread among them, so they are held like a string.
+/// The size limit of a Bloom filter's bits. Its header is spread among them, so they are buffered whole.
 pub const FILTER_BYTES_MAX: u64 = STRING_BYTES_MAX;
 
-/// The layers of a Bloom filter. Each has half the error rate of the last, which a double allows about so
-/// often.
+/// The most layers of a Bloom filter. Each halves the error rate, which a double allows about this often.
 pub const FILTER_LAYERS_MAX: usize = 1000;
 
-/// The hash functions of a layer: as many as the smallest error rate needs.
+/// The most hash functions of a Bloom filter's layer: as many as the smallest error rate needs.
 pub(crate) const FILTER_HASHES_MAX: u32 = 1100;
 
-/// The nesting of a document in CBOR, which is read by recursion.
+/// The deepest nesting of a CBOR document, which is read by recursion.
 pub(crate) const DOCUMENT_DEPTH_MAX: usize = 128;

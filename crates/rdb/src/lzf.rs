@@ -13,15 +13,15 @@ const COPY_MIN: usize = 3;
 const COPY_MAX: usize = 264;
 const DISTANCE_MAX: usize = 8192;
 const HASH_BITS: u32 = 14;
-/// Redis compresses no shorter string either.
+/// The shortest string that is compressed, as in Redis.
 const TEXT_BYTES_MIN: usize = 21;
 /// The most that the header of a compressed string adds.
 const HEADER_BYTES_MAX: usize = 6;
 
-/// Compresses one string after the other.
+/// An LZF compressor, whose hash table is reused from one string to the next.
 pub(crate) struct Compressor {
-    /// The last offset of three bytes, by their hash. Clearing it would cost more than a short string does,
-    /// so an offset may stem from an earlier string, and is only a guess.
+    /// For each hash of three bytes, the offset at which they last occurred. Clearing it would cost more than
+    /// a short string does, so an offset may stem from an earlier string, and is only a guess.
     offsets: Vec<u32>,
 }
 
@@ -32,7 +32,7 @@ impl Compressor {
         }
     }
 
-    /// The compressed text, if that saves space.
+    /// Returns the compressed text, if that saves space.
     pub(crate) fn compress(&mut self, text: &[u8]) -> Option<Vec<u8>> {
         if text.len() < TEXT_BYTES_MIN {
             return None;
@@ -43,7 +43,7 @@ impl Compressor {
                 u32::from_le_bytes([a, b, c, 0]).wrapping_mul(0x9e37_79b1) >> (32 - HASH_BITS);
             let from = std::mem::replace(&mut self.offsets[hash as usize], at as u32) as usize;
             if from >= at || at - from > DISTANCE_MAX || !text[from..].starts_with(&[a, b, c]) {
-                // The steps grow in data that does not compress.
+                // Skip ahead ever faster in data that does not compress.
                 at += 1 + ((at - encoded) / 128).min(30);
                 continue;
             }
@@ -74,7 +74,7 @@ fn put_copy(out: &mut Vec<u8>, distance: usize, len: usize) {
     }
 }
 
-/// The `len` bytes that were compressed; `None` if the input is malformed.
+/// Decompresses `rest` to exactly `len` bytes; `None` if the input is malformed.
 pub(crate) fn expand(mut rest: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(len.min(PIECE_BYTES_MAX as usize));
     while let Some(&control) = rest.split_off_first() {

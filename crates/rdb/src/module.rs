@@ -1,4 +1,4 @@
-//! The values of modules: an id for the type and its version, then numbers and strings behind tags, then 0.
+//! The values of modules: an id for the type and its version, then tagged numbers and strings, then 0.
 //!
 //! | type | version | contents |
 //! |---|---|---|
@@ -21,7 +21,7 @@ pub(crate) const STRING: u64 = 5;
 
 const MALFORMED: &str = "the data of a module is malformed";
 
-/// Nine letters of six bits, and a version of ten.
+/// The id of a module's type: nine letters of six bits each, and a version of ten bits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Module(pub(crate) u64);
 
@@ -38,7 +38,7 @@ impl Module {
         (0..9_u32).map(letter).collect()
     }
 
-    /// Whether Redis's search writes this type into every file. Without a string it holds nothing.
+    /// Returns whether Redis's search module writes this type into every file. Without a string it is empty.
     pub(crate) fn is_of_redis(self) -> bool {
         matches!(&self.name()[..], "ft_index0" | "scdtype00")
     }
@@ -78,7 +78,7 @@ impl Module {
 }
 
 impl<R: BufRead> Input<R> {
-    /// Passes over a tag that must come next.
+    /// Reads the next type tag, and fails unless it is `tag`.
     pub(crate) fn tag(&mut self, tag: u64) -> Result<&mut Self, Error> {
         match self.number()? == tag {
             true => Ok(self),
@@ -87,7 +87,7 @@ impl<R: BufRead> Input<R> {
     }
 }
 
-/// Passes over numbers and strings up to the end. Returns whether there was a string.
+/// Skips a module's tagged numbers and strings up to the end tag. Returns whether there was a string.
 pub(crate) fn skip_tagged(input: &mut Input<impl BufRead>) -> Result<bool, Error> {
     let mut has_string = false;
     loop {

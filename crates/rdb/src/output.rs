@@ -9,22 +9,22 @@ use crate::Dialect;
 use crate::code::{COMPRESSED, FUNCTIONS, NUMBER_32, NUMBER_64};
 use crate::lzf::Compressor;
 
-/// So much is gathered before it is written.
+/// The number of bytes that are buffered before a write.
 const HELD_BYTES: usize = 256 << 10;
 
 /// A file, or a cursor in memory, that is written from its beginning.
 pub(crate) struct Output<W> {
     to: W,
     pub(crate) dialect: Dialect,
-    /// The place of `held`.
+    /// The file offset at which the buffer `held` begins.
     written: u64,
     held: Vec<u8>,
-    /// Only a file has one. Scripts see the bytes of a payload, so those must not change.
+    /// `None` for a DUMP payload: scripts see its bytes, so those must not change. Only files are compressed.
     compressor: Option<Compressor>,
 }
 
 impl<W: Write + Seek> Output<W> {
-    /// Nothing is written yet.
+    /// Creates an output that does not compress.
     pub(crate) fn new(to: W, dialect: Dialect) -> Self {
         Self {
             to,
@@ -35,7 +35,7 @@ impl<W: Write + Seek> Output<W> {
         }
     }
 
-    /// An output that compresses its strings.
+    /// Creates an output that compresses its strings.
     pub(crate) fn compressing(to: W, dialect: Dialect) -> Self {
         Self {
             compressor: Some(Compressor::new()),
@@ -78,7 +78,7 @@ impl<W: Write + Seek> Output<W> {
         self.string(source);
     }
 
-    /// Leaves room for a count, and gives its place.
+    /// Writes a placeholder for a count, and returns its offset for [`Self::fill`].
     pub(crate) fn room(&mut self) -> u64 {
         self.bytes(&[NUMBER_32, 0, 0, 0, 0]);
         self.offset() - 4
@@ -96,7 +96,7 @@ impl<W: Write + Seek> Output<W> {
         self.to.write_all(&count)
     }
 
-    /// What comes next is written over everything from this place on.
+    /// Rewinds to `offset`, so that the next bytes overwrite everything from there on.
     pub(crate) fn go_back(&mut self, offset: u64) {
         self.written = self.written.min(offset);
         self.held.truncate((offset - self.written) as usize);
@@ -117,7 +117,7 @@ impl<W: Write + Seek> Output<W> {
         Ok(())
     }
 
-    /// Writes what is still held.
+    /// Flushes the buffer, and returns the underlying writer.
     pub(crate) fn finish(mut self) -> io::Result<W> {
         self.flush().map(|()| self.to)
     }

@@ -27,16 +27,16 @@ enum Element<'a> {
     Integer(i64),
 }
 
-/// The elements that are left of a packed collection.
+/// A reader over the remaining elements of a packed collection.
 pub(crate) struct Packed<'a> {
     packing: Packing,
     rest: &'a [u8],
     /// Bytes of each integer of an intset.
     width: usize,
-    /// How many elements the header promises, if it does.
+    /// The number of elements according to the header, if it has one.
     count: Option<usize>,
     taken: usize,
-    /// The place in the file, for errors.
+    /// The offset in the file, for errors.
     offset: u64,
 }
 
@@ -183,25 +183,25 @@ impl<'a> Packed<'a> {
     }
 }
 
-/// How a listpack has a length whose groups of seven bits are all full. No version number tells them apart,
-/// and each server reads only its own. The reader here takes both.
+/// How a listpack encodes a back-length whose 7-bit groups are all ones. No version number tells the dialects
+/// apart, and each server reads only its own. The reader here accepts both.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// With a zero before it.
+    /// With a leading zero byte.
     #[default]
     Padded,
-    /// Without: since Redis 8.8 and Valkey 9.1.
+    /// Without a leading zero byte: since Redis 8.8 and Valkey 9.1.
     Tight,
 }
 
 impl Dialect {
-    /// Whether the dialects differ about this text.
+    /// Returns whether the dialects encode an element with this text differently.
     pub(crate) fn matters_for(text: &[u8]) -> bool {
         matches!(text.len() + 5, 0x3fff | 0x1f_ffff | 0xfff_ffff)
     }
 }
 
-/// Elements of a listpack that is being made.
+/// A listpack that is being built.
 pub(crate) struct Listpack {
     dialect: Dialect,
     pub(crate) bytes: Vec<u8>,
@@ -234,7 +234,7 @@ impl Listpack {
         }
     }
 
-    /// Adds an element, and behind it its length in groups of seven bits.
+    /// Appends an element, followed by its back-length in groups of seven bits.
     fn close(&mut self, head: &[u8], data: &[u8]) {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(data);
@@ -250,7 +250,7 @@ impl Listpack {
         self.count += 1;
     }
 
-    /// The listpack of these elements and those of `more`.
+    /// Returns the complete listpack of these elements followed by those of `more`.
     pub(crate) fn joined(&self, more: &Self) -> Vec<u8> {
         let len = (self.bytes.len() + more.bytes.len() + 7) as u32;
         let count = u16::try_from(self.count + more.count).unwrap_or(u16::MAX);

@@ -1,8 +1,8 @@
-//! What values are made of, whatever their encoding.
+//! The parts of which values consist, whatever their encoding.
 
 use std::fmt;
 
-/// A type of values.
+/// The type of a value. Each variant lists the [`Part`]s that such a value consists of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// One [`Part::Text`].
@@ -15,8 +15,8 @@ pub enum Kind {
     Hash,
     /// [`Part::Scored`] members.
     SortedSet,
-    /// Its entries, its counters, each group with its consumers and pending entries, and then what it has for
-    /// XADD IDMP: its retention, its requests and their counters.
+    /// The entries, the counters, each group with its consumers and pending entries, and then the state of
+    /// XADD IDMP: the retention, the requests and their counters.
     Stream,
     /// One [`Part::Text`] of JSON.
     Json,
@@ -29,7 +29,7 @@ pub enum Kind {
 pub struct Id(pub u64, pub u64);
 
 impl Id {
-    /// Reads an id as commands write it.
+    /// Parses an id of the form `ms-sequence`.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (ms, sequence) = std::str::from_utf8(text).ok()?.split_once('-')?;
@@ -52,7 +52,7 @@ impl fmt::Display for Id {
     }
 }
 
-/// What a stream remembers of entries that may be gone.
+/// A stream's metadata, which also covers entries that may have been deleted.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Counters {
     /// The highest id that was added.
@@ -68,44 +68,43 @@ pub struct Counters {
 pub enum Part<'a> {
     /// A string, or an element of a list or a set.
     Text(&'a [u8]),
-    /// A field of a hash, its value and its deadline.
+    /// A field of a hash, its value and its expiry time.
     Field(&'a [u8], &'a [u8], Option<i64>),
     /// A member of a sorted set and its score.
     Scored(&'a [u8], f64),
-    /// An entry of a stream, with fields and values in turn.
+    /// An entry of a stream, with alternating fields and values.
     Entry(Id, &'a [&'a [u8]]),
-    /// Follows the last entry.
+    /// A stream's counters, which follow its last entry.
     Counters(Counters),
-    /// A group, the last id that it was given, and how many entries it has read.
+    /// A consumer group: its name, its last delivered id, and how many entries it has read.
     Group(&'a [u8], Id, Option<u64>),
-    /// A consumer of the last group, and when it was seen.
+    /// A consumer of the preceding group, and when it was last seen.
     Consumer(&'a [u8], i64),
-    /// An entry that the last group has not acknowledged. The stream may have lost it.
+    /// An entry that the preceding group has not acknowledged. It may have been deleted from the stream.
     Pending {
-        /// The entry.
         id: Id,
         /// `None` if XNACK has released the entry. Such entries come in the order of their release.
         consumer: Option<&'a [u8]>,
-        /// When it was delivered last.
+        /// The time of the last delivery.
         delivered_ms: i64,
-        /// How often it was delivered.
+        /// The number of deliveries.
         times: u64,
     },
     /// The arguments of BF.LOADCHUNK: see [`bloom`](crate::bloom).
     Chunk(u64, &'a [u8]),
-    /// For how many seconds a stream remembers a request, and how many of one producer. It is absent if both
-    /// have the default of Redis.
+    /// The XADD IDMP settings: the seconds for which a stream remembers a request, and the most requests per
+    /// producer. Absent if both have the default of Redis.
     Retention(u64, u64),
-    /// A producer, the idempotent id of its XADD, and the entry, which the stream may have lost. The requests
-    /// of one producer are neighbours, the oldest first.
+    /// A remembered XADD IDMP: the producer, the idempotent id, and the id of the entry, which may be
+    /// deleted. The requests of one producer are consecutive, the oldest first.
     Request(&'a [u8], &'a [u8], Id),
     /// How many requests a stream has ever remembered, and how many were repeated. Absent if both are zero.
     RequestCounters(u64, u64),
-    /// The value has the type of this name, which is no [`Kind`], and was passed over.
+    /// The value was skipped, since its type, named here, is not a [`Kind`].
     Foreign(&'a str),
-    /// Something beyond the [limits](crate::limits) was passed over: the value is not complete.
+    /// Data beyond the [limits](crate::limits) was skipped, so the value is incomplete.
     TooLarge,
 }
 
-/// Takes the parts of a value.
+/// A callback that receives the parts of a value.
 pub(crate) type Visit<'a, E> = &'a mut dyn FnMut(Part<'_>) -> Result<(), E>;

@@ -5,8 +5,8 @@
 //! of libraries  (0xf5, source)..., version 2, CRC64
 //! ```
 //!
-//! A compressed string can be 88 times as long as its bytes. So whoever reads a client's payload names an
-//! *allowance*: how many bytes all compressed strings may expand to. The reader takes from it what it uses.
+//! A compressed string can expand 88 times. So the caller that reads a client's payload passes an
+//! *allowance*: how many bytes all compressed strings may expand to. The reader subtracts what it uses.
 
 use std::io::{self, Cursor};
 
@@ -16,7 +16,7 @@ use crate::output::Output;
 use crate::reader::{WRONG_CHECKSUM, known};
 use crate::{Dialect, Encoding, Error, Kind, Part, ValueWriter, Version};
 
-/// The version of a payload and what stands before it, if the checksum is right.
+/// Verifies a payload's checksum, and returns its version and its content.
 fn unsealed(payload: &[u8]) -> Result<(u16, &[u8]), Error> {
     let len = payload.len() as u64;
     let Some((checked @ [content @ .., low, high], checksum)) = payload.split_last_chunk() else {
@@ -42,13 +42,13 @@ pub fn seal_payload(mut content: Vec<u8>, version: Version) -> Vec<u8> {
     content
 }
 
-/// Whether bytes end with a known version and their checksum.
+/// Returns whether the bytes end with a known version and a correct checksum.
 #[must_use]
 pub fn is_payload(payload: &[u8]) -> bool {
     unsealed(payload).is_ok()
 }
 
-/// The value in a payload of DUMP, for [`read_value`](crate::read_value) or [`read_value_within`].
+/// Returns the value in a payload of DUMP, for [`read_value`](crate::read_value) or [`read_value_within`].
 ///
 /// # Errors
 /// If the payload is damaged, or its version or type is not known.
@@ -63,7 +63,7 @@ pub fn open_payload(payload: &[u8]) -> Result<(Encoding, &[u8]), Error> {
     ))
 }
 
-/// As [`read_value`](crate::read_value), with an allowance for compressed strings.
+/// Like [`read_value`](crate::read_value), with an allowance for compressed strings.
 ///
 /// # Errors
 /// If the value is damaged or exceeds the allowance, or `visit` fails.
@@ -80,7 +80,7 @@ pub fn read_value_within<E: From<Error>>(
     read
 }
 
-/// The payload of the value whose parts `fill` puts. Only hashes and streams depend on the version.
+/// Builds the DUMP payload of the value that `fill` writes. Only hashes and streams depend on `version`.
 ///
 /// # Errors
 /// If `fill` fails.
@@ -100,7 +100,7 @@ pub fn payload_of_value(
     Ok(seal_payload(out.finish()?.into_inner(), version))
 }
 
-/// The sources of the libraries in a payload of FUNCTION DUMP.
+/// Returns the sources of the libraries in a payload of FUNCTION DUMP.
 ///
 /// # Errors
 /// If the payload is damaged, holds something else, or exceeds the allowance.
@@ -116,7 +116,7 @@ pub fn libraries_in(payload: &[u8], allowance: u64) -> Result<Vec<Vec<u8>>, Erro
     Ok(sources)
 }
 
-/// The payload of FUNCTION DUMP for libraries with these sources.
+/// Builds the payload of FUNCTION DUMP for libraries with these sources.
 #[must_use]
 pub fn payload_of_libraries<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Output::new(Cursor::new(Vec::new()), Dialect::default());

@@ -1,4 +1,4 @@
-//! Reads what stands around the values of a file.
+//! Reads the structure of an RDB file: everything around the values.
 //!
 //! ```text
 //! "REDIS0012" or "VALKEY080", (code, what it announces)..., 0xff, CRC64 or zero
@@ -16,43 +16,41 @@ const HEADER_BYTES: usize = 9;
 const VERSION_CHECKED: u16 = 5;
 pub(crate) const WRONG_CHECKSUM: &str = "the checksum does not match";
 
-/// What a file holds.
+/// A top-level item of an RDB file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Item {
     /// A key. [`Reader::value`] reads its value.
     Key(Key),
     /// The source of a library of functions.
     Functions(Vec<u8>),
-    /// A module keeps data outside its keys, under the name of this type.
+    /// A module's data outside any key, with the name of the module's type.
     ModuleData(String),
 }
 
-/// A key, and what stands before its value.
+/// A key, and the metadata that precedes its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Key {
-    /// The number of its database.
     pub database: u64,
-    /// `None` beyond the [limits](crate::limits).
+    /// The key's name; `None` if it exceeds the [limits](crate::limits).
     pub name: Option<Vec<u8>>,
-    /// Its deadline, in milliseconds since 1970.
+    /// The key's expiry time, in milliseconds since 1970.
     pub end: Option<i64>,
-    /// Modules keep notes on it, which were passed over.
+    /// True if modules had metadata for the key, which was skipped.
     pub has_notes: bool,
-    /// How its value is encoded.
     pub encoding: Encoding,
 }
 
-/// Reads an RDB file from its first byte to its checksum, and nothing behind that.
+/// Reads an RDB file from its first byte to its checksum, and nothing after that.
 pub struct Reader<R> {
     input: Input<R>,
     version: u16,
     database: u64,
     stream_database: u64,
-    /// The value of the last key, until it is read.
+    /// The encoding of the last key's value, until that value is read.
     unread: Option<Encoding>,
 }
 
-/// Whether a file that begins with these bytes claims to be an RDB file.
+/// Returns whether a file with this beginning claims to be an RDB file.
 #[must_use]
 pub fn is_rdb(beginning: &[u8]) -> bool {
     digits_of(beginning).is_some()
@@ -93,18 +91,18 @@ impl<R: BufRead> Reader<R> {
         })
     }
 
-    /// How many bytes were read. Directly after a key, its value begins there.
+    /// Returns the number of bytes read. Directly after a key, that is the offset of its value.
     pub fn offset(&self) -> u64 {
         self.input.offset
     }
 
-    /// The database that is selected in the replication stream behind this snapshot. Known after the first
-    /// call of [`Self::item`].
+    /// Returns the database that is selected in the replication stream after this snapshot. Known after the
+    /// first call of [`Self::item`].
     pub fn stream_database(&self) -> u64 {
         self.stream_database
     }
 
-    /// The next item; `None` at the end, if the checksum is right. A value that was not read is checked.
+    /// Reads the next item; `None` at the end, if the checksum is right. An unread value is still checked.
     ///
     /// # Errors
     /// If the file is damaged.
@@ -150,7 +148,7 @@ impl<R: BufRead> Reader<R> {
                 }
                 code => {
                     let unknown = Error::UnknownType(input.offset, code);
-                    // The temporary files of imports have Valkey's hashes beside the streams of Redis 8.8.
+                    // An import's temporary file mixes Valkey's hashes with the streams of Redis 8.8.
                     let version = match code {
                         code::STREAM_RELEASED => code::VERSION_REDIS_MAX,
                         _ => self.version,

@@ -1,4 +1,4 @@
-//! Reads a stream. What stands in brackets came with later encodings.
+//! Reads a stream. The fields in brackets exist only in later encodings.
 //!
 //! ```text
 //! stream  count, (base id, node)..., length, last id, [first id, deleted id, added], count, group...,
@@ -133,7 +133,7 @@ fn group<E: From<Error>>(
         Some(pending) => pending.sort_unstable(),
         None => visit(Part::TooLarge)?,
     }
-    // A search among equal ids may find any of them, and replicas must agree.
+    // Refuse duplicate ids: a binary search may find any of them, and replicas must agree.
     let sorted = pending.as_deref().unwrap_or_default();
     if !sorted.is_sorted_by(|one, next| one.0 < next.0) {
         return Err(input.damaged(MALFORMED).into());
@@ -179,7 +179,7 @@ fn owned<E: From<Error>>(
     Ok(())
 }
 
-/// Reads what a stream has for XADD IDMP. A request whose names are too long for any command is passed over.
+/// Reads a stream's state for XADD IDMP. A request whose names are too long for any command is skipped.
 fn producers<E: From<Error>>(
     input: &mut Input<impl BufRead>,
     visit: Visit<'_, E>,

@@ -18,14 +18,14 @@ pub struct Encoding {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Layout {
     String,
-    /// A count, and so many of these.
+    /// A count, followed by that many elements of this kind.
     Row(Element),
     Packed(Packing),
-    /// A listpack of fields, values and deadlines, perhaps behind the earliest of those.
+    /// A listpack of fields, values and expiry times, optionally preceded by the earliest expiry time.
     PackedEnds {
         has_earliest: bool,
     },
-    /// With this code. Each adds to the one before.
+    /// A stream with this type byte. Each later type extends the one before.
     Stream(u8),
     Module(Module),
     Array,
@@ -40,20 +40,20 @@ enum Element {
     Field(Ends),
 }
 
-/// Where the deadline of a field stands.
+/// The position of a hash field's expiry time in the encoding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Ends {
     Nowhere,
-    /// Before it; 0 for none.
+    /// Before the field; 0 for none.
     Before,
-    /// The same, but 1 stands for the earliest one, which comes before the count.
+    /// Before the field, relative to the earliest expiry time, which is 1 and precedes the count; 0 for none.
     FromEarliest,
-    /// Behind its value; -1 for none.
+    /// After the field's value; -1 for none.
     Behind,
 }
 
 impl Encoding {
-    /// What a code means in a version of the format.
+    /// Returns the encoding that a type byte means in this RDB version; `None` if it is unknown.
     pub(crate) fn of(code: u8, version: u16) -> Option<Self> {
         let is_valkey = version == code::VERSION_VALKEY;
         let fields = |ends| (Kind::Hash, Layout::Row(Element::Field(ends)));
@@ -98,7 +98,7 @@ impl Encoding {
         })
     }
 
-    /// Reads the type of a module's value, which stands behind the key. Other encodings stay as they are.
+    /// For a module's value, reads the type id that follows the key. Other encodings are unchanged.
     pub(crate) fn completed(self, input: &mut Input<impl BufRead>) -> Result<Self, Error> {
         let Layout::Module(_) = self.layout else {
             return Ok(self);
@@ -110,7 +110,7 @@ impl Encoding {
         })
     }
 
-    /// The type of the value; `None` if its only part is [`Part::Foreign`].
+    /// Returns the type of the value; `None` if its only part is [`Part::Foreign`].
     #[must_use]
     pub fn kind(self) -> Option<Kind> {
         self.kind

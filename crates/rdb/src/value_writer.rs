@@ -1,7 +1,7 @@
-//! Writes one value as version 10 has it, in the plainest encoding: Redis packs what it loads by itself.
+//! Writes one value as RDB version 10 has it, in the plainest encoding: Redis packs what it loads by itself.
 //!
-//! A stream of an earlier version than Redis 8.8's loses its requests, and its released entries go to the
-//! consumer with the empty name. Their time of delivery is 0, so any consumer can still claim them.
+//! A stream of an earlier version than Redis 8.8's loses its XADD IDMP requests, and its released entries go
+//! to the consumer with the empty name. Their time of delivery is 0, so any consumer can still claim them.
 
 use std::collections::BTreeMap;
 use std::io::{self, Seek, Write};
@@ -12,22 +12,22 @@ use crate::packed::Listpack;
 use crate::writer::Version;
 use crate::{Counters, Dialect, Id, Kind, Part, bloom, code};
 
-/// A node of a stream is closed at the sizes that Redis has by default.
+/// The size at which a node of a stream is closed, as by default in Redis.
 const NODE_ENTRIES: i64 = 100;
 const NODE_BYTES: usize = 4096;
 
-/// Takes the parts of a value in the order that its [`Kind`] names.
+/// A writer for one value, which takes its parts in the order that its [`Kind`] lists.
 pub struct ValueWriter<'a, W> {
     out: &'a mut Output<W>,
-    /// The place of the count of elements, nodes or groups; a string has none.
+    /// The offset of the placeholder for the count of elements, nodes or groups; a string has none.
     room: Option<u64>,
     count: u64,
-    /// How fields have their deadlines.
+    /// The version, which decides how the expiry times of hash fields are encoded.
     version: Version,
-    /// Of a stream in the form of Redis 8.8: what follows its groups.
+    /// The XADD IDMP state that follows the groups, for a stream in the format of Redis 8.8.
     producers: Option<Producers>,
     is_simplified: bool,
-    /// Of a stream: its first id, its length, and what is not written yet.
+    /// A stream's first id. The next fields are its length, and its unwritten node and group.
     first: Option<Id>,
     entries: u64,
     node: Option<Node>,
@@ -55,15 +55,15 @@ struct Group {
 
 #[derive(Default)]
 struct Producers {
-    /// Whether the retention is written.
+    /// True once the XADD IDMP retention is written.
     has_begun: bool,
-    /// The last producer, the place of the count of its requests, and that count.
+    /// The last producer, the offset of the placeholder for its request count, and that count.
     last: Option<(Vec<u8>, u64, u64)>,
     counters: (u64, u64),
 }
 
 impl<'a, W: Write + Seek> ValueWriter<'a, W> {
-    /// Writes the code of the encoding, and the key: a file has one, a payload has none.
+    /// Begins a value: writes its type byte, and the key if given. A file has keys, a DUMP payload has none.
     pub(crate) fn new(
         out: &'a mut Output<W>,
         (kind, version): (Kind, Version),
@@ -91,8 +91,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
             out.string(key);
         }
         if version == Version::Redis74 {
-            // Deadlines count from the earliest one, which has 1. It is not known yet, and any earlier time
-            // does.
+            // Expiry times are relative to the earliest one. That is not known yet, so use the time 1.
             out.bytes(&1_i64.to_le_bytes());
         }
         let module_head: &[u64] = match kind {
@@ -180,12 +179,12 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         self.out.maybe_flush()
     }
 
-    /// Whether only servers of the chosen [`Dialect`] can read the value.
+    /// Returns whether only servers of the chosen [`Dialect`] can read the value.
     pub fn needs_dialect(&self) -> bool {
         self.needs_dialect
     }
 
-    /// Whether a stream has lost something that only the form of Redis 8.8 holds.
+    /// Returns whether a stream has lost data that only the format of Redis 8.8 can hold.
     pub fn is_simplified(&self) -> bool {
         self.is_simplified
     }
@@ -205,7 +204,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         self.close_count()
     }
 
-    /// Ends the groups of a stream of Redis 8.8, unless that is done.
+    /// Ends the groups of a Redis 8.8 stream and begins its XADD IDMP state, unless that is already done.
     fn begin_producers(&mut self, (seconds, requests): (u64, u64)) -> io::Result<()> {
         let Some(producers) = self.producers.as_mut().filter(|all| !all.has_begun) else {
             return Ok(());
@@ -239,7 +238,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
     }
 
     fn field(&mut self, field: &[u8], value: &[u8], end: Option<i64>) {
-        /// The latest deadline that Redis takes: in the year 4199.
+        /// The latest expiry time that Redis accepts: in the year 4199.
         const REDIS_END_MAX: i64 = (1 << 46) - 1;
         if self.version == Version::Redis74 {
             self.out
@@ -345,7 +344,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
             self.out.string(&name);
             self.out.bytes(&seen_ms.to_le_bytes());
             if self.producers.is_some() {
-                // The time at which it was active.
+                // The consumer's active time, for which its seen time stands in.
                 self.out.bytes(&seen_ms.to_le_bytes());
             }
             self.ids(&ids);

@@ -1,5 +1,5 @@
 //! Writes an RDB file: of version 10, which Redis 7.0, Valkey and all their successors load, or of the first
-//! version of Redis or Valkey in which fields have deadlines.
+//! version of Redis or Valkey in which hash fields can expire.
 
 use std::io::{self, BufReader, Read, Seek, Write};
 
@@ -7,13 +7,13 @@ use crate::input::Input;
 use crate::output::Output;
 use crate::{Dialect, Kind, ValueWriter, code};
 
-/// Whose files one is like.
+/// The RDB version to write.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Version {
-    /// Version 10, without deadlines of fields.
+    /// Version 10, without expiry times of hash fields.
     #[default]
     Common,
-    /// Version 12.
+    /// Version 12, with expiry times of hash fields.
     Redis74,
     /// Version 14, whose streams have released entries and requests of producers.
     Redis88,
@@ -21,7 +21,7 @@ pub enum Version {
     Valkey9,
 }
 
-/// Takes keys in any order. Redis refuses a file that has one of them twice.
+/// A writer of an RDB file. Keys may come in any order, but Redis refuses a file with a duplicate.
 pub struct Writer<W> {
     out: Output<W>,
     version: Version,
@@ -48,7 +48,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         }
     }
 
-    /// How many bytes the file has so far.
+    /// Returns the number of bytes written so far.
     pub fn offset(&self) -> u64 {
         self.out.offset()
     }
@@ -58,7 +58,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         self.out.library(source);
     }
 
-    /// Begins a key, with its deadline in milliseconds since 1970.
+    /// Begins a key. `end` is its expiry time in milliseconds since 1970.
     pub fn key(
         &mut self,
         database: u64,
@@ -70,7 +70,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         ValueWriter::new(&mut self.out, (kind, Version::Common), Some(name))
     }
 
-    /// The same for a hash whose fields have deadlines, if the version has those.
+    /// Like [`Self::key`], for a hash whose fields have expiry times, if the version supports those.
     pub fn timed_hash(
         &mut self,
         database: u64,
@@ -81,7 +81,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         ValueWriter::new(&mut self.out, (Kind::Hash, self.version), Some(name))
     }
 
-    /// The same for a stream in the form of Redis 8.8. No earlier server loads the file then.
+    /// Like [`Self::key`], for a stream in the format of Redis 8.8. No earlier server loads the file then.
     pub fn extended_stream(
         &mut self,
         database: u64,
@@ -104,13 +104,13 @@ impl<W: Read + Write + Seek> Writer<W> {
         }
     }
 
-    /// Takes the last key back, finished or not.
+    /// Removes the last key from the file, finished or not.
     pub fn take_back(&mut self) {
         self.out.go_back(self.key_offset);
     }
 
-    /// Ends the file, and reads it once for its checksum. The caller cuts it to the length that this gives:
-    /// a key that was taken back may have reached further.
+    /// Ends the file, and reads it once for its checksum. The caller must truncate it to the returned length:
+    /// a removed key may have reached further.
     pub fn finish(mut self) -> io::Result<u64> {
         self.out.bytes(&[code::LAST]);
         let len = self.offset();
