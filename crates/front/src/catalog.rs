@@ -1,26 +1,26 @@
-//! The state of the whole cluster: libraries of functions, users, settings and indexes. They are rows of
-//! the catalog, and the shard manager's group has the original.
+//! The catalog is the cluster-wide state: libraries of functions, users, settings and indexes. Each is stored
+//! in rows, and the shard manager's group has the authoritative copy.
 //!
 //! That group changes *libraries* itself. A sweep then brings the new catalog to the owners of all slots, and
 //! only then does the client get its reply.
 //!
-//! *Users and settings* mean nothing to a group. The front end works out the new rows from those that it
-//! knows, and the group puts them if the old ones were the present ones. If not, the answer has the present
-//! ones and the front end begins anew. So no password and no rule is ever parsed in apply.
+//! *Users and settings* are opaque to a group. The front end computes the new rows from its own copy, and the
+//! group writes them by compare-and-swap. If that fails, the answer has the current rows and the front end
+//! starts over. So apply never parses a password or a rule.
 //!
 //! *Search indexes* change in the same way, and then reach the shards as libraries do.
 //!
-//! A node hands the newest catalog that it has heard of to its front end, which passes it on to routers.
+//! A node hands the newest catalog that it has received to its front end, which passes it on to routers.
 
 use kvorum_resp::Replies;
 
-/// The rows that a request changes, and its reply if the rows were as this front end knew them.
+/// A compare-and-swap of catalog rows, and the client's reply if the swap succeeds.
 #[derive(Default, Debug)]
 pub(crate) struct Change {
-    /// Name, before, after.
+    /// For each row: its name, its expected value and its new value.
     pub(crate) rows: Vec<[Vec<u8>; 3]>,
     pub(crate) reply: Vec<u8>,
-    /// It removes all users but its own, so it is repeated if there were others than those known here.
+    /// True if the change removes all users that it does not list. It is retried if unknown users appear.
     pub(crate) rests_on_all: bool,
 }
 
@@ -30,7 +30,7 @@ impl Change {
             .push([[&[kind], name].concat(), before.to_vec(), after]);
     }
 
-    /// With a number or OK as its reply. An error changes nothing, but may rest on rows that are outdated.
+    /// Sets the reply: a number, OK or an error. An error only compares the rows, since they may be outdated.
     pub(crate) fn ended(mut self, done: Result<Option<i64>, Vec<u8>>) -> Self {
         let mut replies = Replies::stored(&mut self.reply);
         match done {

@@ -1,4 +1,4 @@
-//! What a front end is told at its start.
+//! The start-up configuration of a front end.
 
 use std::fmt;
 
@@ -11,43 +11,42 @@ use crate::limits::{
 };
 use crate::staleness::Staleness;
 
-/// The settings of a front end.
 #[derive(Clone, Default, Debug)]
 pub struct Config {
-    /// Where to look for the cluster first: `host:port` of nodes.
+    /// The `host:port` of the nodes to contact first.
     pub seeds: Vec<String>,
     /// In a node, the address under which the cluster knows it; `None` in a router.
     pub own_address: Option<String>,
     /// The password of `default` until an ACL command changes that user; `None` for none.
     pub password: Option<String>,
-    /// Who may open a link.
+    /// The keys that authenticate links, the connections from front ends to nodes.
     pub links: LinkKeys,
-    /// How long a tick is, in milliseconds.
+    /// The length of a tick, in milliseconds.
     pub tick_ms: u64,
-    /// How long a request may take before it is refused or its outcome is called unknown.
+    /// The request timeout, in ticks. After it a request is refused, or its outcome is reported as unknown.
     pub deadline_ticks: u64,
-    /// The port that clients reach it on; of a node, the port for cluster clients.
+    /// The port for clients. On a node, this is the port for cluster clients.
     pub port: u16,
-    /// The port of its HTTP interface. A router tells it to the nodes, so that they can show the router.
+    /// The port of the HTTP interface. A router reports it to the nodes, so that they can list the router.
     pub http_port: u16,
-    /// Its name for INFO: 40 hexadecimal digits.
+    /// The `run_id` in INFO: 40 hexadecimal digits.
     pub run_id: String,
-    /// Tells this start of the process from all other front ends, past and present: a random number.
+    /// A random number that distinguishes this run of the process from all other front ends, past or present.
     pub incarnation: u64,
-    /// The ids of its clients begin above this number, far from those of other processes.
+    /// Client ids start above this number, far from the ids of other processes.
     pub client_ids_above: u64,
-    /// While unanswered requests have more bytes, each client may have only a few; `None` for any number.
+    /// Above these bytes of unanswered requests, each client gets only a small quota. `None` for no limit.
     pub buffer_bytes: Option<usize>,
     /// The memory of the whole process, which bounds the size of a request; `None` if it is not known.
     pub memory_bytes: Option<u64>,
-    /// The flag `--local-reads`.
+    /// The value of `--local-reads`: how stale a read may be in each database.
     pub staleness: Staleness,
-    /// Its bug, in a build for tests.
+    /// The planted bug, if any, in a build for tests.
     pub planted: Planted,
 }
 
 impl Config {
-    /// The memory that the process has free for a request while it uses `used` bytes; `None` for no limit.
+    /// Returns the memory free for a request while the process uses `used` bytes; `None` for no limit.
     #[must_use]
     pub fn headroom(memory_bytes: Option<u64>, used: u64) -> Option<u64> {
         let free = memory_bytes?.saturating_sub(used);
@@ -61,22 +60,22 @@ impl Config {
         usize::try_from(share).map_or(usize::MAX, |share| share.max(SUBSCRIPTION_BYTES_MIN))
     }
 
-    /// The limit of one buffer: `bytes_max`, or [`Self::buffer_bytes`] if that is less.
+    /// Returns the size limit of one buffer: `bytes_max`, or [`Self::buffer_bytes`] if that is less.
     pub(crate) fn buffer_limit(&self, bytes_max: usize) -> usize {
         self.buffer_bytes.unwrap_or(usize::MAX).min(bytes_max)
     }
 }
 
-/// What a front end needs to prove the cluster's secret, and to check the proofs of others.
+/// The keys with which a front end proves that it knows the cluster's secret, and checks others' proofs.
 #[derive(Clone, Copy, Default)]
 pub struct LinkKeys {
-    /// Derived from the cluster's secret; `None` in a router that has only the password.
+    /// The key derived from the cluster's secret; `None` in a router that has only the password.
     pub key: Option<[u8; 32]>,
-    /// While the secret is changed: derived from the other one, which is accepted too.
+    /// During a rotation of the secret: the key derived from the second secret, which is accepted too.
     pub other: Option<[u8; 32]>,
-    /// Drawn at each start of a node, so that no challenge can be foreseen or comes twice.
+    /// Random bytes drawn at each start of a node, so that no challenge can be predicted or repeats.
     pub salt: [u8; 32],
-    /// Whether a node refuses links that have only the password.
+    /// True if a node refuses links that have only the password.
     pub need_secret: bool,
 }
 
@@ -86,7 +85,7 @@ impl fmt::Debug for LinkKeys {
     }
 }
 
-/// `host:port`, of an IPv6 host in brackets.
+/// Formats `host:port`, with an IPv6 host in brackets.
 #[must_use]
 pub fn address(host: &str, port: u16) -> String {
     if host.contains(':') && !host.starts_with('[') {

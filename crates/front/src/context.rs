@@ -1,4 +1,4 @@
-//! The state that all parts above the router use: they send sub-requests, and answer clients.
+//! The state that all parts of the front end share, to send sub-requests to shards and answer clients.
 
 use std::sync::Arc;
 
@@ -29,30 +29,30 @@ impl Context {
         self.send_words(call, call.args.into(), slot, owner);
     }
 
-    /// Sends a request with these words in place of its own.
+    /// Sends a request to the owner of `slot`, with `words` in place of its own arguments.
     pub(crate) fn send_words(&mut self, call: &Call<'_>, words: ArgsBuf, slot: Slot, owner: Owner) {
         self.send_request(SubRequest::new(call, words, slot, owner));
     }
 
-    /// Sends a command that the front end has made for a request.
+    /// Sends a command that the front end has generated on behalf of a client's request.
     pub(crate) fn ask(&mut self, call: &Call<'_>, words: &ArgsBuf, slot: Slot, owner: Owner) {
         self.send(&call.with(spec_of(words), words), slot, owner);
     }
 
-    /// Has a request start over, after a first part of it is done.
+    /// Requeues a request to run again with a fresh deadline, after a preliminary step of it has finished.
     pub(crate) fn run_again(&mut self, call: &Call<'_>) {
         let call = call.until(self.env.deadline_tick());
         self.clients.hold_call(&call, Cause::Group(0));
         self.clients.retries_held = true;
     }
 
-    /// Sends a change of the catalog to the shard manager, also that of a cluster client.
+    /// Sends a change of the catalog to the shard manager, even if it comes from a cluster client.
     pub(crate) fn ask_manager(&mut self, asked: Asked, words: &ArgsBuf, deadline_tick: u64) {
         let call = own_call(asked, words, deadline_tick);
         self.send(&call, Slot::default(), Owner::Manager(None));
     }
 
-    /// Reads go to the local replica, and those of a client that has said READONLY to any follower.
+    /// Hands a sub-request to the router. Reads prefer the local replica, or after READONLY any follower.
     pub(crate) fn send_request(&mut self, mut request: SubRequest) {
         let SubRequest { asked, owner, .. } = request;
 
@@ -61,7 +61,7 @@ impl Context {
             if matches!(owner, Owner::Speculation(..)) {
                 return self.router.push(request, self.env.now_tick);
             }
-            // The replies to these owners are parsed here, in version 2.
+            // The front end parses the replies for these owners itself, so they stay in RESP2.
             if !matches!(
                 owner,
                 Owner::Sweep | Owner::Search(_) | Owner::InOrder | Owner::Broadcast(_)
@@ -87,7 +87,7 @@ impl Context {
         self.router.push(request, self.env.now_tick);
     }
 
-    /// A sub-request has ended, so its client has room for more. Its client is told afterwards.
+    /// Returns a finished sub-request's bytes to its client's quota. Call it before replying to the client.
     #[inline]
     pub(crate) fn release(&mut self, request: &SubRequest) {
         if let Some(client) = self.clients.touch(request.asked.conn) {
@@ -98,7 +98,7 @@ impl Context {
         }
     }
 
-    /// Keeps later local reads from showing less than the outcome of a sub-request.
+    /// Stamps a finished sub-request's slots, so that later local reads cannot show an older state.
     fn stamp(&mut self, request: &SubRequest) {
         let (spec, args) = (request.spec, request.args.as_args());
         let shows_keys = !matches!(
@@ -136,14 +136,14 @@ impl Context {
         }
     }
 
-    /// Another replica may now answer for a key, or the same one with an older state.
+    /// Makes local reads wait for a new ReadIndex round, since a key's replica may now have an older state.
     pub(crate) fn void_rounds(&mut self) {
         if !(self.env.config.planted).has(bugs::ROUND_OUTLIVES_CHANGE) {
             self.clients.stamps.stamp_all();
         }
     }
 
-    /// At a router: learns the ranges from a node's report.
+    /// At a router: updates the table of key ranges from a node's report.
     pub(crate) fn hear_ranges(&mut self, report: &[u8]) {
         let before = self.env.ranges.changes;
         Arc::make_mut(&mut self.env.ranges).learn(report);
@@ -153,14 +153,14 @@ impl Context {
     }
 }
 
-/// A request that the front end has made. It is routed as at a one-Redis port.
+/// Builds a request of the front end itself. It is routed as at a one-Redis port.
 pub(crate) fn own_call(asked: Asked, words: &ArgsBuf, deadline_tick: u64) -> Call<'_> {
     let args = words.as_args();
     let spec = kvorum_kv::find(args).expect("a command of the table");
     Call::new(asked, PortMode::Redis, (spec, args), deadline_tick)
 }
 
-/// The spec of a command that the front end has made or already accepted.
+/// Looks up the spec of a command that the front end has generated or already validated.
 pub(crate) fn spec_of(words: &ArgsBuf) -> &'static kvorum_kv::Spec {
     table::of_request(words.as_args()).expect("a command of the table")
 }

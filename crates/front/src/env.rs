@@ -1,4 +1,4 @@
-//! What every part of a front end may know: its settings, the time, and what the cluster has told it.
+//! The environment of all parts of a front end: its settings, the time, and the cluster's known state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::statistics::counters::{Counters, Rates};
 pub(crate) struct Env {
     pub(crate) config: Config,
     pub(crate) now_tick: u64,
-    /// The last [`crate::Event::Moment`], without its wrapping.
+    /// The time of the last [`crate::Event::Moment`], widened to 64 bits so that it does not wrap.
     pub(crate) now_us: u64,
     pub(crate) pause: crate::pause::Pause,
     /// The wall clock and the monotonic microseconds of the last [`crate::Event::Clocks`].
@@ -26,19 +26,19 @@ pub(crate) struct Env {
     /// The last reply to TIME.
     pub(crate) reported_time: UnixMillis,
     pub(crate) process: Process,
-    /// The newest catalog that was heard of. The next three fields follow from it.
+    /// The newest catalog received. The next three fields are derived from it.
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) tuning: Tuning,
-    /// The bounds of local reads that are in force.
+    /// The current staleness bound of local reads, for each database.
     pub(crate) staleness: Staleness,
-    /// A backup is being restored, or the cluster is closed: clients get `LOADING`.
+    /// True while a backup is being restored or the cluster is closed. Clients then get `LOADING`.
     pub(crate) is_loading: bool,
     pub(crate) ranges: Arc<RangeTable>,
-    /// The cluster is known to take no bursts yet.
+    /// True if the cluster is known not to support bursts (batches of pipelined commands) yet.
     pub(crate) is_upgrading: bool,
-    /// The cluster is known not to follow [`kvorum_kv::Rule::LargeValues`] yet.
+    /// True if the cluster is known not to follow [`kvorum_kv::Rule::LargeValues`] yet.
     pub(crate) lacks_large_values: bool,
-    /// A level that some shard has reached, so that every node knows it. 0 while none is known.
+    /// A feature level that some shard has reached, so every node supports it. 0 while none is known.
     pub(crate) level: u32,
     /// The IP address of each named host to which this node has a peer link.
     pub(crate) peer_ips: BTreeMap<String, String>,
@@ -52,7 +52,7 @@ impl Env {
         self.config.own_address.is_none()
     }
 
-    /// Widens a wrapping time of the shell's clock, which is not before the last moment, to 64 bits.
+    /// Widens a wrapping 32-bit time of the shell's clock to 64 bits. It must not be before `self.now_us`.
     #[inline]
     pub(crate) fn widen_us(&self, now_us: u32) -> u64 {
         self.now_us + u64::from(now_us.wrapping_sub(self.now_us as u32))
@@ -62,12 +62,12 @@ impl Env {
         deadline_tick <= self.now_tick.saturating_sub(self.pause.ticks())
     }
 
-    /// The milliseconds of the ticks that have passed since this one.
+    /// Returns the milliseconds since `tick`, counted in ticks.
     pub(crate) fn ms_since(&self, tick: u64) -> u64 {
         (self.now_tick - tick) * self.config.tick_ms
     }
 
-    /// The deadline of a request that begins now.
+    /// Returns the deadline of a request that begins now.
     pub(crate) fn deadline_tick(&self) -> u64 {
         self.now_tick + self.config.deadline_ticks
     }

@@ -1,124 +1,109 @@
-//! What can happen to a front end, and what it asks of its shell. Events are coarse: what one socket read
-//! delivered. So are effects: one output for each connection and turn.
+//! The events that a front end receives, and the effects that it requests from its I/O shell. Both are
+//! coarse: an event is a whole socket read, and an effect is a connection's whole output of one turn.
 
 use kvorum_base::{ConnId, UnixMillis};
 
-/// What the clients of a port take the server for.
+/// The kind of Redis server that a port presents to its clients.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum PortMode {
     /// A node as a primary of a Redis Cluster. Cluster clients understand a port in one role only.
     Primary,
     /// A node as a replica of a Redis Cluster: clients only read.
     Replica,
-    /// One Redis for any key, at a node or a router.
+    /// A single standalone Redis that serves every key, at a node or a router.
     #[default]
     Redis,
-    /// A Redis Sentinel, which names a one-Redis port.
+    /// A Redis Sentinel, which directs clients to a one-Redis port.
     Sentinel,
 }
 
-/// A connection to a node: a place in the table of links, and how often it was dialled before.
+/// Identifies a connection to a node: its index in the table of links, and its connection attempt.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct LinkId {
-    /// The place.
     pub index: u32,
-    /// The number of the attempt; what comes from an earlier one is not heard.
+    /// The number of the connection attempt. Events of an earlier attempt are ignored.
     pub generation: u32,
 }
 
-/// One event. Borrowed bytes are read during the call and not kept.
+/// An input to the front end. Borrowed bytes are read during the call and not kept.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
     /// A client connected.
     Opened {
-        /// Its connection.
         conn: ConnId,
-        /// Where it comes from, for CLIENT LIST.
+        /// The client's address, for CLIENT LIST.
         address: &'a str,
-        /// The address that it connected to.
+        /// The address that the client connected to.
         local_address: &'a str,
-        /// The role of that port.
+        /// The role of the port that the client connected to.
         mode: PortMode,
     },
-    /// A client that has just connected has proved a certificate of a trusted authority.
+    /// A client that has just connected has presented a TLS certificate from a trusted authority.
     Certified {
-        /// Its connection.
         conn: ConnId,
-        /// The common name in it: the user that the client is, if there is such a user.
+        /// The certificate's common name. The client is logged in as that user, if the user exists.
         name: &'a str,
     },
-    /// A client is gone; nothing may be sent to it any more. Its requests go on.
+    /// A client has disconnected, and must be sent nothing more. Its requests in flight continue.
     Closed {
-        /// Its connection.
         conn: ConnId,
     },
-    /// A client sends no more, and may still read: it is closed once all it has asked is answered.
+    /// A client has half-closed its connection. The front end closes it once all its requests are answered.
     Ended {
-        /// Its connection.
         conn: ConnId,
     },
-    /// What one read of a client's socket delivered.
+    /// The bytes of one read from a client's socket. They may end in the middle of a request.
     Bytes {
-        /// Its connection.
         conn: ConnId,
-        /// The bytes, wherever they were cut.
         data: &'a [u8],
     },
     /// A client's output, once blocked, has been written out whole.
     Drained {
-        /// Its connection.
         conn: ConnId,
     },
-    /// A node has taken the connection that was dialled.
+    /// An outgoing connection to a node is established.
     LinkUp {
-        /// The link.
         link: LinkId,
     },
-    /// A link has ended, or could not be made.
+    /// A link to a node has broken, or could not be established.
     LinkDown {
-        /// The link.
         link: LinkId,
-        /// Why, in words.
+        /// A human-readable cause.
         reason: &'a str,
     },
-    /// What one read of a link's socket delivered.
+    /// The bytes of one read from a link's socket. They may end in the middle of a reply.
     LinkBytes {
-        /// The link.
         link: LinkId,
-        /// The bytes, wherever they were cut.
         data: &'a [u8],
     },
     /// A link's output, once blocked, has been written out whole.
     LinkDrained {
-        /// The link.
         link: LinkId,
     },
-    /// What has come of [`Effect::ReadUsers`] or [`Effect::WriteUsers`].
+    /// The result of [`Effect::ReadUsers`] or [`Effect::WriteUsers`].
     UsersFile {
-        /// The client that asked.
         conn: ConnId,
-        /// The text that was read, if any; or a sentence that says why it failed.
+        /// The file's text after a read, `None` after a write, or an error message.
         done: Result<Option<&'a [u8]>, &'a str>,
     },
     /// One tick of time has passed.
     Tick,
-    /// What a clock of the shell says now, in microseconds since any moment; it may wrap. For how long
-    /// commands and round trips take. Sent when a wait for sockets is over, before what they delivered, and
-    /// when the replies of a turn are written.
+    /// The shell's monotonic clock in microseconds, which may wrap. It times commands and round trips. The
+    /// shell sends it after polling the sockets (before their data), and after writing a turn's replies.
     Moment(u32),
-    /// The clock of [`Event::Moment`] and the wall clock. Sent at the start, in each turn, and between
-    /// reading a socket and handing in its bytes: no request may get a time from before its arrival, and
-    /// the process may have been busy or stopped since the last reading.
+    /// The monotonic clock of [`Event::Moment`] and the wall clock. The shell sends them at the start, in
+    /// each turn, and between reading a socket and handing in its bytes. No request may get a time from
+    /// before its arrival, and the process may have been busy or stopped since the last reading.
     Clocks(u32, UnixMillis),
-    /// What the shell knows of the process, for INFO; about once a second.
+    /// Statistics of the process, for INFO. The shell sends them about once a second.
     Process(Process),
-    /// Finish what is outstanding, take nothing new, and say [`Effect::Stop`] when done.
+    /// Starts a graceful shutdown: finish open requests, accept no new ones, then emit [`Effect::Stop`].
     Shutdown,
-    /// Nothing more is at hand: hand out what is to be done.
+    /// The shell has no more ready events. The front end now emits the effects of this turn.
     EndOfTurn,
 }
 
-/// One request to the shell, to be carried out in order.
+/// An action for the I/O shell. The shell carries effects out in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
     /// The client has output: write it (`Front::output`).
@@ -131,50 +116,47 @@ pub enum Effect {
     Resume(ConnId),
     /// Connect to a node; then [`Event::LinkUp`] or [`Event::LinkDown`].
     Dial {
-        /// The link.
         link: LinkId,
-        /// `host:port`.
         address: String,
     },
     /// The link has output: write it (`Front::link_output`).
     LinkOutput(LinkId),
     /// Close the link at once. No [`Event::LinkDown`] is expected for it.
     HangUp(LinkId),
-    /// Read the file of users for this client; then [`Event::UsersFile`].
+    /// Read the ACL file for this client; then send [`Event::UsersFile`].
     ReadUsers(ConnId),
-    /// Replace that file by this text; then the same.
+    /// Replace the ACL file with this text; then send [`Event::UsersFile`].
     WriteUsers(ConnId, Vec<u8>),
-    /// Tell the operator.
+    /// Write this line to the operator's log.
     Note(String),
     /// Everything is answered: end the process.
     Stop,
 }
 
-/// What the shell knows of the process.
+/// Statistics of the operating system process, collected by the shell.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Process {
-    /// Its number.
+    /// The process id.
     pub id: u32,
     /// Resident memory, in bytes.
     pub memory_bytes: u64,
-    /// Processor time in user mode, in microseconds.
+    /// CPU time in user mode, in microseconds.
     pub cpu_user_us: u64,
-    /// Processor time in the kernel, in microseconds.
+    /// CPU time in the kernel, in microseconds.
     pub cpu_system_us: u64,
-    /// The memory of the machine, in bytes.
     pub machine_memory_bytes: u64,
-    /// The most clients that it takes.
+    /// The limit on client connections.
     pub connections_max: u64,
-    /// Clients that it has refused.
+    /// The number of client connections refused.
     pub connections_refused: u64,
     /// Bytes written to clients.
     pub output_bytes: u64,
-    /// Reads of clients' sockets.
+    /// The number of reads from clients' sockets.
     pub reads: u64,
-    /// Writes to clients' sockets.
+    /// The number of writes to clients' sockets.
     pub writes: u64,
-    /// Turns of the event loop.
+    /// The number of iterations of the event loop.
     pub turns: u64,
-    /// Whether other threads serve the clients' sockets.
+    /// True if other threads serve the clients' sockets.
     pub has_io_threads: bool,
 }

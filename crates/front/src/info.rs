@@ -24,7 +24,7 @@ const SECTIONS: &[(&str, bool)] = &[
     ("Router", true),
 ];
 
-/// The sections that a request wants, in their order.
+/// Returns the sections that an INFO request selects, in output order.
 pub(crate) fn sections(args: Args<'_>) -> impl Iterator<Item = &'static str> {
     let names: Vec<_> = (1..args.len()).filter_map(|at| args.keyword(at)).collect();
     let has = move |name: &str| names.contains(&name.to_ascii_lowercase().into_bytes());
@@ -50,18 +50,18 @@ macro_rules! info_lines {
     };
 }
 
-/// The value of a line.
+/// Returns the value of the line `name:value` in an INFO text.
 pub(crate) fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
-/// The number in a line; 0 if there is none.
+/// Returns the numeric value of the line `name` in an INFO text; 0 if there is none.
 pub(crate) fn number(text: &str, name: &str) -> u64 {
     field(text, name).map_or(0, |value| value.parse().unwrap_or(0))
 }
 
-/// Bytes as people read them, in Redis' way.
+/// Formats a byte count as Redis does in INFO, such as `1.50M`.
 #[must_use]
 pub fn human(bytes: u64) -> String {
     const UNITS: [char; 5] = ['K', 'M', 'G', 'T', 'P'];

@@ -8,28 +8,28 @@
 //! | `front` | holds the parts, and chooses which gets an event, a request or an outcome |
 //! | `admin` | commands about the process and the cluster, which use several parts |
 //! | `pipeline`, `fanout`, `blocking`, `pubsub`, `feeds`, `search`, `acl`, `monitor` | the parts |
-//! | `local_reads`, `links`, `status` | more parts, and their figures |
-//! | `context` | what the parts work with |
+//! | `local_reads`, `links`, `status` | more parts, and their status |
+//! | `context` | the state that the parts share |
 //! | `router` | sub-requests in flight, retries, deadlines |
 //! | `connection` | protocol state, login, database, MULTI queue, order of replies |
 //! | `backend` | delivery: to the groups here, or over links |
-//! | `env`, `catalog`, `users`, `scripts`, `sentinel` | what is known of the process and the cluster |
+//! | `env`, `catalog`, `users`, `scripts`, `sentinel` | the known state of the process and the cluster |
 //! | `request`, `outcome`, `ranges`, `settings` | values |
 //! | `statistics`, `pause`, `pacer`, `config` | counts and start-up settings |
 //! | `staleness` | the setting `local-reads` |
 //! | `policy` | the settings of eviction, and lists by database |
-//! | `event`, `receipt`, `limits`, `bugs`, `proof`, `merge`, `info` | the ground |
+//! | `event`, `receipt`, `limits`, `bugs`, `proof`, `merge`, `info` | basic types and helpers |
 //!
-//! A one-Redis client is promised this:
+//! A client of a one-Redis port, which presents the whole cluster as a single Redis, gets these guarantees:
 //!
 //! - *Three outcomes.* A request is done; refused, which means that it did not happen; or unknown. If an
-//!   answer is lost, a read or a command in a session is sent again, and for a write its shard is asked for
-//!   the receipt. Nothing else is sent twice, except after a refusal.
+//!   answer is lost, a read or a command in a session is sent again, and for a write the front end fetches
+//!   the receipt (the stored reply) from its shard. Nothing else is sent twice, except after a refusal.
 //! - *Order.* The requests of a connection take effect in their order, over all shards.
-//! - *Whole walks.* DBSIZE, FLUSHALL and SCAN cover every slot, also those that move meanwhile.
-//! - *Waiting outlives failovers,* and no client waits for the request of another client.
+//! - *Complete scans.* DBSIZE, FLUSHALL and SCAN cover every slot, also those that move meanwhile.
+//! - *Blocking commands survive failovers,* and no client waits for the request of another client.
 //!
-//! A command over several slots is one step, except for a write that `fanout/gather.rs` has to split. A front
+//! A command over several slots is atomic, except for a write that `fanout/gather.rs` has to split. A front
 //! end keeps no state that another one would need.
 
 mod acl;

@@ -1,24 +1,24 @@
-//! Reads that are answered from the socket's bytes, without asking another node.
+//! Reads that a local replica answers immediately, without contacting another node.
 //!
-//! A linearizable read asks a majority. With `local-reads` a database allows bounded staleness instead.
+//! A linearizable read needs a ReadIndex round with a quorum. `local-reads` allows bounded staleness instead.
 //!
 //! **Promise.** Such a read sees every write that was acknowledged more than the bound before it. It also
 //! sees all writes that were acknowledged, and all values that were read, through this front end.
 //!
-//! A replica remembers when its last confirmed round of reads *began*. A read needs no round of its own if
+//! A replica remembers when its last confirmed ReadIndex round *began*. A read needs no round of its own if
 //! that one is younger than the bound, is applied, and began after the
-//! [stamps](crate::connection::Clients::stamps) of its keys. Any other read takes the usual way. No lease is
-//! involved: a wrong clock can only make a read older.
+//! [stamps](crate::connection::Clients::stamps) of its keys. Any other read takes the usual path. No lease is
+//! involved: a wrong clock can only make a read staler.
 //!
 //! The only voter of a group is a majority, so it answers in this way in any database.
 //!
-//! | takes a real round | or else |
+//! | needs its own round | or else |
 //! |---|---|
 //! | a command that is not [listed](kvorum_kv::Spec::may_read_locally) | a time to live grows |
 //! | a command over several shards | MGET shows half a transfer |
 //! | a read behind an unanswered request | it overtakes that request |
 //! | a read of a client with much unsent output | a pipeline of large values passes the limit of output |
-//! | a read between WATCH and EXEC | the transaction rests on a value older than its version |
+//! | a read between WATCH and EXEC | the transaction depends on a value older than its version |
 //! | a tracking client's read | a stale value is cached for ever |
 //! | a read that comes over a link | a router writes through one node, and reads at one without the stamp |
 //! | a cluster client's read | the same, after a change of primary |
@@ -44,11 +44,11 @@ use crate::request::Call;
 struct Reader {
     is_link: bool,
     is_tracking: bool,
-    /// Its requests pass this front end's router, whose outcomes leave stamps.
+    /// True if the client's requests pass this front end's router, which stamps their slots when they end.
     is_routed: bool,
 }
 
-/// The rule: whether a request may be answered from a replica here. See the table above.
+/// Returns true if a local replica may answer this request. The module's table gives the reasons.
 #[inline]
 fn qualifies(clients: &Clients, client: &Client, reader: Reader, call: &Call<'_>) -> bool {
     let Call { spec, args, .. } = *call;
@@ -73,7 +73,7 @@ impl Reader {
         }
     }
 
-    /// The planted bugs mistake a link or a tracking client for a plain one-Redis client.
+    /// Applies the planted bugs that mistake a link or a tracking client for a plain one-Redis client.
     #[inline]
     fn with_bugs(mut self, planted: Planted) -> Self {
         if planted.has(bugs::LINK_READS_LOCALLY) && self.is_link {
@@ -86,12 +86,12 @@ impl Reader {
 
 #[derive(Default, Debug)]
 pub(crate) struct LocalReads {
-    /// Whether the last request was a read that was answered at once.
+    /// True if the last request was a read that was answered at once.
     has_answered: bool,
 }
 
 impl LocalReads {
-    /// Answers a read at once, if that is allowed. Returns whether it did.
+    /// Answers a read immediately from a local replica, if that is allowed. Returns true if it did.
     #[inline]
     pub(crate) fn maybe_answer(
         &mut self,
@@ -142,7 +142,7 @@ impl LocalReads {
         true
     }
 
-    /// Whether a read was answered here since the last call.
+    /// Returns true if a local read was answered since the last call.
     #[inline]
     pub(crate) fn take_answered(&mut self) -> bool {
         std::mem::take(&mut self.has_answered)

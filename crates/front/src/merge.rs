@@ -5,7 +5,7 @@ use kvorum_kv::spec::{Merge, Split};
 use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
 
-/// How a request can be split, if it can.
+/// Returns how to merge the replies of a command that is split by key; `None` if it cannot be split.
 pub(crate) fn merge_of(spec: &Spec) -> Option<Merge> {
     match spec.split? {
         Split::Each(how) => Some(how),
@@ -13,14 +13,14 @@ pub(crate) fn merge_of(spec: &Spec) -> Option<Merge> {
     }
 }
 
-/// The elements of these lists.
+/// Returns a parser for each RESP array, positioned at its first element.
 fn opened<'a>(lists: &[&'a [u8]]) -> Vec<Elements<'a>> {
     let mut lists: Vec<_> = lists.iter().map(|list| Elements::new(list)).collect();
     lists.iter_mut().for_each(|list| _ = list.array());
     lists
 }
 
-/// Makes one reply of those to the parts of a command.
+/// Merges the replies to the parts of a split command into one reply.
 pub(crate) fn merge(
     how: Merge,
     parts: &[&[u8]],

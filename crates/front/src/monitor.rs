@@ -1,6 +1,6 @@
-//! MONITOR: every request, and every command that a script calls, as a line for the clients that look on.
+//! MONITOR: shows every request, and every command that a script calls, as a line to monitoring clients.
 //!
-//! A script runs at its shard. A front end with such a client has the nodes push these lines over its links.
+//! A script runs at its shard, so a front end with a MONITOR client has the nodes push its calls over links.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -15,19 +15,19 @@ use crate::context::Context;
 use crate::event::PortMode;
 use crate::request::ReplyTo;
 
-/// Bytes of a word that are shown: a request can have megabytes, and each who looks on gets a copy.
+/// The most bytes shown of one argument: a request can have megabytes, and each monitor gets a copy.
 const WORD_BYTES_MAX: usize = 1024;
 
 /// The clients of MONITOR. They are few, and each costs every request a copy.
 #[derive(Default, Debug)]
 pub(crate) struct Monitors {
     clients: BTreeSet<ConnId>,
-    /// The links that want to know what their scripts call.
+    /// The links whose front ends have asked for the commands that their scripts call.
     links: BTreeSet<ConnId>,
 }
 
 impl Monitors {
-    /// Shows a request, unless it is about the server or has a password in it.
+    /// Shows a request to the monitors, unless it is an admin command or may contain a password.
     #[inline]
     pub(crate) fn show_request(&self, cx: &mut Context, conn: ConnId, spec: &Spec, args: Args<'_>) {
         if self.has_clients() && !spec.flags.has(Flags::ADMIN) && !spec.flags.has(Flags::NO_AUTH) {
@@ -42,12 +42,12 @@ impl Monitors {
         }
     }
 
-    /// Whether the commands that scripts call are to be noted.
+    /// Returns true if a monitor needs the commands that scripts call, so that apply must record them.
     pub(crate) fn wants_calls(&self) -> bool {
         self.has_clients() || !self.links.is_empty()
     }
 
-    /// Shows what the scripts of a request have called.
+    /// Shows the monitors the commands that a request's scripts have called.
     pub(crate) fn show_calls(&self, cx: &mut Context, to: ReplyTo, calls: Vec<ScriptCall>) {
         for (database, words) in calls {
             let line = line(
@@ -64,7 +64,7 @@ impl Monitors {
         }
     }
 
-    /// Shows a line to all but the client that it is of. One Redis has no links, and shows nothing of theirs.
+    /// Sends a line to all monitors except its source `of`. Monitors at a one-Redis port see no link traffic.
     pub(crate) fn show(&self, cx: &mut Context, of: Option<ConnId>, line: &str) {
         let is_of_link = of.is_some_and(|conn| cx.clients.is_link(conn));
         for &conn in &self.clients {
@@ -99,7 +99,7 @@ impl Monitors {
     }
 }
 
-/// The line of a command, as Redis writes it: when it came, from where, and its words.
+/// Formats a MONITOR line as Redis does: the time, the client's address, and the arguments.
 fn line<'a>(
     now: UnixMillis,
     database: u8,

@@ -1,4 +1,4 @@
-//! The three ways in which a request ends, and the error that a client gets for two of them.
+//! The three outcomes of a request: done, refused or unknown. A client gets an error for the last two.
 
 use std::borrow::Cow;
 
@@ -11,50 +11,49 @@ use crate::receipt::Leadership;
 
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 
-/// The text of [`Reason::RunAt`], before the slot.
+/// The error text of [`Reason::RunAt`], which the slot follows.
 pub(crate) const RUN_AT: &str =
     "TRYAGAIN nothing was done; this request is to run beside a large value in slot ";
 
-/// The text of [`Reason::Misaddressed`], before the numbers.
+/// The error text of [`Reason::Misaddressed`], which the group, term and index follow.
 pub(crate) const MISADDRESSED: &str =
     "TRYAGAIN nothing was done; the shard, its term and its last index are ";
 
 /// The end of the text of [`Rejection::over_an_entry`].
 pub(crate) const OVER_AN_ENTRY: &str = "more than one entry can hold";
 
-/// How a request has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome<'a> {
-    /// It has run. Its reply may be an error of the command.
+    /// The request has run. Its reply may be an error of the command.
     Done(&'a [u8]),
-    /// It did not happen.
+    /// The request was refused, and certainly did not happen.
     Rejected(Rejection),
-    /// It may have happened, or may still: the text of the error.
+    /// The request may have happened, or may still happen. Holds the text of the error.
     Unknown(&'a [u8]),
 }
 
-/// Why a request did not happen, and so what can be done about it.
+/// Why a request was refused, which decides whether and where it is retried.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reason {
     /// The node at this `host:port` serves the slot.
     Moved(Slot, Box<str>),
-    /// It is to be sent again, with this slot as its home.
+    /// The request must be sent again, to run at the shard of this slot.
     RunAt(Slot),
-    /// Its id names the wrong group or term. It is to be sent again with this leadership, or without an id.
+    /// The request's receipt id names the wrong group or term. Retry with this leadership, or without an id.
     Misaddressed(Leadership),
-    /// It may succeed later, or at another node.
+    /// The request may succeed later, or at another node.
     Unavailable,
-    /// Its keys lie in several slots, which its client or the cluster's level does not allow.
+    /// The keys lie in several slots, which this kind of client or the cluster's feature level forbids.
     CrossSlot,
-    /// It is too large for one step. Its parts may not be.
+    /// The request is too large to run atomically. Its parts may fit.
     TooLarge,
-    /// It looks for the keys of an ordered database by their slots.
+    /// The request addresses keys by hash slot, but their database is ordered and placed by range.
     Ordered,
-    /// Another try would end the same way.
+    /// A retry would fail in the same way.
     Final,
 }
 
-/// A reason for the front end, and a text for the client.
+/// A refusal: a reason for the front end to act on, and an error text for the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rejection {
     reason: Reason,
@@ -70,20 +69,18 @@ impl Rejection {
     /// No primary of the shard is known.
     pub const NO_PRIMARY: Self = Self::unavailable("CLUSTERDOWN The cluster is down");
 
-    /// See [`Reason::CrossSlot`].
     pub const CROSS_SLOT: Self = Self::fixed(Reason::CrossSlot, CrossSlot::TEXT);
 
-    /// The keys of a request cannot be brought together.
+    /// The request would send too much data between shards to bring its keys together.
     pub const TOO_LARGE: Self = Self::fixed(
         Reason::TooLarge,
         "ERR this request would send more than 128 MiB of values, or too many keys, between two shards: \
          give its keys one {tag}, or in an ordered database one range; nothing was done",
     );
 
-    /// No client waits for the reply.
     pub const CLIENT_GONE: Self = Self::fixed(Reason::Final, "ERR the client has gone");
 
-    /// The front end has no memory for it.
+    /// The front end has no memory to queue the request.
     pub(crate) const FULL: Self =
         Self::unavailable("TRYAGAIN too many requests wait here; nothing was done");
 
@@ -93,7 +90,7 @@ impl Rejection {
         "OOM the reply needs more memory than this node or router has free. Ask for less at a time",
     );
 
-    /// One with any reason and text. Older front ends read the reason from the text, so the two must agree.
+    /// Creates a refusal. Older front ends parse the reason from the text, so the two must agree.
     #[must_use]
     pub fn new(reason: Reason, text: impl Into<Vec<u8>>) -> Self {
         Self {
@@ -109,19 +106,19 @@ impl Rejection {
         }
     }
 
-    /// See [`Reason::Unavailable`].
+    /// Creates a refusal of a request that may succeed later: [`Reason::Unavailable`].
     #[must_use]
     pub const fn unavailable(text: &'static str) -> Self {
         Self::fixed(Reason::Unavailable, text)
     }
 
-    /// See [`Reason::Final`].
+    /// Creates a refusal that no retry can fix: [`Reason::Final`].
     #[must_use]
     pub fn error(text: impl Into<Vec<u8>>) -> Self {
         Self::new(Reason::Final, text)
     }
 
-    /// See [`Reason::Moved`].
+    /// Creates a MOVED redirect: [`Reason::Moved`].
     #[must_use]
     pub fn moved(slot: Slot, host: &str, port: u16) -> Self {
         Self::new(
@@ -130,13 +127,13 @@ impl Rejection {
         )
     }
 
-    /// See [`Reason::RunAt`].
+    /// Creates a refusal that sends the request to the shard of `slot`: [`Reason::RunAt`].
     #[must_use]
     pub fn run_at(slot: Slot) -> Self {
         Self::new(Reason::RunAt(slot), format!("{RUN_AT}{slot}"))
     }
 
-    /// See [`Reason::Misaddressed`].
+    /// Creates a refusal that names the right group and term: [`Reason::Misaddressed`].
     #[must_use]
     pub fn misaddressed(right: Leadership) -> Self {
         Self::new(
@@ -145,7 +142,7 @@ impl Rejection {
         )
     }
 
-    /// A command of so many bytes does not fit the log.
+    /// Creates the refusal of a command of `bytes` bytes, which is too large for a log entry.
     #[must_use]
     pub fn over_an_entry(bytes: usize) -> Self {
         Self::new(
@@ -154,13 +151,12 @@ impl Rejection {
         )
     }
 
-    /// Why the request did not happen.
     #[must_use]
     pub fn reason(&self) -> &Reason {
         &self.reason
     }
 
-    /// The error that a client gets.
+    /// Returns the error text for the client.
     #[must_use]
     pub fn text(&self) -> &[u8] {
         &self.text
@@ -174,7 +170,7 @@ impl From<Rejection> for Outcome<'_> {
 }
 
 impl Outcome<'_> {
-    /// The reply, or the text of its error.
+    /// Returns the encoded reply, or the text of the error.
     pub(crate) fn value(&self) -> Result<&[u8], &[u8]> {
         match *self {
             Self::Done([b'-', text @ .., b'\r', b'\n']) | Self::Unknown(text) => Err(text),
@@ -190,12 +186,12 @@ impl Outcome<'_> {
         }
     }
 
-    /// Whether a shard has said its last word, and so is at work.
+    /// Returns true if a shard gave a final answer, rather than being unavailable or leaving it unknown.
     pub(crate) fn is_definite(&self) -> bool {
         !matches!(self, Self::Unknown(_)) && self.reason() != Some(&Reason::Unavailable)
     }
 
-    /// Writes it as a client's reply.
+    /// Writes the outcome as a client's reply.
     pub(crate) fn tell(&self, replies: &mut Replies<'_>) {
         match self.value() {
             Ok(reply) => replies.encoded(reply),

@@ -1,12 +1,12 @@
-//! Whether a batch goes beside those in flight, or waits for their answers.
+//! Decides whether a batch is sent while others are in flight, or waits for their answers.
 //!
 //! A request that just misses a batch waits for two round trips if only one batch may be in flight. But each
-//! batch costs every replica a message and a wake-up, so many small ones are slower where the processors are
-//! the limit. The round trips tell which case it is. The shortest recent one is about what network and disk
+//! batch costs every replica a message and a wake-up, so many small ones are slower where the CPU is the
+//! limit. The round trips show which case applies. The shortest recent one is about what network and disk
 //! take, and anything above that is time in queues. Batches overlap while queues are the smaller part.
 //!
-//! Overlapping batches are spread over the round trip, after a few that may go at once. No timer is needed:
-//! a batch waits only if many are in flight, and each answer brings a turn.
+//! Overlapping batches are spread over the round trip, after a few that may go immediately. No timer is
+//! needed: a batch waits only if many are in flight, and each answer wakes the event loop.
 
 use std::collections::VecDeque;
 use std::ops::RangeBounds;
@@ -16,34 +16,34 @@ use crate::limits::{
     ROUND_TRIP_WINDOW_US,
 };
 
-/// A new round trip has this share in the mean, as a divisor.
+/// The moving average of round trips gives a new sample a weight of one in this many.
 const MEAN_DIVISOR: u64 = 16;
-/// A round trip counts as at most so many of the shortest, so that one stall is soon forgotten.
+/// A round trip is capped at this multiple of the shortest one, so that one stall is soon forgotten.
 const OUTLIER_FACTOR: u64 = 5;
 
 /// The batches of one kind that are in flight. They never overlap if a round trip can take less than
 /// `FAR_US` microseconds.
 #[derive(Default, Debug)]
 pub struct Pacer<const FAR_US: u64> {
-    /// The number of each, and when it was sent.
+    /// The number and the send time, in microseconds, of each batch in flight.
     flights: VecDeque<(u64, u64)>,
     /// The shortest round trip of the last window, and of the present one.
     least_us: [u64; 2],
     window_end_us: u64,
     mean_us: u64,
-    /// From when on the next batch may overlap.
+    /// The earliest time at which the next overlapping batch may be sent.
     next_us: u64,
 }
 
 impl<const FAR_US: u64> Pacer<FAR_US> {
-    /// Whether a batch may go now although others are in flight.
+    /// Returns true if a batch may be sent now although others are in flight.
     #[must_use]
     pub fn may_overlap(&self, now_us: u64) -> bool {
         let mostly_waits = self.least_us() >= FAR_US && self.mean_us <= 2 * self.least_us();
         mostly_waits && now_us >= self.next_us && self.flights.len() < FLIGHTS_MAX
     }
 
-    /// Whether a batch has been in flight for much longer than usual.
+    /// Returns true if a batch has been in flight for much longer than usual.
     #[must_use]
     pub fn is_overdue(&self, now_us: u64) -> bool {
         self.flights
@@ -51,7 +51,7 @@ impl<const FAR_US: u64> Pacer<FAR_US> {
             .is_some_and(|(_, sent_us)| now_us > sent_us + 2 * self.mean_us + FLIGHT_LATE_US)
     }
 
-    /// The batch of this number leaves.
+    /// Records that the batch with this number is sent now.
     pub fn sent(&mut self, number: u64, now_us: u64) {
         let gap_us = FLIGHT_GAP_US_MIN.max(self.least_us() / FLIGHTS_PER_ROUND_TRIP);
         let earliest_us = now_us.saturating_sub((FLIGHTS_AT_ONCE - 1) * gap_us);
@@ -61,7 +61,7 @@ impl<const FAR_US: u64> Pacer<FAR_US> {
         }
     }
 
-    /// The batches with these numbers have made their round trip.
+    /// Records the round trips of the batches with these numbers, which were just answered.
     pub fn answered(&mut self, numbers: impl RangeBounds<u64>, now_us: u64) {
         while let Some(at) = self
             .flights
@@ -73,7 +73,7 @@ impl<const FAR_US: u64> Pacer<FAR_US> {
         }
     }
 
-    /// The batches with these numbers have ended in a way that says nothing about round trips.
+    /// Drops the batches with these numbers without measuring them, for example after a failure.
     pub fn forget(&mut self, numbers: impl RangeBounds<u64>) {
         self.flights.retain(|(number, _)| !numbers.contains(number));
     }
@@ -101,7 +101,7 @@ impl<const FAR_US: u64> Pacer<FAR_US> {
 mod tests {
     use super::*;
 
-    /// A pacer that has seen these round trips, each so many times, and the time after them.
+    /// Returns a pacer that has seen these (round trip, repetitions) pairs, and the time after them.
     fn after(trips: &[(u64, usize)]) -> (Pacer<500>, u64) {
         let (mut pacer, mut now_us) = (Pacer::default(), 0);
         for took_us in trips

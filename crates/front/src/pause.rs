@@ -1,8 +1,8 @@
 //! Deadlines pause while a shard is busy with a large request. In Redis other clients wait too.
 //!
-//! A node counts the ticks for which it was busy, and takes one off for each that it was not. It tells that
-//! to the other nodes and to its routers. Every deadline is later by the largest count that is known. A
-//! request may wait for any shard, through loans, so there is one count for all.
+//! A node counts the ticks for which it was busy, and subtracts one for each tick that it was not. It reports
+//! the count to the other nodes and to its routers. Every deadline is postponed by the largest known count.
+//! Through loans a request may wait for any shard, so there is one count for all shards.
 //!
 //! A request of many megabytes stalls the event loops that it passes, so it is announced while it comes in.
 //! Elections wait only for the nodes that are stalled, so each node's count is kept too.
@@ -13,12 +13,12 @@ use kvorum_base::NodeId;
 
 use crate::limits::{LARGE_REQUEST_TICKS, PAUSE_TELL_TICKS};
 
-/// The pause that one node causes.
+/// The ticks by which one busy node postpones deadlines.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Stall {
-    /// Its count of busy ticks.
+    /// The node's count of busy ticks.
     pub ticks: u64,
-    /// The part of the count that is for an incoming large request, whose entry will stall followers too.
+    /// The part of `ticks` that is due to an incoming large request, whose entry will stall followers too.
     pub large_request_ticks: u64,
 }
 
@@ -38,7 +38,7 @@ impl Pause {
         self.is_busy = true;
     }
 
-    /// A large request is coming in. Says whether the other nodes should hear that at once.
+    /// Pauses deadlines for an incoming large request. Returns true if the peers must be notified now.
     pub(crate) fn expect_large(&mut self) -> bool {
         let is_news = self.own_large_request_ticks < LARGE_REQUEST_TICKS / 2;
         self.own_large_request_ticks = LARGE_REQUEST_TICKS;
@@ -46,9 +46,9 @@ impl Pause {
         is_news
     }
 
-    /// Counts a tick; `clock` is the monotonic clock in ticks. Says whether the others should hear at once.
+    /// Counts a tick; `clock` is the monotonic clock in ticks. Returns true if peers must be notified now.
     ///
-    /// A node that is short of processor time misses ticks, while the deadlines of its routers run on. So the
+    /// A node that is short of CPU time misses ticks, while the deadlines of its routers run on. So the
     /// missed ticks count too, up to a bound: the process may have been frozen.
     pub(crate) fn tick(&mut self, clock: u64, ticks_max: u64) -> bool {
         let (is_busy, before) = (std::mem::take(&mut self.is_busy), self.own_ticks);
@@ -60,7 +60,7 @@ impl Pause {
             false => self.own_ticks.saturating_sub(1),
         };
         self.heard_ticks = ticks_max.min(self.heard_ticks.saturating_sub(1));
-        // The entry may still be to come, for example after the loans that it waits for.
+        // The large request's entry may not be logged yet, for example while it waits for borrowed keys.
         self.own_large_request_ticks = self
             .own_large_request_ticks
             .saturating_sub((!is_busy).into());
@@ -73,12 +73,12 @@ impl Pause {
         passed > 1 && self.own_ticks / PAUSE_TELL_TICKS > before / PAUSE_TELL_TICKS
     }
 
-    /// The count of another process, which may grow until it is told again.
+    /// Records the busy ticks that another process reports, with a margin for growth until its next report.
     pub(crate) fn hear(&mut self, ticks: u32) {
         self.heard_ticks = self.heard_ticks.max(with_margin(ticks));
     }
 
-    /// The count of another node, which may be for an incoming large request.
+    /// Records the busy ticks that another node reports, and whether a large request causes them.
     pub(crate) fn hear_node(&mut self, node: NodeId, ticks: u32, is_large_request: bool) {
         self.hear(ticks);
         let stall = self.of_nodes.entry(node).or_default();

@@ -7,20 +7,19 @@ use std::str::FromStr;
 
 use kvorum_base::name::DATABASES;
 
-/// Which keys go first.
+/// The order in which a policy evicts keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ranking {
     /// The least recently used.
     Lru,
     /// The least frequently used.
     Lfu,
-    /// Any.
     Random,
-    /// Those that expire first.
+    /// The keys that expire first.
     Ttl,
 }
 
-/// Rows of the catalog have a policy's place in this list.
+/// Each policy's name, its ranking, and whether it is volatile. The catalog stores an index into this list.
 const POLICIES: [(&str, Option<Ranking>, bool); 8] = [
     ("noeviction", None, false),
     ("allkeys-lru", Some(Ranking::Lru), false),
@@ -32,36 +31,34 @@ const POLICIES: [(&str, Option<Ranking>, bool); 8] = [
     ("volatile-ttl", Some(Ranking::Ttl), true),
 ];
 
-/// One of the policies of Redis.
+/// One of the eviction policies of Redis.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Policy(pub(crate) u8);
 
 /// The databases that have a policy of their own, written `1=noeviction,2=allkeys-lfu`.
 ///
-/// As a number it has one decimal digit for each database: 0, or 1 more than the policy's number.
+/// The number has one decimal digit for each database: 0 for none, or the policy's index plus 1.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct DatabasePolicies(pub(crate) u64);
 
-/// Both settings.
+/// The eviction settings: the default policy, and the databases that override it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Policies {
-    /// For the databases without one of their own.
     pub default: Policy,
-    /// The exceptions.
     pub databases: DatabasePolicies,
 }
 
 impl Policy {
     pub(crate) const NUMBER_MAX: i64 = POLICIES.len() as i64 - 1;
 
-    /// `None` if it evicts nothing.
+    /// Returns the order of eviction; `None` for `noeviction`.
     #[must_use]
     #[inline]
     pub fn ranking(self) -> Option<Ranking> {
         POLICIES[usize::from(self.0)].1
     }
 
-    /// Whether it evicts only keys that have a deadline.
+    /// Returns true if the policy evicts only keys that have a TTL.
     #[must_use]
     #[inline]
     pub fn is_volatile(self) -> bool {
@@ -77,7 +74,7 @@ impl DatabasePolicies {
 }
 
 impl Policies {
-    /// The policy in force for each database.
+    /// Returns the effective policy of each database.
     #[must_use]
     pub fn by_database(self) -> [Policy; DATABASES as usize] {
         std::array::from_fn(|database| self.databases.of(database as u8).unwrap_or(self.default))
@@ -101,7 +98,7 @@ impl FromStr for Policy {
     }
 }
 
-/// The pairs of a list such as `0=a,2=b`. An item is `None` if its database is unknown or repeated, or has no
+/// Parses a list such as `0=a,2=b`. An item is `None` if its database is unknown or repeated, or has no
 /// value.
 pub(crate) fn pairs_by_database(text: &str) -> impl Iterator<Item = Option<(u8, &str)>> {
     let mut words = (text.split([',', '=', ':', ' '])).filter(|word| !word.is_empty());

@@ -1,14 +1,14 @@
 //! The table of ranges: in which slot a key of an ordered database lies, as far as known.
 //!
-//! Soft, like the map of slots: only a shard knows its ranges, and it refuses a key that it does not have.
-//! Each primary tells all nodes its ranges, and nodes pass their table on to routers. A walk stays within a
-//! shard, so an old entry still leads to the right one until a slot moves.
+//! The table is only a cache, like the slot map: a shard knows its own ranges, and refuses a key that it does
+//! not have. Each primary reports its ranges to all nodes, and nodes pass their table on to routers. A split
+//! or join stays within a shard, so an old entry still leads to the right shard until a slot moves.
 //!
 //! Of two reports about a key the one with the later logged clock counts: a slot takes its clock along when
 //! it moves. A report that is dropped or comes late does no harm, since all are repeated.
 //!
-//! A report is a row of notes. Each has the bounds, then varints: slot, shard, clock, keys, bytes, requests a
-//! second, and flags (fixed 1, may be joined 2, walks 4).
+//! A report is a sequence of notes. Each has the bounds, then varints: slot, shard, clock, keys, bytes,
+//! requests a second, and flags (fixed 1, may be joined 2, walks 4).
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -24,28 +24,26 @@ use kvorum_resp::Args;
 
 use crate::limits::REDIS_PORT_OFFSET;
 
-/// What a primary says of one of its ranges.
+/// A primary's report on one key range of an ordered database.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RangeNote {
-    /// Its keys.
     pub bounds: Bounds,
-    /// Its slot.
     pub slot: Slot,
-    /// The shard that served it.
+    /// The shard that served the range.
     pub group: GroupId,
-    /// That shard's logged clock.
+    /// The logged clock of that shard when it made the report.
     pub clock: UnixMillis,
-    /// How many keys it has.
+    /// The number of keys in the range.
     pub keys: u64,
-    /// Their logical bytes.
+    /// The logical bytes of the range's keys.
     pub bytes: u64,
-    /// Requests in the last second.
+    /// The number of requests for the range in the last second.
     pub load: u64,
-    /// Whether only an operator may join it with the range below.
+    /// True if only an operator may join this range with the range below.
     pub is_fixed: bool,
-    /// Whether it is small, and has been quiet for long.
+    /// True if the range is small and has long been quiet, so that it may be joined with a neighbour.
     pub may_join: bool,
-    /// Whether its end is walking.
+    /// True if a split or join is moving the end of the range.
     pub walks: bool,
 }
 
@@ -55,14 +53,13 @@ pub struct RangeNote {
 #[derive(Clone, Default, Debug)]
 pub struct RangeTable {
     ordered: u16,
-    /// By database, then by the first key.
+    /// The ranges of each database, by their first key.
     notes: [BTreeMap<Bytes, RangeNote>; DATABASES as usize],
-    /// How often a key has got another slot.
+    /// Counts the updates that changed the slot of some key.
     pub changes: u64,
 }
 
 impl RangeNote {
-    /// Appends it.
     pub fn put(&self, out: &mut Vec<u8>) {
         let flags =
             u64::from(self.is_fixed) | u64::from(self.may_join) << 1 | u64::from(self.walks) << 2;
@@ -96,21 +93,21 @@ impl RangeNote {
 }
 
 impl RangeTable {
-    /// The databases that are known to be ordered, as bits.
+    /// Returns a bitmask of the databases that are known to be ordered.
     #[inline]
     #[must_use]
     pub fn ordered(&self) -> u16 {
         self.ordered
     }
 
-    /// Whether a key is known to be of an ordered database.
+    /// Returns true if the key is known to belong to an ordered database.
     #[inline]
     #[must_use]
     pub fn is_ordered(&self, name: &[u8]) -> bool {
         self.ordered != 0 && is_among(self.ordered, database_of(name))
     }
 
-    /// The slot of the range at a place, if one is known.
+    /// Returns the slot of the range that contains this position in the key order, if one is known.
     #[inline]
     #[must_use]
     pub fn slot_at(&self, place: Place<'_>) -> Option<Slot> {
@@ -126,7 +123,7 @@ impl RangeTable {
         note.bounds.has(place).then_some(note.slot)
     }
 
-    /// The slot of a key: that of its range, or without one that of its hash.
+    /// Returns the slot of a key: the slot of its range if it has one, or else its hash slot.
     #[inline]
     #[must_use]
     pub fn slot_of(&self, name: &[u8]) -> Slot {
@@ -136,7 +133,7 @@ impl RangeTable {
         in_range.flatten().unwrap_or_else(|| slot_of(name))
     }
 
-    /// The slot of the range that a request is for, if it is for one.
+    /// Returns the slot of the range that a request addresses; `None` if it addresses no known range.
     #[inline]
     pub(crate) fn range_of(&self, spec: &Spec, args: Args<'_>) -> Option<Slot> {
         if self.ordered == 0 {
@@ -146,7 +143,7 @@ impl RangeTable {
         self.slot_at(first.or_else(|| ranges::place_of(spec, args))?)
     }
 
-    /// Whether two keys are in one shard wherever slots go.
+    /// Returns true if two keys stay in one shard however slots and ranges move.
     pub(crate) fn stay_together(&self, one: &[u8], other: &[u8]) -> bool {
         match self.is_ordered(one) {
             true => one == other,
@@ -154,12 +151,11 @@ impl RangeTable {
         }
     }
 
-    /// All ranges in order.
     pub fn notes(&self) -> impl Iterator<Item = &RangeNote> + Clone {
         self.notes.iter().flat_map(BTreeMap::values)
     }
 
-    /// Takes in a report, as far as it reads.
+    /// Merges a report into the table, up to its first malformed note.
     pub fn learn(&mut self, report: &[u8]) {
         let mut reader = Reader::new(report);
         while let Ok(note) = RangeNote::read(&mut reader) {
@@ -202,7 +198,7 @@ impl RangeTable {
     }
 }
 
-/// What a cluster client of a node with this port is told that names a key of an ordered database.
+/// Returns the error for a cluster client that names a key of an ordered database. `port` is the node's.
 #[must_use]
 pub fn not_for_cluster_clients(database: u8, port: u16) -> String {
     format!(

@@ -1,14 +1,14 @@
 //! Receipts: how a front end learns the outcome of a write whose answer is lost.
 //!
-//! 1. Each node tells its front end and its links which groups it leads ([`Led`]).
+//! 1. Each node reports to its front end and its links which groups it leads ([`Led`]).
 //! 2. A write carries a [`ReceiptId`], which names one group and term. It runs there or not at all.
 //! 3. Every replica that applies the write keeps its reply under that id, until a later id releases it.
-//! 4. If the link breaks or the group has a higher term, the front end puts a [`Question`] to that group.
+//! 4. If the link breaks or the group has a higher term, the front end sends a [`Question`] to that group.
 //! 5. The [`Verdict`] is the reply, or that the write has not run and never will, or that nobody knows.
 //!
 //! `router/doubts.rs` has the front end's part, and `requests/receipts.rs` of the crate `node` the replicas'.
 //!
-//! Step 1 gives a front end the term before it sends, and tells it of a new primary at once. A write to a
+//! Step 1 gives a front end the term before it sends, and announces a new primary immediately. A write to a
 //! group in the same process has an id too: that replica may be removed, or skip the write with a snapshot.
 
 use std::sync::Arc;
@@ -20,31 +20,28 @@ use kvorum_resp::{Replies, replay};
 /// One term of a group's primary. The default, with term 0, stands for none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Leadership {
-    /// The group.
     pub group: GroupId,
-    /// The term.
     pub term: Term,
-    /// The end of the primary's log when it said so. A write that is sent later lies behind this index.
+    /// The primary's last log index when it reported this. A write that is sent later gets a higher index.
     pub index: Index,
 }
 
 /// A group that a node leads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Led {
-    /// The group and its term.
     pub leadership: Leadership,
-    /// The slots that it serves.
+    /// The slots that the group serves.
     pub slots: Arc<SlotSet>,
 }
 
-/// The answer to a [`Question`].
+/// A shard's answer to a [`Question`]: whether a write whose reply was lost has run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict<'a> {
     /// The write has run, with this reply.
     Ran(&'a [u8]),
-    /// It has not run, and never will.
+    /// The write has not run, and never will.
     NotRun,
-    /// It may have run, but its receipt is gone.
+    /// The write may have run, but its stored reply (its receipt) is gone.
     Gone,
 }
 
@@ -53,7 +50,7 @@ impl Leadership {
         self.term != Term::ZERO
     }
 
-    /// Three numbers with spaces between them.
+    /// Formats the group, term and index, separated by spaces.
     pub(crate) fn text(self) -> String {
         format!("{} {} {}", self.group.0, self.term.0, self.index.0)
     }
@@ -70,7 +67,7 @@ impl Leadership {
 }
 
 impl<'a> Verdict<'a> {
-    /// Writes it as a reply. That of [`Self::Ran`] is in the stored form.
+    /// Writes the verdict as a reply. The reply inside [`Self::Ran`] must be in the stored form.
     pub fn tell(self, replies: &mut Replies<'_>) {
         match self {
             Self::Ran(stored) => {

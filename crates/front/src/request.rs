@@ -1,4 +1,4 @@
-//! A request inside the front end: its name, its words, and who gets its reply.
+//! A request inside the front end: its identity, its arguments, and the receiver of its reply.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use crate::event::PortMode;
 use crate::receipt::ReceiptId;
 use crate::statistics::Stamp;
 
-/// Stands for the client of a request that the front end makes for itself.
+/// The placeholder connection of a request that the front end makes for itself.
 pub(crate) const NO_CLIENT: ConnId = ConnId {
     index: 0,
     generation: u32::MAX,
 };
 
-/// Takes the first item of a schedule, if its tick has come.
+/// Removes and returns the first item of a schedule, if its tick has come.
 pub(crate) fn pop_due<T: Ord>(
     schedule: &mut BTreeSet<(u64, T)>,
     now_tick: u64,
@@ -25,7 +25,7 @@ pub(crate) fn pop_due<T: Ord>(
     schedule.pop_first()
 }
 
-/// Names a request: its connection, its number there, and what it is counted as.
+/// Identifies a request: its connection, its sequence number there, and its stamp for the statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Asked {
     pub(crate) conn: ConnId,
@@ -34,7 +34,7 @@ pub(crate) struct Asked {
 }
 
 impl Asked {
-    /// Names a request that the front end makes for itself.
+    /// Returns the identity of a request that the front end makes for itself.
     pub(crate) fn by_nobody(seq: u32) -> Self {
         Self {
             conn: NO_CLIENT,
@@ -48,7 +48,7 @@ impl Asked {
     }
 }
 
-/// A request that its client may send, with names in the places of its keys.
+/// A request that has passed the permission checks. Its keys are qualified with their database.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call<'a> {
     pub(crate) asked: Asked,
@@ -57,11 +57,11 @@ pub(crate) struct Call<'a> {
     pub(crate) args: Args<'a>,
     pub(crate) deadline_tick: u64,
     pub(crate) was_held: bool,
-    /// A follower in this process may answer it.
+    /// True if a follower in this process may answer the request.
     pub(crate) at_follower: bool,
-    /// See [`crate::Request::home`].
+    /// The slot whose shard must run the request: see [`crate::Request::home`].
     pub(crate) home: Option<Slot>,
-    /// See [`crate::Request::receipt`].
+    /// The id under which replicas store the reply: see [`crate::Request::receipt`].
     pub(crate) receipt: Option<ReceiptId>,
 }
 
@@ -85,7 +85,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// The same request with another command in its place.
+    /// Returns the same request with another command in its place.
     pub(crate) fn with<'b>(&self, spec: &'static Spec, args: &'b ArgsBuf) -> Call<'b> {
         self.with_args(spec, args.as_args())
     }
@@ -98,37 +98,37 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// The same request with another deadline.
+    /// Returns the same request with another deadline.
     pub(crate) fn until(mut self, deadline_tick: u64) -> Self {
         self.deadline_tick = deadline_tick;
         self
     }
 }
 
-/// What a request waits for.
+/// The reason why a request is held and cannot run yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cause {
-    /// For a primary, or for room in a group that last got on at this tick.
+    /// Waits for a primary, or for capacity in a group that last made progress at this tick.
     Group(u64),
-    /// For a node to confirm a router's subscription.
+    /// Waits for a node to confirm a router's subscription.
     SubscriptionLink,
-    /// For the users to be known here. At its deadline it is judged without them.
+    /// Waits until this process has the cluster's ACL users. At its deadline it is checked without them.
     Users,
-    /// For the shards to report their changes, which ends by itself.
+    /// Waits for the shards' feeds of changed keys to start. That wait has its own timeout.
     Feeds,
-    /// For a turn that has time for another published message.
+    /// Waits for a turn that has time for another published message.
     Messages,
-    /// For the end of CLIENT PAUSE.
+    /// Waits for the end of CLIENT PAUSE.
     Pause,
-    /// For the replies to the earlier requests of its connection.
+    /// Waits for the replies to the earlier requests of its connection.
     Earlier,
-    /// For the end of the parallel steps that hide their keys.
+    /// Waits for other threads to hand back the keyspaces whose keys it lists.
     Keys,
-    /// For what other nodes know, before it is even queued in a transaction.
+    /// Waits for answers from all other nodes, even before it is queued in a transaction.
     Broadcast,
 }
 
-/// A request is answered or on its way; or it must wait, and nothing of it has happened.
+/// `Ok` if a request is answered or in flight. `Err` if it must wait, and nothing of it has happened.
 pub(crate) type Ran = Result<(), Cause>;
 
 /// Where a request comes from.
@@ -139,35 +139,33 @@ pub enum Origin {
     Client,
     /// Over a link that is answered in order. Its reads are run in their order.
     OrderedLink,
-    /// Over a link whose answers carry numbers.
+    /// Over a link whose answers carry request numbers, and may come in any order.
     NumberedLink,
-    /// From this front end, which keeps the order itself and tries again after a refusal.
+    /// From this front end's router, which keeps the order itself and retries after a refusal.
     SubRequest,
-    /// From the group itself. It has no reply.
+    /// From the group itself. Such a request gets no reply.
     Group,
 }
 
-/// Tells a request from all others that are on their way.
+/// Uniquely identifies a request among all requests in flight.
 pub type RequestKey = (ConnId, u32, Origin);
 
-/// Who waits for the reply to one request.
+/// The return address of one request.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ReplyTo {
-    /// The connection.
     pub conn: ConnId,
-    /// The request's number on it; of a sub-request, the number of its attempt.
+    /// The request's sequence number on its connection. For a sub-request, the number of its attempt.
     pub seq: u32,
-    /// What it is counted as.
+    /// The command and arrival time, for the statistics.
     pub stamp: Stamp,
-    /// Where it comes from.
     pub origin: Origin,
-    /// The slot of its keys, for a redirect. Admission fills it in.
+    /// The slot of the request's keys, for a redirect. Admission fills it in.
     pub slot: Slot,
-    /// Whether it only reads, in its place among the writes of its connection.
+    /// True for a read that is ordered among the writes of its connection.
     pub is_read: bool,
 }
 
-// A busy primary holds one for each command that is on its way.
+// A busy primary holds one `ReplyTo` for each command in flight, so it must stay small.
 const _: () = assert!(size_of::<ReplyTo>() <= 24);
 
 impl ReplyTo {
@@ -181,7 +179,7 @@ impl ReplyTo {
         }
     }
 
-    /// Stands beside a step that a group puts among the commands of clients.
+    /// Returns the placeholder for an internal step that a group logs among the commands of clients.
     #[must_use]
     pub fn nobody() -> Self {
         Self {
@@ -190,13 +188,13 @@ impl ReplyTo {
         }
     }
 
-    /// Whether it has a reply.
+    /// Returns true if someone waits for a reply, which is false for a group's internal steps.
     #[must_use]
     pub fn is_awaited(self) -> bool {
         self.origin != Origin::Group
     }
 
-    /// What tells it from all others.
+    /// Returns the key that identifies this request among all requests in flight.
     #[must_use]
     pub fn key(self) -> RequestKey {
         (self.conn, self.seq, self.origin)
@@ -207,7 +205,7 @@ impl ReplyTo {
         Asked { conn, seq, stamp }
     }
 
-    /// Reads with the same pipeline must be run in their order. Others must not wait for each other.
+    /// Returns an ordering key. Reads with equal keys must run in order; others must not wait for each other.
     #[must_use]
     pub fn pipeline(self) -> (ConnId, Option<u32>) {
         let is_free = matches!(self.origin, Origin::NumberedLink | Origin::SubRequest);

@@ -8,7 +8,7 @@ use crate::event::{Effect, Event};
 use crate::front::Front;
 use crate::status::Status;
 
-/// One Redis in front of a cluster, in a process of its own.
+/// A process without data that presents a cluster as a single Redis.
 #[derive(Debug)]
 pub struct RouterCore(Front);
 
@@ -25,24 +25,23 @@ impl Groups for NoGroups {
 }
 
 impl RouterCore {
-    /// A router that knows only its seeds.
+    /// Creates a router that knows only the addresses of its seed nodes.
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self(Front::new(config))
     }
 
-    /// Takes an event in and appends what is to be done to `effects`.
+    /// Handles one event, and appends the resulting actions to `effects`.
     pub fn step(&mut self, event: Event<'_>, effects: &mut Vec<Effect>) {
         self.0.step(event, &mut NoGroups);
         effects.extend(self.0.effects());
     }
 
-    /// Its front end, which has the output for the sockets.
+    /// Returns the router's front end, which holds the output for the sockets.
     pub fn front(&mut self) -> &mut Front {
         &mut self.0
     }
 
-    /// What it says of itself now.
     #[must_use]
     pub fn status(&self) -> Status {
         self.0.status()

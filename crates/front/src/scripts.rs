@@ -1,7 +1,7 @@
-//! The scripts that clients have sent, and by whose hash they call them.
+//! The cache of the scripts that clients have sent, by the SHA-1 hash that EVALSHA uses.
 //!
-//! Shards know nothing of hashes. So the front end keeps the texts, and spells out each EVALSHA as the EVAL
-//! that it stands for; links and logs then carry each text only [once](kvorum_base::texts). The front end may
+//! Shards know nothing of hashes. So the front end keeps the texts, and rewrites each EVALSHA as the
+//! equivalent EVAL; links and logs then carry each text only [once](kvorum_base::texts). The front end may
 //! forget a text at any time: the client gets `NOSCRIPT`, and sends it again.
 //!
 //! For a one-Redis client the front end first asks all nodes for a text that it lacks
@@ -19,21 +19,21 @@ use kvorum_kv::{
 };
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
-/// How many bytes of scripts are kept. The one that was not used for longest is forgotten first.
+/// The most bytes of cached scripts. The least recently used script is evicted first.
 const BYTES_MAX: usize = 16 << 20;
 
 /// Scripts by the hash of their text, in hexadecimal digits.
 #[derive(Default, Debug)]
 pub(crate) struct Scripts {
     known: BTreeMap<Vec<u8>, (Arc<[u8]>, u64)>,
-    /// By when they were used last.
+    /// The hashes, ordered by last use, for LRU eviction.
     by_use: BTreeMap<u64, Vec<u8>>,
     bytes: usize,
     uses: u64,
 }
 
 impl Scripts {
-    /// Keeps a script, and tells the hash of its text.
+    /// Caches a script, and returns the hash of its text.
     pub(crate) fn learn(&mut self, text: &[u8]) -> String {
         let hash = digest(text);
         if self.find(hash.as_bytes()).is_some() {
@@ -53,7 +53,7 @@ impl Scripts {
         hash
     }
 
-    /// The script of a hash, in any case of letters.
+    /// Returns the script with this hash, ignoring case, and marks it as used.
     pub(crate) fn find(&mut self, hash: &[u8]) -> Option<Arc<[u8]>> {
         let (text, used) = self.known.get_mut(&*lower_case(hash))?;
         if *used < self.uses {
@@ -81,14 +81,14 @@ impl Scripts {
         *self = Self::default();
     }
 
-    /// The request that one by a hash stands for, if the script is known. One with a script makes it known.
+    /// Rewrites an EVALSHA as an EVAL if its script is cached. For an EVAL, only caches the script.
     pub(crate) fn spelled_out(
         &mut self,
         spec: &Spec,
         args: Args<'_>,
     ) -> Option<(&'static Spec, ArgsBuf)> {
         if let Keys::Wrapped { at } = spec.keys {
-            // Without a command, or with another one like itself, it is refused later.
+            // A wrapper without a command, or around another wrapper, is refused later.
             let wrapped = (args.len() > at).then(|| args.skip(at))?;
             let inner = table::of_request(wrapped).filter(|spec| spec.group == Group::Scripting);
             let (_, request) = self.spelled_out(inner?, wrapped)?;
@@ -100,7 +100,7 @@ impl Scripts {
         }
         let name: &[u8] = match spec.script? {
             Script::Text => {
-                // A longer one is refused.
+                // A longer script is refused later, so it is not cached.
                 let text = without_rights(args.get(1));
                 if text.len() <= SCRIPT_TEXT_BYTES_MAX {
                     self.learn(text);
@@ -120,7 +120,7 @@ impl Scripts {
         Some((table::lookup(name)?, words))
     }
 
-    /// Answers one of these commands. `elsewhere` says whether another process knows a hash.
+    /// Answers a SCRIPT subcommand. `elsewhere` says whether another process knows a hash.
     pub(crate) fn answer(
         &mut self,
         command: ScriptCommand,
@@ -146,14 +146,14 @@ impl Scripts {
 }
 
 fn lower_case(hash: &[u8]) -> Cow<'_, [u8]> {
-    // Without an early exit the processor compares many bytes at once.
+    // Without an early exit the CPU compares many bytes at once.
     match (hash.iter()).fold(false, |has, byte| has | byte.is_ascii_uppercase()) {
         true => hash.to_ascii_lowercase().into(),
         false => hash.into(),
     }
 }
 
-/// Whether the arguments of SCRIPT FLUSH are right.
+/// Validates the arguments of SCRIPT FLUSH.
 pub(crate) fn check_flush(args: Args<'_>) -> Result<(), Vec<u8>> {
     match args.keyword(2).as_deref() {
         _ if args.len() > 3 => Err(wrong_subcommand(args).into()),
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(request, Some(words("EVAL_RO return 0")));
         let request = spelled_out(&mut scripts, &format!("KVORUM.ONCE x 1 EVALSHA {hash} 1 k"));
         assert_eq!(request, Some(words("KVORUM.ONCE x 1 EVAL return 1 k")));
-        // A session's request may have no command, or very many.
+        // KVORUM.ONCE may wrap no command, or be nested very deeply.
         let nested = "KVORUM.ONCE x 1 ".repeat(100_000);
         for text in ["KVORUM.ONCE x 1", nested.trim_end()] {
             let request = words(text);

@@ -8,19 +8,19 @@ use kvorum_base::name::DATABASES;
 use crate::limits::STALENESS_MS_MAX;
 use crate::policy::pairs_by_database;
 
-/// The milliseconds of each database, written `0=100,2=500`. With 0 its reads are linearizable.
+/// Each database's staleness bound in milliseconds, written `0=100,2=500`. With 0 reads are linearizable.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Staleness([u32; DATABASES as usize]);
 
 impl Staleness {
-    /// The bound of a database in milliseconds.
+    /// Returns the staleness bound of a database, in milliseconds.
     #[must_use]
     #[inline]
     pub fn ms_of(&self, database: u8) -> u32 {
         self.0[usize::from(database)]
     }
 
-    /// Whether any database allows local reads.
+    /// Returns true if any database allows local reads.
     #[must_use]
     pub fn is_on(&self) -> bool {
         *self != Self::default()

@@ -6,55 +6,51 @@ pub use crate::backend::remote::NodeStatus;
 pub use crate::statistics::counters::Counters;
 pub use crate::statistics::{Class, CommandStatus, Powers};
 
-/// A front end at one moment.
+/// The status of a front end at one moment.
 #[derive(Clone, Default, Debug)]
 pub struct Status {
-    /// Its name: 40 hexadecimal digits.
+    /// The `run_id` of INFO: 40 hexadecimal digits.
     pub run_id: String,
-    /// The port that clients reach it on.
     pub port: u16,
-    /// How long it has run, in milliseconds.
     pub uptime_ms: u64,
-    /// Clients that are connected.
+    /// The number of connected clients.
     pub clients: u64,
-    /// Clients that have ever connected.
+    /// The number of client connections since the start.
     pub clients_opened: u64,
-    /// Clients closed since they listened and did not read.
+    /// The number of clients that were closed because they did not read the messages pushed to them.
     pub deaf: u64,
-    /// Error replies to clients.
+    /// The number of error replies to clients.
     pub errors: u64,
-    /// The commands that were asked for, by name.
+    /// The statistics of each command that clients have sent, sorted by name.
     pub commands: Vec<CommandStatus>,
-    /// Error replies by their first word.
+    /// The number of error replies, by error code.
     pub refusals: Vec<(&'static str, u64)>,
-    /// Clients that wait for keys.
+    /// The number of clients that are blocked on keys, as by BLPOP.
     pub blocked: usize,
-    /// Waiters in the queues of the keys that are led here; those of other front ends too.
+    /// The number of waiters in the wait queues of the keys led here, including those of other front ends.
     pub waiters: u64,
-    /// Requests that wait for a primary, for room, or for the end of a pause.
+    /// The number of requests that wait for a primary, for capacity, or for the end of CLIENT PAUSE.
     pub held: u64,
-    /// Routers with links here: the address of each one's HTTP interface, and how many links.
+    /// The routers connected here: the address of each one's HTTP interface, and its number of links.
     pub routers: Vec<(String, u64)>,
-    /// Connections that are links of other nodes.
+    /// The number of connections that are links from other nodes.
     pub node_links: u64,
     /// Commands in the last full second.
     pub commands_per_second: u64,
-    /// To how many channels, patterns and channels of shards clients listen.
+    /// The numbers of channels, patterns and shard channels that have subscribers.
     pub listened: [u64; 3],
-    /// Requests, and parts, that are on their way or wait.
+    /// The number of requests and sub-requests that are in flight or queued.
     pub requests: usize,
-    /// Their bytes.
+    /// The bytes of the requests that are in flight or queued.
     pub request_bytes: usize,
-    /// Slots whose owner is known.
+    /// The number of slots whose owner is known.
     pub slots_known: usize,
-    /// Whether any node can be asked.
+    /// True if a link to at least one node is up.
     pub connected: bool,
-    /// If none can: why each cannot.
+    /// If no link is up: the reason for each node.
     pub link_trouble: Option<String>,
-    /// The nodes that it knows.
+    /// The nodes that this front end knows.
     pub nodes: Vec<NodeStatus>,
-    /// What has been counted.
     pub counters: Counters,
-    /// What the shell said of the process.
     pub process: Process,
 }

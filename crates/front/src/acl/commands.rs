@@ -1,4 +1,4 @@
-//! ACL and its subcommands. Those that change users say which rows of the catalog they want.
+//! ACL and its subcommands. Those that change users compute the new rows of the catalog.
 
 use kvorum_kv::catalog::USER_ROW;
 use kvorum_kv::command::table;
@@ -19,7 +19,7 @@ const NO_BITS: &str = "ERR ACL GENPASS argument must be the number of bits for t
     positive number up to 4096";
 
 impl Acl {
-    /// Answers those that change no user.
+    /// Answers the ACL subcommands that change no user.
     pub(crate) fn answer_acl(
         &mut self,
         cx: &Context,
@@ -68,7 +68,7 @@ impl Acl {
         }
     }
 
-    /// Why the user may not send the request, if so.
+    /// Runs ACL DRYRUN: returns why the user may not send the request, or `None` if it may.
     fn dry_run(&self, args: Args<'_>) -> Result<Option<Vec<u8>>, Vec<u8>> {
         let missing =
             |what: &[u8], name| [b"ERR ", what, b" '", printed(name), b"' not found"].concat();
@@ -87,7 +87,8 @@ impl Acl {
         Ok(denial.map(|denial| denial.text(user.name(), true)))
     }
 
-    /// The salt was drawn from the system's generator. A challenge is its MAC of 8 bytes; these are longer.
+    /// Generates a password for ACL GENPASS from MACs under the random salt. Link challenges are MACs of 8
+    /// bytes and these inputs are longer, so the two never coincide.
     fn draw_password(&mut self, cx: &Context, bits: usize) -> String {
         let mut digits = String::new();
         while 4 * digits.len() < bits {
@@ -99,8 +100,7 @@ impl Acl {
         digits
     }
 
-    /// What SETUSER, DELUSER or LOAD makes of the users that are known here. LOAD has its file as one more
-    /// word.
+    /// Computes the catalog change for ACL SETUSER, DELUSER or LOAD. LOAD has the file as an extra argument.
     pub(crate) fn change_of_users(
         &self,
         cx: &Context,
@@ -165,7 +165,7 @@ impl Acl {
         Ok(Some(deleted.count() as i64))
     }
 
-    /// Where the file lacks `default`, that user stays as it is. Redis would open it to everybody.
+    /// Loads the users of an ACL file. If it lacks `default`, that user stays; Redis would open it to all.
     fn load_users(
         &self,
         cx: &Context,

@@ -8,10 +8,10 @@ use kvorum_resp::Replies;
 /// A denial is merged with an equal one of at most this age, among the newest [`ALIKE_ENTRIES`].
 const ALIKE_MS: u64 = 60_000;
 const ALIKE_ENTRIES: usize = 10;
-/// Bytes that are kept of what a client has sent: a stranger must not fill the memory.
+/// The most bytes logged of any text that a client has sent, so that a stranger cannot fill the memory.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// What was refused, to whom, and where.
+/// The fields that identify a denial in ACL LOG: reason, context, object and user.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Case {
     /// `command`, `key`, `channel` or `auth`.
@@ -44,18 +44,18 @@ struct Entry {
     case: Case,
     id: u64,
     count: u64,
-    /// The line of the last client in CLIENT LIST.
+    /// The CLIENT LIST line of the last client that was denied.
     client: String,
     first: UnixMillis,
     last: UnixMillis,
 }
 
-/// The newest first.
+/// The entries of ACL LOG, newest first.
 #[derive(Default, Debug)]
 pub(crate) struct Denials {
     entries: VecDeque<Entry>,
     next_id: u64,
-    /// How many there were since the start, by reason.
+    /// The number of denials since the start, by reason.
     pub(super) totals: BTreeMap<&'static str, u64>,
 }
 

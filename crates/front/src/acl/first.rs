@@ -1,14 +1,13 @@
-//! The first users of a cluster: those in the file that a node is started with.
+//! The initial users of a cluster, from the ACL file that a node is started with.
 //!
-//! A cluster takes them once, and only if it has no user. Otherwise a restart would bring back users and
-//! passwords that were removed since. What a node knows of the catalog may be outdated, so it takes two
-//! steps:
+//! A cluster adopts them once, and only if it has no user. Otherwise a restart would bring back users and
+//! passwords that were removed since. A node's copy of the catalog may be outdated, so it takes two steps:
 //!
-//! 1. It puts no row. The answer has the present catalog.
-//! 2. If that has no user and no [`TAKEN_ROW`], it puts that row and the users, provided that none of them
+//! 1. It sends an empty change. The answer has the current catalog.
+//! 2. If that has no user and no [`TAKEN_ROW`], it writes that row and the users, provided that none of them
 //!    exists. Of several nodes that try, one succeeds.
 //!
-//! It repeats this until it has heard of a catalog that needs no first users.
+//! The node repeats this until it receives a catalog that needs no initial users.
 
 use kvorum_kv::Catalog;
 use kvorum_kv::catalog::{USER_ROW, rows_of};
@@ -22,27 +21,27 @@ use crate::request::Asked;
 use crate::router::table::SubRequest;
 use crate::users::{DEFAULT, file};
 
-/// The row of the catalog that says that the cluster has taken its first users.
+/// The catalog row which records that the cluster has adopted its initial users.
 const TAKEN_ROW: &[u8] = b"sfirst-users";
 
-/// Users that a cluster is to take if it has none.
+/// The users of an ACL file, which a cluster adopts if it has never had any.
 #[derive(Debug)]
 pub struct FirstUsers {
-    /// Name, before, after.
+    /// For each row of the catalog: its name, its expected value and its new value.
     rows: Vec<[Vec<u8>; 3]>,
     closes_default: bool,
     is_on_its_way: bool,
 }
 
 impl FirstUsers {
-    /// Whether a cluster with this catalog takes any.
+    /// Returns true if a cluster with this catalog still accepts initial users.
     #[must_use]
     pub fn are_wanted(catalog: &Catalog) -> bool {
         let rows = catalog.rows();
         !rows.contains_key(TAKEN_ROW) && rows_of(rows, USER_ROW).next().is_none()
     }
 
-    /// The users in a file of Redis; `None` if it has none.
+    /// Parses the users in a Redis ACL file; `None` if it has none.
     ///
     /// # Errors
     /// The first line that is wrong.
@@ -65,7 +64,7 @@ impl FirstUsers {
         }))
     }
 
-    /// Whether the file gives `default` a password or switches it off.
+    /// Returns true if the file gives `default` a password or switches it off.
     #[must_use]
     pub fn closes_default(&self) -> bool {
         self.closes_default
@@ -78,7 +77,7 @@ impl FirstUsers {
 }
 
 impl Acl {
-    /// Has the cluster take these users, unless it has or had some.
+    /// Offers these as the cluster's initial users. They are ignored if it has or had users.
     pub(crate) fn offer_users(&mut self, users: Option<FirstUsers>) {
         self.first_users = users;
     }
@@ -97,7 +96,7 @@ impl Acl {
         }
     }
 
-    /// The second step, or the first.
+    /// Sends the shard manager an empty change to fetch the catalog, or with `is_second` the initial users.
     fn put_first_users(&mut self, cx: &mut Context, is_second: bool) {
         let Some(users) = &mut self.first_users else {
             return;
@@ -108,8 +107,8 @@ impl Acl {
         cx.ask_manager(asked, &words, cx.env.now_tick + FIRST_USERS_DEADLINE_TICKS);
     }
 
-    /// A step has ended. `was_put`: what the shard manager said, if it has run it; its catalog is known here
-    /// then.
+    /// Handles the end of an attempt to store the initial users. `was_put` is the shard manager's verdict, if
+    /// any; then its catalog has arrived too.
     pub(crate) fn first_users_answered(
         &mut self,
         cx: &mut Context,

@@ -1,8 +1,8 @@
 //! Access control: logins, and whether a client may send a request.
 //!
-//! The front end checks each request when it arrives, and a link has no user. A connection of a user who may
-//! do everything has no rights to look at, so it pays one comparison. Only apply knows which commands a
-//! script calls, so the caller's rights travel in front of the script's text. No log has a password.
+//! The front end checks each request when it arrives, and a link has no user. A connection of an unrestricted
+//! user has no permissions to check, so it pays one comparison. Only apply knows which commands a script
+//! calls, so the caller's permissions travel in front of the script's text. No log has a password.
 //!
 //! - [`commands`]: ACL; [`denials`]: ACL LOG; [`first`]: the users that a cluster begins with.
 
@@ -41,7 +41,7 @@ const NOT_LOGGED_IN: &str = "NOAUTH HELLO must be called with the client already
 #[derive(Default, Debug)]
 pub(crate) struct Acl {
     users: Arc<Users>,
-    /// The users of this node's file, while the cluster may still take them.
+    /// The users of this node's ACL file, while the cluster may still adopt them as its initial users.
     first_users: Option<FirstUsers>,
     denials: Denials,
     passwords_drawn: u64,
@@ -59,12 +59,12 @@ impl Acl {
         &self.users
     }
 
-    /// `None` at a router that no node has told of them yet.
+    /// Returns the users; `None` at a router that has not yet received them from a node.
     pub(crate) fn known_users(&self, cx: &Context) -> Option<&Arc<Users>> {
         (cx.router.remote.was_reached || !cx.env.is_router()).then_some(&self.users)
     }
 
-    /// Takes the users of the present catalog.
+    /// Reloads the users from the current catalog.
     pub(crate) fn follow_catalog(&mut self, cx: &mut Context) {
         let before = self.users.given_password();
         self.users = Arc::new(self.users.of(&cx.env.catalog));
@@ -79,8 +79,8 @@ impl Acl {
         }
     }
 
-    /// After a change of users: gives a connection the new rights of its user, and decides whether it is
-    /// logged in. With `is_first` its login is checked anew. `None` if its user no longer exists.
+    /// Updates a connection's permissions and login after the users have changed, and returns its user;
+    /// `None` if that no longer exists. With `is_first` the credentials are checked again.
     pub(crate) fn renew_login(&self, client: &mut Client, is_first: bool) -> Option<Arc<User>> {
         let was_in = client.connection.is_authenticated();
         let certified = client.certified.as_deref().filter(|_| is_first);
@@ -98,8 +98,7 @@ impl Acl {
         Some(Arc::clone(user))
     }
 
-    /// HELLO: logs in and does what the options say. `Err` is the reply if anything is wrong; then nothing is
-    /// changed.
+    /// Runs HELLO: logs in and applies the options. On `Err`, which is the reply, nothing has changed.
     pub(crate) fn hello(
         &mut self,
         cx: &mut Context,
@@ -128,7 +127,7 @@ impl Acl {
         Ok(())
     }
 
-    /// AUTH with a password, or a user and a password. `Err` is the reply to give instead of OK.
+    /// Runs AUTH with a password, or a user and a password. `Err` is the error reply.
     pub(crate) fn auth(
         &mut self,
         cx: &mut Context,
@@ -143,8 +142,8 @@ impl Acl {
         }
     }
 
-    /// Whether a login would fail at a router that no node has told of the users yet, or at a node whose
-    /// first users are on their way.
+    /// Returns true if a login should wait because it would fail only for lack of the users: a router has not
+    /// received them yet, or a node is still storing the cluster's initial users.
     pub(crate) fn is_too_early(&self, cx: &Context, call: &Call<'_>) -> bool {
         let args = call.args;
         let credentials = match (call.spec.run, args.len()) {
@@ -192,8 +191,8 @@ impl Acl {
         Ok(())
     }
 
-    /// A certificate logs in as the user whose name it has. With another name the client logs in like any
-    /// other.
+    /// Logs a client in as the user that its TLS certificate names. If there is none, it must log in as
+    /// usual.
     pub(crate) fn certify(&mut self, cx: &mut Context, conn: ConnId, name: &str) {
         let user = self.users.get(name.as_bytes()).filter(|user| user.is_on);
         if let Some(client) = cx.clients.get_mut(conn) {
@@ -205,7 +204,7 @@ impl Acl {
         }
     }
 
-    /// Checks a request of a client that may not do everything. `Err` is the reply.
+    /// Checks a request against the permissions of a restricted user. `Err` is the error reply.
     #[cold]
     pub(crate) fn check_rights(
         &mut self,
@@ -241,8 +240,7 @@ impl Acl {
         self.note_case(cx, conn, Case::new(reason, context, object, user));
     }
 
-    /// A script is denied at its shard. All that reaches its client's front end is the error that it ends
-    /// with.
+    /// Adds a script's denial to ACL LOG. The shard denied it, so this parses the script's error message.
     #[cold]
     pub(crate) fn note_denial_in_script(
         &mut self,
@@ -267,13 +265,13 @@ impl Acl {
             .note(case, line, cx.env.wall, cx.env.tuning.denials_max());
     }
 
-    /// How often access was denied for this reason of ACL LOG.
+    /// Returns how often access was denied for this `reason` of ACL LOG.
     pub(crate) fn denied(&self, reason: &str) -> u64 {
         self.denials.totals.get(reason).copied().unwrap_or(0)
     }
 }
 
-/// Reason and object of a denial in ACL LOG.
+/// Returns the reason and the object of a denial, as ACL LOG shows them.
 fn reason_of(denial: Denial<'_>) -> (&'static str, &[u8]) {
     match denial {
         Denial::Command(name) => ("command", name.as_bytes()),

@@ -32,7 +32,7 @@ const CONTENDED: &str = "TRYAGAIN other clients change the same users, settings 
 const OLD_MANAGER: &str =
     "ERR this command or option works once all nodes run this version; nothing was done";
 
-/// The number of a change that no client waits for. The requests for the first users have lower ones.
+/// The sequence number of a change that no client waits for. Requests for the initial users have lower ones.
 const UNAWAITED_SEQ: u32 = u32::MAX;
 
 /// The changes of users, settings and indexes whose clients have no reply yet.
@@ -40,7 +40,7 @@ const UNAWAITED_SEQ: u32 = u32::MAX;
 pub(crate) struct Changes {
     /// The changes that were sent to the shard manager, each with its request.
     sent: BTreeMap<ConnId, (ArgsBuf, Change)>,
-    /// The changes that are made, and the ticks at which their clients get the reply.
+    /// The committed changes that must reach all nodes first, each with the tick at which its reply is due.
     spreading: VecDeque<(u64, Asked, Change)>,
 }
 
@@ -73,7 +73,7 @@ impl Changes {
         Ok(())
     }
 
-    /// The shell has read the file of users, or written it (`Ok(None)`).
+    /// Continues ACL LOAD or SAVE after the shell has read the ACL file, or has written it (`Ok(None)`).
     pub(crate) fn file_is_done(
         &mut self,
         cx: &mut Context,
@@ -95,7 +95,7 @@ impl Changes {
         }
     }
 
-    /// Works out the new rows from the catalog that is known here, and sends them to the shard manager.
+    /// Computes the new rows from the local copy of the catalog, and sends them to the shard manager.
     fn send(
         &mut self,
         cx: &mut Context,
@@ -121,7 +121,7 @@ impl Changes {
         cx.ask_manager(asked, &words, deadline_tick);
     }
 
-    /// Handles the shard manager's answer. The front end has followed the catalog in it already.
+    /// Handles the shard manager's answer to a change. The caller has already adopted the catalog in it.
     pub(crate) fn answered(
         &mut self,
         cx: &mut Context,
@@ -138,7 +138,7 @@ impl Changes {
             return acl.first_users_answered(cx, sub_request, outcome, was_put);
         }
         let change = self.sent.remove(&asked.conn);
-        // A PUT that a front end has made is wrong only for a node that does not know one of its rows.
+        // A generated PUT gets a syntax error only from an older node that does not know one of its rows.
         if change.is_some() && outcome.value() == Err(b"ERR syntax error") {
             return cx.clients.reply_error(asked, OLD_MANAGER);
         }
@@ -170,7 +170,7 @@ impl Changes {
         }
     }
 
-    /// Answers the changes that have had their time to spread by this tick.
+    /// Replies to the changes whose delay for reaching all nodes has passed by this tick.
     pub(crate) fn answer_spread(&mut self, clients: &mut Clients, tick: u64) {
         while let Some((_, asked, change)) = self.spreading.pop_front_if(|(due, ..)| *due <= tick) {
             clients.reply_stored(asked, &change.reply);
@@ -182,7 +182,7 @@ impl Changes {
     }
 }
 
-/// Begins a change of the libraries. The shard manager works it out itself.
+/// Begins a change of the function libraries. The shard manager computes the new rows itself.
 pub(crate) fn change_libraries(cx: &mut Context, call: &Call<'_>) -> Ran {
     cx.clients.go_alone(call)?;
     let words = kvorum_kv::change_of_catalog(call.args, call.mode != PortMode::Redis);
@@ -190,7 +190,7 @@ pub(crate) fn change_libraries(cx: &mut Context, call: &Call<'_>) -> Ran {
     Ok(())
 }
 
-/// CONFIG SET in a transaction, which cannot wait for the shard manager. Programs rely on setting
+/// Runs CONFIG SET in a transaction, which cannot wait for the shard manager. Applications rely on setting
 /// `notify-keyspace-events` there, so that one change is sent once, without waiting for the outcome.
 pub(crate) fn config_set_queued(
     cx: &mut Context,
@@ -214,7 +214,7 @@ pub(crate) fn config_set_queued(
     replay(&change.reply, replies);
 }
 
-/// Whether an FT.* command only changes the catalog. FT.DROPINDEX DD first searches for the keys to delete.
+/// Returns true if an FT.* command only changes the catalog. FT.DROPINDEX DD must first search for keys.
 pub(crate) fn changes_indexes(command: SearchCommand, args: Args<'_>) -> bool {
     use SearchCommand::{AliasAdd, AliasDel, AliasUpdate, Alter, Create, DropIndex};
     let deletes = args.len() == 3 && args.get(2).eq_ignore_ascii_case(b"DD");
@@ -225,7 +225,7 @@ pub(crate) fn changes_indexes(command: SearchCommand, args: Args<'_>) -> bool {
     }
 }
 
-/// Whether a request flushes the database of the indexes. As in Redis, it drops them too.
+/// Returns true if a request flushes the database that has the search indexes. As in Redis, that drops them.
 pub(crate) fn flushes_indexes(cx: &Context, call: &Call<'_>) -> bool {
     let database = || by_sign(call.args.get(call.args.len() - 1)).unwrap_or(0);
     let is_flush = match call.spec.all_keys {
@@ -239,7 +239,7 @@ pub(crate) fn flushes_indexes(cx: &Context, call: &Call<'_>) -> bool {
         && kvorum_kv::resolve(call.spec, call.args, &mut Vec::new()).is_ok()
 }
 
-/// The result and the encoded catalog in an answer of the shard manager.
+/// Splits an answer of the shard manager into the result and the encoded catalog.
 pub(crate) fn read_answer<'a>(outcome: &'a Outcome<'_>) -> Option<(&'a [u8], &'a [u8])> {
     let mut elements = Elements::new(outcome.value().unwrap_or_default());
     elements.array()?;
@@ -252,7 +252,7 @@ fn has_missed_users(cx: &Context, change: &Change) -> bool {
     change.rests_on_all && !names.all(|name| name == DEFAULT || is_known(name))
 }
 
-/// Whether this is a PUT without rows for the shards. Such rows are installed even if the client is gone.
+/// Returns true for a PUT with no row that shards need. Shards get their rows even if the client is gone.
 fn needs_no_shard(request: &SubRequest) -> bool {
     let mut rows = request.args.as_args().iter().skip(2).step_by(3);
     kvorum_kv::is_put(request.spec) && !rows.any(is_of_shards)

@@ -22,7 +22,7 @@ use crate::request::Call;
 use crate::statistics::hot;
 use crate::users::Users;
 
-/// The parts that these commands use.
+/// The parts of the front end that CLIENT LIST and the other commands about clients need.
 pub(crate) struct ClientCommands<'a> {
     pub(crate) cx: &'a mut Context,
     pub(crate) blocking: &'a mut Blocking,
@@ -41,7 +41,7 @@ impl ClientCommands<'_> {
         let findings = self.fanout.findings(asked.conn);
         let findings = findings.filter(|_| mode == PortMode::Redis);
         match findings.and_then(|findings| findings.rows(args)).cloned() {
-            // A node has counted the listeners of this router.
+            // A node's count already includes the subscribers of this router.
             Some(all) if self.cx.env.is_router() && needs_routers(spec) == Some(false) => {
                 rows = all;
             }
@@ -69,7 +69,7 @@ impl ClientCommands<'_> {
         }
     }
 
-    /// KVORUM.LINK CLIENTS.
+    /// Answers KVORUM.LINK CLIENTS, by which another front end runs a command on the clients here.
     pub(crate) fn answer_front_end(&mut self, call: &Call<'_>) {
         let command = call.args.skip(3);
         let rows = self.run_for_other(command);
@@ -79,7 +79,7 @@ impl ClientCommands<'_> {
         }
     }
 
-    /// A node has pushed a number and a command to this router.
+    /// Answers a command about clients that a node has pushed to this router. Its first argument is a number.
     pub(crate) fn answer_node(&mut self, link: LinkId, words: Args<'_>) {
         if words.len() > 1 {
             let rows = store(|replies| self.run_for_other(words.skip(1)).tell(replies));
@@ -89,7 +89,7 @@ impl ClientCommands<'_> {
         }
     }
 
-    /// Runs a command for another process. Errors are left to the client's own front end.
+    /// Runs a command about clients for another process. The requester's own front end reports any error.
     fn run_for_other(&mut self, command: Args<'_>) -> Rows {
         match kvorum_kv::find(command) {
             Ok(spec) if needs_routers(spec).is_some() => self
@@ -99,7 +99,7 @@ impl ClientCommands<'_> {
         }
     }
 
-    /// Runs a command on the clients of this process; `own` is the one that has sent it. `Err` is its reply.
+    /// Runs a command on this process's clients; `own` is the client that sent it. `Err` is the error reply.
     fn run_on_clients(
         &mut self,
         (own, mode): (Option<ConnId>, PortMode),

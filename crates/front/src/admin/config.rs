@@ -30,10 +30,10 @@ use crate::settings::{
 use crate::statistics::slow;
 use crate::users::DEFAULT;
 
-/// The password of `default`.
+/// The setting that holds the password of the user `default`.
 const PASSWORD: &str = "requirepass";
 
-/// Settings with one possible value. CONFIG SET accepts that value, since programs set it when they start.
+/// Settings with one possible value. CONFIG SET accepts that value, since applications set it at start-up.
 const FIXED: [(&str, &str); 4] = [
     ("appendfsync", "always"),
     ("appendonly", "yes"),
@@ -62,7 +62,7 @@ pub(crate) fn get(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>, replies: &mu
     }
 }
 
-/// The names that Redis tools ask for, with their values at this port.
+/// Returns all settings of CONFIG GET, with their values at this port.
 fn settings(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>) -> Settings {
     let port = port_for(&cx.env, &cx.clients[call.asked.conn]);
     let limits = RequestLimits::default();
@@ -115,7 +115,7 @@ fn settings(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>) -> Settings {
     settings
 }
 
-/// The change that CONFIG SET makes to the rows that are known here: all of its settings, or none.
+/// Computes the catalog change for a CONFIG SET. It applies all of the given settings, or none.
 pub(super) fn change_of_settings(cx: &Context, acl: &Acl, args: Args<'_>) -> Change {
     let mut change = Change::default();
     match set_all(cx, acl, args, &mut change) {
@@ -144,7 +144,7 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
         let before = row_in(&cx.env.catalog, &name).unwrap_or_default();
         let mut put = |after| change.put(SETTING_ROW, name.as_bytes(), before, after);
         if name == NOTIFICATIONS && cx.env.is_upgrading {
-            // Programs set it when they start, and an old shard manager may have no catalog.
+            // Applications set this at start-up, and an old shard manager may have no catalog.
             continue;
         }
         if let Some(setting) = Setting::named(name.as_bytes()) {
@@ -176,7 +176,7 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
     Ok(())
 }
 
-/// Puts the settings of a new catalog in force, and notes each change in the log.
+/// Applies the settings of a new catalog, and logs each change for the operator.
 pub(crate) fn follow_settings(cx: &mut Context, pubsub: &mut PubSub) {
     let tuning = Tuning::of(&cx.env.catalog);
     for (setting, name) in &SETTINGS {
@@ -211,7 +211,7 @@ pub(crate) fn follow_settings(cx: &mut Context, pubsub: &mut PubSub) {
     cx.env.tuning = tuning;
 }
 
-/// Puts the bounds of local reads in force: those of CONFIG SET, or else those of the flag.
+/// Applies the staleness bounds of `local-reads`: from CONFIG SET, or else from the flag.
 pub(crate) fn follow_staleness(cx: &mut Context) {
     let Context { env, clients, .. } = cx;
     let row = row_in(&env.catalog, LOCAL_READS).and_then(|text| str::from_utf8(text).ok());

@@ -27,7 +27,7 @@ use crate::pubsub::PubSub;
 use crate::scripts::Scripts;
 use crate::statistics::{self, Since};
 
-/// The lines of the fullest node that a one-Redis port shows: that node is the first to refuse writes.
+/// The INFO fields that a one-Redis port takes from the fullest node, which is the first to refuse writes.
 const OF_FULLEST_NODE: [&str; 10] = [
     "used_memory",
     "used_memory_human",
@@ -41,7 +41,7 @@ const OF_FULLEST_NODE: [&str; 10] = [
     "maxmemory_db_policies",
 ];
 
-/// The sources of the lines about data: this process's node, and the answers of the other nodes.
+/// The sources of INFO's fields about data: this process's node, and the answers of the other nodes.
 pub(crate) struct Nodes<'a> {
     pub(crate) env: &'a Env,
     pub(crate) fanout: &'a Fanout,
@@ -51,7 +51,7 @@ pub(crate) struct Nodes<'a> {
 }
 
 impl Nodes<'_> {
-    /// Whether a port shows this section.
+    /// Returns true if a port shows this section.
     pub(crate) fn shows(&self, section: &str, mode: PortMode) -> bool {
         match (section, mode) {
             ("Keyspace", PortMode::Redis) => self.keys().is_some(),
@@ -68,7 +68,7 @@ impl Nodes<'_> {
                 self.groups.info((mode, &self.env.process), section, text);
             }
             "Keyspace" => {
-                // Deadlines are not asked for: parsers want the fields.
+                // The keys with a TTL are not counted, but parsers expect these fields.
                 let used = self.keys().into_iter().flatten();
                 for (database, keys) in used.filter(|(_, keys)| **keys > 0) {
                     info_lines!(text, "db{database}": format!("keys={keys},expires=0,avg_ttl=0"));
@@ -99,7 +99,7 @@ impl Nodes<'_> {
                     let numbers = nodes.iter().map(|node| number(node, name));
                     info_lines!(text, "{name}": numbers.fold(0, u64::max));
                 }
-                // Every write that was acknowledged until now is on disks.
+                // Every acknowledged write is already on disk.
                 info_lines!(text,
                     "rdb_changes_since_last_save": 0,
                     "rdb_bgsave_in_progress": 0,
@@ -124,19 +124,19 @@ impl Nodes<'_> {
         }
     }
 
-    /// The number of keys in each database, if all slots were counted.
+    /// Returns the number of keys in each database, if all slots were counted.
     fn keys(&self) -> Option<&BTreeMap<i64, i64>> {
         self.fanout.findings(self.conn)?.keys.as_ref()
     }
 
-    /// The lines of this process's node in a section; none at a router.
+    /// Returns the lines of this process's node in a section; none at a router.
     fn own(&self, section: &str) -> String {
         let mut text = String::new();
         self.put(section, PortMode::Primary, &mut text);
         text
     }
 
-    /// For each node that has answered, a text that includes this section.
+    /// Returns an INFO text with this section for each node that has answered, including this one.
     fn all(&self, section: &str) -> Vec<String> {
         let findings = self.fanout.findings(self.conn);
         let mut all = findings.map_or(Vec::new(), |found| found.infos.clone());
@@ -144,11 +144,11 @@ impl Nodes<'_> {
         all
     }
 
-    /// The INFO of the node that uses the largest share of its memory limit.
+    /// Returns the INFO of the node that uses the largest share of its memory limit.
     pub(super) fn fullest(&self) -> Option<String> {
         self.all("Memory").into_iter().max_by_key(|node| {
             let (used, limit) = (number(node, "used_memory"), number(node, "maxmemory"));
-            // Of empty nodes, the one with the lowest limit.
+            // The added 1 makes the lowest limit win among empty nodes.
             (
                 ((u128::from(used) + 1) << 48).checked_div(limit.into()),
                 used,
@@ -157,7 +157,7 @@ impl Nodes<'_> {
     }
 }
 
-/// The port that a client takes for the server's.
+/// Returns the port to report to this client as the server's port.
 pub(super) fn port_for(env: &Env, client: &Client) -> u16 {
     let port = client.profile.local_address.rsplit(':').next();
     let port = port.filter(|_| client.profile.mode == PortMode::Redis);
@@ -165,7 +165,7 @@ pub(super) fn port_for(env: &Env, client: &Client) -> u16 {
         .unwrap_or(env.config.port)
 }
 
-/// The lines of the other sections that every port shows.
+/// Appends the lines about this process to an INFO section. Every port shows them.
 pub(crate) fn put_process(cx: &Context, section: &str, client: &Client, text: &mut String) {
     let (env, process) = (&cx.env, &cx.env.process);
     let commands = || cx.clients.statistics.commands(Since::Reset);
@@ -329,7 +329,7 @@ pub(crate) fn put_router(cx: &Context, pipelines: &Pipelines, text: &mut String)
     }
 }
 
-/// MEMORY STATS: the figures that are known here, by the names of Redis.
+/// Answers MEMORY STATS with the figures that this process knows, under Redis' names.
 pub(crate) fn memory_stats(
     cx: &Context,
     mode: PortMode,
@@ -344,7 +344,7 @@ pub(crate) fn memory_stats(
         ("keys.bytes-per-key", dataset / keys.max(1)),
         ("dataset.bytes", dataset),
     ];
-    // The keys of this node are not those of the one Redis.
+    // A one-Redis port stands for the whole cluster, so this node's key counts would mislead.
     let stats = match mode {
         PortMode::Redis => &stats[..2],
         _ => &stats[..],

@@ -1,7 +1,7 @@
-//! Outcomes that come only as the text of an error. No other module decides by such a text.
+//! Derives outcomes from the text of an error. No other module decides by such a text.
 //!
-//! Nodes before 0.3.0 tell outcomes so, and so does any node on a link that has not proved the secret. No
-//! command or script can begin an error with a word after which a request is sent again.
+//! Nodes before 0.3.0 report outcomes only in this way, and so does any node on a link that has not proved
+//! the secret. No command or script can produce an error code that makes a front end resend the request.
 
 use kvorum_kv::ranges::ORDERED;
 use kvorum_kv::{Keys, NOT_DONE, Spec, TOO_MANY_CLIENTS, burst};
@@ -12,7 +12,7 @@ use crate::config::address;
 use crate::outcome::{MISADDRESSED, OVER_AN_ENTRY, Outcome, RUN_AT, Reason, Rejection};
 use crate::receipt::Leadership;
 
-/// The outcome that a reply to this command stands for.
+/// Classifies a reply to this command as done, refused or unknown, by its error text.
 #[must_use]
 pub fn outcome_of<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
     let [b'-', text @ .., b'\r', b'\n'] = reply else {
@@ -40,20 +40,20 @@ pub fn outcome_of<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
         _ if text == Rejection::TOO_LARGE.text() || text.ends_with(OVER_AN_ENTRY.as_bytes()) => {
             Reason::TooLarge
         }
-        // The errors of its members stand inside its reply.
+        // Errors of a burst's commands are nested in its reply, so a top-level error refuses the whole burst.
         _ if burst::is_any(spec) && !is_left_out(text) => Reason::Final,
         _ => return Outcome::Done(reply),
     };
     Rejection::new(reason, text).into()
 }
 
-/// Whether an error stands for the reply of a request that has run.
+/// Returns true if this error replaces the oversized reply of a request that has run.
 fn is_left_out(text: &[u8]) -> bool {
     text == REPLY_TOO_LONG.as_bytes() || text == REPLY_LACKS_MEMORY.as_bytes()
 }
 
-/// The outcome of a command that a shard has run. Those of level 2 on slots and ranges, which name no key,
-/// reply with an error if the shard has nothing of what they ask for.
+/// Returns the outcome of a command that a shard has run. The keyless commands on slots and ranges (level 2)
+/// still refuse by an error reply, if the shard has none of the requested slots.
 pub(crate) fn outcome_of_run<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
     match spec.keys {
         Keys::None => outcome_of(spec, reply),
@@ -61,7 +61,7 @@ pub(crate) fn outcome_of_run<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
     }
 }
 
-/// What stands behind MOVED.
+/// Parses the slot and the address that follow `MOVED`.
 fn redirect(words: &[u8]) -> Option<Reason> {
     let (slot, endpoint) = str::from_utf8(words).ok()?.split_once(' ')?;
     let (host, port) = endpoint.rsplit_once(':')?;

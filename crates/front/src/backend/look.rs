@@ -1,36 +1,36 @@
-//! A primary's answer to a blocked client's look at the keys of one shard.
+//! A primary's answer to a blocked client's probe (a `Look`): a read that queues it on one shard's keys.
 //!
 //! ```text
 //! [kind, [place ...], [place id ...]]
 //! ```
 //!
-//! A place is the position of a key among the keys of the look.
+//! A `place` is the index of a key among the keys of the probe.
 
 use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
 
-/// What a look has found.
+/// The result of a blocked client's probe of its keys in one shard.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Finding {
     /// All keys are empty, and the client is in their wait queues.
     #[default]
     Nothing,
-    /// The same, but the command has to run once: see [`kvorum_kv::Preview::must_run`].
+    /// All keys are empty, but the command has to run once: see [`kvorum_kv::Preview::must_run`].
     MustRun,
-    /// The key at this place has elements, but all are offered to other clients. The client is queued.
+    /// The key at this index has elements, but all are offered to other clients. The client is queued.
     Taken(usize),
-    /// The key at this place has an element for this client.
+    /// The key at this index has an element for this client.
     Offer(usize),
-    /// The command would fail at the key at this place.
+    /// The command would fail on the key at this index.
     Fails(usize),
-    /// The keys at these places belong to other shards. The client is not queued.
+    /// The keys at these indexes belong to other shards. The client is not queued.
     Elsewhere(Vec<usize>),
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Look {
     pub(crate) finding: Finding,
-    /// See [`kvorum_kv::Preview::pins`].
+    /// The stream ids that XREAD's `$` resolves to, by key index. See [`kvorum_kv::Preview::pins`].
     pub(crate) pins: Vec<(usize, String)>,
 }
 
@@ -62,7 +62,7 @@ impl Look {
         }
     }
 
-    /// Reads the answer to a look at `key_count` keys; `None` if the reply is no such answer.
+    /// Parses the answer to a probe of `key_count` keys; `None` if the reply is no such answer.
     pub(crate) fn parse(reply: &[u8], key_count: usize) -> Option<Self> {
         let place = |elements: &mut Elements<'_>| {
             let place = usize::try_from(elements.integer()?).ok()?;

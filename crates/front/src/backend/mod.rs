@@ -1,6 +1,6 @@
 //! The back ends deliver requests to shards, and bring back their outcomes. They know nothing of clients.
 //!
-//! - [`local`]: the groups in this process, with the [`wait_queues`] of their keys and the [`look`] at them;
+//! - [`local`]: the groups in this process, with their keys' [`wait_queues`] and probes ([`look`]);
 //! - [`remote`]: links to other nodes;
 //! - [`legacy`]: outcomes that come only as the text of an error.
 
@@ -16,35 +16,35 @@ use kvorum_base::GroupId;
 
 use crate::event::LinkId;
 
-/// A back end.
+/// The back end that carries a request: the groups in this process, or a link to another node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Via {
     Groups,
     Link(LinkId),
 }
 
-/// Tells the shards of keys apart, as far as they are known.
+/// The best known identity of a key's shard. It only serves to group keys by shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Shard {
     /// A node says that it leads this group.
     Led(GroupId),
-    /// No primary is known, and a replica is at this place in this process.
+    /// No primary is known, and this process has a replica at this index.
     Here(usize),
-    /// By the first slot of a run in the map, if that has one. A shard may have several runs.
+    /// The first slot of the key's run in the slot map, if known. A shard may have several runs.
     Elsewhere(Option<u16>),
 }
 
-/// Names one attempt of a sub-request. An answer to an earlier attempt is not heard.
+/// Identifies one attempt of a sub-request. An answer to an earlier attempt is ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Ticket {
     pub(crate) id: u32,
     pub(crate) attempt: u64,
 }
 
-/// Requests under numbers that rise and wrap, each taken out when it is answered.
+/// Unanswered requests, indexed by wrapping sequence numbers. Each is removed when it is answered.
 #[derive(Debug)]
 pub(crate) struct Numbered<T> {
-    /// The number of the front one, which is not answered.
+    /// The sequence number of the oldest unanswered request.
     first: u32,
     all: VecDeque<Option<T>>,
     len: usize,

@@ -1,22 +1,22 @@
 //! The wait queues of the keys that this node leads.
 //!
-//! A command that waits (BLPOP and the like) is no state of the log, and only the primary knows of it. It is
-//! tried like any other command. If it finds nothing, its front end ([`crate::blocking`]) is told to try
-//! again when an entry has put something into one of its keys. So a popped element is in the log once, as one
-//! command of one client, and a primary that falls has nothing to hand over.
+//! A blocking command (BLPOP and the like) is not replicated state: only the primary knows of it. It runs
+//! like any other command. If it finds nothing, the primary tells its front end ([`crate::blocking`]) to
+//! retry when an entry has put something into one of its keys. So a pop is in the log once, as one command of
+//! one client, and a primary that fails has nothing to hand over.
 //!
-//! A waiter enters the queues before its first try or look, so it misses nothing, and keeps its place until
-//! it is served. Waiters are woken from the front. Each *claims* the elements of one key that it will take,
-//! so a push wakes one waiter, and two pushes wake two. A claim is no lock: a client that comes just then may
-//! be faster, as if it had come before. A waiter that does not come in time loses its place. Its front end
-//! may be frozen with many more, so several are then woken in its stead, until the key is empty.
+//! A waiter enters the queues before its first attempt or probe, so it misses nothing, and keeps its position
+//! until it is served. Waiters are woken from the front. Each *claims* the elements of one key that it will
+//! take, so a push wakes one waiter, and two pushes wake two. A claim is no lock: a client that comes just
+//! then may be faster, as if it had come before. A waiter that does not retry in time loses its position. Its
+//! front end may be frozen with many more, so several are then woken in its stead, until the key is empty.
 //!
-//! The end of a claim has its key looked at again (*signalled as ready*). Otherwise an element could stay for
-//! ever:
+//! When a claim ends, its key is checked again (*signalled as ready*). Otherwise an element could be
+//! stranded:
 //!
 //! 1. Two clients wait for `a`; the first also for `b`. `a` gets an element, and the first is woken.
-//! 2. `b` gets an element before that try is applied, and the first takes that.
-//! 3. No client was woken for what is in `a`: the first had claimed it.
+//! 2. `b` gets an element before the first client's retry is applied, and that client takes it.
+//! 3. No client was woken for the element in `a`, since the first had claimed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,34 +33,34 @@ use crate::limits::{COMES_AGAIN_TICKS, OFFER_TICKS, SPARE_WAKES_PER_LAPSE};
 use crate::outcome::{Outcome, Rejection};
 use crate::request::{Call, Origin, ReplyTo, pop_due};
 
-/// A connection, and the number that the waiting client has at its front end.
+/// Identifies a blocked client: a connection, and the number that the client has at its front end.
 pub(crate) type Waiter = (ConnId, u64);
 
-/// A woken waiter. One that has looked is told the place of the key with its element, if there is one.
+/// A woken waiter. One that came by a probe also gets the index of the key with its element, if any.
 pub(crate) type Wake = (Waiter, Option<usize>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// It is being tried, or it looks, by the request of this number.
+    /// The waiter's attempt or probe is running, as the request with this number.
     Trying(u32),
-    /// It has found nothing.
+    /// The waiter has found nothing, and waits for an element.
     Waiting,
-    /// It was told to come again, and loses its place at this tick.
+    /// The waiter was told to retry, and loses its position in the queues at this tick.
     Woken(u64),
 }
 
 #[derive(Debug)]
 struct Entry {
-    /// Rises with the time of arrival.
+    /// The waiter's position in the order of arrival.
     rank: u64,
     spec: &'static Spec,
     args: ArgsBuf,
-    /// The demand on each key, by place.
+    /// The kind of element that the waiter wants from each key, in the order of the keys.
     demands: Vec<Demand>,
     state: State,
-    /// Whether it came by a look, and is tried under another number.
+    /// True if the waiter was queued by a probe. Its attempts then come under another number.
     has_looked: bool,
-    /// The place of the key that it was woken for, and how many elements it claims there.
+    /// The index of the key that the waiter was woken for, and the number of elements that it claims there.
     claim: Option<(usize, u64)>,
 }
 
@@ -70,35 +70,35 @@ impl Entry {
         Blocked { spec, args }
     }
 
-    /// The key and the demand at each place.
+    /// Returns each key of the command, with the kind of element that the waiter wants from it.
     fn wants(&self) -> impl Iterator<Item = (&[u8], &Demand)> {
         self.blocked().keys().zip(&self.demands)
     }
 
-    /// How many elements it claims when it is woken. The bound keeps sums of claims from overflowing.
+    /// Returns how many elements the waiter claims when woken. The cap keeps sums of claims from overflowing.
     fn claim_size(&self) -> u64 {
         self.blocked().count().min(u32::MAX.into())
     }
 }
 
-/// The waiters with one demand on one key.
+/// The waiters that want the same kind of element from one key.
 #[derive(Debug, Default)]
 struct Queue {
-    /// By rank, each with the place of the key in its command.
+    /// The waiters in order of arrival, each with the index of this key in its command.
     waiters: BTreeMap<u64, (Waiter, usize)>,
-    /// The sum of their claims on this key.
+    /// The number of this key's elements that woken waiters have claimed.
     claimed: u64,
-    /// How many more waiters are woken than the elements can serve, since claims have lapsed.
+    /// The number of extra waiters to wake beyond the available elements, since earlier ones did not retry.
     spare: u64,
 }
 
-/// Whether a reply says that there was nothing, in any version of the protocol.
+/// Returns true if a reply is a null, in RESP2 or RESP3.
 #[must_use]
 pub fn is_nothing(reply: &[u8]) -> bool {
     matches!(reply, b"_\r\n" | b"*-1\r\n" | b"$-1\r\n")
 }
 
-/// The queues of each key, by demand.
+/// The wait queues of each key, by the kind of element that their waiters want.
 type Queues = BTreeMap<Vec<u8>, BTreeMap<Demand, Queue>>;
 
 fn queue_of<'a>(queues: &'a mut Queues, key: &[u8], demand: &Demand) -> &'a mut Queue {
@@ -113,12 +113,12 @@ pub(crate) struct WaitQueues {
     entries: BTreeMap<Waiter, Entry>,
     last_rank: u64,
     queues: Queues,
-    /// The waiters that are being tried, by request.
+    /// The waiters whose attempt is running, by the connection and sequence number of that request.
     tries: BTreeMap<(ConnId, u32), Waiter>,
-    /// When woken waiters lose their places; they may have come since.
+    /// The ticks at which woken waiters lose their positions. Some of them may have retried since.
     woken: BTreeSet<(u64, Waiter)>,
     ready_keys: BTreeSet<Vec<u8>>,
-    /// Ready keys that another thread has.
+    /// The keys that are signalled as ready, but that another thread holds just now.
     hidden: BTreeSet<Vec<u8>>,
     planted: Planted,
 }
@@ -135,13 +135,13 @@ impl WaitQueues {
         self.entries.len()
     }
 
-    /// A waiter is about to be tried by the request `seq`. A new one stands behind all others.
+    /// Queues a waiter whose command is about to run as request `seq`. A new waiter goes to the back.
     pub(crate) fn enter(&mut self, waiter: Waiter, seq: u32, spec: &'static Spec, args: Args<'_>) {
         self.enqueue(waiter, spec, args);
         self.set_state(waiter, State::Trying(seq));
     }
 
-    /// Queues a waiter. One that is queued keeps its rank.
+    /// Queues a waiter. One that is already queued keeps its position.
     fn enqueue(&mut self, waiter: Waiter, spec: &'static Spec, args: Args<'_>) {
         let (rank, has_looked) = match self.entries.get(&waiter) {
             Some(entry) if entry.args.as_args().iter().eq(args.iter()) => return,
@@ -181,14 +181,14 @@ impl WaitQueues {
         }
     }
 
-    /// Has a waiter wait on, and be woken if its keys have something by now.
+    /// Puts a waiter back to waiting, and rechecks its keys in case they have got elements meanwhile.
     fn wait_on(&mut self, waiter: Waiter) {
         self.set_state(waiter, State::Waiting);
         let keys = self.entries[&waiter].blocked().keys();
         self.ready_keys.extend(keys.map(<[u8]>::to_vec));
     }
 
-    /// Marks a waiter as woken, with a claim on the key at this place.
+    /// Marks a waiter as woken, and claims elements for it in the key at index `place`.
     fn mark_woken(&mut self, waiter: Waiter, place: Option<usize>, now_tick: u64) {
         let entry = self.entries.get_mut(&waiter).expect("a queued waiter");
         if let Some(place) = place {
@@ -205,7 +205,7 @@ impl WaitQueues {
         self.set_state(waiter, State::Woken(now_tick + ticks));
     }
 
-    /// Ends a waiter's claim, and passes its wake on.
+    /// Releases the elements that a waiter has claimed, so that the next waiter can be woken for them.
     fn release(&mut self, waiter: Waiter) {
         if let Some(entry) = self.entries.get_mut(&waiter)
             && let Some((place, size)) = entry.claim.take()
@@ -218,7 +218,7 @@ impl WaitQueues {
         }
     }
 
-    /// A waiter is about to look by the request `seq`. Gives the words of that [`LOOK`].
+    /// Queues a waiter that probes its keys as request `seq`. Returns the arguments of that [`LOOK`].
     pub(crate) fn begin_look(&mut self, waiter: Waiter, seq: u32, call: &Call<'_>) -> ArgsBuf {
         self.enter(waiter, seq, call.spec, call.args);
         let entry = self.entries.get_mut(&waiter).expect("just queued");
@@ -228,7 +228,7 @@ impl WaitQueues {
             .collect()
     }
 
-    /// Ends a look. `None` if its waiter has left, or its first key has moved.
+    /// Runs a waiter's probe of its keys. Returns `None` if the waiter has left, or its first key has moved.
     pub(crate) fn look(&mut self, to: ReplyTo, keyspace: &Keyspace, now_tick: u64) -> Option<Look> {
         let waiter = self.trying(to)?;
         self.set_state(waiter, State::Waiting);
@@ -278,7 +278,7 @@ impl WaitQueues {
         }
     }
 
-    /// Whose try a request is.
+    /// Returns the waiter whose attempt or probe this request is, if any.
     #[inline]
     pub(crate) fn trying(&self, to: ReplyTo) -> Option<Waiter> {
         if self.tries.is_empty() || to.origin == Origin::Client {
@@ -287,7 +287,7 @@ impl WaitQueues {
         self.tries.get(&(to.conn, to.seq)).copied()
     }
 
-    /// A try has this stored reply.
+    /// Handles the reply to a waiter's attempt: the waiter stays queued only if it found nothing.
     pub(crate) fn tried(&mut self, waiter: Waiter, stored: &[u8]) {
         let entry = &self.entries[&waiter];
         match kvorum_kv::go_on_waiting(entry.args.as_args(), stored) {
@@ -298,14 +298,14 @@ impl WaitQueues {
         self.wait_on(waiter);
     }
 
-    /// A request has not run. If it is a try, its waiter leaves.
+    /// Handles a refused request. If it was a waiter's attempt, the waiter leaves the queues.
     pub(crate) fn not_tried(&mut self, to: ReplyTo) {
         if let Some(waiter) = self.trying(to) {
             self.leave(waiter);
         }
     }
 
-    /// A waiter is answered, or gone.
+    /// Removes a waiter that is answered or gone from all its queues.
     pub(crate) fn leave(&mut self, waiter: Waiter) {
         self.set_state(waiter, State::Waiting);
         let Some(entry) = self.entries.remove(&waiter) else {
@@ -328,10 +328,10 @@ impl WaitQueues {
         }
     }
 
-    /// Whether a waiter is queued and was not woken. If so its keys are signalled: nothing is missed for
-    /// long.
+    /// Returns true if a waiter is queued and not woken. Also rechecks its keys, in case a wake-up was
+    /// missed.
     pub(crate) fn still_waits(&mut self, waiter: Waiter) -> bool {
-        // A router of the first release sets no registrations, so a waiter for several slots is tried again.
+        // A first-release router sends no registrations, so its waiter for several slots must retry.
         let has_one_shard = |entry: &Entry| {
             entry.has_looked || slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok()
         };
@@ -361,7 +361,7 @@ impl WaitQueues {
         self.queues.contains_key(name)
     }
 
-    /// Queues a waiter without a try, if its key is led here. Gives the reply of a try that found nothing.
+    /// Queues a waiter without running its command, if its key is led here. Returns a null reply.
     pub(crate) fn register(
         &mut self,
         waiter: Waiter,
@@ -397,14 +397,14 @@ impl WaitQueues {
         !self.ready_keys.is_empty()
     }
 
-    /// The waiters that can be served now, and those whose shard is led elsewhere.
+    /// Wakes and returns the waiters that can be served now, or whose shard is now led elsewhere.
     pub(crate) fn take_woken(&mut self, env: &Env, groups: &dyn Groups) -> Vec<Wake> {
         self.hidden
             .extend(self.ready_keys.extract_if(.., |key| groups.hides(key)));
         self.wake(env, |key, demand| groups.supply(key, demand))
     }
 
-    /// Wakes waiters of the signalled keys. Gives them in the order of their arrival.
+    /// Wakes waiters of the keys that are signalled as ready. Returns them in order of arrival.
     fn wake(&mut self, env: &Env, supply_of: impl Fn(&[u8], &Demand) -> Option<u64>) -> Vec<Wake> {
         let mut woken = BTreeMap::new();
         for key in std::mem::take(&mut self.ready_keys) {
@@ -429,7 +429,7 @@ impl WaitQueues {
         woken.into_values().collect()
     }
 
-    /// The first waiters of a queue, as many as the unclaimed elements of its key can serve.
+    /// Returns the first waiters of a queue, as many as the unclaimed elements of its key can serve.
     fn to_serve(&self, queue: &Queue, supply: u64) -> Vec<Wake> {
         let first = queue.waiters.values().next().filter(|_| queue.spare > 0);
         let spare = first.map_or(0, |(waiter, _)| {
@@ -452,10 +452,10 @@ impl WaitQueues {
         chosen
     }
 
-    /// The waiters that must ask another primary about a key which is not led here.
+    /// Returns the waiters that must retry at another primary, since this key is no longer led here.
     fn to_send_away(&self, queue: &Queue, key: &[u8], env: &Env) -> Vec<Wake> {
         let must_go = |entry: &Entry| {
-            // A try is queued for the slot of its first key, and registrations watch the others.
+            // A plain attempt depends only on its first key's slot. Separate registrations cover the others.
             let first = || entry.blocked().keys().next().unwrap_or_default();
             let must_go = entry.has_looked || env.ranges.stay_together(key, first());
             must_go && !(self.planted.has(bugs::LOOK_OUTLIVES_LEAD) && entry.has_looked)
@@ -468,7 +468,7 @@ impl WaitQueues {
             .collect()
     }
 
-    /// Takes out the waiters that were woken and did not come.
+    /// Drops the waiters that were woken and did not retry in time.
     pub(crate) fn drop_absent(&mut self, now_tick: u64) {
         while let Some((tick, waiter)) = pop_due(&mut self.woken, now_tick) {
             if self.is(waiter, State::Woken(tick)) {

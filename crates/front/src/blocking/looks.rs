@@ -1,18 +1,18 @@
-//! Clients that wait for keys of several slots. A try over shards locks its keys, so they look first.
+//! Clients blocked on keys of several slots. An attempt over shards locks its keys, so they probe first.
 //!
-//! 1. The front end sends each shard one *look* with its keys. The primary queues the client, and then reads
-//!    the keys as any read does. So the client misses nothing, and takes no lock and no entry.
+//! 1. The front end sends each shard one *probe* (`LOOK`) with its keys. The primary queues the client, and
+//!    then reads the keys as any read does. So the client misses nothing, and takes no lock and no log entry.
 //! 2. A primary *offers* the client an element of one key, in its answer or later.
 //! 3. The client leaves the queues of the other shards, which passes their offers on. The front end tries the
 //!    command on the keys up to the offered one. Later keys cannot change the reply of a pop.
-//! 4. If that finds nothing, the client looks again.
+//! 4. If that finds nothing, the client probes again.
 //!
-//! An offer is only a hint, so the try must include the earlier keys. Otherwise:
+//! An offer is only a hint, so the attempt must include the earlier keys. Otherwise:
 //!
 //! 1. A client waits for `high` and `low`. A transaction pushes to both.
 //! 2. The offer of `low` arrives first, and the client takes that job while `high` has one.
 //!
-//! A reader of streams gets entries from all of them, so its try always has all keys.
+//! A reader of streams gets entries from all of them, so its attempt always has all keys.
 
 use std::collections::BTreeMap;
 
@@ -28,36 +28,36 @@ use crate::limits::{OFFER_TICKS, SHARED_TRIES_REFUSED_MAX};
 use crate::outcome::Outcome;
 use crate::router::table::{Owner, SubRequest};
 
-/// How far a client is at one shard. Places are those of the whole command.
+/// A blocked client's progress at one shard. Key indexes refer to the whole command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// A look is to be sent.
+    /// A probe must be sent.
     Due,
     Looking,
-    /// The primary will say when it has something.
+    /// The client is in the primary's wait queues, and will be notified of an element.
     Queued,
-    /// The key at this place is worth a try.
+    /// The key at this index probably has an element, so an attempt is worthwhile.
     Ready(usize),
-    /// The command would fail at the key at this place.
+    /// The command would fail on the key at this index.
     Fails(usize),
 }
 
 /// The keys that a client waits for in one shard.
 #[derive(Debug)]
 pub(super) struct Part {
-    /// The places of the keys in the command, rising; never empty.
+    /// The indexes of the keys in the command, ascending; never empty.
     pub(super) places: Vec<usize>,
-    /// The back end whose wait queues have it.
+    /// The back end in whose wait queues this part is.
     pub(super) at: Option<Via>,
     stage: Stage,
 }
 
-/// The parts of one client, by their numbers at the primaries.
+/// A blocked client's keys grouped by shard, each group under its waiter number at that primary.
 pub(super) type Parts = BTreeMap<u64, Part>;
 
 impl Wait {
-    /// The first place at which a part has found something, and whether the command fails there. `None` also
-    /// while an unanswered look could change that.
+    /// Returns the index of the first key for which a probe has found something, and whether the command
+    /// fails there. Returns `None` also while an unanswered probe could change that.
     fn first_finding(&self) -> Option<(usize, bool)> {
         let reads_all = self.blocked().reads_all_keys();
         let findings = self.parts.values().filter_map(|part| match part.stage {
@@ -89,7 +89,7 @@ impl Wait {
         }
     }
 
-    /// Leaves the wait queues, except where the coming try uses an offer.
+    /// Leaves all wait queues, except where the coming attempt uses an offered element.
     fn leave_other_queues(&mut self, cx: &mut Context, offered: usize) {
         let reads_all = self.blocked().reads_all_keys();
         for (number, part) in &mut self.parts {
@@ -127,7 +127,7 @@ impl Blocking {
             .insert(self.last_number, Part { places, at, stage });
     }
 
-    /// Takes the next step of a client that is not being tried: a look, a try, or the end of its wait.
+    /// Takes the next step for an idle blocked client: a probe, an attempt, or the end of its wait.
     pub(super) fn look_or_try(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         if wait.parts.values().any(Part::is_due) {
@@ -147,7 +147,7 @@ impl Blocking {
         wait.tried_places = if fails && reads_all {
             first..first + 1
         } else if reads_all || end.is_some() && wait.has_run {
-            // Other clients may win every race, and only a try of all keys can end the wait then.
+            // Other clients may win every race, and only an attempt on all keys can end the wait then.
             0..wait.blocked().keys().count()
         } else {
             0..first + 1
@@ -175,7 +175,7 @@ impl Blocking {
     ) {
         let (conn, at) = (sub_request.asked.conn, sub_request.via());
         if at != Some(Via::Groups) {
-            // The groups may have given a look back that then went elsewhere.
+            // A local group may have queued the probe and handed it back, before it went to another node.
             cx.router.wait_queues.leave((conn, number));
         }
         let wait = self.clients.get_mut(&conn);
@@ -200,7 +200,7 @@ impl Blocking {
 
     fn take_look(&mut self, cx: &Context, conn: ConnId, number: u64, mut look: Look) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
-        // An offer to another client may lapse. A client that cannot wait for that competes for the element.
+        // An offer to another client may expire. A client that cannot wait that long competes for it.
         let is_hurried =
             wait.nothing_tick.is_none() && wait.end_at(cx.env.now_tick + OFFER_TICKS).is_some();
         let Part { places, stage, .. } = wait.parts.get_mut(&number).expect("a part that looks");
@@ -224,7 +224,7 @@ impl Blocking {
         }
     }
 
-    /// Has a client wait with [`super::registrations`], since a node of an older release knows no looks.
+    /// Falls back to [`super::registrations`] for a client, since a node of an older release has no probes.
     fn stop_looking(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         for (number, part) in std::mem::take(&mut wait.parts) {
@@ -240,7 +240,7 @@ impl Part {
         self.stage == Stage::Due
     }
 
-    /// A back end offers an element of the key at this place of the part. Without one it wants a new look.
+    /// Handles a wake-up. `offer` indexes this part's key with an element; without it, a new probe is due.
     pub(super) fn wake(&mut self, via: Via, offer: Option<usize>) {
         if self.stage == Stage::Queued && self.at == Some(via) {
             let place = offer.and_then(|place| self.places.get(place));
@@ -248,7 +248,7 @@ impl Part {
         }
     }
 
-    /// Asks for a new look, unless the part has found something or is looking.
+    /// Schedules a new probe, unless this part has found something or has a probe in flight.
     pub(super) fn look_again(&mut self) {
         if self.stage == Stage::Queued {
             self.stage = Stage::Due;

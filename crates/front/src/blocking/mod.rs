@@ -1,28 +1,28 @@
 //! Clients that wait for keys: BLPOP and the like.
 //!
-//! No request waits at a back end. The front end has the command tried under a number. A primary that finds
-//! nothing says so at once and keeps the number in the wait queues of the keys
-//! ([`crate::backend::wait_queues`]). When there is something it says the number, and the front end has the
-//! command tried again.
+//! No request blocks at a back end. The front end sends an *attempt* of the command under a number. A primary
+//! that finds nothing says so immediately, and keeps the number in the wait queues of the keys
+//! ([`crate::backend::wait_queues`]). When a key gets an element it pushes the number, and the front end
+//! retries.
 //!
-//! So between two tries nothing can have happened: a link that breaks, or a primary that falls, is only a
-//! reason to try elsewhere. A try is a write like any other, with a receipt, and neither the client's timeout
-//! nor CLIENT UNBLOCK ends a try that may have happened. What was popped for a client just when it went is
+//! So nothing can have happened between two attempts: a broken link or a failed primary is only a reason to
+//! retry elsewhere. An attempt is a write like any other, with a receipt, and neither the client's timeout
+//! nor CLIENT UNBLOCK ends one that may have happened. An element popped just as its client disconnects is
 //! lost; BLMOVE keeps it.
 //!
-//! If a try over several slots has an unknown outcome, the connection is closed instead, which says the same:
-//! workers connect again, but Celery's ends at an error.
+//! If an attempt over several slots has an unknown outcome, the front end closes the connection instead of
+//! sending an error. That means the same, but workers reconnect, whereas Celery's exits at an error.
 //!
-//! A primary that falls silent never says the number. So the map is asked for more often while a client
-//! waits, and now and then a node is asked whether its waiters are still queued.
+//! A primary that falls silent never pushes the number. So the front end refreshes the slot map more often
+//! while a client is blocked, and now and then checks that the nodes still have its waiters queued.
 //!
-//! Nor does a primary say the number when a pending entry of a stream becomes idle, since no entry of the log
-//! does that. So XREADGROUP with CLAIM is also tried again by the clock.
+//! Nor does a primary push the number when a pending entry of a stream becomes idle, since no log entry
+//! causes that. So XREADGROUP with CLAIM is also retried on a timer.
 //!
-//! If the keys hold nothing, a try in one slot only asks a majority whether that is so, as a read does. So
-//! clients that wait for work that does not come cost no entry. For keys of several slots:
+//! If the keys are empty, an attempt in one slot only confirms that with a quorum, as a read does. So idle
+//! workers cost no log entry. For keys of several slots:
 //!
-//! - [`looks`]: how clients wait without locks; [`shared`]: how their tries share loans;
+//! - [`looks`]: how clients wait without locks; [`shared`]: how their attempts share loans;
 //! - [`registrations`]: how they wait at nodes of older releases.
 
 mod looks;
@@ -56,12 +56,12 @@ use wait::Wait;
 const TOO_LONG: &str = "ERR a request that waits for keys has at most 1048576 bytes";
 const _: () = assert!(WAITING_BYTES_MAX == 1_048_576, "the text says so");
 
-/// Why a client waits no more though there was nothing.
+/// Why a blocked client stops waiting without an element.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum End {
-    /// It has waited for as long as it wanted, or as if it had.
+    /// Its timeout has passed, or it is treated as if it had.
     TimeOver,
-    /// Another client said so, and wants it to see that.
+    /// Another client has sent CLIENT UNBLOCK with ERROR.
     Unblocked,
 }
 
@@ -74,23 +74,23 @@ impl End {
     }
 }
 
-/// All clients that wait.
+/// All blocked clients of this front end.
 #[derive(Debug, Default)]
 pub(crate) struct Blocking {
     clients: BTreeMap<ConnId, Wait>,
     numbers: BTreeMap<u64, ConnId>,
     due: BTreeSet<(u64, ConnId)>,
-    /// When waiters are tried again by the clock, by number; they may have gone since.
+    /// The timed retries, as (tick, waiter number). The waiter may have gone since.
     again: BTreeSet<(u64, u64)>,
     last_number: u64,
-    /// Clients whose next try waits for the end of a pause.
+    /// The clients whose next attempt waits for the end of CLIENT PAUSE.
     paused: BTreeSet<ConnId>,
     shared: SharedTries,
 }
 
-/// The number behind CLAIM of XREADGROUP. Names that look like the option only cost needless tries.
+/// Returns the idle time after CLAIM in an XREADGROUP. A name that looks like the option only costs retries.
 ///
-/// A try may be a write, so they come a tenth of that time apart: at most ten in a second, and at least one.
+/// A retry may be a write, so retries come a tenth of that time apart: one to ten in a second.
 fn claimed_idle_ms(spec: &Spec, args: Args<'_>) -> Option<u64> {
     if !spec.reads_as_group() {
         return None;
@@ -102,8 +102,7 @@ fn claimed_idle_ms(spec: &Spec, args: Args<'_>) -> Option<u64> {
         .min()
 }
 
-/// CLIENT UNBLOCK: the number of the client that is meant, and what it is told.
-/// `Err` is the reply to give instead.
+/// Parses CLIENT UNBLOCK into the client's id and how its wait ends. `Err` is the error reply.
 pub(crate) fn unblock(args: Args<'_>) -> Result<(i64, End), Vec<u8>> {
     let end = match args.len() {
         3 => End::TimeOver,
@@ -118,7 +117,7 @@ pub(crate) fn unblock(args: Args<'_>) -> Result<(i64, End), Vec<u8>> {
 }
 
 impl Blocking {
-    /// Takes in a request that waits for so long if there is nothing for it; 0 for ever.
+    /// Starts a blocking command that waits up to `ms` milliseconds for an element; 0 means for ever.
     pub(crate) fn wait_for_keys(&mut self, cx: &mut Context, call: &Call<'_>, ms: u64) -> Ran {
         if call.args.payload_bytes() > WAITING_BYTES_MAX {
             cx.clients.reply_error(call.asked, TOO_LONG);
@@ -129,7 +128,7 @@ impl Blocking {
         let client = &mut cx.clients[conn];
         client.profile.is_blocked = true;
         self.last_number += 1;
-        // The present tick has begun before: never too short.
+        // Add one tick, since the current one is partly over and the wait must never be too short.
         let ticks = if ms == 0 {
             u64::MAX
         } else {
@@ -174,7 +173,7 @@ impl Blocking {
         Ok(())
     }
 
-    /// Has a client look or be tried, unless it is being tried.
+    /// Sends a blocked client's next probe or attempt, unless an attempt is in flight.
     fn go_on(&mut self, cx: &mut Context, conn: ConnId) {
         let Some(wait) = self.clients.get_mut(&conn).filter(|wait| !wait.is_tried) else {
             return;
@@ -188,7 +187,7 @@ impl Blocking {
         }
     }
 
-    /// A try has ended.
+    /// Handles the outcome of an attempt to run a blocked client's command.
     pub(crate) fn wait_answered(
         &mut self,
         cx: &mut Context,
@@ -196,7 +195,7 @@ impl Blocking {
         number: u64,
         outcome: &Outcome<'_>,
     ) {
-        // A try at another home enters no queue, and registrations stand at all of its keys.
+        // An attempt that ran at another shard entered no wait queue; registrations cover all of its keys.
         let conn = sub_request.asked.conn;
         let at = sub_request.via().filter(|_| sub_request.home.is_none());
         let Some(wait) = self.clients.get_mut(&conn) else {
@@ -220,7 +219,7 @@ impl Blocking {
         }
         cx.router.leave_queue(&cx.env, before, conn, number);
         if !is_nothing || at != Some(Via::Groups) {
-            // The groups may have given a try back that then went elsewhere.
+            // A local group may have queued the attempt and handed it back, before it went to another node.
             cx.router.wait_queues.leave((conn, number));
         }
         if is_nothing && !is_over && !looks {
@@ -228,12 +227,12 @@ impl Blocking {
         } else if is_nothing || was_not_tried && (is_over || sub_request.mode == PortMode::Redis) {
             self.try_failed(cx, conn);
         } else {
-            // A cluster client is also told that it was not tried, so that it asks another node.
+            // A cluster client also gets a refusal, so that it retries at another node.
             self.wait_ends(cx, conn, cx.clients.outcome_writer(outcome));
         }
     }
 
-    /// A try has taken nothing. The client is answered if it has waited enough, and goes on otherwise.
+    /// Handles an attempt that got no element: answers the client if its wait is over, or else continues.
     fn try_failed(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         wait.is_tried = false;
@@ -245,13 +244,13 @@ impl Blocking {
 
     fn wait_ends(&mut self, cx: &mut Context, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
         if let Some((asked, spec)) = self.forget_wait(cx, conn) {
-            // For how long it has waited is not how long the command took.
+            // Restart the clock: the time spent blocked must not count as the command's latency.
             let stamp = cx.clients.statistics.stamp(spec);
             cx.clients.reply(Asked { stamp, ..asked }, write);
         }
     }
 
-    /// A client waits no more: gives its request.
+    /// Removes a blocked client from all wait queues, and returns its request.
     pub(crate) fn forget_wait(
         &mut self,
         cx: &mut Context,
@@ -266,7 +265,7 @@ impl Blocking {
         Some((wait.asked, wait.spec))
     }
 
-    /// A back end wakes the waiter of this number: see [`crate::backend::wait_queues::Wake`].
+    /// Handles a wake-up of the waiter with this number: see [`crate::backend::wait_queues::Wake`].
     pub(crate) fn woken(&mut self, cx: &mut Context, via: Via, number: u64, offer: Option<usize>) {
         let Some(conn) = self.numbers.get(&number).copied() else {
             return;
@@ -282,7 +281,7 @@ impl Blocking {
         }
     }
 
-    /// Tries those again that are queued over a link that is gone, or at a node that has not their slot.
+    /// Retries the blocked clients that are queued over a broken link, or at a node that has lost their slot.
     fn move_waits(&mut self, cx: &mut Context) {
         let mut lost = Vec::new();
         for wait in self.clients.values() {
@@ -299,7 +298,7 @@ impl Blocking {
         }
     }
 
-    /// Ends the waiting of a client, at once or when its try finds nothing; says whether it waits.
+    /// Ends a client's wait, now or when its attempt in flight finds nothing. Returns true if it was blocked.
     pub(crate) fn end_wait(&mut self, cx: &mut Context, conn: ConnId, end: End) -> bool {
         match self.clients.get_mut(&conn) {
             None => return false,
@@ -309,7 +308,7 @@ impl Blocking {
         true
     }
 
-    /// Closes a client when it is answered. One that waits gets no answer, unless it is being tried.
+    /// Closes a client after its pending replies. A blocked one gets none, unless an attempt is in flight.
     pub(crate) fn kill(&mut self, cx: &mut Context, conn: ConnId) {
         let Some(client) = cx.clients.touch(conn) else {
             return;
@@ -321,11 +320,11 @@ impl Blocking {
         self.end_wait(cx, conn, End::TimeOver);
     }
 
-    /// Answers the clients that have waited enough, and asks about those of which nothing was heard for long.
+    /// Times out blocked clients, runs timed retries, and checks that long-silent waiters are still queued.
     pub(crate) fn tick_waits(&mut self, cx: &mut Context) {
         let now_tick = cx.env.now_tick;
         while let Some((_, conn)) = pop_due(&mut self.due, now_tick) {
-            // A client that got an offer in time is still tried.
+            // A client that was offered an element in time may finish its attempt.
             let wait = &self.clients[&conn];
             if !(wait.looks() && wait.is_tried) {
                 self.end_wait(cx, conn, End::TimeOver);
@@ -369,7 +368,7 @@ impl Blocking {
         }
     }
 
-    /// Whether a sub-request is a try or a look that its client has no use for any more.
+    /// Returns true if a sub-request is an attempt or a probe that its blocked client no longer needs.
     #[inline]
     pub(crate) fn is_needless(&self, conn: ConnId, owner: Owner) -> bool {
         match owner {
@@ -379,13 +378,13 @@ impl Blocking {
         }
     }
 
-    /// Whether a client needs no further try: it may have gone, and what is popped for it would be lost.
+    /// Returns true if a client needs no further attempt: it may be gone, and a popped element would be lost.
     fn is_over(&self, conn: ConnId) -> bool {
         let wait = self.clients.get(&conn);
         wait.is_none_or(|wait| wait.end.is_some() && wait.nothing_tick.is_some())
     }
 
-    /// The request with which a client waits.
+    /// Returns the command on which a client is blocked.
     pub(crate) fn request_of(&self, conn: ConnId) -> Option<(&'static Spec, Args<'_>)> {
         let wait = self.clients.get(&conn)?;
         Some((wait.spec, wait.args.as_args()))
@@ -395,7 +394,7 @@ impl Blocking {
         self.clients.len()
     }
 
-    /// How many clients wait with a timeout.
+    /// Returns the number of blocked clients that have a timeout.
     pub(crate) fn with_timeout(&self) -> usize {
         self.clients
             .values()
@@ -403,13 +402,13 @@ impl Blocking {
             .count()
     }
 
-    /// For how many different keys clients wait.
+    /// Returns the number of distinct keys on which clients are blocked.
     pub(crate) fn keys(&self) -> usize {
         let keys = self.clients.values().flat_map(Wait::keys);
         keys.collect::<BTreeSet<_>>().len()
     }
 
-    /// Wakes the waiters that can be served now, and the waiters whose shard is led elsewhere.
+    /// Wakes the blocked clients that can be served now, and those whose shard is now led elsewhere.
     pub(crate) fn wake_waiters(&mut self, cx: &mut Context, groups: &dyn Groups) {
         if std::mem::take(&mut cx.router.routes_changed) {
             self.move_waits(cx);
@@ -436,7 +435,7 @@ impl Blocking {
         }
     }
 
-    /// Closes each one-Redis client once it has its answers.
+    /// Closes each one-Redis client once its pending requests are answered.
     pub(crate) fn close_redis_clients(&mut self, cx: &mut Context) {
         for conn in cx.clients.select(Client::is_one_redis) {
             let client = cx.clients.touch(conn).expect("an open connection");

@@ -1,11 +1,11 @@
-//! Waiting in several slots during an upgrade, while a primary knows no [looks](super::looks).
+//! Blocking on several slots during an upgrade, while a primary does not support [probes](super::looks).
 //!
-//! The client is tried first, and then has a *registration* at each key outside the slot of the first. In an
-//! ordered database any two keys may come apart, so it has one at each further key.
+//! The front end runs the command first, and then sets a *registration* at each key outside the first key's
+//! slot. In an ordered database any two keys may be separated, so it sets one at every further key.
 //!
-//! A registration (`POST` on a link) is a place in the wait queue of that key, at its primary. It is never
-//! tried. The primary says its number when the key has something, also if that came before the registration,
-//! and then the whole request is tried at its home. If that finds nothing, the registration is set again.
+//! A registration (`POST` on a link) is an entry in the wait queue of that key, at its primary, and never
+//! runs. The primary pushes its number when the key has an element, even an older one. The front end then
+//! retries the whole command, and sets the registration again if that finds nothing.
 
 use std::collections::BTreeMap;
 
@@ -25,16 +25,16 @@ use crate::router::table::{Owner, SubRequest};
 pub(super) struct Registration {
     spec: &'static Spec,
     args: ArgsBuf,
-    /// Whether its key is always in the shard of the first.
+    /// True if this key is always in the same shard as the command's first key.
     is_with_first: bool,
-    /// Where it is queued.
+    /// The back end in whose wait queue the registration is.
     pub(super) at: Option<Via>,
-    /// It is to be set after the next try.
+    /// True if the registration must be sent after the next attempt.
     is_due: bool,
     is_on_its_way: bool,
 }
 
-/// The registrations of one client, by their numbers.
+/// A blocked client's extra wait queue entries, by their waiter numbers.
 pub(super) type Registrations = BTreeMap<u64, Registration>;
 
 impl Registration {
@@ -46,7 +46,7 @@ impl Registration {
 }
 
 impl Blocking {
-    /// A try of a client's request has found nothing.
+    /// Queues a blocked client at its other keys, after an attempt of its command has found nothing.
     pub(super) fn register_at_keys(&mut self, cx: &mut Context, tried: &SubRequest) {
         let conn = tried.asked.conn;
         let Some(wait) = self.clients.get_mut(&conn) else {
@@ -109,7 +109,7 @@ impl Blocking {
         }
     }
 
-    /// A registration's key has something, or the registration is lost.
+    /// Retries a blocked command, because a registration's key has an element or the registration is lost.
     pub(super) fn registration_woken(&mut self, cx: &mut Context, conn: ConnId, number: u64) {
         let registration = self.registration(conn, number);
         if let Some(registration) = registration.filter(|registration| !registration.is_on_its_way)

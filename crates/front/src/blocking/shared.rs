@@ -1,11 +1,11 @@
-//! Tries over shards, many in one burst.
+//! Batches the attempts of blocked clients whose keys span shards into shared bursts.
 //!
-//! Workers name the same queues, so their tries would take the same locks one after the other. Instead, a try
-//! waits here while a burst with any of its slots is under way. Then it leaves together with the other tries
-//! for the same shard, and all share one loan at each lender.
+//! Workers block on the same lists, so their attempts would take the same locks one after the other. Instead,
+//! an attempt waits here while a burst with any of its slots is in flight. Then it is sent together with the
+//! other attempts for the same shard, and all share one loan at each lender.
 //!
-//! No long queue travels. Pops run in the shard of the offered key, and borrow keys that were seen empty.
-//! A reader of streams has one member for each shard, which goes to its keys as a trial.
+//! No long list is sent between shards. Pops run in the shard of the offered key, and borrow keys that were
+//! seen empty. A reader of streams has one command for each shard, which runs at that shard as a trial.
 
 use std::collections::BTreeMap;
 
@@ -27,14 +27,14 @@ use crate::outcome::Outcome;
 use crate::request::Call;
 use crate::router::table::Owner;
 
-/// A try that waits for a burst.
+/// A blocked client's attempt that waits to be sent in a shared burst.
 #[derive(Debug)]
 struct Try {
-    /// The number of its client's wait.
+    /// The blocked client's waiter number.
     number: u64,
-    /// What the tries of a burst have in common: the protocol, and for pops the shard of the offered key.
+    /// Attempts share a burst only if this is equal: the protocol, and for pops the shard of the offered key.
     route: (Version, Option<GroupId>),
-    /// The place of the offered key.
+    /// The index of the key for which a primary has offered an element.
     offered: usize,
     slots: Vec<Slot>,
     cost: usize,
@@ -42,22 +42,22 @@ struct Try {
 
 #[derive(Debug)]
 struct Burst {
-    /// The number of each wait, and how many members it has.
+    /// For each blocked client: its waiter number, and how many commands it has in the burst.
     waits: Vec<(u64, usize)>,
     slots: SlotSet,
-    /// Until when other tries wait for it.
+    /// The tick until which other attempts on these slots wait for this burst.
     until_tick: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct SharedTries {
-    /// In the order of their arrival.
+    /// The attempts that wait for a burst, in order of arrival.
     waiting: Vec<Try>,
-    /// The bursts that are under way, by the number of their first wait.
+    /// The bursts in flight, by the waiter number of their first client.
     sent: BTreeMap<u64, Burst>,
-    /// How many tries a burst may have. It shrinks after a refusal: the burst may have been too much work.
+    /// The most attempts in the next burst. It shrinks after a refusal, in case of too much work.
     window: usize,
-    /// Whether a waiting try may have become free to leave.
+    /// True if a waiting attempt may have become ready to send.
     is_due: bool,
 }
 
@@ -95,14 +95,14 @@ impl SharedTries {
         self.is_due = !self.waiting.is_empty();
     }
 
-    /// Takes out the oldest try that is free to leave, and the later ones of its route.
+    /// Takes the oldest attempt whose slots are free, and the later ones with the same route.
     fn next_burst(&mut self, now_tick: u64) -> Option<Vec<Try>> {
         let ahead = self
             .sent
             .values()
             .filter(|burst| now_tick < burst.until_tick);
         let is_locked = |slot: Slot| ahead.clone().any(|burst| burst.slots.contains(slot));
-        // Younger tries with few slots must not keep one with many waiting for ever.
+        // Younger attempts with few slots must not starve an older one with many.
         let mut reserved = SlotSet::none();
         let first = self.waiting.iter().position(|one| {
             let is_taken = |slot: &Slot| reserved.contains(*slot) || is_locked(*slot);
@@ -127,7 +127,7 @@ impl Blocking {
         self.shared.is_due
     }
 
-    /// Sends the tries over shards that need not wait for a burst under way.
+    /// Sends the blocked clients' attempts over shards that need not wait for a burst in flight.
     pub(crate) fn send_shared_tries(&mut self, cx: &mut Context) {
         if !std::mem::take(&mut self.shared.is_due) {
             return;
@@ -140,7 +140,7 @@ impl Blocking {
         }
     }
 
-    /// Whether a try is still to be sent. It is withdrawn if its client has gone, or is unblocked or paused.
+    /// Returns true if an attempt is still needed. Withdraws it if its client is gone, unblocked or paused.
     fn confirm_try(&mut self, cx: &mut Context, number: u64) -> bool {
         let Some(conn) = self.numbers.get(&number).copied() else {
             return false;
@@ -211,7 +211,7 @@ impl Blocking {
             shared.window = burst.waits.len().div_ceil(BURST_GROWTH);
         }
         shared.is_due = true;
-        // A burst of one try cannot shrink, so it gets only a second chance.
+        // A burst of one attempt cannot shrink, so it gets only one more chance as a burst.
         let refusals = if burst.waits.len() == 1 {
             SHARED_TRIES_REFUSED_MAX / 2
         } else {
@@ -245,12 +245,12 @@ impl Blocking {
     }
 }
 
-/// The encoded name and entries of each stream that has any, by place.
+/// The encoded name and entries of each stream that has any, by the index of its key.
 type Rows<'a> = BTreeMap<usize, [&'a [u8]; 2]>;
 
 impl Wait {
-    /// Joins the replies to the parts of a reader of streams. If a stream has vanished since the look, its
-    /// error is left to the next request: the other parts have delivered their entries.
+    /// Merges the shards' replies to an XREAD or XREADGROUP. If a stream has vanished since the probe, its
+    /// error is left to the next request, because the other shards have delivered their entries.
     fn rows_in<'a>(&self, replies: &[&'a [u8]]) -> Rows<'a> {
         let mut rows = Rows::new();
         if !self.blocked().reads_all_keys() {
@@ -261,7 +261,7 @@ impl Wait {
             let (mut elements, mut places) = (Elements::new(reply), part.places.iter());
             elements.element();
             rows.extend(std::iter::from_fn(|| {
-                // Version 2 has a list of pairs, and version 3 a map.
+                // RESP2 has a list of pairs, and RESP3 a map.
                 if reply.starts_with(b"*") {
                     elements.array()?;
                 }

@@ -1,4 +1,4 @@
-//! One blocked client: its command, where it is queued, and how far its try is.
+//! One blocked client: its command, where it is queued, and the state of its current attempt.
 
 use std::ops::Range;
 
@@ -18,30 +18,30 @@ use crate::router::table::Owner;
 
 #[derive(Debug)]
 pub(super) struct Wait {
-    /// Names it at the primary.
+    /// The number that identifies this waiter at the primary.
     pub(super) number: u64,
     pub(super) asked: Asked,
     pub(super) mode: PortMode,
     pub(super) spec: &'static Spec,
     pub(super) args: ArgsBuf,
-    /// Its keys by shard; none unless it [looks](super::looks) before it is tried.
+    /// The keys grouped by shard; empty unless the client [probes](super::looks) before each attempt.
     pub(super) parts: Parts,
-    /// The places of the keys in the try that follows a look.
+    /// The indexes of the keys that the attempt after a probe includes.
     pub(super) tried_places: Range<usize>,
-    /// Whether a try has run and found nothing.
+    /// True if an attempt has run and found nothing.
     pub(super) has_run: bool,
-    /// How many bursts with its try were refused in a row.
+    /// The number of consecutive refused bursts that contained this client's attempt.
     pub(super) refusals: u32,
     pub(super) registrations: Registrations,
     pub(super) until_tick: u64,
-    /// The ticks between the tries that it gets without being woken.
+    /// The interval of retries without a wake-up, in ticks; only for XREADGROUP with CLAIM.
     pub(super) again_ticks: Option<u64>,
     pub(super) is_tried: bool,
-    /// Where it is queued.
+    /// The back end in whose wait queues the client is.
     pub(super) at: Option<Via>,
-    /// When a primary last said that there was nothing, or was asked. Only after that may it be told so.
+    /// When a primary last found the keys empty, or was last polled. While `None`, no null reply is allowed.
     pub(super) nothing_tick: Option<u64>,
-    /// Why it waits no more if the present try finds nothing.
+    /// If set, the wait ends for this reason when the current attempt finds nothing.
     pub(super) end: Option<End>,
 }
 
@@ -78,26 +78,26 @@ impl Wait {
         !self.keys().all(stays_with_first)
     }
 
-    /// Whether it cannot be told now that there is nothing: a try or its first looks are under way.
+    /// Returns true if the client cannot get a null reply yet: an attempt or its first probes are in flight.
     pub(super) fn is_undecided(&self) -> bool {
         self.is_tried || self.looks() && self.nothing_tick.is_none()
     }
 
-    /// Why it waits no more at this tick, if there is nothing for it.
+    /// Returns why the wait ends at `tick` if the keys are still empty; `None` if it continues.
     pub(super) fn end_at(&self, tick: u64) -> Option<End> {
         self.end
             .or((self.until_tick <= tick).then_some(End::TimeOver))
     }
 
-    /// Has the next try of XREAD tell the ids that `$` stands for.
+    /// Rewrites an XREAD so that its next attempt returns the stream ids that `$` stands for.
     pub(super) fn ask_for_pins(&mut self) {
         if let Some(args) = kvorum_kv::begin_waiting(self.args.as_args()) {
             self.args = args;
         }
     }
 
-    /// Whether the reply to a try says that there was nothing. If it names the last entries of streams, the
-    /// request asks for what is behind those from now on.
+    /// Returns true if an attempt's reply says that there was nothing. If the reply names the last ids of
+    /// streams, later attempts read after those ids.
     pub(super) fn waits_on(&mut self, reply: &[u8]) -> bool {
         let pinned = kvorum_kv::go_on_waiting(self.args.as_args(), reply);
         pinned.map(|pinned| self.args = pinned).is_some() || is_nothing(reply)
@@ -112,11 +112,11 @@ impl Wait {
         }
     }
 
-    /// Sends a try as a request of its own.
+    /// Sends an attempt of the blocking command as a request of its own, outside any burst.
     pub(super) fn send_try(&mut self, cx: &mut Context) {
         let until_tick = match self.nothing_tick {
             None => u64::MAX,
-            // Offers go to the clients that have waited longest, so their tries need time beyond the timeout.
+            // Offers go to the clients that have waited longest, so their attempts may outlast the timeout.
             Some(_) if self.looks() => cx.env.now_tick + OFFER_TICKS,
             Some(_) => self.until_tick,
         };
@@ -127,7 +127,7 @@ impl Wait {
         cx.send_words(&call, words, slot, Owner::Wait(self.number));
     }
 
-    /// Notes that a try has run and found nothing. That says nothing of the keys that it left out.
+    /// Records that an attempt found nothing. Only an attempt on all keys proves that they are all empty.
     pub(super) fn found_nothing(&mut self, now_tick: u64) {
         (self.has_run, self.refusals) = (true, 0);
         if !self.looks() || self.tried_places.len() == self.blocked().keys().count() {
@@ -135,7 +135,7 @@ impl Wait {
         }
     }
 
-    /// Each number under which it may be queued, and where.
+    /// Returns each waiter number under which the client may be queued, with its back end.
     pub(super) fn registrations(&self) -> impl Iterator<Item = (u64, Option<Via>)> {
         let parts = self.parts.iter().map(|(number, part)| (*number, part.at));
         let registrations = self
@@ -147,7 +147,7 @@ impl Wait {
             .chain(registrations)
     }
 
-    /// The keys for which it is queued under this number.
+    /// Returns the keys for which the client is queued under this waiter number.
     pub(super) fn keys_under(&self, number: u64) -> Vec<&[u8]> {
         let Some(part) = self.parts.get(&number) else {
             let registration = self.registrations.get(&number);

@@ -1,6 +1,6 @@
 //! The memory that large reads share: unread replies, rows that searches merge, and a node's long reads.
 //!
-//! Each kind of read waits while the others fill the allowance, but lets its oldest go on. Only unread
+//! Each kind of read waits while the others fill the allowance, but lets its oldest proceed. Only unread
 //! replies can stop all large reads. Small reads and writes never wait here.
 
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ pub(crate) struct Allowance {
 }
 
 impl Clients {
-    /// See [`crate::Config::buffer_bytes`].
+    /// Creates an empty table of clients. See [`crate::Config::buffer_bytes`].
     pub(crate) fn new(buffer_bytes: Option<usize>) -> Self {
         let bytes = buffer_bytes.map(|bytes| bytes.saturating_mul(LARGE_READ_BUFFERS));
         Self {
@@ -35,7 +35,7 @@ impl Clients {
         }
     }
 
-    /// The allowance without the unread replies.
+    /// Returns the memory budget of large reads, less the large replies that clients have not read.
     #[inline]
     pub(crate) fn room_for_large_reads(&self) -> usize {
         let bytes = self.allowance.bytes.unwrap_or(usize::MAX);
@@ -45,8 +45,8 @@ impl Clients {
         }
     }
 
-    /// Whether a large reply is dropped. One that another node has made cannot wait, so it has room up to
-    /// twice the allowance. The reply to a fast read mostly shares the memory of its value.
+    /// Returns true if a large reply must be replaced by an error. A reply from another node cannot wait, so
+    /// unread replies may reach twice the budget. A fast read is exempt: it mostly shares its value's memory.
     #[inline]
     pub(super) fn refuses_large_reply(&self, asked: Asked) -> bool {
         !self.allowance.readers.is_empty()
@@ -58,8 +58,8 @@ impl Clients {
                 .is_some_and(|bytes| self.unread_bytes() / 2 > bytes)
     }
 
-    /// A reply that waits for an earlier one of its connection does not count, or it could keep that one from
-    /// being made.
+    /// Returns the unread bytes of the clients with large replies. A reply queued behind an earlier one does
+    /// not count, or it could keep that one from being produced.
     fn unread_bytes(&self) -> usize {
         let readers = self
             .allowance

@@ -1,4 +1,4 @@
-//! Input of a client that is not looked at yet, since an earlier request must wait.
+//! A client's input that is not parsed yet, since an earlier request must wait.
 //!
 //! Mostly the connection is then not read any further, and TCP slows the client down. But many clients write
 //! a whole pipeline before they read any reply:
@@ -14,14 +14,14 @@ use bytes::Bytes;
 
 use crate::limits::{CHOKED_HELD_BYTES_MAX, CLIENT_HELD_BYTES_MAX};
 
-/// What keeping one read takes beside its bytes.
+/// The memory overhead of buffering one socket read.
 const CHUNK_BYTES: usize = 64;
 
 #[derive(Default, Debug)]
 pub(crate) struct Backlog {
     chunks: VecDeque<Bytes>,
     bytes: usize,
-    /// How many bytes were run in this turn.
+    /// The bytes of this backlog that were processed in the current turn.
     run_bytes: usize,
     pub(crate) is_choked: bool,
 }
@@ -51,7 +51,7 @@ impl Backlog {
         }
     }
 
-    /// The next bytes to run, unless this turn has had enough.
+    /// Returns the next chunk of input to run, unless the client has used up its quota for this turn.
     pub(crate) fn peek(&self) -> Option<Bytes> {
         self.chunks
             .front()
@@ -59,7 +59,7 @@ impl Backlog {
             .cloned()
     }
 
-    /// So many of those bytes were run.
+    /// Consumes the first `bytes` of the chunk that `peek` returned.
     pub(crate) fn advance(&mut self, bytes: usize) {
         (self.bytes, self.run_bytes) = (self.bytes - bytes, self.run_bytes + bytes);
         self.chunks[0] = self.chunks[0].slice(bytes..);

@@ -40,71 +40,71 @@ pub(crate) struct Client {
     pub(crate) profile: Profile,
     pub(crate) connection: Connection,
     pub(crate) origin: Origin,
-    /// Its user, unless that may do everything.
+    /// The client's ACL user; `None` if that user has all permissions.
     pub(crate) restricted: Option<Arc<User>>,
     pub(crate) user_made_ms: u64,
-    /// Its user's rights have changed since MULTI.
+    /// True if the user's permissions have changed since MULTI.
     pub(super) has_new_rights: bool,
-    /// Its credentials: the hash of a password, the name in a certificate.
+    /// The hash of the login password, and (`certified`) the name in the client's TLS certificate.
     pub(crate) password_hash: Vec<u8>,
     pub(crate) certified: Option<String>,
 
-    /// Its request that waits for the file of users.
+    /// The ACL LOAD or SAVE that waits for the shell to read or write the ACL file.
     pub(crate) at_file: Option<Asked>,
-    /// It has asked for a challenge, which no router of the first release does.
+    /// True if the connection has requested a link challenge, which no router of the first release does.
     pub(crate) is_challenged: bool,
-    /// Of a front end from 0.3.0 on, once it has asked for a challenge: see [`crate::Config::incarnation`].
+    /// The [`crate::Config::incarnation`] that a front end (0.3.0 or later) sent with its challenge request.
     pub(crate) incarnation: Option<u64>,
-    /// Of a link that has proved the secret: by which key. It has no user.
+    /// The key with which the connection has proved the cluster's secret. It then has no user.
     pub(crate) link_key: Option<[u8; 32]>,
-    /// Of a router's link: the port of its HTTP interface.
+    /// For a router's link: the port of the router's HTTP interface.
     pub(crate) router_http: Option<u16>,
-    /// It serves the dashboard, which must not fill the slow log and the hot keys that it shows.
+    /// True for the dashboard's connection, which must not fill the slow log and the hot keys that it shows.
     pub(crate) is_internal: bool,
-    /// It has sent READONLY: replicas may answer its reads.
+    /// True after READONLY: replicas may answer the client's reads.
     pub(crate) is_readonly: bool,
-    /// It has sent KVORUM.ROUTED.
+    /// True after KVORUM.ROUTED, by which a tool asks the node to route its requests.
     pub(crate) is_routed: bool,
-    /// Its choice by KVORUM.ORDER, which overrides the setting `pipeline-order`.
+    /// The client's choice by KVORUM.ORDER, which overrides the setting `pipeline-order`.
     pub(crate) orders_by_key: Option<bool>,
-    /// Of a link: what the members of its unanswered bursts are counted as.
+    /// For a link: the statistics stamps of the commands in each unanswered burst, by sequence number.
     pub(crate) bursts: BTreeMap<u32, Vec<Stamp>>,
-    /// Of a link: the ids of its unanswered polls and tries of waiters, which a group may give back.
+    /// For a link: the receipt ids of its unanswered pops, kept in case a group hands one back for a retry.
     pub(crate) tries: BTreeMap<u32, ReceiptId>,
-    /// Of a link: the scripts that it has carried.
+    /// For a link: the script texts that it has carried, which later requests may omit.
     pub(crate) texts: Option<Box<KeptTexts>>,
-    /// The names of the keys that it watches, with the version that each had.
+    /// The watched keys, each with its version at the time of WATCH.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
-    /// The database of the last SELECT in its open transaction.
+    /// The database of the last SELECT in the client's open transaction.
     pub(super) queued_database: Option<u8>,
-    /// The database that it gets if the EXEC that it [awaits](Self::awaits) runs.
+    /// The database that becomes selected if the EXEC that the client [awaits](Self::awaits) runs.
     pub(crate) database_after_exec: Option<u8>,
     pub(crate) order: Order,
     pub(crate) tracker: Option<Box<Tracker>>,
-    /// Its requests that cannot go on yet, in their order. Later ones are not looked at.
+    /// The requests that cannot run yet, in order. Later input is not parsed meanwhile.
     pub(crate) held: VecDeque<Held>,
-    /// The request that must be answered before later ones are looked at.
+    /// The sequence number of a request that must be answered before later input is parsed.
     pub(crate) awaits: Option<u32>,
 
-    /// Messages that are to come behind that answer.
+    /// The pub/sub messages that must follow the reply to the request in `awaits`.
     pub(crate) late: Option<Box<OutBuf>>,
 
-    /// The number of its subscriptions whose confirmations wait for the other nodes.
+    /// The number of the client's subscriptions whose confirmations wait for the other nodes.
     pub(crate) withheld_count: u32,
 
-    /// The bytes of its pipeline and its sub-requests.
+    /// The bytes of the client's queued commands and sub-requests.
     pub(crate) request_bytes: usize,
-    /// The front end was over its [`crate::Config::buffer_bytes`] when it last read this client.
+    /// True if the front end was over its [`crate::Config::buffer_bytes`] when it last read this client.
     pub(crate) is_rationed: bool,
-    /// Its unfinished request is large, and waits for a [permit](super::large).
+    /// True if the client's unfinished request is large, and waits for a [permit](super::large).
     pub(super) awaits_permit: bool,
     pub(crate) backlog: Backlog,
     pub(super) pending: Pending,
-    /// It is closed once all that it has sent is answered.
+    /// True if the client sends no more. It is closed once all its requests are answered.
     pub(crate) has_ended: bool,
-    /// It has more unread output than `client-output-buffer-limit` allows.
+    /// True if the client has more unread output than `client-output-buffer-limit` allows.
     pub(super) is_deaf: bool,
-    /// How many checks in a row have found its output above the soft limit.
+    /// The number of consecutive checks, one a second, that found the output above the soft limit.
     pub(super) checks_over_soft_limit: usize,
     pub(super) is_touched: bool,
     pub(super) is_paused: bool,
@@ -115,41 +115,41 @@ impl Client {
         self.origin != Origin::Client
     }
 
-    /// Whether it has proved the secret, or is logged in with `~* +@all`. Any client can give itself a name
-    /// or ask for a challenge, so such a claim counts only together with this check.
+    /// Returns true if the client has proved the secret, or is logged in with `~* +@all`. Any client can set
+    /// a name or request a challenge, so those identify a tool or front end only together with this check.
     pub(super) fn is_admin(&self) -> bool {
         self.connection.is_authenticated()
             && (self.restricted.as_ref()).is_none_or(|user| user.rights.is_admin())
     }
 
-    /// Whether it writes for a restore or a standby.
+    /// Returns true if the client is the tool that restores a backup or feeds a standby.
     pub(super) fn is_copy_tool(&self) -> bool {
         let names = [RESTORER, STANDBY_WRITER].map(str::as_bytes);
         names.contains(&&self.profile.name[..]) && self.is_admin()
     }
 
-    /// Whether it is a link, or a front end in the handshake that opens one.
+    /// Returns true if the connection is a link, or a front end in the handshake that opens one.
     pub(super) fn is_front_end(&self) -> bool {
         self.is_link() || self.incarnation.is_some() && self.is_admin()
     }
 
-    /// Whether it is a link from a front end of 0.3.0 or later.
+    /// Returns true if the connection is a link from a front end of 0.3.0 or later.
     pub(crate) fn is_current_link(&self) -> bool {
         self.is_link() && self.incarnation.is_some()
     }
 
-    /// Whether it is a link that is told outcomes by tags.
+    /// Returns true for a link that receives outcomes as typed tags, and not only as error texts.
     pub(super) fn is_tagged(&self) -> bool {
         self.origin == Origin::NumberedLink && self.incarnation.is_some()
     }
 
-    /// Whether it gets something without asking again.
+    /// Returns true if the client gets data without a new request: a link, a subscriber or a blocked client.
     pub(crate) fn is_passive(&self) -> bool {
         let profile = &self.profile;
         self.is_link() || profile.is_listening() || profile.is_blocked
     }
 
-    /// Whether its next request must wait: for an earlier one, or for room.
+    /// Returns true if the client's next request must wait, for an earlier one or because of backpressure.
     pub(crate) fn must_wait(&self) -> bool {
         !self.held.is_empty()
             || self.awaits.is_some()
@@ -169,24 +169,24 @@ impl Client {
                     })
     }
 
-    /// Whether it has more output than is kept for a client. It is closed at the end of the turn, and gets no
-    /// further reply: a hundred kilobytes of requests can ask for gigabytes.
+    /// Returns true if the client has exceeded its output limit. It is closed at the end of the turn, and
+    /// gets no further reply: a hundred kilobytes of requests can ask for gigabytes.
     pub(crate) fn is_overfull(&self) -> bool {
         self.is_deaf || self.connection.output_bytes() > OUTPUT_BYTES_MAX
     }
 
-    /// Its line in CLIENT LIST.
+    /// Returns the client's line in CLIENT LIST.
     pub(crate) fn line(&self, now_tick: u64) -> String {
         self.profile.line(self.connection.output_bytes(), now_tick)
     }
 
-    /// Whether `client-output-buffer-limit` applies. A low limit must not cut off nodes, routers and tools.
+    /// Returns true if `client-output-buffer-limit` applies. It must not cut off nodes, routers and tools.
     pub(super) fn has_output_limit(&self) -> bool {
         !self.is_link() && !self.is_internal && self.link_key.is_none()
     }
 
-    /// Whether it may be sent another message or invalidation. The limit of subscribers holds for other
-    /// connections too, if it is above its default.
+    /// Returns true if the client may be sent another message or invalidation. The output limit of
+    /// subscribers applies to other connections too, if it is above its default.
     pub(super) fn has_room_for_push(&self, limits: &OutputLimits) -> bool {
         let bytes =
             self.connection.output_bytes() + self.late.as_ref().map_or(0, |late| late.len());
@@ -196,14 +196,14 @@ impl Client {
                 || !is_subscriber() && bytes <= LISTENER_BYTES_MAX)
     }
 
-    /// The database of its next command.
+    /// Returns the database of the client's next command, counting a SELECT queued in MULTI.
     #[inline]
     pub(crate) fn database(&self) -> u8 {
         self.queued_database.unwrap_or(self.profile.database)
     }
 
-    /// Whether a command needs no rights here. A Sentinel port carries no message of the store, and a user
-    /// that could not subscribe there would miss every failover.
+    /// Returns true if a command needs no ACL permission at this port. A Sentinel port carries no ordinary
+    /// messages, and a user that could not subscribe there would miss every failover.
     pub(crate) fn is_exempt(&self, spec: &Spec) -> bool {
         self.profile.mode == PortMode::Sentinel
             && matches!(
@@ -212,24 +212,24 @@ impl Client {
             )
     }
 
-    /// Whether it has too many unanswered requests or unsent replies to run further input.
+    /// Returns true if the client has too many unanswered requests or unsent replies to run further input.
     pub(crate) fn is_busy(&self) -> bool {
         self.connection.outstanding() >= CONNECTION_REQUESTS_MAX
             || self.has_enough_requests()
             || self.connection.output_bytes() >= OUTPUT_BYTES_PAUSE
     }
 
-    /// How many bytes of its input are in memory and have not run.
+    /// Returns the bytes of the client's buffered input that has not run yet.
     pub(crate) fn input_bytes(&self) -> usize {
         self.connection.input_bytes() + self.backlog.bytes()
     }
 
-    /// Whether it should not be read.
+    /// Returns true if the shell should stop reading from this client (backpressure).
     pub(super) fn is_full(&self) -> bool {
         self.backlog.is_full() || self.is_busy() && !self.backlog.is_choked
     }
 
-    /// Whether protected mode keeps this client from being `user`.
+    /// Returns true if protected mode keeps this client from being `user`.
     pub(crate) fn is_barred_from(&self, user: &User) -> bool {
         let is_external = |address: &str| {
             (address.parse::<SocketAddr>())
@@ -241,7 +241,7 @@ impl Client {
             && is_external(&self.profile.local_address)
     }
 
-    /// The reply to a request that comes before a login.
+    /// Returns the error for a request that comes before a login.
     pub(crate) fn login_needed(&self, default: &User) -> &'static str {
         match self.is_barred_from(default) {
             true => PROTECTED,
@@ -249,7 +249,7 @@ impl Client {
         }
     }
 
-    /// Gives the connection the name and the rights of a user.
+    /// Gives the connection the name and the permissions of a user.
     pub(crate) fn act_as(&mut self, user: &Arc<User>) {
         self.profile.user = user.name().to_vec();
         let restricted = (!user.rights.allows_all()).then(|| Arc::clone(user));
@@ -257,7 +257,7 @@ impl Client {
         (self.restricted, self.user_made_ms) = (restricted, user.made_ms);
     }
 
-    /// Makes it `default`, as a new connection is.
+    /// Resets the connection to the user `default`, as a new connection is.
     pub(crate) fn log_out(&mut self, default: &Arc<User>) {
         self.act_as(default);
         self.connection
@@ -265,24 +265,24 @@ impl Client {
         self.password_hash = Vec::new();
     }
 
-    /// It has proved this key, and needs no user.
+    /// Grants all permissions to a connection that has proved the cluster's secret with `key`.
     pub(crate) fn trust(&mut self, key: Option<[u8; 32]>) {
         (self.link_key, self.restricted) = (key, None);
         self.connection.set_authenticated(true);
     }
 
-    /// The request with its user's rights in front of each script, if it needs them.
+    /// Returns the request with the user's permissions prefixed to each script; `None` if it needs no change.
     #[inline]
     pub(crate) fn with_rights(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
         self.restricted.as_ref()?.rights.carried_by(spec, args)
     }
 
-    /// Whether it is a client of a one-Redis port, and no other front end.
+    /// Returns true for an ordinary client of a one-Redis port, as opposed to another front end.
     pub(crate) fn is_one_redis(&self) -> bool {
         self.profile.mode == PortMode::Redis && !self.is_front_end()
     }
 
-    /// Whether it has sent nothing since this tick, and waits for nothing.
+    /// Returns true if the client has sent nothing since `tick`, and waits for no reply or message.
     pub(crate) fn is_idle_since(&self, tick: u64) -> bool {
         self.profile.active_tick < tick
             && self.connection.outstanding() == 0

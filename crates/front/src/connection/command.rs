@@ -12,7 +12,7 @@ use super::profile::Profile;
 use crate::outcome::SYNTAX;
 use crate::users::Users;
 
-/// The mode of CLIENT REPLY; `None` if it is unknown.
+/// Parses the mode of CLIENT REPLY; `None` if it is unknown.
 pub(crate) fn reply_mode(args: Args<'_>) -> Option<ReplyMode> {
     match &*Keyword::of(args.get(2)) {
         b"on" => Some(ReplyMode::On),
@@ -41,13 +41,12 @@ pub(crate) fn select(selected: &mut u8, args: Args<'_>, replies: &mut Replies<'_
     }
 }
 
-/// Whether a text can stand in CLIENT LIST, whose fields are separated by spaces and lines.
+/// Returns true if a text can stand in CLIENT LIST, whose fields are separated by spaces and lines.
 fn is_printable(text: &[u8]) -> bool {
     text.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }
 
-/// Whether something can be a connection's name.
-/// `Err` is the reply, if it cannot.
+/// Validates a connection's name. `Err` is the error reply.
 pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
     if is_printable(name) {
         Ok(())
@@ -77,10 +76,10 @@ pub(crate) fn setinfo(profile: &mut Profile, args: Args<'_>) -> Result<(), Vec<u
     Ok(())
 }
 
-/// Which clients a command means.
+/// A predicate that selects clients for CLIENT KILL or CLIENT LIST.
 type Filter<'a> = Box<dyn Fn(&Profile) -> bool + 'a>;
 
-/// The filter of an option of CLIENT KILL or LIST that the client `own` has sent.
+/// Parses one option of CLIENT KILL or LIST into a filter. `own` is the client that sent the command.
 fn filter<'a>(option: &[u8], value: &'a [u8], own: Option<ConnId>) -> Result<Filter<'a>, Vec<u8>> {
     let unknown = |what: &[u8]| Err([b"ERR ", what, b" '", printed(value), b"'"].concat());
     Ok(match (option, &*Keyword::of(value)) {
@@ -92,7 +91,7 @@ fn filter<'a>(option: &[u8], value: &'a [u8], own: Option<ConnId>) -> Result<Fil
         (b"laddr", _) => Box::new(move |other| other.local_address.as_bytes() == value),
         (b"type", b"normal") => Box::new(|other| !other.is_listening()),
         (b"type", b"pubsub") => Box::new(Profile::is_listening),
-        // Primaries and replicas have connections of their own.
+        // Replication does not use client connections, so these types match nobody.
         (b"type", b"slave" | b"replica" | b"master") => Box::new(|_| false),
         (b"type", _) => return unknown(b"Unknown client type"),
         (b"user", _) => Box::new(move |other| other.user == value),
@@ -102,7 +101,7 @@ fn filter<'a>(option: &[u8], value: &'a [u8], own: Option<ConnId>) -> Result<Fil
     })
 }
 
-/// The clients that CLIENT LIST means.
+/// Parses CLIENT LIST into a filter of clients.
 pub(crate) fn listed(own: Option<ConnId>, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>> {
     match args.len() {
         2 => Ok(Box::new(|_| true)),
@@ -116,7 +115,7 @@ pub(crate) fn listed(own: Option<ConnId>, args: Args<'_>) -> Result<Filter<'_>, 
     }
 }
 
-/// The clients that CLIENT KILL means. As in Redis, errors come pair by pair, and the last option counts.
+/// Parses CLIENT KILL into a filter. As in Redis, options are checked in order, and the last repeat wins.
 pub(crate) fn killed<'a>(
     own: Option<ConnId>,
     args: Args<'a>,
@@ -146,8 +145,7 @@ pub(crate) fn killed<'a>(
     Ok(Box::new(move |other| filters.values().all(|is| is(other))))
 }
 
-/// CLIENT PAUSE: for how many milliseconds, and whether reads wait too.
-/// `Err` is the reply to give instead.
+/// Parses CLIENT PAUSE into its milliseconds, and whether reads wait too. `Err` is the error reply.
 pub(crate) fn pause(args: Args<'_>) -> Result<(u64, bool), &'static str> {
     let paused = match args.len() {
         3 => true,
@@ -163,7 +161,7 @@ pub(crate) fn pause(args: Args<'_>) -> Result<(u64, bool), &'static str> {
     }
 }
 
-/// CLIENT NO-EVICT and NO-TOUCH, which have no effect.
+/// Answers CLIENT NO-EVICT and NO-TOUCH, which have no effect.
 pub(crate) fn on_or_off(args: Args<'_>, replies: &mut Replies<'_>) {
     match &*Keyword::of(args.get(2)) {
         b"on" | b"off" => replies.ok(),
@@ -174,7 +172,7 @@ pub(crate) fn on_or_off(args: Args<'_>, replies: &mut Replies<'_>) {
 pub(crate) fn ping(only_listens: bool, args: Args<'_>, replies: &mut Replies<'_>) {
     match args.len() {
         3.. => replies.error("ERR wrong number of arguments for 'ping' command"),
-        // The reply looks like a message.
+        // A RESP2 subscriber gets the reply in the shape of a pub/sub message.
         _ if only_listens => {
             replies.array(2);
             replies.bulk(b"pong");

@@ -1,4 +1,4 @@
-//! HELLO and RESET: how a connection begins, and begins anew.
+//! HELLO and RESET, which set up and reset a connection.
 
 use kvorum_kv::{REDIS_VERSION, printed};
 use kvorum_resp::number::parse_integer;
@@ -9,7 +9,6 @@ use super::command::check_name;
 use crate::event::PortMode;
 use crate::users::Users;
 
-/// The options of HELLO.
 #[derive(Default)]
 pub(crate) struct Hello<'a> {
     pub(crate) version: Option<Version>,
@@ -47,7 +46,6 @@ fn protocol_version(text: &[u8]) -> Result<Version, &'static str> {
     }
 }
 
-/// The reply to HELLO.
 pub(crate) fn welcome(mode: PortMode, (serial, version): (u64, u8), replies: &mut Replies<'_>) {
     let (mode, role) = match mode {
         PortMode::Primary => ("cluster", "master"),
@@ -64,7 +62,7 @@ pub(crate) fn welcome(mode: PortMode, (serial, version): (u64, u8), replies: &mu
     replies.array(0);
 }
 
-/// RESET: as it was when it was made.
+/// Runs RESET: returns the connection to its initial state.
 pub(crate) fn reset(client: &mut Client, seq: u32, users: &Users) {
     client.log_out(users.default_user());
     client.is_readonly = false;

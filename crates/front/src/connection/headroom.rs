@@ -4,8 +4,8 @@
 //! [headroom](kvorum_kv::Headroom), less what the output of all clients and the unfinished replies on links
 //! hold already. Values that a reply shares with the keyspace are free.
 //!
-//! A reply that does not fit is replaced by an error. That would come too late for a write, so a front end
-//! with little memory tells its links, and the primary logs the least room on a reply's way with the write.
+//! A reply that does not fit is replaced by an error. That would come too late for a write. So a front end
+//! with little memory reports it over its links, and the primary logs the write with the lowest such limit.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,19 +20,19 @@ use super::Clients;
 use crate::limits::{GATHERED_BYTES_MAX, HOLDER_BYTES_MIN, SHORT_REPLY_BYTES, SMALL_READ_BYTES};
 use crate::request::Asked;
 
-/// The headrooms that front ends have reported over their links.
+/// The free memory for replies that each front end has reported over its link.
 pub type LinkHeadrooms = Arc<BTreeMap<ConnId, u64>>;
 
 #[derive(Default, Debug)]
 pub(crate) struct ReplyMemory {
-    /// `None` for no limit.
+    /// The memory that this process has free for replies; `None` for no limit.
     pub(crate) headroom: Option<usize>,
-    /// `request-reply-limit`, if an operator has set it. Such a reply is allowed whatever is free.
+    /// `request-reply-limit`, if an operator has set it. Such a reply is allowed even without free memory.
     pub(crate) granted: usize,
     pub(crate) of_links: LinkHeadrooms,
     /// The clients whose output may hold more than [`HOLDER_BYTES_MIN`].
     holders: BTreeSet<ConnId>,
-    /// The memory of their output, once it is known in this turn.
+    /// The memory of the output of all `holders`, cached for this turn.
     held: Cell<Option<usize>>,
     /// The bytes of the long replies that are being read from links, or handed to their owners.
     pub(crate) passing_bytes: usize,
@@ -41,7 +41,7 @@ pub(crate) struct ReplyMemory {
 }
 
 impl Clients {
-    /// The memory that further replies may take.
+    /// Returns the memory that further replies may take.
     #[inline]
     pub(crate) fn reply_room(&self) -> usize {
         let memory = &self.memory;
@@ -53,7 +53,7 @@ impl Clients {
         free.max(memory.granted)
     }
 
-    /// The limit for data that will be copied once more. Unread replies do not lower it.
+    /// Returns the size limit for data that will be copied once more. Unread replies do not lower it.
     pub(crate) fn half_of_headroom(&self) -> usize {
         (self.memory.headroom).map_or(usize::MAX, |bytes| bytes / 2)
     }
@@ -66,8 +66,8 @@ impl Clients {
         bytes
     }
 
-    /// The memory for the reply to one request. Even if none is free, a client that reads its replies gets
-    /// small ones. A write gets more, since the elements that it has removed exist nowhere else.
+    /// Returns the size limit of one request's reply. Even if no memory is free, a client that reads its
+    /// replies gets small ones. A write gets more, since the elements that it has removed exist nowhere else.
     #[inline]
     pub(crate) fn room_for(&self, asked: Asked) -> usize {
         let (room, least) = (self.reply_room(), HEADROOM_BYTES_MIN as usize);
@@ -82,7 +82,7 @@ impl Clients {
         })
     }
 
-    /// Whether replies of shards may wait for other shards with `bytes` in all. They are copied once more.
+    /// Returns true if `bytes` of partial replies may be buffered for merging, which copies them once more.
     pub(crate) fn may_gather(&self, bytes: usize) -> bool {
         bytes <= SMALL_READ_BYTES || bytes <= GATHERED_BYTES_MAX.min(self.reply_room() / 2)
     }
@@ -101,13 +101,13 @@ impl Clients {
         }
     }
 
-    /// Whether a client's unread output alone fills the memory for replies.
+    /// Returns true if a client's unread output alone fills the memory for replies.
     #[inline]
     pub(super) fn fills_headroom(&self, held: usize) -> bool {
         (self.memory.headroom).is_some_and(|headroom| held > headroom.max(self.memory.granted))
     }
 
-    /// The shell is about to write the output.
+    /// Drops the cached total of the clients' output, since the shell is about to write that output.
     pub(super) fn recount_output(&mut self) {
         self.memory.held.set(None);
         if !self.memory.holders.is_empty() {
@@ -120,7 +120,7 @@ impl Clients {
         }
     }
 
-    /// Notes the headroom of the front end behind a link; `None` if it needs no care, or the link has ended.
+    /// Records the free memory of the front end behind a link; `None` if it has plenty or is gone.
     pub(crate) fn set_link_headroom(&mut self, conn: ConnId, bytes: Option<u64>) {
         let all = &mut self.memory.of_links;
         match bytes {

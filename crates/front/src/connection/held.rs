@@ -1,4 +1,4 @@
-//! Requests that cannot go on yet.
+//! Held requests: those that cannot run yet.
 //!
 //! Nothing of a held request has happened, so it can still go anywhere: a cluster client sees a failover as a
 //! pause and a redirect, and not as an error. Everything that its connection sends later waits unparsed: a
@@ -17,7 +17,7 @@ use crate::request::{Asked, Call, Cause, Ran};
 const NO_SUBSCRIPTION_LINK: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends \
      messages to this router; try again";
 
-/// A request with its own copy of the arguments.
+/// A request that cannot run yet, with its own copy of the arguments.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) asked: Asked,
@@ -28,7 +28,7 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// Before another try: the time spent behind other work does not count against the deadline.
+    /// Restarts the deadline before a retry, if the request only waited behind other work.
     pub(crate) fn renew_deadline(&mut self, env: &Env) {
         if matches!(
             self.cause,
@@ -38,11 +38,11 @@ impl Held {
         }
     }
 
-    /// After a failed try: the refusal, if the request has waited for too long.
+    /// Returns the refusal for a held request that has timed out. Call it after a failed retry.
     pub(crate) fn refusal_if_overdue(&mut self, env: &Env) -> Option<Rejection> {
         let refusal = match self.cause {
             Cause::Group(tick) => {
-                // It waits while the group makes progress. A group that stands still is as good as down.
+                // Keep waiting while the group makes progress. A group that stands still is as good as down.
                 self.deadline_tick = self.deadline_tick.max(tick + env.config.deadline_ticks);
                 Rejection::NO_PRIMARY
             }
@@ -59,7 +59,7 @@ impl Held {
     }
 }
 
-/// CLIENT PAUSE. It holds the clients of this process. Links go on: their clients can go to no other node.
+/// The state of CLIENT PAUSE. It holds this process's clients, but not links: theirs can use no other node.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pause {
     until_tick: u64,
@@ -67,7 +67,7 @@ pub(crate) struct Pause {
 }
 
 impl Pause {
-    /// Of two pauses the later end counts, and the stricter mode, as in Redis.
+    /// Adds a pause. As in Redis, overlapping pauses take the later end and the stricter mode.
     fn extend(&mut self, now_tick: u64, ticks: u64, holds_reads: bool) {
         self.holds_reads = holds_reads || self.holds_reads && now_tick < self.until_tick;
         self.until_tick = self.until_tick.max(now_tick.saturating_add(ticks));
@@ -82,7 +82,7 @@ impl Pause {
             _ => spec.is_write(),
         };
         now_tick < self.until_tick
-            // With these a link begins, and a pause ends.
+            // These commands are exempt, since they open a link or end the pause.
             && !spec.flags.has(Flags::NO_AUTH)
             && !matches!(spec.run, Run::Node(ClientSetname | ClientUnpause | Link))
             && (self.holds_reads || writes)
@@ -104,7 +104,7 @@ impl Clients {
     pub(crate) fn hold(&mut self, held: Held) {
         let Asked { conn, seq, .. } = held.asked;
         if let Some(client) = self.get_mut(conn) {
-            // A read that a group gives back may be older than what is held.
+            // Insert in order: a read that a group hands back may be older than the held requests.
             let is_older = |other: &Held| is_before(other.asked.seq, seq);
             let at = client.held.partition_point(is_older);
             client.held.insert(at, held);
@@ -112,7 +112,7 @@ impl Clients {
         }
     }
 
-    /// Lets a request go on only when all earlier ones of its connection are answered.
+    /// Returns `Ok` only if all earlier requests of the connection are answered.
     pub(crate) fn after_earlier(&self, asked: Asked) -> Ran {
         let is_next = self[asked.conn].connection.is_next(asked.seq);
         is_next.then_some(()).ok_or(Cause::Earlier)
@@ -125,7 +125,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Keeps a message behind the earlier requests. A message on a link has waited at its own front end.
+    /// Makes a PUBLISH wait for its connection's earlier requests. On a link, the sender has already done so.
     pub(crate) fn keep_message_behind(&self, asked: Asked) -> Ran {
         match self.is_link(asked.conn) {
             true => Ok(()),
@@ -133,14 +133,14 @@ impl Clients {
         }
     }
 
-    /// How many requests wait for a group or for the end of a pause.
+    /// Returns the number of requests that wait for a group or for the end of CLIENT PAUSE.
     pub(crate) fn held_count(&self) -> u64 {
         let held = self.iter().flat_map(|client| &client.held);
         held.filter(|held| matches!(held.cause, Cause::Group(_) | Cause::Pause))
             .count() as u64
     }
 
-    /// Refuses the held requests of a client that `is_refused` selects. Logins go on.
+    /// Refuses a client's held requests that `is_refused` selects, except for logins.
     pub(crate) fn refuse_held(
         &mut self,
         conn: ConnId,
@@ -158,7 +158,7 @@ impl Clients {
         }
     }
 
-    /// Refuses the held requests of all clients, since the node ends.
+    /// Refuses the held requests of all clients, since the node is shutting down.
     pub(crate) fn give_up_held(&mut self) {
         for conn in std::mem::take(&mut self.holding) {
             while let Some(client) = self.get_mut(conn)
@@ -169,7 +169,6 @@ impl Clients {
         }
     }
 
-    /// CLIENT PAUSE. `Err` is the reply.
     pub(crate) fn begin_pause(&mut self, env: &Env, args: Args<'_>) -> Result<(), &'static str> {
         let (ms, holds_reads) = command::pause(args)?;
         let ticks = ms.div_ceil(env.config.tick_ms);
@@ -177,7 +176,6 @@ impl Clients {
         Ok(())
     }
 
-    /// CLIENT UNPAUSE.
     pub(crate) fn end_pause(&mut self, replies: &mut Replies<'_>) {
         (self.pause, self.retries_held) = (Pause::default(), true);
         replies.ok();

@@ -1,10 +1,10 @@
 //! Large requests: how large they may be (`proto-max-bulk-len`), and how many are read at a time.
 //!
-//! The setting binds only what clients send. Links and the tools that copy stored data are exempt, so
-//! lowering it keeps no value from being restored. The memory of the process binds all.
+//! The setting limits only what clients send. Links and the tools that copy stored data are exempt, so
+//! lowering it keeps no value from being restored. The memory of the process limits everyone.
 //!
-//! A client needs a *permit* to send more than [`VALUE_BYTES_MAX`] at once. Without one it is not read, and
-//! TCP tells it. A client that falls silent loses its permit, so it cannot keep the others waiting.
+//! A client needs a *permit* to send more than [`VALUE_BYTES_MAX`] at once. Without one it is not read, so
+//! TCP applies backpressure. A client that falls silent loses its permit, so it cannot block the others.
 
 use std::collections::VecDeque;
 
@@ -26,20 +26,20 @@ const BY_MEMORY: &str =
     ". A node or router needs 8 times as much memory as a value has, whatever the setting";
 const _: () = assert!(VALUE_MEMORY_DIVISOR == 8, "the text says so");
 
-/// The clients that have a permit, and those that wait for one.
+/// The clients that are permitted to send a large request, and those that wait for a permit.
 #[derive(Default, Debug)]
 pub(super) struct Permits {
     holders: Vec<ConnId>,
     waiting: VecDeque<ConnId>,
 }
 
-/// A share of the process's memory in whole MiB, within the limits of a value.
+/// Returns the process's memory divided by `divisor`, in whole MiB, clamped to the limits of a value.
 fn share_of_memory(env: &Env, divisor: u64) -> usize {
     let bytes = env.config.memory_bytes.unwrap_or(u64::MAX) / divisor;
     (bytes >> 20 << 20).clamp(VALUE_BYTES_MAX as u64, STRING_BYTES_MAX as u64) as usize
 }
 
-/// `proto-max-bulk-len`, as CONFIG SET has given it or else as the cluster and the memory allow.
+/// Returns `proto-max-bulk-len`: the value of CONFIG SET, or else the most that cluster and memory allow.
 pub(crate) fn bulk_setting(env: &Env) -> usize {
     match env.tuning.get(Setting::ProtoMaxBulkLen) {
         Some(bytes) => bytes as usize,
@@ -49,7 +49,7 @@ pub(crate) fn bulk_setting(env: &Env) -> usize {
 }
 
 impl Client {
-    /// What its next request may be. A larger one is read, dropped and answered with an error.
+    /// Returns the size limits of the client's next request. A larger one is dropped, and gets an error.
     pub(crate) fn input_limits(&self, env: &Env) -> InputLimits {
         let by_memory = share_of_memory(env, VALUE_MEMORY_DIVISOR);
         let is_exempt = self.is_link() || self.is_copy_tool();
@@ -71,7 +71,7 @@ impl Client {
         }
     }
 
-    /// The memory of its unfinished request and of its open transaction.
+    /// Returns the bytes of the client's unfinished request and of its open transaction.
     pub(crate) fn unfinished_bytes(&mut self) -> usize {
         let connection = &mut self.connection;
         connection.input_bytes() + connection.transaction().map_or(0, |queue| queue.bytes())
@@ -86,7 +86,7 @@ impl Client {
 }
 
 impl Clients {
-    /// Has a client with a large unfinished request wait, unless it has a permit or gets one now.
+    /// Makes a client with a large unfinished request wait, unless it has a permit or gets one now.
     pub(crate) fn ask_for_permit(&mut self, env: &Env, conn: ConnId) {
         if !self.permits.holders.contains(&conn)
             && !std::mem::replace(&mut self[conn].awaits_permit, true)
@@ -96,7 +96,7 @@ impl Clients {
         }
     }
 
-    /// Takes the permits back that are no longer needed, and gives them to the clients that wait.
+    /// Revokes the permits for large requests that are no longer needed, and grants them to waiting clients.
     pub(crate) fn pass_permits_on(&mut self, env: &Env) {
         let mut holders = std::mem::take(&mut self.permits.holders);
         holders.retain(|conn| {

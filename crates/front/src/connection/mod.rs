@@ -1,6 +1,6 @@
 //! The connections of clients. They know nothing of shards.
 //!
-//! - [`client`], [`profile`]: the state of one; [`handshake`], [`command`]: the commands that change it;
+//! - [`client`], [`profile`]: a connection's state; [`handshake`], [`command`]: commands that change it;
 //! - [`backlog`], [`held`]: input and requests that wait; [`replies`]: the way back;
 //! - [`allowance`]: the memory of large reads; [`large`]: the size and number of large requests;
 //! - [`permission`]: which requests a client may send; [`transaction`]: its MULTI and WATCH;
@@ -42,30 +42,30 @@ use held::Pause;
 use profile::Profile;
 use replies::Answered;
 
-/// All clients. The shell numbers them and uses numbers again; one that is out of date finds no client.
+/// All client connections. The shell reuses connection indexes; an outdated `ConnId` finds no client.
 #[derive(Default, Debug)]
 pub(crate) struct Clients {
     pub(crate) stamps: stamps::SlotStamps,
     table: Vec<Option<Box<Client>>>,
-    /// How many there are, and how many there have been.
+    /// The number of open connections, and (`opened`) of all connections since the start.
     pub(crate) count: u64,
     pub(crate) opened: u64,
-    /// How many were closed since they listened and did not read.
+    /// The number of clients that were closed because they did not read the messages pushed to them.
     pub(crate) deaf: u64,
-    /// How many were closed since they had too much output, listeners too.
+    /// The number of clients that were closed for too much unsent output, including subscribers.
     pub(crate) overfull: u64,
-    /// Clients whose pending requests may have been answered since the last moment.
+    /// The clients whose requests may have been answered since the last check for the slow log.
     flushed: Vec<ConnId>,
-    /// Clients that may have output, be full or be closing; each once.
+    /// The clients to check at the end of the turn for output, backpressure or closing; each is listed once.
     touched: Vec<ConnId>,
-    /// Clients that were paused, were choked or had a backlog at the end of a turn since the last tick.
+    /// The clients that ended a turn under backpressure or with unparsed input, since the last tick.
     slowed: BTreeSet<ConnId>,
-    /// Clients that have held requests, and whether these are worth another try.
+    /// The clients with held requests, and (`retries_held`) whether those requests should be retried now.
     pub(crate) holding: BTreeSet<ConnId>,
     pub(crate) retries_held: bool,
-    /// Clients that got a reply, and have more that waited for it.
+    /// The clients that got a reply, and have further requests or input that waited for it.
     pub(crate) resumed: BTreeSet<ConnId>,
-    /// The links of other front ends.
+    /// The connections that are links from other front ends.
     pub(crate) links: BTreeSet<ConnId>,
     pub(crate) allowance: allowance::Allowance,
     pub(crate) memory: headroom::ReplyMemory,
@@ -73,7 +73,7 @@ pub(crate) struct Clients {
     pub(crate) pause: Pause,
     pub(crate) output_limits: OutputLimits,
     pub(crate) tracked: tracking::Tracked,
-    /// Replies that the other parts have not heard of yet.
+    /// The answered requests of which the other parts of the front end have not been notified yet.
     answered: VecDeque<Answered>,
     /// The bytes of all replies so far.
     pub(crate) told_bytes: u64,
@@ -103,7 +103,7 @@ impl Clients {
         self.set_link_headroom(conn, None);
         let mut client = self.table[conn.index as usize].take()?;
         self.overfull += u64::from(client.is_overfull());
-        // The slowest requests are those that their clients give up on.
+        // Log unanswered requests too: the slowest ones are those that their clients abandon.
         self.statistics.log_slow(
             &mut client.pending,
             (&client.profile.address, &client.profile.name),
@@ -112,8 +112,8 @@ impl Clients {
         Some(client)
     }
 
-    /// Notes a request for the slow log and the hot keys. `named` has names in the places of its keys. A
-    /// request on a link was noted at the other end.
+    /// Records a request for the slow log and the hot keys. In `named` the keys are qualified by database. A
+    /// request on a link was already recorded by the front end that sent it.
     #[inline]
     pub(crate) fn observe(&mut self, asked: Asked, spec: &Spec, args: Args<'_>, named: Args<'_>) {
         if let Some(client) = &mut self.table[asked.conn.index as usize]
@@ -125,7 +125,7 @@ impl Clients {
         }
     }
 
-    /// Logs the slow ones of the requests whose replies have left.
+    /// Checks the requests whose replies were just written, and adds the slow ones to the slow log.
     pub(crate) fn log_slow(&mut self) {
         for conn in self.flushed.drain(..) {
             if let Some(client) = self.table[conn.index as usize].as_deref_mut() {
@@ -152,7 +152,7 @@ impl Clients {
         client.filter(|client| client.profile.conn == conn)
     }
 
-    /// A client, which is looked at again at the end of this turn.
+    /// Returns a client, and schedules it to be flushed at the end of this turn.
     #[inline]
     pub(crate) fn touch(&mut self, conn: ConnId) -> Option<&mut Client> {
         if !std::mem::replace(&mut self.get_mut(conn)?.is_touched, true) {
@@ -161,7 +161,7 @@ impl Clients {
         self.get_mut(conn)
     }
 
-    /// Has the output of a touched client written before that of the others.
+    /// Moves a client to the front of this turn's flush order.
     pub(crate) fn flush_first(&mut self, conn: ConnId) {
         if let Some(at) = self.touched.iter().rposition(|touched| *touched == conn) {
             self.touched[..=at].rotate_right(1);
@@ -176,20 +176,19 @@ impl Clients {
         self.table.iter().filter_map(Option::as_deref)
     }
 
-    /// The connections that a client at this port sees: one Redis has no links.
+    /// Returns the connections visible at this kind of port. A one-Redis port hides links between processes.
     pub(crate) fn seen_at(&self, mode: PortMode) -> impl Iterator<Item = &Profile> {
         let is_seen = move |client: &&Client| mode != PortMode::Redis || !client.is_front_end();
         self.iter().filter(is_seen).map(|client| &client.profile)
     }
 
-    /// Tells a client something that it has not asked for. One that does not read what it was told before is
-    /// closed.
+    /// Pushes an unsolicited message to a client. A client with too much unread output is closed instead.
     pub(crate) fn notice(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
         self.stamps.stamp_message();
         self.notice_unstamped(conn, write);
     }
 
-    /// Like [`Self::notice`], for the lines of MONITOR: they come before their commands have run.
+    /// Like [`Self::notice`], but keeps local reads valid: a MONITOR line precedes its command's effect.
     pub(crate) fn notice_unstamped(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
         let (limits, is_full) = (self.output_limits, self.reply_room() == 0);
         let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
@@ -210,7 +209,7 @@ impl Clients {
         }
     }
 
-    /// At the end of a turn: output for each client that has some, and whether to read it.
+    /// Ends a turn: emits the effects that write, close, pause or resume each touched client.
     pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
         self.recount_output();
         let normal = self.output_limits.normal;
@@ -250,9 +249,9 @@ impl Clients {
         self.touched = touched;
     }
 
-    /// Notes which clients are choked, and has all input and requests that wait looked at again.
+    /// Marks the clients whose replies are stuck as choked, and retries all held requests and buffered input.
     pub(crate) fn tick(&mut self) {
-        // A shell that tells no moments must not make requests pile up.
+        // Without this, requests would pile up for the slow log if the shell sent no `Moment` events.
         self.log_slow();
         self.forget_done_readers();
         self.statistics.hot.tick();
@@ -304,7 +303,7 @@ impl Clients {
         }
     }
 
-    /// The links of the routers that can read pushes.
+    /// Returns the links from routers that understand pushes.
     pub(crate) fn routers(&self) -> Vec<ConnId> {
         let routers = self
             .links
@@ -314,8 +313,8 @@ impl Clients {
         routers.map(|client| client.profile.conn).collect()
     }
 
-    /// The routers that have links here, by the address of their HTTP interface, with how many links each
-    /// has. The host is that of the link, or a router could name any host.
+    /// Returns the HTTP address of each router with links here, and its number of links. The host comes from
+    /// the link's socket, since otherwise a router could claim any host.
     pub(crate) fn router_addresses(&self) -> Vec<(String, u64)> {
         let mut found = BTreeMap::new();
         for client in self.iter() {
@@ -328,7 +327,7 @@ impl Clients {
         found.into_iter().collect()
     }
 
-    /// Describes the routers and nodes whose links have proved another key than this one.
+    /// Describes the routers and nodes whose links have authenticated with another key than `key`.
     pub(crate) fn links_without_key(&self, key: Option<[u8; 32]>) -> Vec<String> {
         let is_other = |proved| Some(proved) != key;
         let links = self
@@ -347,7 +346,7 @@ impl Clients {
         names.collect()
     }
 
-    /// The connections of the clients that `is_meant` selects.
+    /// Returns the connections of the clients that `is_meant` selects.
     pub(crate) fn select(&self, is_meant: impl Fn(&Client) -> bool) -> Vec<ConnId> {
         let meant = self.iter().filter(|client| is_meant(client));
         meant.map(|client| client.profile.conn).collect()
@@ -363,7 +362,7 @@ impl Clients {
     }
 }
 
-/// For the client whose request is being run: only an event closes a connection.
+/// Panics if the client is closed. A client whose request is running is open: only an event closes it.
 impl Index<ConnId> for Clients {
     type Output = Client;
 

@@ -1,5 +1,5 @@
-//! Whether a client may send a request at its port, and in the present state of the cluster. The rights of
-//! its user are checked by [`crate::acl`].
+//! Whether a client may send a request at its port, and in the present state of the cluster. The permissions
+//! of its user are checked by [`crate::acl`].
 
 use kvorum_base::ConnId;
 use kvorum_kv::catalog::STANDBY_WRITER;
@@ -19,18 +19,18 @@ use crate::settings::LOADING;
 use crate::statistics::Stamp;
 use crate::users::Users;
 
-/// Whether a request is a line of HTTP that a web page can make a browser send, with commands behind
-/// it. As in Redis, such a connection ends without a word.
+/// Returns true if a command name is a line of HTTP, as a web page can make a browser send with commands
+/// after it. As in Redis, such a connection is closed without a reply.
 pub(crate) fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }
 
-/// Whether a request is the first line of an HTTP request for the API.
+/// Returns true if a request is the first line of an HTTP request for the API.
 fn asks_for_api(args: Args<'_>) -> bool {
     args.len() == 3 && args.get(1).starts_with(b"/api/") && args.get(2) == b"HTTP/1.1"
 }
 
-/// Whether a request is a step of proving the secret, which any connection may try.
+/// Returns true if a request is a step of proving the secret, which any connection may try.
 pub(crate) fn proves_secret(spec: &Spec, args: Args<'_>) -> bool {
     spec.is(NodeCommand::Link)
         && matches!(
@@ -40,7 +40,7 @@ pub(crate) fn proves_secret(spec: &Spec, args: Args<'_>) -> bool {
 }
 
 impl Client {
-    /// The port mode by which a client's command is served. A tool at a node may have asked for one Redis.
+    /// Returns the port mode in which to serve a command. A node's port routes some commands as one Redis.
     #[inline]
     pub(crate) fn mode_for(&self, env: &Env, spec: &Spec) -> PortMode {
         let is_of_keys = || {
@@ -62,7 +62,8 @@ impl Client {
         }
     }
 
-    /// Programs must not work on half of the data. A link's requests were admitted at its other end.
+    /// Returns the error for data commands during a restore or in a closed cluster, so that no application
+    /// sees half of the data. A link's requests were checked by their own front end.
     #[cold]
     pub(crate) fn refusal_while_loading(&self, env: &Env, spec: &Spec) -> Option<&'static [u8]> {
         let catalog = &env.catalog;
@@ -76,13 +77,13 @@ impl Client {
         } else if !catalog.is_closed() {
             return Some(LOADING);
         }
-        // The data of a closed source is whole, so backups and exports go on.
+        // A cluster that is closed for a switch to its standby has all data, so backups and exports continue.
         let is_refused =
             catalog.is_standby() || spec.group == Group::Search || standby::is_refused(spec, None);
         is_refused.then_some(standby::CLOSED.as_bytes())
     }
 
-    /// The error for a cluster client that would look for the keys of an ordered database by their slots.
+    /// Returns the error for a cluster client's command that would address an ordered database by hash slots.
     #[cold]
     pub(crate) fn refusal_by_order(&self, env: &Env, spec: &Spec) -> Option<String> {
         let database = self.database();
@@ -138,7 +139,7 @@ impl Clients {
             // Only the earlier requests are answered.
             self[conn].connection.close_before(seq);
         } else if asks_for_api(args) && !env.is_router() {
-            // `kvorum ctl` and `--join` read the port from the end of this text.
+            // `kvorum ctl` and `--join` parse the port from the end of this text.
             let port = env.config.http_port;
             let text = format!("ERR this port is for Redis clients; HTTP is on port {port}");
             return self.reject(asked, args, text.as_bytes());

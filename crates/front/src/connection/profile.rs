@@ -1,4 +1,4 @@
-//! What a connection is and says of itself.
+//! The attributes of a connection, as CLIENT LIST shows them.
 
 use kvorum_base::ConnId;
 use kvorum_resp::Version;
@@ -11,44 +11,41 @@ const TICKS_PER_SECOND: u64 = 100;
 /// Redis leaves a client's fixed buffer out of `omem`, so a client that keeps up shows 0.
 const UNCOUNTED_OUTPUT_BYTES: usize = 16 << 10;
 
-/// What a connection is and says of itself.
+/// The attributes of a connection, as CLIENT LIST shows them.
 #[derive(Default, Debug)]
 pub(crate) struct Profile {
-    /// The connection.
     pub(crate) conn: ConnId,
-    /// Its number for CLIENT ID; no other client in the cluster has it.
+    /// The number for CLIENT ID, which is unique in the cluster.
     pub(crate) serial: u64,
     pub(crate) mode: PortMode,
-    /// Where it comes from, and where it came to.
+    /// The client's address, and the local address that it connected to.
     pub(crate) address: String,
     pub(crate) local_address: String,
-    /// The name of its user.
     pub(crate) user: Vec<u8>,
-    /// Its name, if it has given itself one.
+    /// The name from CLIENT SETNAME; empty if none.
     pub(crate) name: Vec<u8>,
-    /// The library that it says it is.
+    /// The client library's name and version, from CLIENT SETINFO.
     pub(crate) lib_name: Vec<u8>,
-    /// The version of that.
     pub(crate) lib_ver: Vec<u8>,
     opened_tick: u64,
-    /// When it last sent something.
+    /// The tick at which the client last sent something.
     pub(crate) active_tick: u64,
     /// The last command, for CLIENT LIST.
     pub(crate) last_command: &'static str,
-    /// The database that its keys are in.
+    /// The selected database.
     pub(crate) database: u8,
-    /// The protocol version that it speaks, for CLIENT LIST.
+    /// The RESP version, for CLIENT LIST.
     pub(crate) protocol: u8,
-    /// It waits for keys.
+    /// True while the client is blocked on keys, as by BLPOP.
     pub(crate) is_blocked: bool,
-    /// To how many channels, patterns and channels of shards it listens.
+    /// The numbers of channels, patterns and shard channels that the client subscribes to.
     pub(crate) listens: [usize; 3],
-    /// If it tracks keys: whether by prefixes, and the id of the client that is told instead, or 0.
+    /// With CLIENT TRACKING on: whether in BCAST mode, and the id of the REDIRECT client, or 0.
     pub(crate) tracking: Option<(bool, i64)>,
 }
 
 impl Profile {
-    /// A connection that has said nothing yet.
+    /// Creates the profile of a new connection.
     pub(crate) fn new(
         conn: ConnId,
         mode: PortMode,
@@ -68,27 +65,26 @@ impl Profile {
         }
     }
 
-    /// Whether it listens to anything.
+    /// Returns true if the client has any subscription.
     pub(crate) fn is_listening(&self) -> bool {
         self.listens != [0; 3]
     }
 
-    /// Whether it can tell replies from messages by their place alone: it listens in version 2.
+    /// Returns true for a RESP2 subscriber, which cannot tell replies from messages.
     pub(crate) fn only_listens(&self) -> bool {
         self.is_listening() && self.protocol == Version::Resp2.number()
     }
 
-    /// For how many whole seconds it has been open.
+    /// Returns the connection's age in whole seconds.
     pub(crate) fn age(&self, now_tick: u64) -> u64 {
         now_tick.saturating_sub(self.opened_tick) / TICKS_PER_SECOND
     }
 
-    /// The reply to CLIENT GETREDIR.
     pub(crate) fn redirect_id(&self) -> i64 {
         self.tracking.map_or(-1, |(_, id)| id)
     }
 
-    /// Its line in CLIENT LIST, given the bytes of its unsent replies.
+    /// Returns the client's line in CLIENT LIST, given the bytes of its unsent replies.
     pub(super) fn line(&self, output_bytes: usize, now_tick: u64) -> String {
         let flags = [
             (self.is_listening(), 'P'),

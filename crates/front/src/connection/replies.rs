@@ -13,12 +13,11 @@ use crate::outcome::Outcome;
 use crate::request::{Asked, Origin, ReplyTo};
 use crate::statistics::Stamp;
 
-/// A request that has its reply.
 #[derive(Debug)]
 pub(crate) struct Answered {
     pub(crate) asked: Asked,
     pub(crate) kind: ReplyKind,
-    /// For ACL LOG: what its script was denied.
+    /// For ACL LOG: the error text, if the request's script was denied a permission.
     pub(crate) denial: Option<Box<[u8]>>,
 }
 
@@ -62,7 +61,7 @@ impl Clients {
         });
     }
 
-    /// Also gives what the members are counted as, if the request is a link's burst.
+    /// Writes a reply into its connection. Returns its kind, and for a link's burst its commands' stamps.
     #[inline]
     fn write_reply(
         &mut self,
@@ -115,7 +114,6 @@ impl Clients {
         self.answered.pop_front()
     }
 
-    /// Answers a request with its outcome.
     pub(crate) fn conclude(&mut self, asked: Asked, outcome: &Outcome<'_>) {
         if !matches!(outcome, Outcome::Done(_))
             && self.get(asked.conn).is_some_and(Client::is_tagged)
@@ -159,12 +157,11 @@ impl Clients {
         self.reply(asked, |replies| replay(stored, replies));
     }
 
-    /// Answers with OK, or with this error.
     pub(crate) fn reply_ok(&mut self, asked: Asked, result: Result<(), &str>) {
         self.reply(asked, |replies| replies.ok_or_error(result));
     }
 
-    /// Refuses a request before it is run. A transaction that is being queued does not survive that.
+    /// Refuses a request before it runs. This also aborts a transaction that is being queued.
     pub(crate) fn reject(&mut self, asked: Asked, args: Args<'_>, text: &[u8]) {
         let client = &mut self[asked.conn];
         if client.awaits == Some(asked.seq) && client.database_after_exec.take().is_some() {
@@ -182,7 +179,7 @@ impl Clients {
         self.statistics.rejected(asked.stamp, args, &text);
     }
 
-    /// Pushes a word and one value. A link of version 2 tells a push of version 3 from a reply.
+    /// Pushes a type name and one value on a link, in RESP3, which even a RESP2 link can tell from a reply.
     pub(crate) fn push_on_link(
         &mut self,
         conn: ConnId,
@@ -198,8 +195,8 @@ impl Clients {
         }
     }
 
-    /// Whether a link has too much unsent output for further replies. With more it would be closed, and all
-    /// of its clients would feel that.
+    /// Returns true if `to` is a link with too much unsent output for further replies. With more it would be
+    /// closed, which would affect all clients that share it.
     #[inline]
     pub(crate) fn is_choked(&self, to: ReplyTo) -> bool {
         matches!(to.origin, Origin::OrderedLink | Origin::NumberedLink)

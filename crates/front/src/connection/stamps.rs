@@ -1,14 +1,14 @@
-//! When the clients of this front end last saw something that its own replicas may lack.
+//! For each slot, when this front end's clients last saw a state that its local replicas may still lack.
 //!
-//! A [local read](crate::local_reads) needs a round that began after the stamp of its slot. Stamps
-//! belong to the whole front end, since a pool sends its SET and its GET on different connections. They go by
-//! slot, or steady writes would void every round.
+//! A [local read](crate::local_reads) needs a ReadIndex round that began after this *stamp* of its slot.
+//! Stamps belong to the whole front end, since a connection pool sends its SET and its GET on different
+//! connections. They are kept by slot, or steady writes would invalidate every round.
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 
 #[derive(Default, Debug)]
 pub(crate) struct SlotStamps {
-    /// Microseconds of the shell's clock, for each slot; empty without local reads.
+    /// Each slot's stamp, in microseconds of the shell's clock; empty while `local-reads` is off.
     by_slot: Vec<u64>,
     of_all: u64,
     now_us: u64,
@@ -46,7 +46,7 @@ impl SlotStamps {
         self.of_all = self.now_us;
     }
 
-    /// A subscriber may read again what the message says has changed, and keep it.
+    /// Stamps all slots when a message is delivered: the subscriber may reread the changed key, and cache it.
     #[inline]
     pub(crate) fn stamp_message(&mut self) {
         if !self.ignores_messages {
@@ -54,7 +54,7 @@ impl SlotStamps {
         }
     }
 
-    /// The latest stamp of these keys.
+    /// Returns the latest stamp of these keys' slots. A local read needs a ReadIndex round newer than that.
     #[inline]
     pub(crate) fn latest<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> u64 {
         let stamps = names.map(|name| self.by_slot[usize::from(slot_of(name).get())]);

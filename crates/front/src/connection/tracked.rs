@@ -1,7 +1,7 @@
 //! The table of client tracking: which clients have read which keys.
 //!
-//! After a break in a feed all keys are *suspect*: they may have changed. Invalidating a million keys takes
-//! many turns, and they stay in the table meanwhile, so that a known change still finds its readers at once.
+//! After a gap in a change feed all keys are *suspect*: they may have changed. Invalidating a million keys
+//! takes many turns. They stay in the table meanwhile, so a known change still finds its readers.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +12,12 @@ use crate::limits::{TRACKED_KEY_BYTES, TRACKED_READER_BYTES};
 
 #[derive(Default, Debug)]
 pub(super) struct TrackedKeys {
-    /// A closed connection stays until its key goes, or until the next one with its index reads the key.
+    /// The readers of each key. A closed one stays until the key goes, or a successor at its index reads it.
     readers: ByName<BTreeSet<ConnId>>,
     bytes: usize,
-    /// The position of the key that was last given up for room.
+    /// The position of the last key that was evicted from the table, like a clock hand.
     hand: usize,
-    /// All suspect keys lie below this position. A removal moves a key only downwards, which keeps that true.
+    /// All possibly changed keys lie below this position. Removals only move keys down, so that holds.
     suspect_count: usize,
 }
 
@@ -65,7 +65,7 @@ impl TrackedKeys {
         }
     }
 
-    /// A key to invalidate, if the table takes more than `bytes_max`.
+    /// Picks a key to invalidate and evict, if the table takes more than `bytes_max`.
     pub(super) fn next_victim(&mut self, bytes_max: usize) -> Option<Name> {
         (self.bytes > bytes_max).then(|| {
             self.hand = (self.hand + 1) % self.len();
@@ -81,7 +81,7 @@ impl TrackedKeys {
         self.suspect_count > 0
     }
 
-    /// A suspect key, which the caller must invalidate.
+    /// Returns the next key that may have changed during a gap in a feed. The caller must invalidate it.
     pub(super) fn next_suspect(&mut self) -> Option<Name> {
         self.suspect_count = self.suspect_count.checked_sub(1)?;
         Some(self.readers.keys()[self.suspect_count].clone())

@@ -1,14 +1,14 @@
 //! Client tracking: which client may have cached which key, and the invalidations that it gets.
 //!
-//! A key is noted when its read comes in, so before any shard runs it. The changes come from
-//! [`crate::feeds`]. A change that meets an unanswered read of its key is told behind that reply. Otherwise:
+//! A key is noted when its read arrives, before any shard runs it. The changes come from [`crate::feeds`]. If
+//! a read of a changed key is unanswered, the invalidation follows that reply. Otherwise:
 //!
 //! 1. The shard answers a read with the old value. Another client changes the key.
 //! 2. The invalidation arrives first, and the client has nothing to drop.
 //! 3. The reply arrives, and the client keeps the old value for ever.
 //!
-//! A request counts as unanswered until its reply has left in the order of the connection. That may take
-//! long, and the client may have an older copy. So an invalidation that waits is soon sent ahead as well.
+//! A request counts as unanswered until its reply is sent, in the connection's order. That may take long, and
+//! the client may have an older copy. So a waiting invalidation is soon also sent ahead of the reply.
 //!
 //! Some libraries store a reply on one thread and invalidate on another. They lose an invalidation that comes
 //! directly behind the reply, so that one is repeated a moment later.
@@ -16,7 +16,7 @@
 //! A client's own write invalidates the keys that it names with its reply, since the feed may be later. If
 //! the feed is earlier, and the change may be that write, the invalidation waits a moment for the reply.
 //!
-//! Libraries take a null invalidation for a flush, or ignore it. So after a break in a feed clients get the
+//! Libraries take a null invalidation for a flush, or ignore it. So after a gap in a feed clients get the
 //! names of their keys, except those with BCAST, whose keys are not known.
 //!
 //! As in Redis, a key is tracked without its database.
@@ -38,10 +38,10 @@ use crate::config::Config;
 use crate::limits::{INVALIDATION_DELAY_TICKS, SUSPECT_READERS_PER_TURN, TRACKED_BYTES_MAX};
 use crate::request::Asked;
 
-/// Where a client of version 2 listens for invalidations.
+/// The channel on which a RESP2 client subscribes to invalidations.
 const CHANNEL: &str = "__redis__:invalidate";
 
-/// What all tracking clients have read.
+/// The state of client tracking: the tracking clients, and the keys that they have read.
 #[derive(Default, Debug)]
 pub(crate) struct Tracked {
     clients: BTreeSet<ConnId>,
@@ -53,40 +53,39 @@ pub(crate) struct Tracked {
     delayed: [BTreeSet<(ConnId, Name, Delay)>; INVALIDATION_DELAY_TICKS],
 }
 
-/// When a client hears of a change.
+/// When a tracking client gets the invalidation for a change.
 #[derive(PartialEq, Eq)]
 enum Timing {
     Now,
     BehindRead,
-    /// With the reply to its own write, or never with NOLOOP. The key stays tracked until then.
+    /// With the reply to the client's own write, or never with NOLOOP. The key stays tracked until then.
     WithOwnWrite,
 }
 
 /// Why an invalidation is sent later.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Delay {
-    /// It was sent directly behind the reply to a read.
+    /// The invalidation directly followed a read's reply, where some libraries lose it, so it is repeated.
     Repeat,
-    /// The client's write with this number brings it along, if that is answered in time.
+    /// The reply to the client's write with this number brings the invalidation, unless it comes too late.
     OwnWrite(u32),
 }
 
-/// The state of one tracking client.
 #[derive(Default, Debug)]
 pub(crate) struct Tracker {
     pub(crate) options: TrackingOptions,
-    /// CLIENT CACHING has made an exception for the next command.
+    /// True if CLIENT CACHING has overridden OPTIN or OPTOUT for the next command.
     pub(crate) has_exception: bool,
-    /// A write had an unknown outcome, so it may happen after its reply.
+    /// True after a write with an unknown outcome, which may still take effect after its error reply.
     pub(super) has_stray_write: bool,
-    /// It was told to drop everything, and has read nothing since.
+    /// True if the client was told to drop its whole cache, and has read nothing since.
     is_emptied: bool,
-    /// The keys of unanswered reads, each with the number of its last one.
+    /// The keys of unanswered reads, each with the sequence number of its latest read.
     reading: BTreeMap<Name, u32>,
-    /// The tracked keys of unanswered writes, each with the number of its last one.
+    /// The tracked keys of unanswered writes, each with the sequence number of its latest write.
     writing: BTreeMap<Name, u32>,
     last_read: Option<u32>,
-    /// The client may have a copy whose invalidation waits for a reply.
+    /// True if the client may have a stale copy whose invalidation still waits behind a reply.
     may_be_overdue: bool,
     unanswered: BTreeMap<u32, Unanswered>,
 }
@@ -94,20 +93,20 @@ pub(crate) struct Tracker {
 #[derive(Default, Debug)]
 struct Unanswered {
     read: Vec<Name>,
-    /// The tracked keys that it writes, and the keys that others have changed meanwhile.
+    /// The tracked keys that the request writes, and (`changed`) those that others have changed meanwhile.
     written: BTreeSet<Name>,
     changed: BTreeSet<Name>,
     writes: bool,
     flushes: bool,
     invalidates_all: bool,
-    /// It may wait for ever, so no invalidation waits for it alone.
+    /// True for a blocking command. It may wait for ever, so invalidations are also sent ahead of its reply.
     blocks: bool,
 }
 
-/// Who has made a change.
+/// The author of a change to a tracked key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Writer {
-    /// A client of this front end. `has_named`: its request has named every key that it could change.
+    /// A client of this front end. `has_named` is true if its request listed every key that it could change.
     Client {
         conn: ConnId,
         has_named: bool,
@@ -137,7 +136,7 @@ impl Tracked {
 }
 
 impl Tracker {
-    /// Whether it need not hear from the feed of a change that it has made itself.
+    /// Returns true if the client made this change itself, and needs no invalidation from the change feed.
     fn skips(&self, conn: ConnId, writer: Writer) -> bool {
         let Writer::Client {
             conn: author,
@@ -149,13 +148,13 @@ impl Tracker {
         author == conn && !self.has_stray_write && (self.options.has_no_loop || has_named)
     }
 
-    /// The number of its unanswered write that may have made a change, unless a read of the key is open too.
+    /// Returns the client's unanswered write that may have caused this change, unless it also reads the key.
     fn possible_cause(&self, key: &[u8], writer: Writer) -> Option<u32> {
         let seq = *self.writing.get(key)?;
         (matches!(writer, Writer::Unknown) && !self.reading.contains_key(key)).then_some(seq)
     }
 
-    /// Whether a change can be told now. If a read of the key is unanswered, it is told behind that.
+    /// Returns true if `key` can be invalidated now. If a read of it is open, queues it after that reply.
     fn is_ready_for(&mut self, key: &[u8]) -> bool {
         let read = self
             .reading
@@ -194,7 +193,7 @@ impl Clients {
         }
     }
 
-    /// Notes the keys of a command that is about to run, alone or in a transaction.
+    /// Records the keys of a tracking client's command that is about to run, alone or in a transaction.
     pub(crate) fn track(&mut self, config: &Config, asked: Asked, (spec, args): (&Spec, Args<'_>)) {
         let (conn, seq) = asked.key();
         let Some(mut tracker) = self[conn].tracker.take_if(|_| spec.is_of_shards()) else {
@@ -236,7 +235,7 @@ impl Clients {
         }
         self[conn].tracker = Some(tracker);
         if self.tracked.has_suspects() {
-            // Faster than clients add keys, so that repeated breaks do not starve the oldest ones.
+            // Invalidate faster than clients add keys, so that repeated feed gaps starve no old key.
             self.invalidate_suspects(2 * keys().count());
         }
         let bytes_max = config.buffer_limit(TRACKED_BYTES_MAX);
@@ -245,19 +244,19 @@ impl Clients {
         }
     }
 
-    /// Ends the exception of CLIENT CACHING.
+    /// Resets CLIENT CACHING, which applies to one command only.
     pub(crate) fn end_tracked_command(&mut self, conn: ConnId) {
         if let Some(tracker) = self.tracker(conn) {
             tracker.has_exception = false;
         }
     }
 
-    /// Lets the replies of a tracking client leave one by one, each followed by its invalidations.
+    /// Releases a tracking client's replies one by one, each followed by its invalidations.
     pub(super) fn release_replies(&mut self, conn: ConnId) {
         while let Some(client) = self.get_mut(conn)
             && let Some(tracker) = &client.tracker
         {
-            // The numbers wrap, so the oldest is the first of one half.
+            // Sequence numbers wrap, so the oldest request is the first in the upper or in the lower half.
             let mut oldest = [1 << 31, 0]
                 .into_iter()
                 .filter_map(|from| Some(*tracker.unanswered.range(from..).next()?.0));
@@ -269,7 +268,7 @@ impl Clients {
         }
     }
 
-    /// Sends the invalidations that wait for replies. They are sent again behind those.
+    /// Sends the invalidations that wait behind unanswered requests now. They are repeated after the replies.
     pub(crate) fn send_overdue_invalidations(&mut self) {
         for conn in self.tracked.clients.clone() {
             // Refusals and confirmations release replies without their invalidations.
@@ -344,7 +343,7 @@ impl Clients {
         }
     }
 
-    /// Tells all who track these keys that they have changed.
+    /// Sends invalidations for these changed keys to all clients that track them.
     pub(crate) fn invalidate(&mut self, mut changes: Vec<(&[u8], Writer)>) {
         for (key, writer) in &changes {
             self.invalidate_for_readers(key, *writer);
@@ -370,7 +369,7 @@ impl Clients {
         }
     }
 
-    /// Returns the number of the key's readers.
+    /// Invalidates a key for the clients that have read it, and returns their number.
     fn invalidate_for_readers(&mut self, key: &[u8], writer: Writer) -> usize {
         let readers = self.tracked.table.readers_of(key);
         for &conn in &readers {
@@ -389,7 +388,7 @@ impl Clients {
         readers.len()
     }
 
-    /// Decides when a tracking client hears of a change, and arranges all that is not sent now.
+    /// Decides when a client gets the invalidation for a change, and schedules it unless it is due now.
     fn schedule(&mut self, conn: ConnId, key: &[u8], writer: Writer) -> Timing {
         let tracker = self.tracker(conn).expect("a tracking client");
         if tracker.skips(conn, writer) {
@@ -442,19 +441,19 @@ impl Clients {
         }
     }
 
-    /// Any key may have changed. The invalidations begin at the end of the turn.
+    /// Treats every tracked key as changed. The invalidations begin at the end of the turn.
     pub(crate) fn invalidate_all(&mut self) {
         self.tracked.table.suspect_all();
         self.send_null(self.tracked.broadcast.clone());
     }
 
-    /// A database was flushed.
+    /// Tells all tracking clients to drop their caches, since a database was flushed.
     pub(crate) fn announce_flush(&mut self) {
         self.tracked.table = TrackedKeys::default();
         self.send_null(self.tracked.clients.clone());
     }
 
-    /// Tells these clients to drop everything: now, and again behind their unanswered reads.
+    /// Tells these clients to drop their whole cache: now, and again after their unanswered reads.
     fn send_null(&mut self, clients: BTreeSet<ConnId>) {
         for conn in clients {
             let tracker = self.tracker(conn).expect("a tracking client");
@@ -464,7 +463,7 @@ impl Clients {
             {
                 read.invalidates_all = true;
                 tracker.writing.clear();
-                // Earlier reads still make copies, which are no longer in the table.
+                // The client caches the replies to earlier reads, whose keys are no longer in the table.
                 for request in tracker.unanswered.values_mut() {
                     request.changed.append(&mut request.written);
                 }
@@ -475,7 +474,7 @@ impl Clients {
         }
     }
 
-    /// `None` stands for all keys. It also replaces a tracked name that a redirect's target may not read.
+    /// Sends an invalidation; `None` means all keys. A REDIRECT target that may not read a key gets `None`.
     fn send_invalidation(&mut self, conn: ConnId, mut keys: Option<Vec<&[u8]>>) {
         let Some(Tracker { options, .. }) = self.tracker(conn) else {
             return;
@@ -485,7 +484,7 @@ impl Clients {
         let count = keys.as_ref().map_or(0, Vec::len);
         for user in [conn, to]
             .iter()
-            // A client may hear of the keys that it has read itself, whatever its rights are by now.
+            // A client may be told of the keys that it has read itself, whatever its permissions are now.
             .filter(|hearer| is_broadcast || **hearer != conn)
             .filter_map(|conn| self.get(*conn)?.restricted.as_ref())
         {

@@ -19,7 +19,7 @@ const NOT_OPTING: &str = "ERR CLIENT CACHING can be called only when the client 
     OPTIN or OPTOUT mode enabled";
 
 impl Clients {
-    /// Notes the keys of a tracking client's request. The keys of a transaction are noted at EXEC.
+    /// Records the keys of a tracking client's request. The keys of a transaction are recorded at EXEC.
     pub(crate) fn track_request(&mut self, config: &Config, call: &Call<'_>) {
         self.track(config, call.asked, (call.spec, call.args));
         if !matches!(call.spec.run, Run::Node(Is::Multi | Is::Exec))
@@ -92,7 +92,7 @@ impl Clients {
     }
 }
 
-/// CLIENT CACHING.
+/// Runs CLIENT CACHING, which overrides OPTIN or OPTOUT for the next command.
 fn make_exception(tracker: Option<&mut Tracker>, args: Args<'_>) -> Result<(), &'static str> {
     let tracker = tracker.ok_or(NOT_OPTING)?;
     match args.keyword(2).as_deref() {

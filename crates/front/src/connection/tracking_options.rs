@@ -1,4 +1,4 @@
-//! The options of CLIENT TRACKING. Its errors have the words of Redis.
+//! The options of CLIENT TRACKING. The error texts are those of Redis.
 
 use kvorum_base::ConnId;
 use kvorum_resp::Args;
@@ -16,14 +16,14 @@ pub(crate) struct TrackingOptions {
     pub(crate) opts_in: bool,
     pub(crate) opts_out: bool,
     pub(crate) has_no_loop: bool,
-    /// The client that is told instead, and its id.
+    /// The connection and id of the client that gets the invalidations instead (REDIRECT).
     pub(crate) redirect: Option<(ConnId, i64)>,
-    /// In order; none begins with another.
+    /// The BCAST prefixes, sorted. None is a prefix of another.
     pub(crate) prefixes: Vec<Vec<u8>>,
 }
 
 impl TrackingOptions {
-    /// The options after a request; `None` for OFF. `Err` is the reply.
+    /// Parses CLIENT TRACKING on top of the options `before`; `None` for OFF. `Err` is the error reply.
     pub(crate) fn after(
         args: Args<'_>,
         before: Option<&Self>,
@@ -113,7 +113,7 @@ impl TrackingOptions {
         Ok(())
     }
 
-    /// Whether a key begins with one of the prefixes.
+    /// Returns true if a key begins with one of the prefixes.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         let behind = self.prefixes.partition_point(|prefix| &prefix[..] <= key);
         self.prefixes[..behind]

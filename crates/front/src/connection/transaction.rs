@@ -1,17 +1,17 @@
 //! MULTI, WATCH and EXEC: a connection gathers commands until they go through the log as one.
 //!
-//! Before EXEC a transaction is only here: the connection queues its commands, and keeps the versions that a
-//! linearizable read gave for its watched keys. So nothing is lost or moved with a slot, and a connection
-//! that ends leaves nothing behind. EXEC makes one write of it, even if it only reads: its shard decides at
-//! one moment whether the versions still hold.
+//! Before EXEC a transaction exists only here: the connection queues its commands, and keeps the versions
+//! that a linearizable read returned for its watched keys. So nothing is lost or moved with a slot, and a
+//! closed connection leaves nothing behind. EXEC sends it as one write, even if it only reads: its shard
+//! checks atomically that the versions still hold.
 //!
-//! What a client sends behind WATCH waits for the answer, so the versions are older than all that it reads.
+//! Requests after WATCH wait for its answer, so the versions are older than all values that the client reads.
 //!
-//! A queued SELECT names the keys of the commands behind it. The connection gets that database only if EXEC
-//! runs, so the client's next request waits for the outcome.
+//! A queued SELECT applies to the keys of the later commands. The connection switches to that database only
+//! if EXEC runs, so the client's next request waits for the outcome.
 //!
-//! A cluster client's command is queued only where its slot is served, since such clients expect the
-//! redirect there. A version is a number of the slot that each change counts up. An absent key has the
+//! A cluster client's command is queued only where its slot is served, since such clients expect the redirect
+//! there. A version is the value of a per-slot counter that each change increments. An absent key has the
 //! version of the slot's last removal, and versions move with their slot. So equal versions prove that the
 //! key is untouched.
 
@@ -52,7 +52,7 @@ pub(crate) struct Queued {
 }
 
 impl Client {
-    /// MULTI. `Err` is the reply.
+    /// Runs MULTI. `Err` is the error reply.
     pub(crate) fn begin_transaction(&mut self) -> Result<(), &'static str> {
         if !self.connection.begin_transaction() {
             return Err("ERR MULTI calls can not be nested");
@@ -61,14 +61,14 @@ impl Client {
         Ok(())
     }
 
-    /// Whether the keys of this WATCH fit beside the keys that are watched already.
+    /// Returns true if the keys of this WATCH fit beside the keys that are watched already.
     pub(crate) fn has_room_to_watch(&self, args: Args<'_>) -> bool {
         let bytes: usize = self.watched.iter().map(|(key, _)| key.len()).sum();
         self.watched.len() + args.len() - 1 <= WATCHED_KEYS_MAX
             && bytes + args.payload_bytes() <= WATCHED_BYTES_MAX
     }
 
-    /// Whether a cluster client sends CLUSTER GETKEYSINSLOT, or has queued it.
+    /// Returns true if a cluster client sends CLUSTER GETKEYSINSLOT, or has queued it.
     pub(crate) fn lists_local_keys(&mut self, call: &Call<'_>) -> bool {
         let lists = |spec: &Spec| matches!(spec.run, Run::Node(NodeCommand::ClusterGetkeysinslot));
         let queue = self.connection.transaction();
@@ -80,7 +80,7 @@ impl Client {
                     .any(lists))
     }
 
-    /// Whether the client's user may still run the queued commands. `Err` says why not.
+    /// Returns true if the client's user may still run the queued commands. `Err` says why not.
     pub(crate) fn check_queue(&mut self) -> Result<(), &'static str> {
         if !self.has_new_rights {
             return Ok(());
@@ -108,7 +108,7 @@ impl Client {
         Ok(())
     }
 
-    /// Ends the queueing and the watching for EXEC. `Err` is the reply.
+    /// Takes the queued commands and watched keys for EXEC, which ends both. `Err` is the error reply.
     pub(crate) fn take_queued(&mut self) -> Result<Queued, &'static str> {
         let commands = self.connection.take_transaction();
         let commands = commands.ok_or("ERR EXEC without MULTI")?;
@@ -138,7 +138,7 @@ impl Client {
 }
 
 impl Clients {
-    /// Queues a command. Cluster clients look for the redirect here, and not at EXEC.
+    /// Queues a command in MULTI. Cluster clients expect a redirect here, and not at EXEC.
     pub(crate) fn queue(
         &mut self,
         env: &Env,
@@ -162,7 +162,7 @@ impl Clients {
             return self.reject(asked, args, rejection.text());
         }
         if let Run::Node(NodeCommand::Script(load @ ScriptCommand::Load)) = spec.run {
-            // A later command of the transaction may call it.
+            // Cache the script now, since a later command of the transaction may call it.
             scripts.answer(load, args, |_| false, &mut Replies::nobody());
         }
         let room = self.memory.headroom.unwrap_or(usize::MAX) / QUEUE_COPIES;
@@ -190,11 +190,11 @@ impl Clients {
             );
             return self.reject(asked, args, text.as_bytes());
         }
-        // It is not done yet: EXEC is counted for all.
+        // QUEUED is not counted in the statistics: EXEC is counted for the whole transaction.
         connection.reply(asked.seq, |replies| replies.simple("QUEUED"));
     }
 
-    /// The versions for WATCH have come, or will not. A key that is watched already keeps the older version.
+    /// Stores the key versions that WATCH has read, and replies. A key already watched keeps its version.
     pub(crate) fn watch_answered(
         &mut self,
         asked: Asked,

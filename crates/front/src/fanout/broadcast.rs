@@ -1,12 +1,12 @@
-//! Questions to all nodes, before a one-Redis client's request is run.
+//! Queries to all nodes, which precede some requests of a one-Redis client.
 //!
 //! INFO and CONFIG need the counters and the memory limits of the nodes.
 //!
-//! A script that this front end does not know may have come through
-//! another one, so the nodes are asked before the client is told 0 or NOSCRIPT. And SCRIPT FLUSH must reach
-//! them before the next such question does. Commands about clients need the [rows](super::rows) of all.
+//! A script that this front end does not know may have come through another one, so the nodes are queried
+//! before the client gets 0 or NOSCRIPT. And SCRIPT FLUSH must reach them before the next such query does.
+//! Commands about clients need the [rows](super::rows) of all processes.
 //!
-//! A node that is away is left out: an operator who asks how things are must get an answer.
+//! An unreachable node is left out: an operator who checks on the cluster must get an answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,12 +39,12 @@ const SUMMED: [&str; 5] = [
     "sync_full",
 ];
 
-/// Each node's last values of the [`SUMMED`] lines, so that the sums do not fall while a node is away.
+/// Each node's last values of the [`SUMMED`] lines, so that the sums do not fall while a node is down.
 #[derive(Default, Debug)]
 pub(crate) struct Totals(BTreeMap<String, [u64; SUMMED.len()]>);
 
 impl Totals {
-    /// The sums, with the lines of this process's own node.
+    /// Returns the sums over all nodes. `own` is the INFO text of this process's node.
     pub(crate) fn with(&self, own: &str) -> [u64; SUMMED.len()] {
         std::array::from_fn(|at| {
             number(own, SUMMED[at]) + self.0.values().map(|node| node[at]).sum::<u64>()
@@ -52,7 +52,6 @@ impl Totals {
     }
 }
 
-/// The nodes' answers for one request.
 #[derive(Default, Debug)]
 pub(crate) struct Findings {
     seq: u32,
@@ -61,9 +60,9 @@ pub(crate) struct Findings {
     pub(crate) keys: Option<BTreeMap<i64, i64>>,
     /// The INFO of each other node that has answered.
     pub(crate) infos: Vec<String>,
-    /// Hashes of scripts that a node of the first release knows: it does not give their texts.
+    /// The hashes of scripts that a node of the first release has. Such a node does not return their texts.
     scripts: BTreeSet<Vec<u8>>,
-    /// For each command about clients, the rows of the other processes that have answered.
+    /// For each command such as CLIENT LIST, the results of the other processes that have answered.
     rows: BTreeMap<Words, Rows>,
 }
 
@@ -87,13 +86,13 @@ impl Findings {
     }
 }
 
-/// The questions that a request needs the nodes to answer.
+/// The data that must be fetched from the other nodes before a request can run.
 #[derive(Default, PartialEq)]
 struct Needs {
     keys: bool,
     totals: bool,
     forgetting: bool,
-    /// Commands about clients, and whether routers must run each.
+    /// The commands such as CLIENT LIST to run at all nodes, each with whether routers must run it too.
     rows: BTreeMap<Words, bool>,
     scripts: BTreeSet<Vec<u8>>,
 }
@@ -157,7 +156,7 @@ impl Needs {
 }
 
 impl Fanout {
-    /// Holds a request until the nodes have said what it needs.
+    /// Queries all nodes if a request needs their data, and holds the request until they have answered.
     #[inline]
     pub(crate) fn broadcast(
         &mut self,
@@ -221,7 +220,7 @@ impl Fanout {
         self.findings[&conn].awaited == 0
     }
 
-    /// A node asks the routers itself, and a router has the first node do that.
+    /// Sends a command about clients to all nodes. One node, this one if possible, relays it to the routers.
     fn ask_for_rows(
         &mut self,
         cx: &mut Context,
@@ -288,7 +287,7 @@ impl Fanout {
         });
     }
 
-    /// One of the questions for a request has ended.
+    /// Records the end of one query for a held request, and schedules that request to be retried.
     pub(super) fn found(
         &mut self,
         cx: &mut Context,
@@ -303,7 +302,7 @@ impl Fanout {
     }
 }
 
-/// A script must be known when its call is queued. All else in a transaction is needed at EXEC.
+/// Returns the data that a request needs from other nodes. In MULTI only scripts are fetched before EXEC.
 fn needs_of(client: &mut Client, call: &Call<'_>, scripts: &Scripts) -> Needs {
     let mut needs = Needs::default();
     let mut add = |args: Args<'_>| {

@@ -1,10 +1,10 @@
 //! WAIT and WAITAOF at a one-Redis port: how many replicas have all writes so far on their disks.
 //!
 //! As in Redis, a replica counts only if it also has the earlier writes of other clients. So the answer is
-//! the least count over all shards. They are asked one after the other, until their slots cover all slots.
+//! the lowest count over all shards. They are asked one after the other, until their slots cover all slots.
 //!
-//! No request waits at a primary. Its first answer names the index to wait for, and it is asked again, after
-//! ever longer pauses, until enough disks have that index.
+//! No request blocks at a primary. Its first answer names the index to wait for, and the front end polls it
+//! with growing backoff until enough disks have that index.
 
 use kvorum_base::{Slot, SlotSet};
 use kvorum_resp::answer::Elements;
@@ -22,11 +22,11 @@ use crate::router::table::{Owner, SubRequest};
 const NOT_UPGRADED: &str = "ERR this command works here once all nodes run this version (see 'kvorum ctl \
     status'); every acknowledged write is already on the disks of a majority";
 
-/// One such request.
+/// The state of one WAIT or WAITAOF.
 #[derive(Debug)]
 pub(super) struct Copies {
     is_of_aof: bool,
-    /// How many disks besides one are wanted, and the least that a shard has had.
+    /// The number of replicas that the client asks for, and (`least`) the lowest count of any shard so far.
     wanted: u64,
     least: u64,
     timeout_ms: u64,
@@ -35,7 +35,7 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// `Err` is the reply to a wrong request.
+    /// Parses WAIT or WAITAOF. `Err` is the error reply.
     fn of(args: Args<'_>, since_tick: u64) -> Result<Self, &'static str> {
         let is_of_aof = args.len() == 4;
         if is_of_aof {
@@ -66,7 +66,7 @@ impl Copies {
     }
 }
 
-/// A shard's answer: its slots, its group and an index, and the disks besides one that have that index.
+/// Parses a shard's answer: its slots, its group and a log index, and how many extra disks have that index.
 fn parse(reply: &[u8]) -> Option<(SlotSet, [i64; 2], u64)> {
     let mut elements = Elements::new(reply);
     elements.array()?;
@@ -76,7 +76,7 @@ fn parse(reply: &[u8]) -> Option<(SlotSet, [i64; 2], u64)> {
     Some((slots, place, disks.saturating_sub(1)))
 }
 
-/// Asks the owner of a slot, after a pause if it has been asked before.
+/// Asks a slot's owner how many disks have a log index, after a backoff if `waits` is above 0.
 fn ask(cx: &mut Context, call: &Call<'_>, (slot, [group, index]): (Slot, [i64; 2]), waits: u32) {
     let words: ArgsBuf = format!("KVORUM.LINK COPIES {slot} {group} {index}")
         .split(' ')
@@ -124,7 +124,7 @@ impl Fanout {
             || client.has_ended
             || client.connection.is_closing();
         if count < copies.wanted && !is_over {
-            // A healthy replica is less than a round trip behind, so the second question needs no pause.
+            // A healthy replica is less than a round trip behind, so the second query needs no backoff.
             let is_first = call.args.get(3) == b"0" && outcome.is_definite();
             let waits = request.waits.max((!is_first).into());
             ask(cx, &call, (request.slot, place), waits);

@@ -1,17 +1,17 @@
 //! Requests whose keys lie in several slots: split into a part for each slot, and put together again.
 //!
-//! Reads come here only if they cannot go as a burst: during an upgrade, after a rejection, or with thousands
+//! Reads come here only if they cannot go as a burst: during an upgrade, after a refusal, or with thousands
 //! of keys. To show one moment they take three phases: the versions of the keys, their values, and the
-//! versions again. After three tries in which a version has changed, the read goes to one shard, which
+//! versions again. After three attempts in which a version has changed, the read goes to one shard, which
 //! borrows the keys.
 //!
 //! The parts are plain commands, which bursts of reads cannot replace: every release answers them, and they
 //! wait for locks in the order of age. Borrowing at once would need a disk with room, and would lock the keys
 //! of healthy shards while one has no primary.
 //!
-//! A write is split only during an upgrade, or if it is too large for one step. Then it is not one step. It
-//! is refused only if every part was, and is otherwise `-UNKNOWN` with the keys that are not known to be
-//! done: a client that was told "refused" would believe that nothing had happened.
+//! A write is split only during an upgrade, or if it is too large to be atomic. Then it is not atomic. It is
+//! refused only if every part was, and is otherwise `-UNKNOWN` with the keys that are not known to be done: a
+//! client that was told "refused" would believe that nothing had happened.
 
 use std::collections::BTreeMap;
 
@@ -31,15 +31,14 @@ use crate::router::table::{Owner, SubRequest};
 /// The result that the parts of a split request are gathered for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Goal {
-    /// The reply, of whatever moments.
+    /// A reply whose parts may come from different moments.
     Reply,
-    /// The reply of one moment.
+    /// A reply that shows all keys at one moment, which their versions confirm.
     Moment { tries: u8 },
     /// The versions of watched keys.
     Watch,
 }
 
-/// The outcome of one part.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Part {
     Done(Vec<u8>),
@@ -47,21 +46,20 @@ enum Part {
     Unknown,
 }
 
-/// A request that is on its way in parts.
+/// A request that was split by slot, with its parts in flight.
 #[derive(Debug)]
 pub(crate) struct Gather {
     spec: &'static Spec,
     goal: Goal,
     /// The request as the client sent it.
     request: ArgsBuf,
-    /// For each key the number of its part.
+    /// For each key, the index of its part.
     part_of_key: Vec<u32>,
-    /// The request of each slot.
     requests: Vec<(Slot, ArgsBuf)>,
-    /// Their outcomes, phase after phase.
+    /// The outcomes of the parts, with those of each phase appended.
     parts: Vec<Part>,
     awaited: usize,
-    /// The size of the answers so far.
+    /// The bytes of the answers so far.
     bytes: usize,
 }
 
@@ -113,7 +111,7 @@ impl Gather {
         }
     }
 
-    /// Begins a phase, and gives the number of its first part.
+    /// Begins a phase, and returns the index of its first part.
     fn begin_phase(&mut self) -> usize {
         let first = self.parts.len();
         self.awaited = self.requests.len();
@@ -121,7 +119,7 @@ impl Gather {
         first
     }
 
-    /// Notes the answer of a part; says whether it was the last.
+    /// Records the outcome of a part. Returns true if it was the last one awaited.
     fn note(&mut self, part: usize, outcome: &Outcome<'_>) -> bool {
         self.parts[part] = match outcome.value() {
             Ok(reply) => {
@@ -135,7 +133,6 @@ impl Gather {
         self.awaited == 0
     }
 
-    /// Writes the reply to the whole request.
     fn reply(&self, replies: &mut Replies<'_>) {
         let (mut done, mut refused) = (Vec::new(), Vec::new());
         for part in &self.parts {
@@ -160,7 +157,7 @@ impl Gather {
         }
     }
 
-    /// How many parts ended how, and the keys that are not known to be done.
+    /// Builds the `-UNKNOWN` error of a split write: the counts of parts, and the keys not known to be done.
     fn doubt(&self, done: usize, refused: usize) -> Vec<u8> {
         let all = self.parts.len();
         let mut text = Vec::from(format!(
@@ -180,7 +177,7 @@ impl Gather {
 }
 
 impl Fanout {
-    /// Sends the parts of a request.
+    /// Splits a request by slot, and sends the parts.
     pub(crate) fn gather(&mut self, cx: &mut Context, call: &Call<'_>, goal: Goal) {
         cx.env.counters.splits += 1;
         self.send_phase(cx, call, Gather::new(call.spec, call.args, goal));
@@ -201,7 +198,7 @@ impl Fanout {
         self.gathers.open.insert(call.asked.key(), gather);
     }
 
-    /// All parts that were sent have ended.
+    /// Continues once all parts of a phase have ended: starts the next phase, retries, or replies.
     fn go_on_gathering(&mut self, cx: &mut Context, last: &SubRequest, gather: Gather) {
         let call = last.call(&last.args);
         let is_done = gather
@@ -239,7 +236,7 @@ impl Fanout {
     ) {
         let (Gathers { open, bytes }, key) = (&mut self.gathers, sub_request.asked.key());
         let gather = open.get_mut(&key).expect("the request of a part");
-        // The answers to writes are short.
+        // The answers to writes are short, so they are always kept.
         let len = outcome.value().map_or(0, <[u8]>::len);
         let has_room = gather.spec.is_write() || cx.clients.may_gather(*bytes + len);
         let full = match cx.clients.may_gather(gather.bytes + len) {

@@ -1,8 +1,8 @@
 //! KVORUM.RANGE: the keys of an ordered database in order, part after part.
 //!
 //! The shard that has the first key answers as far as its ranges go, and says where the next part begins. So
-//! intervals of keys are counted, and a key that walks or moves meanwhile comes once. Each part is of one
-//! moment. Like a sweep, the request waits for its client's earlier ones, and the later ones wait for it.
+//! key intervals are counted, and a key that changes slot or shard meanwhile comes once. Each part shows one
+//! moment. As with a sweep, the request waits for its client's earlier ones, and later ones wait for it.
 
 use kvorum_base::Slot;
 use kvorum_kv::KEYS_REPLY_BYTES_MAX;
@@ -20,17 +20,17 @@ const MALFORMED: &[u8] = b"ERR a node does not say how far its part of the range
 const TOO_LONG: &str =
     "ERR the reply would be too long: ask with a smaller LIMIT, and go on behind the last key";
 
-/// What the parts of a request have brought.
+/// The results of a KVORUM.RANGE so far.
 #[derive(Debug, Default)]
 pub(crate) struct InOrder {
     database: u8,
-    /// Keys and values, as version 2 of the protocol has them.
+    /// The number of keys and values so far, and (`found`) their RESP2 encoding.
     count: usize,
     found: Vec<u8>,
 }
 
 impl InOrder {
-    /// Adds a part; gives what is left to ask for. `None` if it is malformed.
+    /// Adds a shard's reply, and returns the remaining query, if any. The outer `None` means malformed.
     fn add<'a>(&mut self, query: Query<'a>, reply: &'a [u8]) -> Option<Option<Query<'a>>> {
         let mut part = Elements::new(reply);
         part.array().filter(|len| *len == 2)?;
@@ -53,7 +53,7 @@ impl InOrder {
 }
 
 impl Fanout {
-    /// Takes in a request of KVORUM.RANGE.
+    /// Starts a KVORUM.RANGE request.
     pub(crate) fn read_in_order(&mut self, cx: &mut Context, call: &Call<'_>) -> Ran {
         match Query::parse(call.args.skip(1)) {
             Ok(query) => {
@@ -86,7 +86,7 @@ impl Fanout {
         cx.ask(call, &words, Slot::default(), Owner::InOrder);
     }
 
-    /// A shard has answered for a part.
+    /// Handles a shard's answer to KVORUM.RANGE: requests the next part, or replies to the client.
     pub(crate) fn range_answered(
         &mut self,
         cx: &mut Context,

@@ -1,7 +1,7 @@
 //! Requests that need the answers of several shards or nodes.
 //!
 //! - [`gather`]: keys of several slots; [`sweeps`]: all keys; [`in_order`]: a range of ordered keys;
-//! - [`broadcast`]: what all nodes know; [`rows`]: what nodes and routers know of their clients;
+//! - [`broadcast`]: queries to all nodes; [`rows`]: queries about the clients of all nodes and routers;
 //! - [`copies`]: how many disks have the logs of all shards.
 
 mod broadcast;
@@ -32,7 +32,7 @@ pub(crate) struct Fanout {
     relays: rows::Relays,
     copies: BTreeMap<ConnId, copies::Copies>,
     totals: Totals,
-    /// The chance in what clients are told (RANDOMKEY); it decides nothing.
+    /// The random generator for RANDOMKEY. It affects only replies.
     chance: Prng,
 }
 

@@ -1,9 +1,9 @@
-//! What other processes say about their clients, for CLIENT, PUBSUB, SLOWLOG and KVORUM.HOTKEYS.
+//! Collects data on the clients of other processes, for CLIENT, PUBSUB, SLOWLOG and KVORUM.HOTKEYS.
 //!
 //! Each process runs the command on its own clients, and answers with *rows*. A [broadcast](super::broadcast)
 //! asks the nodes. Nobody dials a router, but each has a link to every node. So one node *relays* the command
-//! to the routers, as a push. PUBSUB needs no relay: a router's listeners are counted by the node that it
-//! hears.
+//! to the routers, as a push. PUBSUB needs no relay: the node at which a router subscribes counts its
+//! subscribers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,14 +19,14 @@ use crate::context::Context;
 use crate::limits::RELAY_TICKS_MAX;
 use crate::request::Asked;
 
-/// Texts with a count for each: channels with their listeners, or the lines of clients.
+/// Texts with a count for each: channels with their subscribers, or the lines of CLIENT LIST.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Rows(pub(crate) BTreeMap<Vec<u8>, u64>);
 
-/// A command that routers are yet to answer.
+/// A command about clients that this node has relayed to the routers, with their answers so far.
 #[derive(Debug)]
 struct Relay {
-    /// The request of a client here, or of another front end.
+    /// The original request, from a client here or from another front end.
     asked: Asked,
     command: ArgsBuf,
     rows: Rows,
@@ -40,7 +40,7 @@ pub(super) struct Relays {
     last_number: i64,
 }
 
-/// Whether a command is one of these, and if so whether routers must run it too.
+/// Returns whether routers must run this command too; `None` if it is no command about all clients.
 pub(crate) fn needs_routers(spec: &Spec) -> Option<bool> {
     match spec.run {
         Run::Node(
@@ -84,11 +84,11 @@ impl Rows {
 }
 
 impl Fanout {
-    /// Has every router but the asker run a command. Their rows and these then go to the asker.
+    /// Pushes a command to every router except the requester, which then gets their rows added to `rows`.
     pub(crate) fn relay(&mut self, cx: &mut Context, asked: Asked, command: Args<'_>, rows: Rows) {
         let asker = cx.clients[asked.conn].incarnation;
         let mut links = cx.clients.routers();
-        // A router has several links, and an old one may be dead.
+        // A router has several links, and an old one may be dead. Use the most recently active one.
         links.sort_by_key(|conn| cx.clients[*conn].profile.active_tick);
         let by_router: BTreeMap<_, _> = links
             .into_iter()
@@ -121,7 +121,7 @@ impl Fanout {
         self.tick_relays(cx);
     }
 
-    /// KVORUM.LINK ROWS.
+    /// Handles KVORUM.LINK ROWS: a router's answer to a relayed command.
     pub(crate) fn router_answered(
         &mut self,
         cx: &mut Context,
@@ -138,7 +138,7 @@ impl Fanout {
         }
     }
 
-    /// Ends the relays that have all answers, or have waited long enough.
+    /// Finishes the relayed commands that all routers have answered, or that have timed out.
     pub(crate) fn tick_relays(&mut self, cx: &mut Context) {
         let is_over = |_: &i64, relay: &mut Relay| {
             relay.awaited.is_empty() || relay.until_tick <= cx.env.now_tick

@@ -1,15 +1,15 @@
-//! DBSIZE, FLUSHALL, SCAN, KEYS, RANDOMKEY, INFO about keys: requests over many shards, slot by slot.
+//! *Sweeps*: requests over all keys, slot by slot. DBSIZE, FLUSHALL, SCAN, KEYS, RANDOMKEY and INFO keyspace.
 //!
-//! To ask every shard for its part is wrong while slots move: B says that it holds nothing of slot s, which
-//! is staged there; s changes hands; A flushes what it has left. Both said OK, and s is full. So slots are
-//! counted here, and not shards: the owner of the first slot that is left is asked about all that are left
-//! (`KVORUM.SLOTS`), and says which of them it covered. A sealed slot is waited for, as by any request.
+//! Asking every shard for its part is wrong while slots move: B says that it holds nothing of slot s, which
+//! is staged there; s moves from A to B; A flushes what it has left. Both said OK, and s is full. So a sweep
+//! counts slots, and not shards: it asks the owner of the first remaining slot about all remaining slots
+//! (`KVORUM.SLOTS`), and that shard says which it covered. A sweep waits for a sealed slot.
 //!
 //! A one-Redis client's sweep is about all slots. A cluster client's is about those of the shards that its
-//! port stands for; a read begins anew if one of them leaves.
+//! port stands for; a read restarts if one of them leaves.
 //!
-//! The keys of an ordered database walk from slot to slot. Each reply about one has a seam, and the sweep
-//! begins anew unless the seams say that every key was covered once ([`kvorum_kv::Table::seam`]).
+//! The keys of an ordered database move from slot to slot. Each reply about one has a checksum, the *seam*,
+//! and the sweep restarts unless the seams show that every key was covered once ([`kvorum_kv::Table::seam`]).
 //!
 //! A cursor is a slot and a position in it, the same on every owner; in an ordered database it is a hash, and
 //! each page asks all shards. A sweep begins when the client's earlier
@@ -40,7 +40,7 @@ const MALFORMED: &[u8] = b"ERR a node does not say which slots it covered, or ho
 const WALKING: &str = "TRYAGAIN ranges were split and moved each time that their keys were counted";
 const NO_RANGES: &str = "TRYAGAIN the ranges of this database are not known here yet";
 
-/// What is done with the keys.
+/// The operation that a sweep performs on all keys, with its partial result.
 #[derive(Debug)]
 enum Kind {
     Count,
@@ -56,15 +56,15 @@ enum Kind {
     Scan {
         cursor: u64,
     },
-    /// SCAN in an ordered database: the words before the slots, the keys with their cursors, and the lowest
-    /// next cursor of any shard.
+    /// SCAN in an ordered database: the arguments before the slots, the keys with their cursors, and the
+    /// lowest next cursor of any shard.
     Page {
         words: ArgsBuf,
         keys: Vec<(i64, Vec<u8>)>,
         next: Option<i64>,
     },
-    /// The shards get a catalog, and then the client its reply. A flush that has dropped the indexes runs
-    /// then.
+    /// Installs a catalog at all shards, and then sends `reply`. A flush that dropped the indexes runs
+    /// instead.
     Install {
         catalog: Vec<u8>,
         reply: Vec<u8>,
@@ -74,15 +74,14 @@ enum Kind {
 #[derive(Debug)]
 pub(crate) struct Sweep {
     kind: Kind,
-    /// The client's request.
     spec: &'static Spec,
     args: ArgsBuf,
     /// The slots that are not covered yet.
     left: SlotSet,
-    /// How many keys were counted or found, and those that were found as the client gets them.
+    /// The number of keys counted or found, and (`found`) the found keys in RESP encoding.
     count: u64,
     found: Vec<u8>,
-    /// The sum of the replies' seams, and how often it has begun.
+    /// The sum of the replies' checksums, 0 if each key was covered once; and (`tries`) the number of starts.
     seam: i64,
     tries: u32,
 }
@@ -92,7 +91,7 @@ fn parse_cursor(text: &[u8]) -> Option<u64> {
 }
 
 impl Kind {
-    /// What a request wants; `Err` is the reply to a wrong one. The shards look at the options of SCAN.
+    /// Parses a request about all keys. `Err` is the error reply. The shards check the options of SCAN.
     fn of(spec: &Spec, args: Args<'_>, ordered: u16) -> Result<Self, Vec<u8>> {
         Ok(match spec.all_keys.expect("a command about all keys") {
             AllKeys::Count => Self::Count,
@@ -121,7 +120,7 @@ impl Kind {
 }
 
 impl Sweep {
-    /// The next question, and the slot whose owner gets it; `None` if no slot is left.
+    /// Returns the next sub-request, and the slot whose owner gets it; `None` if all slots are covered.
     fn question(&self, chance: &mut Prng) -> Option<(Slot, ArgsBuf)> {
         let (args, first) = (self.args.as_args(), self.left.next_from(0)?);
         let database = sign_of(by_sign(args.get(args.len() - 1)).unwrap_or(0));
@@ -189,7 +188,7 @@ impl Sweep {
             Kind::Random { drawn } => {
                 result.array()?;
                 let more = u64::try_from(result.integer()?).ok()?;
-                // Each part takes the place of those before it as often as it has a part in all keys.
+                // Reservoir sampling: a shard's key wins in proportion to that shard's key count.
                 if let Some(key) = result.text().filter(|_| more > 0) {
                     self.count += more;
                     if chance.below(self.count) < more {
@@ -206,7 +205,7 @@ impl Sweep {
                 if is_between_shards {
                     *cursor = cursor_of(Slot(last + 1));
                 }
-                // Where slots of several shards alternate, the client need not ask for each stretch.
+                // If shards' slots alternate, continue with the next shard to save the client a call.
                 if !(is_between_shards && has_time && self.count < wanted(self.args.as_args())) {
                     self.left = SlotSet::none();
                 }
@@ -215,7 +214,7 @@ impl Sweep {
         Some(())
     }
 
-    /// Forgets what it has found, to cover all slots once more.
+    /// Discards the results so far, and restarts the sweep over all slots.
     fn begin_anew(&mut self) {
         (self.left, self.count, self.found) = (SlotSet::all(), 0, Vec::new());
         (self.seam, self.tries) = (0, self.tries + 1);
@@ -252,7 +251,7 @@ impl Sweep {
     }
 }
 
-/// How many keys a call of SCAN is to find, if there are as many.
+/// Returns the COUNT option of a SCAN, or its default.
 fn wanted(args: Args<'_>) -> u64 {
     const DEFAULT: u64 = 10;
     let mut values = (3..args.len()).step_by(2);
@@ -262,7 +261,7 @@ fn wanted(args: Args<'_>) -> u64 {
 }
 
 impl Fanout {
-    /// Takes in a request about all keys of these slots.
+    /// Starts a request about all keys of these slots, such as DBSIZE or SCAN.
     pub(crate) fn sweep(&mut self, cx: &mut Context, call: &Call<'_>, slots: SlotSet) -> Ran {
         match Kind::of(call.spec, call.args, cx.env.ranges.ordered()) {
             Ok(kind) => {
@@ -274,12 +273,12 @@ impl Fanout {
         Ok(())
     }
 
-    /// Counts the keys of all databases, for a broadcast.
+    /// Counts the keys of all databases, for INFO.
     pub(super) fn count_databases(&mut self, cx: &mut Context, call: &Call<'_>) {
         self.begin_sweep(cx, call, Kind::Databases(BTreeMap::new()), SlotSet::all());
     }
 
-    /// Brings a catalog to all shards; then the client gets this reply.
+    /// Installs a catalog at all shards, and then sends the client `reply`.
     pub(crate) fn install(
         &mut self,
         cx: &mut Context,
@@ -307,7 +306,7 @@ impl Fanout {
         self.ask_next(cx, call, sweep);
     }
 
-    /// Asks the owner of the first slot that is left, or answers the client.
+    /// Queries the owner of the first slot that is not covered yet, or answers the client if none is left.
     fn ask_next(&mut self, cx: &mut Context, call: &Call<'_>, sweep: Sweep) {
         let others = self.sweeps.values().map(|sweep| sweep.found.len());
         if matches!(sweep.kind, Kind::Keys) && sweep.found.len() > KEYS_REPLY_BYTES_MAX {
@@ -329,7 +328,7 @@ impl Fanout {
         }
     }
 
-    /// A shard has answered for some slots.
+    /// Handles a shard's answer for some of a sweep's slots, and continues with the rest.
     pub(crate) fn sweep_answered(
         &mut self,
         cx: &mut Context,
@@ -352,7 +351,7 @@ impl Fanout {
                 sweep.left.remove(slot);
             }
         }
-        // A cluster client's sweep is about some shards only.
+        // A cluster client's sweep covers only some shards, so its checksums need not add up to zero.
         let has_gap = sweep.left.is_empty() && sweep.seam != 0 && call.mode == PortMode::Redis;
         if has_gap && !cx.env.config.planted.has(bugs::SEAMS_IGNORED) {
             sweep.begin_anew();
@@ -361,7 +360,7 @@ impl Fanout {
                 return self.sweep_failed(cx, &call, &sweep, &outcome);
             }
         }
-        // One database among others is removed in as many steps as it takes.
+        // Flushing one database among others may take many steps, so each step gets a new deadline.
         if matches!(sweep.kind, Kind::Flush { .. } | Kind::Install { .. })
             || call.mode != PortMode::Redis
         {
@@ -394,7 +393,7 @@ impl Fanout {
                 );
                 cx.clients.reply_error(call.asked, text);
             }
-            // The table of ranges is on its way here.
+            // This front end's table of ranges is outdated. Hold the request until the new one arrives.
             _ if matches!(reason, Some(Reason::Moved(..) | Reason::Ordered))
                 && !cx.env.has_passed(call.deadline_tick) =>
             {

@@ -1,6 +1,6 @@
 //! The bytes of one batch of a feed. All numbers are varints.
 //!
-//! It begins with the group, the epoch and its number. Records follow, each behind a byte for its kind:
+//! A batch begins with its group, epoch and number. Records follow, each after a byte for its kind:
 //!
 //! | kind | meaning | fields |
 //! |---|---|---|
@@ -18,7 +18,7 @@ pub(super) const FLUSHED: [u8; 1] = [0];
 /// The only record of a batch with too many keys to list.
 pub(super) const UNLISTED: [u8; 2] = [0, 1];
 
-/// Which batch of which feed. Within one epoch a feed has one replica, term and set of slots.
+/// Identifies a batch in a change feed. Within one epoch a feed has one replica, term and set of slots.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) struct FeedPosition {
     pub(super) group: GroupId,
@@ -26,7 +26,7 @@ pub(super) struct FeedPosition {
     pub(super) number: u64,
 }
 
-/// Who has made a change. The first number is the incarnation of a front end.
+/// The author of a change: a write's receipt id, or a cluster client. The first number names a front end.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) enum Author {
     #[default]
@@ -35,7 +35,7 @@ pub(super) enum Author {
     Client(u64, ConnId),
 }
 
-/// An author, and whether its request has named every key that it could change.
+/// The author of a change, and whether its request listed every key that it could change.
 pub(super) type Byline = (Author, bool);
 
 #[derive(PartialEq, Eq, Debug)]

@@ -1,11 +1,11 @@
-//! How a front end with tracking clients hears of every change: it follows the *feed* of each shard.
+//! How a front end with tracking clients learns of every change: it follows the change *feed* of each shard.
 //!
 //! It subscribes at the shard's primary, which then pushes the names of changed keys in numbered batches
 //! ([`source`]). It renews the subscription a few times a second. That request is a linearizable read, and
 //! its reply has the feed's position and the shard's slots.
 //!
-//! One rule covers all faults. Unless unbroken feeds cover all slots, every tracked key is invalidated.
-//! Those of the broken feed's slots would not do: a borrowed key changes in the feed of its home. A feed
+//! One rule covers all faults. Unless unbroken feeds cover all slots, every tracked key is invalidated. The
+//! keys of the broken feed's slots would not be enough: a borrowed key changes in the borrower's feed. A feed
 //! breaks when a batch is missing, when the primary or its slots change, or when it is not renewed in time.
 //!
 //! So shards keep nothing for each key, and it does not matter which replica, loan or receipt has answered a
@@ -33,24 +33,24 @@ use batch::{Author, Batch, Content, FeedPosition};
 #[derive(Default, Debug)]
 pub(crate) struct Feeds {
     followed: BTreeMap<GroupId, Feed>,
-    /// The slots whose owners are being asked.
+    /// The slots for which a subscription request is in flight.
     asked: BTreeSet<Slot>,
-    /// Since when and until when feeds are followed.
+    /// The ticks from which and until which this front end follows the change feeds.
     since_tick: u64,
     until_tick: u64,
 }
 
 #[derive(Debug)]
 struct Feed {
-    /// The position of the next batch.
+    /// The position of the next batch that is expected from this change feed.
     position: FeedPosition,
     slots: SlotSet,
     renewed_tick: u64,
 }
 
 impl Feeds {
-    /// Has the feeds followed for a while. Says whether a client can begin to track: all shards have
-    /// answered, or have had their time.
+    /// Subscribes to the change feeds, or extends that. Returns true if a client can begin to track: all
+    /// shards have answered, or the wait for them has timed out.
     fn want(&mut self, cx: &mut Context) -> bool {
         let now_tick = cx.env.now_tick;
         if std::mem::replace(&mut self.until_tick, now_tick + FEED_LINGER_TICKS) <= now_tick {
@@ -69,7 +69,7 @@ impl Feeds {
         left.next_from(0)
     }
 
-    /// A front end that is stopping renews nothing.
+    /// Renews the subscriptions, unless `is_stopping`, and invalidates all keys if a feed has gone silent.
     pub(crate) fn tick(&mut self, cx: &mut Context, is_stopping: bool) {
         if cx.clients.tracked.clients() > 0 {
             self.want(cx);
@@ -83,7 +83,7 @@ impl Feeds {
             .writers
             .retain(|_, (_, until_tick)| now_tick < *until_tick);
         let before = self.followed.len();
-        // Long steps do not pause this deadline: a follower or another shard may serve changed keys.
+        // A busy shard does not pause this deadline: a follower or another shard may serve changed keys.
         self.followed
             .retain(|_, feed| now_tick < feed.renewed_tick + FEED_SILENCE_TICKS);
         if self.followed.len() < before
@@ -111,7 +111,7 @@ impl Feeds {
         cx.send(&call, slot, Owner::Feed);
     }
 
-    /// The owner of a slot has answered a subscription, or will not.
+    /// Handles the outcome of a request to subscribe to the change feed of a slot's shard.
     pub(crate) fn answered(&mut self, cx: &mut Context, slot: Slot, outcome: &Outcome<'_>) {
         self.asked.remove(&slot);
         let Some((position, slots)) = outcome.value().ok().and_then(parse_reply) else {
@@ -139,7 +139,7 @@ impl Feeds {
         cx.clients.retries_held = true;
     }
 
-    /// Takes in a batch. One that does not fit its feed is still true.
+    /// Invalidates the keys in a batch of changes. That is right even if its feed is no longer followed.
     pub(crate) fn hear(&mut self, cx: &mut Context, bytes: &[u8]) {
         let Ok(Batch { position, content }) = Batch::decode(bytes) else {
             return;
@@ -180,7 +180,7 @@ impl Feeds {
         cx.clients.invalidate(changes.collect());
     }
 
-    /// Whether CLIENT TRACKING has to wait. A feed that began later would make the client drop its cache.
+    /// Returns true if CLIENT TRACKING must wait for the change feeds. A later start would flush its cache.
     pub(crate) fn delays_tracking(&mut self, cx: &mut Context, call: &Call<'_>) -> bool {
         call.args.get(2).eq_ignore_ascii_case(b"on") && !cx.env.is_upgrading && !self.want(cx)
     }

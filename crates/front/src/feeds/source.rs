@@ -1,4 +1,4 @@
-//! A feed at its primary's node: who has subscribed, and the changes of this turn.
+//! The primary's side of a change feed: the subscribers, and the changed keys of this turn.
 //!
 //! No batch is kept or sent again. A subscriber that misses one sees that from the numbers.
 
@@ -17,14 +17,13 @@ use crate::limits::{FEED_BATCH_BYTES_MAX, FEED_LEASE_TICKS, LINK_OUTPUT_BYTES_PA
 use crate::receipt::ReceiptId;
 use crate::request::{Origin, ReplyTo};
 
-/// The request that has changed keys.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct ChangedBy {
-    /// Its id, if it has one.
+    /// The request's receipt id, if it has one.
     pub id: Option<ReceiptId>,
-    /// Who waits for it here.
+    /// The request's return address, if its sender waits at this node.
     pub to: Option<ReplyTo>,
-    /// Whether it names every key that it could change.
+    /// True if the request lists every key that it could change.
     pub names_its_keys: bool,
 }
 
@@ -37,9 +36,9 @@ pub(crate) struct Sources {
 #[derive(Default, Debug)]
 struct Source {
     position: FeedPosition,
-    /// What the epoch stands for. The slots are compared by address, so one that went and came back counts.
+    /// The term and slots of this epoch. Slots are compared by pointer, so one that left and returned counts.
     basis: Option<(Term, Arc<SlotSet>)>,
-    /// Links, and `None` for this front end, each with the end of its subscription.
+    /// The subscribed links (`None` for this front end), each with the tick at which it expires.
     subscribers: BTreeMap<Option<ConnId>, u64>,
     records: Vec<u8>,
 }
@@ -50,7 +49,7 @@ impl Sources {
         self.all.contains_key(&group)
     }
 
-    /// Begins or renews a subscription. Gives the position of the next batch, as an empty one.
+    /// Begins or renews a subscription. Returns the feed's next position, encoded as an empty batch.
     pub(crate) fn subscribe(
         &mut self,
         env: &Env,
@@ -112,10 +111,10 @@ impl Sources {
         }
     }
 
-    /// Pushes the batches of this turn, and gives those that this front end has subscribed to.
+    /// Pushes this turn's batches of changed keys to the links, and returns those for this front end itself.
     ///
-    /// They leave before the replies to the writes. Else a client that reads a key right after its write
-    /// would often be told of that write as if it were new.
+    /// They are sent before the replies to the writes. Otherwise a client that reads a key right after its
+    /// write would often get an invalidation for that same write.
     pub(crate) fn flush(&mut self, cx: &mut Context) -> Vec<Vec<u8>> {
         let mut own = Vec::new();
         for source in self

@@ -27,7 +27,7 @@ impl Front {
         }
     }
 
-    /// Follows a catalog, if that is newer than the known one.
+    /// Adopts a catalog of users, settings and indexes, if it is newer than the known one.
     pub fn take_catalog(&mut self, catalog: &Arc<Catalog>) {
         if catalog.version() <= self.cx.env.catalog.version() {
             return;
@@ -39,7 +39,7 @@ impl Front {
         let has_other_settings = differs(SETTING_ROW) || role(&before) != role(catalog);
         if has_other_users {
             self.acl.follow_catalog(&mut self.cx);
-            // A version is not below the clock of its change.
+            // A catalog's version is at least the time of its change, so compare it with the start time.
             let up_ms = self.cx.env.now_tick * self.cx.env.config.tick_ms;
             self.follow_users(
                 before.version() == 0 && catalog.version() + up_ms < self.cx.env.wall.get(),
@@ -58,8 +58,8 @@ impl Front {
         }
     }
 
-    /// The users have changed: each connection gets the new rights of its user, or is closed. `is_first`:
-    /// they changed before this process began, so it has admitted clients by outdated rights.
+    /// Gives each connection its user's new permissions, or closes it. `is_first` means that the users
+    /// changed before this process started, so it has admitted clients under outdated permissions.
     fn follow_users(&mut self, is_first: bool) {
         for conn in self.cx.clients.select(|client| client.link_key.is_none()) {
             let client = &mut self.cx.clients[conn];
@@ -84,7 +84,7 @@ impl Front {
         self.settle();
     }
 
-    /// Refuses the waiting requests that were admitted by outdated rights.
+    /// Refuses a client's waiting requests that were admitted under outdated permissions.
     fn refuse_held(&mut self, conn: ConnId, is_outdated: impl Fn(&'static Spec, Args<'_>) -> bool) {
         self.pipelines
             .refuse_of(&mut self.cx, conn, &USERS_CHANGED, |member| {
@@ -93,7 +93,7 @@ impl Front {
         (self.cx.clients).refuse_held(conn, &USERS_CHANGED, is_outdated);
     }
 
-    /// Whether a user's rights still cover the subscriptions and the blocking command of its connection.
+    /// Returns true if a user's permissions still cover its connection's subscriptions and blocking command.
     fn may_go_on(&self, conn: ConnId, user: &User) -> bool {
         let rights = &user.rights;
         let mut listened = self.pubsub.listeners().names_of(conn).into_iter();
@@ -105,16 +105,16 @@ impl Front {
                     .is_none_or(|(spec, args)| rights.check(spec, args).is_ok())
     }
 
-    /// Closes a connection that has lost its rights. It hears nothing more, however slowly it reads.
+    /// Closes a connection that has lost its permissions. It gets no more messages, however slowly it reads.
     fn expel(&mut self, conn: ConnId) {
         self.pubsub.stop_listening(&mut self.cx, conn);
         self.monitors.end(conn);
         self.blocking.kill(&mut self.cx, conn);
     }
 
-    /// Proves `key` from now on, and accepts `other` too. Links that have proved neither are closed.
+    /// Rotates the secret: authenticates with `key`, and also accepts `other`. Links with neither are closed.
     ///
-    /// A link that ends leaves its writes in doubt. So an open link proves the new secret in place.
+    /// Closing a link leaves its writes in doubt. So an open link proves the new secret without reconnecting.
     pub fn change_link_keys(&mut self, key: [u8; 32], other: Option<[u8; 32]>) {
         (self.cx.env.config.links.key, self.cx.env.config.links.other) = (Some(key), other);
         let is_ended = |proved| proved != key && Some(proved) != other;
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
     use crate::{Config, Event, RouterCore};
 
-    /// A router that has reached no node, with one client.
+    /// Returns a router that has reached no node, with one client.
     fn router() -> RouterCore {
         router_with(Some("old"), "127.0.0.1:1")
     }
@@ -159,7 +159,7 @@ mod tests {
         router
     }
 
-    /// Gives all replies so far.
+    /// Sends requests, and returns all replies so far.
     fn send(router: &mut RouterCore, requests: &str) -> String {
         let (conn, data) = (ConnId::default(), requests.as_bytes());
         for event in [Event::Bytes { conn, data }, Event::EndOfTurn] {

@@ -20,7 +20,7 @@ use crate::request::{Asked, Call, Cause, Ran};
 use crate::sentinel::commands::is_common;
 
 impl Front {
-    /// Takes the bytes of one read from a socket.
+    /// Runs the requests in one read from a client's socket, and buffers the bytes that must wait.
     pub(super) fn take_input(&mut self, conn: ConnId, data: &[u8], groups: &mut dyn Groups) {
         let Some(client) = self.cx.clients.touch(conn) else {
             return;
@@ -33,7 +33,7 @@ impl Front {
         self.cx.clients[conn].backlog.push(rest);
     }
 
-    /// Runs as much of a client's backlog as there is room for.
+    /// Runs a client's buffered input until backpressure stops it.
     fn run_backlog(&mut self, conn: ConnId, groups: &mut dyn Groups) {
         while let Some(client) = self.cx.clients.get_mut(conn)
             && !(client.must_wait() || client.is_busy())
@@ -47,7 +47,7 @@ impl Front {
         }
     }
 
-    /// Runs all requests that these bytes complete, and gives the bytes behind one that must wait.
+    /// Runs all requests that these bytes complete. Returns the bytes after a request that must wait.
     fn run_requests<'a>(
         &mut self,
         conn: ConnId,
@@ -98,7 +98,7 @@ impl Front {
         data
     }
 
-    /// Runs a link's request that lacks the texts of its scripts.
+    /// Restores the script texts that a link's request has omitted, and runs the request.
     fn expand(&mut self, conn: ConnId, request: &Request<'_>, groups: &mut dyn Groups) {
         let (client, seq) = (&mut self.cx.clients[conn], request.seq);
         match texts::expand(request.args.get(1), client.texts.get_or_insert_default()) {
@@ -110,13 +110,13 @@ impl Front {
         }
     }
 
-    /// Prepares for a request of which so many bytes have come.
+    /// Prepares for a large request, of which `bytes` have arrived: requests a permit and pauses deadlines.
     #[cold]
     fn expect_large(&mut self, conn: ConnId, bytes: usize) {
         let (env, clients) = (&mut self.cx.env, &mut self.cx.clients);
         if bytes > VALUE_BYTES_MAX && !env.lacks_large_values {
             match clients.is_link(conn) {
-                // Its deadline runs at the other end, however slow the link is.
+                // The request's deadline is running at the sender, however slow the link is, so pause it.
                 true => env.pause.note_busy(),
                 false => clients.ask_for_permit(env, conn),
             }
@@ -124,8 +124,7 @@ impl Front {
         self.expect_stall();
     }
 
-    /// Tells the other nodes that a large value is about to stall this one, so that they elect nobody for
-    /// that.
+    /// Warns the other nodes that a large value is about to stall this one, so that they start no election.
     pub fn expect_stall(&mut self) {
         let env = &mut self.cx.env;
         if !env.is_router() && !env.is_upgrading && env.pause.expect_large() {
@@ -133,7 +132,7 @@ impl Front {
         }
     }
 
-    /// Refuses a request that is wrong or not allowed, and passes any other on.
+    /// Refuses a request that is malformed or not allowed, and passes any other on to run.
     #[inline]
     fn permit(&mut self, conn: ConnId, request: &Request<'_>, groups: &mut dyn Groups) {
         let Request { seq, mut args } = *request;
@@ -161,7 +160,7 @@ impl Front {
             return self.cx.clients.reject(asked, args, text.as_bytes());
         }
         client.profile.last_command = spec.name;
-        // A link carries names already.
+        // A link's keys are already qualified with their database.
         let named = match client.is_link() {
             true => Ok(None),
             false => kvorum_kv::named(spec, args, client.database()),
@@ -201,7 +200,7 @@ impl Front {
         }
     }
 
-    /// Finds the script that a request calls by its hash, then queues or runs the request.
+    /// Resolves the script of an EVALSHA, and then runs the request or queues it in MULTI.
     #[inline]
     fn prepare(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         if call.mode == PortMode::Redis {
@@ -234,8 +233,8 @@ impl Front {
         Ok(())
     }
 
-    /// Goes on with a client's held requests, then with its input. Unless `all` is set, only requests are
-    /// tried that a reply can have freed.
+    /// Retries a client's held requests, and then runs its buffered input. Unless `all` is set, it retries
+    /// only the requests that were waiting for a reply.
     pub(super) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
         let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Broadcast);
         while let Some(client) = self.cx.clients.touch(conn)
@@ -265,7 +264,7 @@ impl Front {
             ..Call::new(held.asked, mode, command, held.deadline_tick)
         };
         held.cause = match held.cause {
-            // CLIENT KILL has dropped the transaction that it may belong to.
+            // CLIENT KILL has dropped the transaction that this request may belong to.
             Cause::Broadcast if client.connection.is_closing() => {
                 let text = "ERR the connection is being closed";
                 self.cx.clients.reply_error(held.asked, text);

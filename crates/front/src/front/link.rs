@@ -1,9 +1,9 @@
-//! A link at the node that takes it.
+//! The node's end of a link: serves the requests of another front end.
 //!
 //! [`crate::backend::remote::wire`] has its requests.
 //! A link differs from a cluster client in three ways:
 //!
-//! - *It carries names,* and may name keys of several slots.
+//! - *Its keys are qualified with their database,* and may lie in several slots.
 //! - *Nothing is held.* A request that would wait for a primary is refused at once, and waits at its own
 //!   front end, from where it can still go to another node.
 //! - *Reads and writes have no order among each other.* The other front end keeps that of each client. To put
@@ -27,7 +27,7 @@ const NO_BURST: &str = "ERR this is no valid burst";
 const NO_LINK: &str = "ERR only a router waits for others: send the command itself";
 
 impl Front {
-    /// KVORUM.LINK.
+    /// Runs a subcommand of KVORUM.LINK, which other front ends send.
     pub(super) fn serve_link(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let Call { asked, args, .. } = *call;
         let word = args.iter().nth(2).unwrap_or_default();
@@ -101,7 +101,7 @@ impl Front {
         self.run_or_hold(&call, groups);
     }
 
-    /// KVORUM.AWAIT.
+    /// Runs KVORUM.AWAIT, by which another front end retries, queues, checks or removes a blocked client.
     pub(super) fn serve_await(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
         let Call { asked, args, .. } = *call;
         let (clients, queues) = (&mut self.cx.clients, &mut self.cx.router.wait_queues);
@@ -147,7 +147,7 @@ impl Front {
         }
     }
 
-    /// Runs a burst that has come over a link.
+    /// Runs a burst (a batch of pipelined commands) that has come over a link.
     fn serve_burst(
         &mut self,
         call: &Call<'_>,
@@ -171,7 +171,7 @@ impl Front {
         self.run_members(&call, specs.take(count), members.take(count), groups);
     }
 
-    /// KVORUM.LINK EPOCH.
+    /// Runs KVORUM.LINK EPOCH: a burst that another front end has already split by shard.
     fn serve_epoch(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
         if !epoch::is_well_formed(call.args) {
             return self
@@ -183,7 +183,7 @@ impl Front {
         self.run_members(&call.with_args(&EPOCH, call.args), specs, members, groups);
     }
 
-    /// Runs a checked burst. Its members are counted and shown like requests.
+    /// Runs a validated burst. Each of its commands counts in the statistics, and appears in MONITOR.
     fn run_members<'a>(
         &mut self,
         call: &Call<'a>,

@@ -21,8 +21,8 @@ use crate::request::{Asked, Call};
 use crate::router::table::Owner;
 
 impl Front {
-    /// Runs a command that needs no shard. The commands named here change how the connection is answered,
-    /// or have long replies.
+    /// Runs a command that needs no shard. The commands matched here change the connection's protocol state
+    /// or have long replies, so they write straight into the connection.
     pub(super) fn run_local(&mut self, call: &Call<'_>, command: Is, groups: &mut dyn Groups) {
         let (asked, mode, args) = (call.asked, call.mode, call.args);
         let Asked { conn, seq, .. } = asked;
@@ -75,7 +75,7 @@ impl Front {
         }
     }
 
-    /// Runs a command whose reply is not tied to its place in the connection, so also in a transaction.
+    /// Runs a command that needs no shard. It writes to `replies`, so it also works in a transaction.
     pub(super) fn answer_local(
         &mut self,
         call: &Call<'_>,
@@ -95,7 +95,7 @@ impl Front {
                 replies.ok();
             }
             Is::Routed => {
-                // Tools send it, and they load keys in bulk.
+                // Only tools send KVORUM.ROUTED. They load keys in bulk, so order by key is enough.
                 (client.is_routed, client.orders_by_key) = (true, Some(true));
                 replies.integer(env.ranges.ordered().into());
             }
@@ -142,7 +142,7 @@ impl Front {
         }
     }
 
-    /// The reply to TIME: the cluster's time, so that a wrong clock here does not show.
+    /// Returns the time for TIME: the cluster's time, so that a wrong local clock does not show.
     fn time(&mut self, groups: &dyn Groups) -> UnixMillis {
         let (env, bounds) = (&mut self.cx.env, &self.cx.router.remote.time);
         let now = groups.cluster_time().unwrap_or_else(|| bounds.clamp(env));
@@ -168,7 +168,7 @@ impl Front {
                 replies.integer(0);
                 replies.array(0);
             }
-            // Every write that was acknowledged until now is on disks.
+            // Every acknowledged write is already on disk.
             Is::Lastsave => replies.integer((self.cx.env.wall.get() / 1000) as i64),
             Is::Link | Is::Await => {
                 replies.error("ERR this port takes no links: use a node's --listen port");
@@ -192,7 +192,7 @@ impl Front {
                 "Router" => info::put_router(cx, &self.pipelines, &mut text),
                 _ => info::put_process(cx, section, client, &mut text),
             }
-            // The front end at the other end of a link has its own last reset.
+            // A link gets raw counters, since its own front end subtracts its own last CONFIG RESETSTAT.
             match section == "Stats" && !client.is_link() {
                 true => cx.clients.statistics.since_reset(&text, mode),
                 false => text,
@@ -201,7 +201,7 @@ impl Front {
         texts.collect::<Vec<_>>().join("\r\n")
     }
 
-    /// CONFIG RESETSTAT.
+    /// Runs CONFIG RESETSTAT.
     fn reset_statistics(&mut self, conn: ConnId, groups: &dyn Groups, replies: &mut Replies<'_>) {
         let texts = [PortMode::Primary, PortMode::Redis].map(|mode| {
             let mut text = String::new();

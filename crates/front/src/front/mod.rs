@@ -5,16 +5,16 @@
 //! |---|---|
 //! | [`Context`] | settings and time, the connections, and the router with its sub-requests |
 //! | [`Pipelines`] | the queues and bursts that keep a connection's commands in order |
-//! | [`LocalReads`] | reads that need no round |
+//! | [`LocalReads`] | reads that need no ReadIndex round |
 //! | [`Fanout`], [`Searches`] | requests that need several shards or nodes |
 //! | [`Blocking`] | clients that wait for keys |
 //! | [`PubSub`], [`Monitors`] | subscribers and their messages; the clients of MONITOR |
 //! | [`Feeds`], [`Sources`] | the streams of changed keys that are followed here, and sent from here |
 //! | [`Acl`], [`Scripts`] | users and logins; the texts of scripts |
-//! | [`Changes`] | changes of the catalog that are on their way |
+//! | [`Changes`] | changes of the catalog that are in flight |
 //! | [`Links`], [`Sentinel`] | the pushes to other front ends; the master that a Sentinel port names |
 //!
-//! The files beside this one only choose the part:
+//! The files beside this one only dispatch to the parts:
 //!
 //! - [`turn`]: for an event; [`node`]: for a call of the node; [`catalog`]: for a new catalog;
 //! - [`input`]: from bytes to a permitted request, which [`run`] hands to a part, or to [`local`],
@@ -66,7 +66,7 @@ use crate::statistics::counters::Counters;
 use crate::status::Status;
 use crate::users::Users;
 
-/// All clients of a process, and their requests on the way.
+/// The front end: all clients of a process, and their requests in flight.
 #[derive(Default, Debug)]
 pub struct Front {
     cx: Context,
@@ -84,16 +84,15 @@ pub struct Front {
     changes: Changes,
     links: Links,
     sentinel: Option<Sentinel>,
-    /// Reused between reads of sockets.
+    /// A parsing buffer that is reused between socket reads.
     scratch: Scratch,
-    /// No input of its client is known behind the request that is being handled.
+    /// True if no further input of the client is known to follow the request that is being handled.
     is_last_input: bool,
     /// The tick at which the shutdown began.
     stopping: Option<u64>,
 }
 
 impl Front {
-    /// A front end without clients.
     #[must_use]
     pub fn new(config: Config) -> Self {
         let mut front = Self {
@@ -118,51 +117,51 @@ impl Front {
         front
     }
 
-    /// Whether the front end is finishing its last requests.
+    /// Returns true if the front end is finishing its last requests.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.stopping.is_some()
     }
 
-    /// The effects that the shell must carry out, in order.
+    /// Drains the effects that the shell must carry out, in order.
     pub fn effects(&mut self) -> impl Iterator<Item = Effect> {
         self.cx.env.effects.drain(..)
     }
 
-    /// The unsent output of a client; `None` if it is closed.
+    /// Returns the unsent output of a client; `None` if it is closed.
     pub fn output(&mut self, conn: ConnId) -> Option<&mut OutBuf> {
         Some(self.cx.clients.get_mut(conn)?.connection.output())
     }
 
-    /// The unsent output of a link; `None` if it has ended.
+    /// Returns the unsent output of a link; `None` if it has ended.
     pub fn link_output(&mut self, link: LinkId) -> Option<&mut OutBuf> {
         self.cx.router.remote.link(link).map(|link| &mut link.out)
     }
 
-    /// The addresses of the nodes to which a link is needed and cannot be made.
+    /// Returns the addresses of the nodes to which this front end has failed to connect.
     #[must_use]
     pub fn failed_links(&self) -> Vec<&str> {
         self.cx.router.remote.failed_links()
     }
 
-    /// The newest catalog that the front end has heard of.
+    /// Returns the newest catalog that the front end has received.
     #[must_use]
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.cx.env.catalog
     }
 
-    /// The users of the catalog; `None` at a router that no node has told of them yet.
+    /// Returns the ACL users; `None` at a router that has not yet received them from a node.
     #[must_use]
     pub fn users(&self) -> Option<&Arc<Users>> {
         self.acl.known_users(&self.cx)
     }
 
-    /// Has the cluster take these users, unless it has or had some.
+    /// Offers these as the cluster's initial users. They are ignored if it has or had users.
     pub fn offer_users(&mut self, users: FirstUsers) {
         self.acl.offer_users(Some(users));
     }
 
-    /// Marks a connection as one from this process itself. A trusted one has all rights, and no user.
+    /// Marks a connection as coming from this process itself. A trusted one has all permissions, and no user.
     pub fn mark_internal(&mut self, conn: ConnId, is_trusted: bool) {
         let client = &mut self.cx.clients[conn];
         client.is_internal = true;
@@ -171,19 +170,17 @@ impl Front {
         }
     }
 
-    /// The values that CONFIG SET has given.
+    /// Returns the values that CONFIG SET has given.
     #[must_use]
     pub fn tuning(&self) -> &Tuning {
         &self.cx.env.tuning
     }
 
-    /// How many connections are open.
     #[must_use]
     pub fn connections(&self) -> u64 {
         self.cx.clients.count
     }
 
-    /// The present status, for metrics and the HTTP interface.
     #[must_use]
     pub fn status(&self) -> Status {
         let links = self.cx.clients.iter().filter(|client| client.is_link());
@@ -215,13 +212,13 @@ impl Front {
         }
     }
 
-    /// What has been counted since the start.
+    /// Returns the counters since the start.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.cx.env.counters
     }
 
-    /// How many requests wait for a group or for the end of a pause.
+    /// Returns the number of requests that wait for a group or for the end of CLIENT PAUSE.
     #[must_use]
     pub fn held(&self) -> u64 {
         self.cx.clients.held_count()

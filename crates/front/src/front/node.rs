@@ -1,5 +1,4 @@
-//! The calls of a node: news from its groups and peers, and its questions. Each goes to the part that owns
-//! the data.
+//! The methods that a node calls on its front end, with events and queries. Each delegates to one part.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,50 +24,50 @@ use crate::request::ReplyTo;
 use crate::sentinel::{Observation, SWITCH_MASTER, Sentinel, SentinelConfig};
 
 impl Front {
-    /// How many reads and writes were answered since the last call, and how many microseconds they took.
-    /// Commands that wait on purpose do not count.
+    /// Returns the number of reads and writes answered since the last call, and their total latency in
+    /// microseconds. Blocking commands do not count.
     pub fn take_latency(&mut self) -> (u64, u64) {
         std::mem::take(&mut self.cx.clients.statistics.latency)
     }
 
-    /// Microseconds of the shell's clock. They may decide when something is done, and nothing else.
+    /// Returns the shell's monotonic clock, in microseconds. Use it only for timing, never for results.
     #[must_use]
     pub fn now_us(&self) -> u64 {
         self.cx.env.now_us
     }
 
-    /// The same clock at the last [`crate::Event::Clocks`].
+    /// Returns the shell's monotonic clock at the last [`crate::Event::Clocks`], in microseconds.
     #[must_use]
     pub fn clocks_us(&self) -> u64 {
         self.cx.env.clocks_us
     }
 
-    /// Whether [`Self::advance`] would try held requests again.
+    /// Returns true if [`Self::advance`] would try held requests again.
     #[must_use]
     pub fn retries_held(&self) -> bool {
         self.cx.clients.retries_held
     }
 
-    /// Whether the commands of a connection can keep their order over all keys.
+    /// Returns true if the cluster supports bursts, which keep a pipeline's order across shards.
     #[must_use]
     pub fn has_bursts(&self) -> bool {
         !self.cx.env.is_upgrading
     }
 
-    /// Whether no client waits for this reply any more.
+    /// Returns true if the client that waited for this reply has disconnected.
     #[must_use]
     pub fn is_gone(&self, to: ReplyTo) -> bool {
         self.cx.clients.get(to.conn).is_none()
     }
 
-    /// How many bytes of replies there were so far: copying them takes a part of a turn.
+    /// Returns the total bytes of replies so far. Copying them uses up part of a turn's time.
     #[must_use]
     #[inline]
     pub fn told_bytes(&self) -> u64 {
         self.cx.clients.told_bytes
     }
 
-    /// A primary or the owner of a slot has changed: everything that waits is tried again.
+    /// Retries everything that waits, since a primary or the owner of a slot has changed.
     pub fn groups_changed(&mut self) {
         self.cx.void_rounds();
         self.cx.clients.retries_held = true;
@@ -82,27 +81,27 @@ impl Front {
         self.cx.clients.memory.headroom = bytes.and_then(|bytes| usize::try_from(bytes).ok());
     }
 
-    /// The headroom without the replies that are on their way, but enough for the largest value.
+    /// Returns the free memory less the replies in transit, but at least enough for the largest value.
     #[must_use]
     #[inline]
     pub fn reply_room(&self) -> u64 {
         (self.cx.clients.reply_room() as u64).max(HEADROOM_BYTES_MIN)
     }
 
-    /// The headrooms of the front ends with little memory that send requests here.
+    /// Returns the free memory of each linked front end that has reported being short of it.
     #[must_use]
     pub fn link_headrooms(&self) -> &LinkHeadrooms {
         &self.cx.clients.memory.of_links
     }
 
-    /// Whether unread replies fill the memory for large reads.
+    /// Returns true if unread replies fill the memory for large reads.
     #[must_use]
     #[inline]
     pub fn lacks_room_for_replies(&self) -> bool {
         self.cx.clients.room_for_large_reads() == 0
     }
 
-    /// Notes the memory of the node's long reads, and returns how much they may have.
+    /// Records the memory that the node's long reads use, and returns how much they may use.
     #[must_use]
     pub fn room_for_long_reads(&mut self, bytes: u64) -> u64 {
         let clients = &mut self.cx.clients;
@@ -112,27 +111,27 @@ impl Front {
             .saturating_sub(clients.allowance.search_bytes) as u64
     }
 
-    /// Whether the request came over a link that has too much unsent output for further replies.
+    /// Returns true if the request came over a link that has too much unsent output for further replies.
     #[must_use]
     #[inline]
     pub fn is_choked(&self, to: ReplyTo) -> bool {
         self.cx.clients.is_choked(to)
     }
 
-    /// Whether any client waits for a key here.
+    /// Returns true if any client waits for a key here.
     #[must_use]
     #[inline]
     pub fn has_waiters(&self) -> bool {
         !self.cx.router.wait_queues.is_empty()
     }
 
-    /// Whether a client waits for this key here.
+    /// Returns true if a client waits for this key here.
     #[must_use]
     pub fn is_awaited(&self, name: &[u8]) -> bool {
         self.cx.router.wait_queues.has_queue(name)
     }
 
-    /// An entry may have put something into these keys.
+    /// Signals to blocked clients that a log entry may have added elements to these keys.
     #[inline]
     pub fn signal_ready<'a, Keys: Iterator<Item = &'a [u8]>>(
         &mut self,
@@ -143,13 +142,12 @@ impl Front {
         }
     }
 
-    /// Another thread has given a keyspace back.
+    /// Rechecks the keys of blocked clients, after another thread has handed a keyspace back.
     pub fn keys_are_back(&mut self) {
         self.cx.router.wait_queues.signal_hidden_ready();
     }
 
-    /// Wakes the clients that wait for keys which scripts have changed. A primary sends the scripts'
-    /// messages.
+    /// Wakes the clients blocked on keys that scripts have changed. A primary also publishes their messages.
     pub fn apply_side_effects(&mut self, effects: &SideEffects, is_primary: bool) {
         if effects.removed_unnamed {
             self.cx.router.wait_queues.signal_all_ready();
@@ -162,28 +160,28 @@ impl Front {
     }
 
     /// Ends a turn of pub/sub: returns the messages for the other nodes, and confirms the subscriptions that
-    /// these know of. `peers` are all other nodes, in the order of their ids.
+    /// those nodes have acknowledged. `peers` are all other nodes, in the order of their ids.
     pub fn take_deliveries(&mut self, peers: impl Iterator<Item = Peer>) -> Vec<Delivery> {
         self.pubsub.take_deliveries(&mut self.cx, peers)
     }
 
-    /// How many messages were published here since the last call.
+    /// Returns the number of messages published here since the last call.
     pub fn take_published_count(&mut self) -> u64 {
         self.pubsub.take_published_count()
     }
 
-    /// A link to another node has broken.
+    /// Handles a broken link to another node: its subscriber counts are no longer used to filter messages.
     pub fn peer_reset(&mut self, node: NodeId) {
         self.pubsub.peer_reset(node);
     }
 
-    /// Another node has sent this message.
+    /// Handles a pub/sub message from another node, which may be an internal one.
     pub fn told_by_peer(&mut self, from: Peer, message: &Message) {
         let (scripts, sentinel) = (&mut self.scripts, self.sentinel.as_mut());
         (self.pubsub).told_by_peer(&mut self.cx, from, message, scripts, sentinel);
     }
 
-    /// Whether a client of any node subscribes to keyspace notifications.
+    /// Returns true if a client of any node subscribes to keyspace notifications.
     #[must_use]
     pub fn wants_key_events(&self) -> bool {
         self.pubsub.wants_key_events(&self.cx)
@@ -194,7 +192,7 @@ impl Front {
         self.pubsub.tell_of_keys(&mut self.cx, events);
     }
 
-    /// Whether MONITOR needs the commands that scripts call.
+    /// Returns true if MONITOR needs the commands that scripts call.
     #[must_use]
     pub fn wants_calls(&self) -> bool {
         self.monitors.wants_calls()
@@ -205,7 +203,7 @@ impl Front {
         self.monitors.show_calls(&mut self.cx, to, calls);
     }
 
-    /// Answers KVORUM.LINK FEED for a group whose replica here has proved to be current.
+    /// Answers KVORUM.LINK FEED, a subscription to changed keys, after the replica's ReadIndex round.
     pub fn subscribe_to_feed(
         &mut self,
         to: ReplyTo,
@@ -220,83 +218,83 @@ impl Front {
         });
     }
 
-    /// Whether any front end follows the changes of this group here.
+    /// Returns true if any front end follows the changes of this group here.
     #[must_use]
     #[inline]
     pub fn has_feed(&self, group: GroupId) -> bool {
         self.sources.has(group)
     }
 
-    /// Adds changes to the feed of a group.
+    /// Adds changed keys to a group's change feed, which drives client tracking.
     pub fn feed(&mut self, group: GroupId, changes: &Changes, by: ChangedBy) {
         self.sources.add(&self.cx.env, group, changes, by);
     }
 
-    /// A shard of this node is busy in the coming tick, so deadlines pause.
+    /// Records that a shard of this node is busy in the coming tick, so that deadlines pause.
     pub fn note_busy(&mut self) {
         self.cx.env.pause.note_busy();
     }
 
-    /// The number of ticks by which busy shards have postponed all deadlines.
+    /// Returns the number of ticks by which busy shards have postponed all deadlines.
     #[must_use]
     pub fn paused_ticks(&self) -> u64 {
         self.cx.env.pause.ticks()
     }
 
-    /// The part of [`Self::paused_ticks`] that this node itself causes.
+    /// Returns the part of [`Self::paused_ticks`] that this node itself causes.
     #[must_use]
     pub fn own_pause_ticks(&self) -> u64 {
         self.cx.env.pause.own().ticks
     }
 
-    /// The other nodes that have announced a pause which is not over.
+    /// Returns the other nodes that have announced a pause which is not over.
     #[must_use]
     pub fn stalls(&self) -> &BTreeMap<NodeId, Stall> {
         self.cx.env.pause.of_nodes()
     }
 
-    /// Takes the groups that the node leads.
+    /// Updates the groups that this node leads, and reports them to the linked front ends.
     pub fn set_led(&mut self, led: Vec<Led>) {
         self.links.set_led(&mut self.cx, led);
     }
 
-    /// Nodes have joined, or have other addresses: takes the addresses and ports of these settings.
+    /// Adopts the addresses and ports in `config`, after nodes have joined or changed their addresses.
     pub fn readdress(&mut self, config: &Config) {
         links::readdress(&mut self.cx, config);
     }
 
-    /// Takes the node's table of ranges.
+    /// Adopts the node's table of the key ranges of ordered databases.
     pub fn take_ranges(&mut self, table: &Arc<RangeTable>) {
         links::take_ranges(&mut self.cx, table);
     }
 
-    /// Notes whether the cluster takes bursts.
+    /// Records whether the cluster supports bursts (batches of pipelined commands).
     pub fn set_bursts(&mut self, has_bursts: bool) {
         links::set_bursts(&mut self.cx, has_bursts);
     }
 
-    /// Says whether the cluster follows [`kvorum_kv::Rule::LargeValues`].
+    /// Records whether the cluster follows [`kvorum_kv::Rule::LargeValues`].
     pub fn set_large_values(&mut self, are_taken: bool) {
         links::set_large_values(&mut self.cx, are_taken);
     }
 
-    /// Notes at which IP address this node has a link to a peer's host, or that the link has ended.
+    /// Records the IP address at which this node is connected to a peer's host; `None` when the link ends.
     pub fn note_peer(&mut self, host: &str, ip: Option<String>) {
         links::note_peer(&mut self.cx, host, ip);
     }
 
-    /// The IP address at which some node last had a link to a host.
+    /// Returns the IP address at which some node last had a link to a host.
     #[must_use]
     pub fn last_ip_of(&self, host: &str) -> Option<&str> {
         self.cx.router.remote.ips.get(host).map(String::as_str)
     }
 
-    /// Notes the highest level that any shard is known to have reached.
+    /// Records the highest feature level that any shard is known to have reached.
     pub fn set_level(&mut self, level: u32) {
         links::set_level(&mut self.cx, level);
     }
 
-    /// This node is cut off from the others and misses their messages. Routers are to listen elsewhere.
+    /// Closes the routers' subscription links, since this node is cut off and misses messages.
     pub fn close_listening_links(&mut self) {
         for conn in self.cx.clients.routers() {
             if self.cx.clients[conn].profile.is_listening() {
@@ -310,18 +308,18 @@ impl Front {
         self.sentinel = Some(Sentinel::new(config));
     }
 
-    /// Whether the node must call [`Self::observe`].
+    /// Returns true if the node must call [`Self::observe`].
     #[must_use]
     pub fn has_sentinel(&self) -> bool {
         self.sentinel.is_some()
     }
 
-    /// Takes the node's view of the cluster, several times in each election timeout.
+    /// Gives the Sentinel the node's view of the cluster. Call it several times in each election timeout.
     pub fn observe(&mut self, seen: Observation) {
         let Some(sentinel) = &mut self.sentinel else {
             return;
         };
-        // A node names itself until it has heard the others. That is no news for the log.
+        // A starting node names itself as master until it hears the others. That switch is not worth logging.
         let has_settled = self.cx.env.ms_since(0) > 2 * seen.down_after_ms;
         let (was_cut_off, was_given_up) = (sentinel.is_cut_off(), sentinel.is_given_up());
         for (channel, text) in sentinel.observe(seen, self.cx.env.wall.get()) {
@@ -332,13 +330,13 @@ impl Front {
                 self.cx.env.effects.push(note);
             }
         }
-        // An older node would show the hello to its clients.
+        // An older node would deliver the internal hello message to its subscribers.
         if !self.cx.env.is_upgrading {
             self.pubsub.send_sentinel_hello(&sentinel.hello());
         }
         let is_given_up = sentinel.is_given_up();
         if sentinel.is_cut_off() && !was_cut_off {
-            // Most clients ask for the master only when they connect.
+            // Disconnect the clients, since most ask a Sentinel for the master only when they connect.
             self.blocking.close_redis_clients(&mut self.cx);
         }
         if is_given_up && !was_given_up {
@@ -348,7 +346,7 @@ impl Front {
         }
     }
 
-    /// Whether this node has a Sentinel port, and hears too few nodes to serve.
+    /// Returns true if this node has a Sentinel port, and reaches too few nodes to serve.
     pub(super) fn is_cut_off(&self) -> bool {
         self.sentinel.as_ref().is_some_and(Sentinel::is_cut_off)
     }

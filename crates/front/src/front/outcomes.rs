@@ -1,4 +1,4 @@
-//! The way back: from a group or a link to the owner of the request.
+//! The return path of outcomes: from a group or a link to the part that owns the request.
 
 use bytes::Bytes;
 use kvorum_kv::speculation::Replica;
@@ -28,7 +28,7 @@ const UNREAD: Rejection =
     Rejection::unavailable("TRYAGAIN the primary or the slot has changed; nothing was read");
 
 impl Front {
-    /// A group runs a request. `write` is called even if the client is gone: at apply the change counts.
+    /// Answers a request that a group runs. `write` makes the change, so it runs even for a closed client.
     #[inline]
     pub fn answer(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
         if self.cx.router.wait_queues.trying(to).is_none() {
@@ -38,7 +38,7 @@ impl Front {
         self.answer_stored(to, &stored, |replies| replay(&stored, replies));
     }
 
-    /// As [`Self::answer`], for a reply that is `stored` already. It may be long, so it is not stored again.
+    /// Like [`Self::answer`], for a reply that is already encoded in `stored`. This avoids a second copy.
     #[inline]
     pub fn answer_stored(
         &mut self,
@@ -52,7 +52,7 @@ impl Front {
         self.pass_on(to, write);
     }
 
-    /// A group lets a blocked client see its keys: it runs [`kvorum_kv::LOOK`].
+    /// Answers a blocked client's probe of its keys ([`kvorum_kv::LOOK`]) from this keyspace.
     pub fn answer_look(&mut self, to: ReplyTo, keyspace: &Keyspace) {
         let now_tick = self.cx.env.now_tick;
         match self.cx.router.wait_queues.look(to, keyspace, now_tick) {
@@ -61,7 +61,7 @@ impl Front {
         }
     }
 
-    /// A round has proved a replica current: it runs [`kvorum_kv::speculation::CONFIRM`].
+    /// Runs [`kvorum_kv::speculation::CONFIRM`]: checks speculative reads after a ReadIndex round.
     pub fn confirm(&mut self, to: ReplyTo, replica: Replica<'_>) {
         if let Some((ticket, _)) = self.cx.router.take_attempt(to.seq) {
             let request = self.cx.router.finish(ticket);
@@ -73,24 +73,24 @@ impl Front {
         }
     }
 
-    /// The runs that the node must hand to other threads.
+    /// Takes the long speculative runs, which the node must hand to other threads.
     pub fn take_long_speculations(&mut self) -> Vec<LongSpeculation> {
         self.pipelines.take_long_speculations()
     }
 
-    /// Whether requests wait for such a run.
+    /// Returns true while another thread has a long speculative run.
     #[must_use]
     pub fn has_long_speculations(&self) -> bool {
         self.pipelines.has_long_speculations()
     }
 
-    /// Takes a run back from its thread.
+    /// Handles a long speculative run that its thread has finished.
     pub fn end_long_speculation(&mut self, run: LongSpeculation, groups: &mut dyn Groups) {
         (self.pipelines).end_long_speculation(&mut self.cx, run, groups);
         self.settle();
     }
 
-    /// A reply that only its client needs goes straight into the connection.
+    /// Delivers a group's reply: straight into the connection if possible, or else to its owner.
     #[inline]
     fn pass_on(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
         let asked = match to.origin {
@@ -144,7 +144,7 @@ impl Front {
         self.settle();
     }
 
-    /// Has `hand_on` give a reply to its owner. Meanwhile a long one counts as memory, and needs no copy.
+    /// Calls `hand_on` to deliver a reply. Meanwhile a long reply counts as used memory, and can be shared.
     pub(super) fn pass<R>(&mut self, reply: &Bytes, hand_on: impl FnOnce(&mut Self) -> R) -> R {
         if reply.len() <= SMALL_READ_BYTES {
             return hand_on(self);
@@ -159,7 +159,7 @@ impl Front {
         result
     }
 
-    /// A group has not run a request, or does not know whether it will.
+    /// Ends a request that a group has refused, or whose outcome the group does not know.
     pub fn refuse<'a>(&mut self, to: ReplyTo, outcome: impl Into<Outcome<'a>>) {
         self.cx.router.wait_queues.not_tried(to);
         if to.origin != Origin::SubRequest {
@@ -170,14 +170,14 @@ impl Front {
         self.settle();
     }
 
-    /// A group has changed nothing for a request that came at this tick, and wants it submitted again.
+    /// Requeues a request that a group hands back without having run it. It arrived at `since_tick`.
     pub fn give_back(&mut self, to: ReplyTo, spec: &'static Spec, args: Args<'_>, since_tick: u64) {
         if to.origin == Origin::SubRequest {
             self.cx.router.given_back(&mut self.cx.env, to.seq);
             return self.settle();
         }
         if to.origin != Origin::Client && !spec.is_write() {
-            // Later reads of its client may have run: its own front end recalls those.
+            // Later reads of the same client may have run. Refuse, so that its own front end repeats them.
             return self.refuse(to, UNREAD);
         }
         self.cx.clients.hold(Held {
@@ -234,7 +234,7 @@ impl Front {
             {
                 cx.clients.reply_error(asked, SEVERAL_SLOTS);
             }
-            // A node before 0.3.0 counts only its own clients.
+            // A node before 0.3.0 counts only its own subscribers, so add this router's.
             Owner::Message { heard }
                 if request
                     .via()

@@ -1,4 +1,4 @@
-//! Which part gets a permitted request.
+//! Dispatches a permitted request to the part of the front end that runs it.
 //!
 //! A one-Redis client's commands for shards join its pipeline. Those of a cluster client or a link go
 //! straight to the groups, borrowed from the socket's bytes: their sender has chosen the node, and follows
@@ -50,7 +50,7 @@ impl Front {
             return Err(Cause::Pause);
         }
         if self.pubsub.withholds_for(&self.cx, asked.conn) {
-            // Whoever sees the effect of a later command may publish, and count on the subscription.
+            // Only subscriptions may pass: whoever saw another command's effect might publish too early.
             Kind::of(spec.name.as_bytes()).ok_or(Cause::Earlier)?;
         } else if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec))
             && (call.mode == PortMode::Redis || clients[asked.conn].is_routed)
@@ -60,12 +60,12 @@ impl Front {
         Ok(())
     }
 
-    /// Runs a request, or says why it must wait; then nothing of it has happened.
+    /// Runs a request, or returns why it must wait; then nothing of it has happened.
     pub(super) fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let (asked, spec, args) = (call.asked, call.spec, call.args);
         self.check_turn(call)?;
         match spec.run {
-            // The shard would call the option a syntax error. Level 1 may be that of a new cluster.
+            // An older shard would report the option as a syntax error. Level 1 may just be a new cluster.
             Run::Read(_)
                 if self.cx.env.level > 1 && !spec.knows_options(self.cx.env.level, args) =>
             {
@@ -166,7 +166,7 @@ impl Front {
         }
     }
 
-    /// The scripts of a cluster client's pipeline share an entry, which is faster than a round for each.
+    /// Tries a cluster client's lone script as a read. Pipelined ones share a log entry, which is faster.
     #[inline]
     fn speculates_for_cluster_client(&mut self, call: &Call<'_>, groups: &dyn Groups) -> bool {
         (call.spec.script.is_some() || call.spec.keys == Keys::Transaction)
@@ -189,8 +189,8 @@ impl Front {
             }
         }
         let waiting = self.pipelines.all_bytes(&self.cx);
-        // Each is copied for its shard. A request that is alone has passed the limits of its size, and small
-        // ones must go on meanwhile.
+        // Each request is copied for its shard. A lone request has already passed the size limits, and small
+        // ones must not be blocked by large ones.
         let room = self.cx.clients.half_of_headroom();
         let bytes = args.payload_bytes();
         if waiting + bytes > REQUEST_BYTES_MAX || waiting > room && bytes >= SHARED_BYTES_MIN {
@@ -201,7 +201,7 @@ impl Front {
             .join(&mut self.cx, call, self.pubsub.has_deferred(asked), groups)
     }
 
-    /// Starts the next flight of every queue that has none.
+    /// Sends the next commands of every pipeline queue that has nothing in flight.
     pub(super) fn send_pipelines(&mut self, groups: &dyn Groups) {
         while let Some(member) = self.pipelines.send_bursts(&mut self.cx, groups) {
             self.send_alone(member);
@@ -209,8 +209,8 @@ impl Front {
         self.settle();
     }
 
-    /// A request over several slots goes to the shard of its first key, which borrows the others. A read that
-    /// can be split needs no loan.
+    /// Sends one command outside a burst. One over several slots goes to the shard of its first key, which
+    /// borrows the other keys, unless it is a read that can be split.
     fn send_alone(&mut self, mut member: Member) {
         let call @ Call { spec, args, .. } = member.call();
         let owner = if spec.is_message() {
@@ -234,12 +234,12 @@ impl Front {
         self.cx.send_request(request);
     }
 
-    /// Gives the request of a cluster client or a link to the groups.
+    /// Submits the request of a cluster client or a link to the groups in this process.
     #[inline]
     pub(super) fn submit(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let origin = self.cx.clients[call.asked.conn].origin;
         let to = ReplyTo::new(call.asked, origin);
-        // The groups give a poll back if it finds something after its round.
+        // Keep the receipt id: a pop first runs as a read, and is handed back if it finds an element.
         if let Some(id) = call.receipt
             && Poll::at_primary(call.spec, call.args).is_some()
             && !self.cx.env.config.planted.has(bugs::POLL_LOSES_ID)
@@ -256,7 +256,7 @@ impl Front {
             Admission::Later(_, tick) if origin == Origin::Client => {
                 return Err(Cause::Group(tick));
             }
-            // Many clients share a link, and their front end keeps the order.
+            // Never hold a link's request: many clients share the link, and their front end keeps the order.
             Admission::Later(text, _) => self.refuse(to, Rejection::unavailable(text)),
             Admission::Alone => {
                 self.cx.clients.go_alone(call)?;
@@ -273,7 +273,7 @@ impl Front {
         Ok(())
     }
 
-    /// A message leaves only when the earlier commands of its connection are done.
+    /// Publishes a message once the earlier commands of its connection are done.
     fn publish_in_order(&mut self, call: &Call<'_>, groups: &dyn Groups) -> Ran {
         if self.pipelines.has_main_queue(call.asked.conn) {
             self.pubsub.admit_message(&self.cx, call)?;
@@ -285,7 +285,6 @@ impl Front {
         Ok(())
     }
 
-    /// Runs a command of pub/sub.
     fn listen(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let Call { asked, args, .. } = *call;
         let cx = &mut self.cx;
@@ -317,8 +316,8 @@ impl Front {
     }
 }
 
-/// The key that stands before the largest value of a transaction or an MSET, unless that is small or follows
-/// the first key. The request runs at this key's shard, so the value need not travel to a lender afterwards.
+/// Returns the key of the largest value in a transaction or an MSET, unless that value is small or belongs to
+/// the first key. The request runs at this key's shard, so the value need not be sent between shards.
 fn key_of_large_value<'a>(spec: &'static Spec, args: Args<'a>) -> Option<&'a [u8]> {
     if spec.keys != Keys::Transaction && merge_of(spec).is_none() {
         return None;
@@ -329,8 +328,8 @@ fn key_of_large_value<'a>(spec: &'static Spec, args: Args<'a>) -> Option<&'a [u8
     keys.filter(|name| name.as_ptr() < value.as_ptr()).last()
 }
 
-/// Whether a command neither sees nor changes anything that the earlier ones of its connection touch. EXEC
-/// only makes a request of its queue, and that request waits for its turn.
+/// Returns true if a command need not wait for the earlier ones of its connection, since it shares no state
+/// with them. EXEC only builds a request from its queue, and that request waits in order.
 fn may_overtake(spec: &Spec) -> bool {
     use NodeCommand::{
         ClientCaching, ClientReply, Discard, Exec, Multi, Ping, Script, Select, Unwatch,
@@ -352,7 +351,7 @@ fn may_overtake(spec: &Spec) -> bool {
     )
 }
 
-/// `Err` is the reply to a one-Redis client's request that names no key, and is for no shard.
+/// Validates a one-Redis client's keyless request. Commands on slots or views are refused at this port.
 fn check_keyless(spec: &'static Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
     // A node of the first release does not check all of a transaction.
     Operation::parse(spec, args)?;
@@ -366,7 +365,7 @@ fn check_keyless(spec: &'static Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
     }
 }
 
-/// Channels of shards have a slot, and cluster clients look for the redirect there.
+/// Returns the redirect or CROSSSLOT error for a cluster client's shard channels, which hash to slots.
 fn refusal_of_channels(
     call: &Call<'_>,
     is_link: bool,

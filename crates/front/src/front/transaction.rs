@@ -64,7 +64,7 @@ impl Front {
         Ok(())
     }
 
-    /// Asks for the versions of the keys.
+    /// Runs WATCH: reads the current versions of the keys.
     fn watch(&mut self, call: &Call<'_>) -> Ran {
         self.cx.clients.go_alone(call)?;
         let spec = table::lookup(b"kvorum.versions").expect("a command of the table");
@@ -81,8 +81,8 @@ impl Front {
         Ok(())
     }
 
-    /// Ends the queueing and the watching. Commands that need no shard are answered now: they change no key,
-    /// so no client can see that they were early.
+    /// Runs EXEC. Queued commands that need no shard are answered now: they change no key, so no client can
+    /// see that they ran early.
     fn exec(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Result<(), &'static str> {
         let Queued {
             commands: queue,
@@ -113,7 +113,7 @@ impl Front {
         Ok(())
     }
 
-    /// The stored reply to each queued command that needs no shard, and no bytes for the others.
+    /// Runs the queued commands that need no shard, and returns their replies. The others get an empty one.
     fn answer_queued(
         &mut self,
         call: &Call<'_>,
@@ -130,7 +130,7 @@ impl Front {
             let mut replies = Replies::stored_within(&mut stored, room.max(1));
             match inner.spec.run {
                 Run::Pure(run) => run(inner.args, &mut replies),
-                // Only the reply: the connection gets its database with the outcome of EXEC.
+                // Build only the reply: the connection switches its database when EXEC succeeds.
                 Run::Node(NodeCommand::Select) => select(&mut 0, inner.args, &mut replies),
                 Run::Node(command) if !inner.spec.is_message() => {
                     self.answer_local(&inner, command, groups, &mut replies);
@@ -170,7 +170,7 @@ impl Front {
         });
     }
 
-    /// At a node: takes the messages out of a transaction and runs the rest. Returns whether it had any.
+    /// At a node: runs a transaction and defers its PUBLISH commands. Returns false if it has none.
     pub(super) fn run_with_messages(
         &mut self,
         call: &Call<'_>,
@@ -203,7 +203,7 @@ impl Front {
         if rest.answers().is_some() {
             self.cx.clients.keep_message_behind(call.asked)?;
         }
-        // A write on a link is never held, and a congested primary applies none.
+        // A link's write is never held. It needs no throttling, since a congested primary applies nothing.
         if rest.answers().is_some() || !self.cx.clients.is_link(call.asked.conn) {
             self.pubsub.admit_message(&self.cx, call)?;
         }

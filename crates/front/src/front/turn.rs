@@ -1,4 +1,4 @@
-//! The events of a turn: which part gets each, and how the parts go on at its end.
+//! Dispatches the events of a turn to the parts, and advances all requests at the end of the turn.
 
 use kvorum_base::ConnId;
 
@@ -19,7 +19,7 @@ use crate::outcome::Rejection;
 use crate::settings::Setting;
 
 impl Front {
-    /// Takes an event in. Deterministic: the same events give the same [`Self::effects`].
+    /// Handles one event. Deterministic: the same events give the same [`Self::effects`].
     pub fn step(&mut self, event: Event<'_>, groups: &mut dyn Groups) {
         match event {
             Event::Opened {
@@ -85,7 +85,7 @@ impl Front {
         self.settle();
     }
 
-    /// Whether answers have made work for [`Self::advance`] that should not wait for the next event.
+    /// Returns true if [`Self::advance`] has work that should not wait for the next event.
     #[must_use]
     pub fn has_work(&self) -> bool {
         !self.cx.clients.resumed.is_empty()
@@ -94,7 +94,7 @@ impl Front {
             || self.cx.router.has_work()
     }
 
-    /// Whether [`Self::flush`] has left messages, invalidations or speculations for the next turn.
+    /// Returns true if [`Self::flush`] has left messages, invalidations or speculations for the next turn.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         self.pubsub.has_backlog()
@@ -102,13 +102,13 @@ impl Front {
             || self.cx.clients.tracked.has_suspects()
     }
 
-    /// Whether primaries should apply nothing in this turn, since earlier events and messages still wait.
+    /// Returns true if primaries should apply nothing in this turn, since earlier messages still wait.
     #[must_use]
     pub fn is_congested(&self) -> bool {
         self.pubsub.is_congested()
     }
 
-    /// Brings all requests as far as they get without an answer from a back end.
+    /// Advances all requests until each must wait for an answer from a shard.
     pub fn advance(&mut self, groups: &mut dyn Groups) {
         while self.cx.clients.retries_held || self.has_work() {
             if std::mem::take(&mut self.cx.clients.retries_held) {
@@ -151,7 +151,7 @@ impl Front {
         self.cx.clients.memory.passing_bytes += reader.partial_bytes();
         let Context { env, router, .. } = &mut self.cx;
         if reader.is_long() {
-            // A large reply must not pass its deadline, nor those behind it, while it arrives.
+            // Pause deadlines while a large reply arrives, or it and the replies after it could time out.
             env.pause.note_busy();
         }
         router.remote[id.index].reader = reader;
@@ -161,7 +161,7 @@ impl Front {
         }
     }
 
-    /// Handles each reply that these bytes complete. `Err`: why the link must end.
+    /// Handles each reply that these bytes complete. `Err` says why the link must be closed.
     fn read_replies(
         &mut self,
         id: LinkId,
@@ -213,7 +213,7 @@ impl Front {
         self.settle();
     }
 
-    /// Ends a turn: each socket that has output is to be written, once.
+    /// Ends a turn: emits one write effect for each socket that has output.
     pub fn flush(&mut self) {
         for batch in self.sources.flush(&mut self.cx) {
             self.feeds.hear(&mut self.cx, &batch);
@@ -230,7 +230,7 @@ impl Front {
         if let Some(stall) = links::tick_pause(&mut self.cx) {
             self.pubsub.tell_of_pause(stall);
         }
-        // A link that has broken has dropped its unfinished reply.
+        // Recount, since a broken link has dropped its unfinished reply.
         self.cx.clients.memory.passing_bytes = self.cx.router.remote.arriving_bytes();
         self.cx.clients.tick();
         self.cx.clients.pass_permits_on(&self.cx.env);
@@ -283,15 +283,15 @@ impl Front {
         self.cx.router.wait_queues.closed(conn);
     }
 
-    /// One-Redis clients are answered and closed, so that they go to another address. Cluster clients stay,
-    /// and are redirected.
+    /// Begins a shutdown. One-Redis clients are answered and closed, so that they go to another address.
+    /// Cluster clients stay, and are redirected.
     fn shut_down(&mut self) {
         self.stopping.get_or_insert(self.cx.env.now_tick);
         self.acl.offer_users(None);
         self.blocking.close_redis_clients(&mut self.cx);
     }
 
-    /// Whether all one-Redis clients are closed, and no sub-request is on its way.
+    /// Returns true if all one-Redis clients are closed, and no sub-request is in flight.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.cx.router.len() == 0
@@ -299,7 +299,7 @@ impl Front {
             && !self.cx.clients.iter().any(Client::is_one_redis)
     }
 
-    /// Ends once every client has its answers, or none will come any more.
+    /// Completes a shutdown once every client has its replies, or the grace period is over.
     fn maybe_stop(&mut self) {
         let Some(since) = self.stopping else { return };
         if self.is_finished()
@@ -310,13 +310,13 @@ impl Front {
         }
     }
 
-    /// Answers everything that is held or on its way: the node ends.
+    /// Fails all requests that are held or in flight, since the node is shutting down.
     pub fn give_up_all(&mut self) {
         self.changes.answer_spread(&mut self.cx.clients, u64::MAX);
         self.pubsub.confirm_all(&mut self.cx);
         self.pipelines.give_up_speculations(&mut self.cx);
         self.cx.clients.give_up_held();
-        // The end of one sub-request may begin the next phase of a read.
+        // Two passes, since ending one sub-request may start the next phase of a split read.
         for _ in 0..2 {
             self.cx.router.give_up_all(&mut self.cx.env);
             self.settle();
@@ -326,7 +326,7 @@ impl Front {
         self.settle();
     }
 
-    /// Closes the clients that have sent nothing for too long. Clients that listen or wait are not idle.
+    /// Closes the clients that are idle for longer than `timeout`, except subscribers and blocked clients.
     fn close_idle(&mut self) {
         let env = &self.cx.env;
         if let Some(seconds @ 1..) = env.tuning.get(Setting::Timeout) {

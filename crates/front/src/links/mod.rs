@@ -1,7 +1,7 @@
 //! The links of other front ends at this node: how they open, and the pushes that keep them informed.
 //!
-//! Every link hears which groups are led here, and at which IP addresses the peers are. A router also hears
-//! the catalog, the ranges, the members, the rules that the cluster follows, and pauses of deadlines.
+//! Every link is told which groups are led here, and at which IP addresses the peers are. A router also gets
+//! the catalog, the ranges, the members, the features that the cluster supports, and pauses of deadlines.
 
 pub(crate) mod handshake;
 
@@ -21,12 +21,12 @@ use crate::receipt::Led;
 
 #[derive(Default, Debug)]
 pub(crate) struct Links {
-    /// The log of a group that is led here has grown since the links were told.
+    /// True if the log of a group that is led here has grown since the last push to the links.
     has_untold_index: bool,
 }
 
 impl Links {
-    /// Links hear of a new term or new slots at once, and of the indexes now and then.
+    /// Records the groups led here. Links get new terms or slots immediately, and log indexes periodically.
     pub(crate) fn set_led(&mut self, cx: &mut Context, led: Vec<Led>) {
         self.has_untold_index |= cx.router.remote.own_led.as_ref() != Some(&led);
         let is_news = cx.router.follow_own_lead(&cx.env, led);
@@ -39,7 +39,7 @@ impl Links {
     }
 }
 
-/// Takes the addresses and ports of these settings, and tells routers the members.
+/// Adopts the addresses and ports in `config`, and pushes the list of members to the routers.
 pub(crate) fn readdress(cx: &mut Context, config: &Config) {
     (cx.router.remote).learn(config.own_address.as_deref(), &config.seeds);
     let own = &mut cx.env.config;
@@ -47,7 +47,7 @@ pub(crate) fn readdress(cx: &mut Context, config: &Config) {
     tell_routers(cx, push_members);
 }
 
-/// Takes the node's table of ranges, and tells routers if it has changed.
+/// Adopts the node's table of key ranges, and pushes it to the routers if it has changed.
 pub(crate) fn take_ranges(cx: &mut Context, table: &Arc<RangeTable>) {
     if !Arc::ptr_eq(table, &cx.env.ranges)
         && std::mem::replace(&mut cx.env.ranges, Arc::clone(table)).changes != table.changes
@@ -68,7 +68,7 @@ pub(crate) fn tell_catalog(cx: &mut Context) {
     tell_routers(cx, push_catalog);
 }
 
-/// Notes whether the cluster takes bursts, and tells routers of a change.
+/// Records whether the cluster supports bursts of pipelined commands, and notifies routers of a change.
 pub(crate) fn set_bursts(cx: &mut Context, has_bursts: bool) {
     if has_bursts == cx.env.is_upgrading {
         cx.env.is_upgrading = !has_bursts;
@@ -76,7 +76,7 @@ pub(crate) fn set_bursts(cx: &mut Context, has_bursts: bool) {
     }
 }
 
-/// Notes whether the cluster takes large values, and tells routers of a change.
+/// Records whether the cluster supports large values, and notifies routers of a change.
 pub(crate) fn set_large_values(cx: &mut Context, are_taken: bool) {
     if are_taken == cx.env.lacks_large_values {
         cx.env.lacks_large_values = !are_taken;
@@ -84,15 +84,15 @@ pub(crate) fn set_large_values(cx: &mut Context, are_taken: bool) {
     }
 }
 
-/// Notes the level in use, and tells routers of a change.
+/// Records the cluster's feature level, and notifies routers of a change.
 pub(crate) fn set_level(cx: &mut Context, level: u32) {
     if std::mem::replace(&mut cx.env.level, level) != level {
         tell_routers(cx, push_level);
     }
 }
 
-/// Counts a tick of the [pause](crate::pause) of deadlines, and tells routers when that is due. Returns this
-/// node's own stall if the other nodes must hear of it too.
+/// Counts a tick of the [pause](crate::pause) of deadlines, and reports it to routers when that is due.
+/// Returns this node's own busy count if the other nodes must be notified too.
 pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
     let Context { env, clients, .. } = cx;
     let work_ms = (env.catalog.limits().work_ms).max(RequestLimits::default().work_ms);
@@ -145,7 +145,7 @@ fn push_led(cx: &mut Context, conn: ConnId, has_slots: bool) {
     }
 }
 
-/// Notes the IP address of a peer's host while a link to it is up, and tells all links of a new one.
+/// Records the IP address of a peer's host while a link to it is up, and pushes a new one to all links.
 pub(crate) fn note_peer(cx: &mut Context, host: &str, ip: Option<String>) {
     let Some(ip) = ip else {
         cx.env.peer_ips.remove(host);
@@ -187,7 +187,7 @@ fn push_bursts(cx: &mut Context, conn: ConnId) {
     (cx.clients).push_on_link(conn, wire::BURSTS, |replies| replies.integer(has_bursts));
 }
 
-/// A router of 0.4.0 ignores this push.
+/// Tells a router whether the cluster supports large values. A router of 0.4.0 ignores this push.
 fn push_large_values(cx: &mut Context, conn: ConnId) {
     let are_taken = i64::from(!cx.env.lacks_large_values);
     (cx.clients).push_on_link(conn, wire::LARGE_VALUES, |replies| {
@@ -195,13 +195,13 @@ fn push_large_values(cx: &mut Context, conn: ConnId) {
     });
 }
 
-/// A router of 0.5.0 ignores this push.
+/// Sends a router the cluster's feature level. A router of 0.5.0 ignores this push.
 fn push_level(cx: &mut Context, conn: ConnId) {
     let level = i64::from(cx.env.level);
     (cx.clients).push_on_link(conn, wire::LEVEL, |replies| replies.integer(level));
 }
 
-/// A router keeps a link to every node, so that it hears of a new primary at once.
+/// Sends a router all nodes' addresses. It links to each, so that it learns of a new primary immediately.
 fn push_members(cx: &mut Context, conn: ConnId) {
     let members = &cx.env.config.seeds;
     if cx.clients[conn].incarnation.is_some() {

@@ -1,9 +1,9 @@
-//! The front end's side of epochs: it splits a shared burst by shard, and sends it to the one home that all
-//! front ends agree on, the lowest shard with a primary.
+//! The front end's side of *epochs*, in which one shard (the home) runs the bursts of all front ends as one
+//! step. It splits a shared burst by shard, and sends it to the agreed home: the lowest shard with a primary.
 //!
-//! A front end uses its own homes instead while some node is far away, and for a while after a lasting
-//! refusal. So a full shard or one client's huge reply cannot spoil every epoch. During a move or a failover
-//! it tries again: at separate homes, bursts with hot keys would take seconds to get past each other.
+//! A front end picks its own homes while some node is far away, and for a while after a lasting refusal. So a
+//! full shard or one client's huge reply cannot spoil every epoch. During a move or a failover it tries
+//! again: at separate homes, bursts with hot keys would take seconds to get past each other.
 
 use kvorum_base::Slot;
 use kvorum_base::cursor::put_varint;
@@ -21,13 +21,13 @@ use crate::limits::{EPOCH_PAUSE_TICKS_MAX, SHARED_KEYS_MAX, SHARING_PAUSE_TICKS}
 #[derive(Default, Debug)]
 pub(super) struct Epochs {
     paused_until_tick: u64,
-    /// The length of the last pause, and whether bursts failed at this front end's own homes during it.
+    /// The length of the last pause of epochs, and whether bursts also failed outside epochs during it.
     pause_ticks: u64,
     has_failed_alone: bool,
 }
 
 impl Epochs {
-    /// A slot of the home; `None` if this front end is to use its own homes.
+    /// Returns a slot of the shard that runs epochs; `None` if this front end should not use epochs now.
     pub(super) fn home(&self, cx: &Context) -> Option<Slot> {
         let is_on = Rule::Epochs.holds_at(cx.env.level)
             && cx.env.now_tick >= self.paused_until_tick
@@ -35,7 +35,7 @@ impl Epochs {
         cx.router.remote.slot_of_first_group().filter(|_| is_on)
     }
 
-    /// The home keeps refusing a burst. The pause doubles for a front end whose clients are the likely cause.
+    /// Stops using epochs after repeated refusals. The pause doubles if this front end is the likely cause.
     pub(super) fn pause(&mut self, env: &Env) {
         if env.now_tick >= self.paused_until_tick {
             self.pause_ticks = match std::mem::take(&mut self.has_failed_alone) {
@@ -46,13 +46,13 @@ impl Epochs {
         }
     }
 
-    /// One of the front end's own homes has refused a burst that would have joined an epoch.
+    /// Records that a burst was refused outside an epoch too, so its own commands are the likely cause.
     pub(super) fn note_own_failure(&mut self, env: &Env) {
         self.has_failed_alone |= env.now_tick < self.paused_until_tick;
     }
 }
 
-/// The request for an epoch at the shard of `home`, and where the pieces of each member are.
+/// Builds the epoch request for the shard of `home`, and the record of how each command was split by shard.
 pub(super) fn request_of<'a>(
     members: impl Iterator<Item = &'a Member>,
     home: Slot,
@@ -67,7 +67,7 @@ pub(super) fn request_of<'a>(
             }
             epoch::put_piece(&mut parts[at], piece, member.spec, words);
         });
-        // The home sees no keys, and counts these slots for bundles.
+        // The home parses no keys, so list the slots used together. It counts them to colocate slots.
         let spots = split.spots(split.len() - 1..split.len());
         if (2..=SHARED_KEYS_MAX).contains(&spots.len()) {
             put_varint(&mut meetings, 2 * spots.len() as u64);

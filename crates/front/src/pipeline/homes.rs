@@ -1,4 +1,4 @@
-//! The home of a burst over shards that joins no epoch.
+//! Chooses the *home* of a burst over shards outside an epoch: the shard that runs it and borrows its keys.
 //!
 //! A key that the clients of one front end share is likely to be in the bursts of the others too. At a home
 //! of its own each burst would wait for the loans of all the others. So such bursts go to the home of epochs,
@@ -18,16 +18,16 @@ use crate::limits::{
 
 #[derive(Default, Debug)]
 pub(super) struct Contention {
-    /// The checksums of the last keys, with their clients. Slow bursts are small, so one alone shows nothing.
+    /// The checksums of recent keys, with their clients. It spans bursts, since slow bursts are small.
     recent: Vec<(u32, QueueId)>,
     until_tick: u64,
-    /// The last key that was seen in the common home. It also takes bursts there that have none of its keys.
+    /// The last key seen in the shard that all front ends use. It routes even bursts without a key there.
     home: Option<Vec<u8>>,
 }
 
 impl Contention {
-    /// Notes the keys of a shared burst. While several clients use many of them, returns a key that is in the
-    /// common home.
+    /// Records the keys of a shared burst. While clients contend for many of them, returns a key in the shard
+    /// where all front ends run such bursts.
     pub(super) fn common_home<'a>(
         &mut self,
         mut keys: impl Iterator<Item = (&'a [u8], QueueId)> + Clone,
@@ -56,8 +56,8 @@ impl Contention {
     }
 }
 
-/// A key of the most used slot, which is then never locked. If no slot stands out, one that is led here:
-/// that saves a link.
+/// Picks the key whose shard runs a burst: one of the most used slot, which is then never locked. If no slot
+/// stands out, it prefers one that is led here, which saves a network hop.
 pub(super) fn own_home<'a>(
     members: impl Iterator<Item = &'a Member>,
     cx: &Context,

@@ -1,11 +1,11 @@
-//! Bursts that go through a log.
+//! Bursts that go through a Raft log.
 //!
-//! A burst over shards costs a loan at each but its home. So clients share one: while such a burst is under
-//! way they gather for the next, as writes do for an entry. Between distant nodes the bursts
+//! A burst over shards costs a loan of keys at each shard but the one that runs it. So clients share a burst:
+//! while one is in flight they gather for the next, as in group commit. Between distant nodes the bursts
 //! [overlap](Pacer). Where it can, a shared burst joins those of the other front ends in an
 //! [epoch](super::epochs).
 //!
-//! The front end joins the bursts, so a shared loan still serves one request and needs no rule of its own.
+//! The front end merges the bursts, so a shared loan still serves one request and needs no rule of its own.
 
 use std::collections::BTreeMap;
 
@@ -44,19 +44,19 @@ const UNREAD: Rejection = Rejection::unavailable(
     "TRYAGAIN the reply was lost with that of a later write; nothing was changed",
 );
 
-/// No node answers an epoch with too few replies, but a front end must not rely on that.
+/// Replaces a reply missing from an epoch's answer. No node omits one, but a front end must not rely on that.
 const PIECE_LOST: &[u8] = b"-UNKNOWN it may or may not have happened: its reply is missing\r\n";
 
-/// What the clients of a shared burst have in common.
+/// Clients share a burst only if this is equal: their RESP version and the kind of burst.
 type Route = (Version, Sharing);
 
-/// A burst that is under way.
+/// A burst in flight.
 #[derive(Debug)]
 struct Sent {
     ids: Vec<QueueId>,
-    /// The route and the cost of a shared one.
+    /// The route and the cost in bytes, if several clients may share the burst.
     shared: Option<(Route, usize)>,
-    /// The pieces of one in an epoch.
+    /// How the commands were split by shard, if the burst went to an epoch.
     split: Option<Split>,
 }
 
@@ -66,17 +66,17 @@ pub(super) struct Bursts {
     last_number: u64,
     /// The clients that wait for the next shared burst.
     waiting: BTreeMap<Route, Vec<QueueId>>,
-    /// The number of the burst that they wait for, and the tick at which they stop.
+    /// For each route: the burst in flight that its clients wait for, and the tick at which they stop.
     ahead: BTreeMap<Route, (u64, u64)>,
     pacer: Pacer<FAR_BURST_US>,
     windows: BTreeMap<Route, Window>,
     epochs: Epochs,
-    /// In this tick. The next try waits for the next one.
+    /// True if an epoch was refused in this tick. The retry waits for the next tick.
     was_epoch_refused: bool,
     contention: Contention,
-    /// Until this tick scripts go alone: one of them may be too long for a burst.
+    /// Until this tick scripts share no burst, since one of them may be too long for it.
     scripts_alone_until_tick: u64,
-    /// The clients that [plan again](Sharing::Later), and the tick from which none waits so.
+    /// The queues that [plan again](Sharing::Later) at the next tick, and the tick at which postponing ends.
     postponed: Vec<QueueId>,
     postpones_until_tick: u64,
 }
@@ -97,15 +97,15 @@ impl Bursts {
 
     pub(super) fn outlook(&self, env: &Env) -> Outlook {
         Outlook {
-            // An older home that is full would fail the scripts of all clients.
+            // In an older version, one full shard would fail the scripts of all clients in the burst.
             shares_scripts: env.now_tick >= self.scripts_alone_until_tick
                 && Rule::Epochs.holds_at(env.level),
             was_all_led: env.now_tick < self.postpones_until_tick,
         }
     }
 
-    /// Has the next clients of a route wait for the bursts that it has sent. The home of an epoch gathers
-    /// bursts itself, so several may go there.
+    /// Makes a route's next clients wait for the bursts just sent. The shard that runs epochs batches bursts
+    /// itself, so several may be in flight to it.
     fn wait_behind_last(&mut self, route: Route, is_epoch: bool, env: &Env) {
         let mut in_epochs = (self.sent.iter().rev()).filter(|(_, sent)| sent.split.is_some());
         let ahead = match is_epoch {
@@ -125,7 +125,7 @@ impl Bursts {
         }
     }
 
-    /// Takes a burst out that has ended, and lets its outcome pace the next ones.
+    /// Removes a finished burst, and uses its outcome to pace the next ones.
     fn end(&mut self, number: u64, outcome: &Outcome<'_>, env: &Env) -> Sent {
         let sent = self.sent.remove(&number).expect("a burst that was sent");
         self.ahead.retain(|_, (ahead, _)| *ahead != number);
@@ -165,7 +165,7 @@ impl Pipelines {
         }
     }
 
-    /// Sends the first members of a queue, or has them wait for those of other clients.
+    /// Sends a queue's first `count` commands as a burst, or queues them to share one with other clients.
     pub(super) fn log_burst(
         &mut self,
         cx: &mut Context,
@@ -223,7 +223,7 @@ impl Pipelines {
         self.send_burst(cx, waiting, Some((route, cost)), epoch_home, groups);
     }
 
-    /// Gives the members that wait for a shared burst back to their queues.
+    /// Returns the commands that wait for a shared burst to their own queues.
     pub(super) fn recall_shared_bursts(&mut self) {
         let waiting = std::mem::take(&mut self.bursts.waiting).into_values();
         for id in waiting.flatten().chain(self.bursts.postponed.drain(..)) {
@@ -270,7 +270,7 @@ impl Pipelines {
             ..first.members[0].call()
         };
         let mut sub_request = SubRequest::new(&call, words, slot, Owner::Burst(number));
-        // The first client may have gone.
+        // Set the protocol here, since the first client may have disconnected.
         sub_request.version = first.version;
         cx.send_request(sub_request);
         self.bursts.last_number = number;
@@ -311,7 +311,7 @@ impl Pipelines {
         }
     }
 
-    /// Hands out the replies of the members that have run, which are the first ones.
+    /// Distributes a burst's replies to its clients. If it was cut short, only the first commands have run.
     fn answer_clients(&mut self, cx: &mut Context, ids: &[QueueId], replies: Vec<&[u8]>) {
         let mut replies = replies.into_iter();
         for id in ids {
@@ -325,7 +325,7 @@ impl Pipelines {
         }
     }
 
-    /// Hands out the replies of an epoch, which has run all pieces.
+    /// Merges and distributes the replies of an epoch, which has run every command at every shard.
     fn answer_epoch(
         &mut self,
         cx: &mut Context,
@@ -354,18 +354,18 @@ impl Pipelines {
         }
     }
 
-    /// Lets a queue go on after its burst has run, if `cut` only for so many members.
+    /// Lets a queue continue after its burst has run. With `cut`, only that many of its commands ran.
     fn go_on(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
         self.queues[id].conflicts = 0;
         match cut {
-            // Other clients have used the burst up, and could do so every time.
+            // Other clients have exhausted the burst's limits, and could do so every time. Go alone next.
             Some(0) => self.queues[id].window = 0,
             _ => self.note_progress(cx, id, cut),
         }
         self.queues.end_flight(id);
     }
 
-    /// Only the reads behind the last write can be sent again: the others might see a later write.
+    /// Ends a burst with an unknown outcome. Only reads after its last write are safe to retry.
     fn answer_in_doubt(&mut self, cx: &mut Context, id: QueueId, text: &[u8]) {
         let mut writes = self.queues[id]
             .burst()
@@ -384,8 +384,8 @@ impl Pipelines {
         });
     }
 
-    /// Has `answer` reply to a client's members of a burst, up to the first for which it gives `None`.
-    /// Returns their number if there is such a one. The messages between them stay, and are next.
+    /// Calls `answer` for a client's commands in a burst until it returns `None`, and then returns the
+    /// position of that command. The PUBLISH commands between them stay queued, and are sent next.
     fn answer_burst(
         &mut self,
         cx: &mut Context,

@@ -1,10 +1,11 @@
 //! Pipelines of one-Redis clients: their commands take effect in order, and share commits.
 //!
-//! A connection's commands on keys wait in a *queue*, and a queue has one flight under way: a *burst* of its
-//! first commands ([`kvorum_kv::burst`]), or the first command alone. That is the only rule of order.
+//! A connection's commands on keys wait in a *queue*, as its *members*. A queue has one *flight* at a time: a
+//! *burst* (a batch) of its first commands ([`kvorum_kv::burst`]), or the first command alone. That is the
+//! only rule of order.
 //!
 //! Mostly a connection has one queue. With `pipeline-order key` it has one for each shard, and while the
-//! cluster takes no bursts one for each slot. A command over several slots then waits until those are empty.
+//! cluster lacks bursts one for each slot. A command over several slots then waits until those are empty.
 //!
 //! A burst is tried once. If it did not happen, the first command goes alone, and waits for its shard or gets
 //! its error like any request. Then the bursts grow again. So no limit or error of a burst reaches a client.
@@ -12,10 +13,10 @@
 //! - [`queue`], [`queues`]: the state; [`plan`]: what a queue sends next;
 //! - [`logged`]: bursts that go through a log; [`window`]: how many at a time; [`epochs`], [`homes`]: where;
 //! - [`reads`]: bursts of reads; [`versions`]: during an upgrade; [`split`]: the parts of a burst by shard;
-//! - [`speculation`]: scripts, transactions and polls that may only read, and reads that combine shards.
+//! - [`speculation`]: scripts, transactions and polls that might only read, and reads that combine shards.
 //!
-//! A cluster client's commands form no bursts. They share commits in the batch anyway, each needs its own
-//! redirect, and a burst would cost them about a tenth of their rate.
+//! A cluster client's commands form no bursts. They share commits in the primary's batch anyway, each needs
+//! its own redirect, and a burst would cost them about a tenth of their rate.
 
 mod epochs;
 mod homes;
@@ -66,7 +67,7 @@ pub(crate) struct Pipelines {
     speculations: Speculations,
 }
 
-/// Whether a client's commands keep their order over all keys.
+/// Returns true if a client's commands keep their order over all keys.
 pub(crate) fn keeps_order(env: &Env, client: &Client) -> bool {
     let by_setting = || env.tuning.get(Setting::PipelineOrder) == Some(1);
     let keeps_order = client.profile.mode == PortMode::Redis
@@ -76,7 +77,7 @@ pub(crate) fn keeps_order(env: &Env, client: &Client) -> bool {
 }
 
 impl Pipelines {
-    /// Puts a request on keys, or a message, at the end of its queue.
+    /// Appends a command on keys, or a PUBLISH, to its connection's pipeline queue.
     pub(crate) fn join(
         &mut self,
         cx: &mut Context,
@@ -91,7 +92,7 @@ impl Pipelines {
             deadline_tick,
             ..
         } = *call;
-        // A feed does not say which member of a burst has changed a key.
+        // NOLOOP needs the author of each change, and a change feed cannot name a command inside a burst.
         let needs_author = spec.is_write()
             && cx.clients[asked.conn]
                 .tracker
@@ -146,7 +147,7 @@ impl Pipelines {
         Ok(self.queues.assign(conn, slot, scope))
     }
 
-    /// Starts the flights of the queues that have none, up to one whose first member is to be sent alone.
+    /// Sends bursts for the idle queues. Stops at the first command that must go alone, and returns it.
     pub(crate) fn send_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) -> Option<Member> {
         while let Some(id) = self.queues.next_due() {
             self.refuse_stalled(cx, id, groups);
@@ -180,13 +181,13 @@ impl Pipelines {
         None
     }
 
-    /// When the next flight of a queue is given up. Commands behind one that has waited in vain get a
-    /// short time: their shards may be well.
+    /// Returns the deadline for a queue's next commands. Those behind a timed-out command get a short grace
+    /// period, since their shards may be healthy.
     fn flight_deadline(&self, cx: &Context, id: QueueId) -> u64 {
         self.queues[id].deadline_tick().max(grace_tick(&cx.env))
     }
 
-    /// A request has its reply. If it was a flight, its queue goes on.
+    /// Handles a reply. If the request was a queue's lone command in flight, the queue continues.
     #[inline]
     pub(crate) fn maybe_end_flight(&mut self, cx: &Context, asked: Asked, kind: ReplyKind) {
         if let Some((id, queue)) = self.queues.answered(asked)
@@ -208,14 +209,14 @@ impl Pipelines {
         }
     }
 
-    /// A flight is answered; `cut`: only for so many members. A client that has gone gains no time by that:
-    /// it may have come back, and its old writes must not go on long after its new ones.
+    /// Renews a queue's deadline after an answer; with `cut`, only that many commands ran. A closed client
+    /// gets no extra time: it may have reconnected, and its old writes must not run long after its new ones.
     fn note_progress(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
         let until_tick = cx.clients.get(id.0).map(|_| cx.env.deadline_tick());
         self.queues[id].progress(until_tick, cut);
     }
 
-    /// Keeps the members of a queue from each waiting a whole deadline for a shard that is down.
+    /// Refuses queued commands after a timeout, so that each need not wait in turn for a shard that is down.
     fn refuse_stalled(&mut self, cx: &mut Context, id: QueueId, groups: &dyn Groups) {
         let (queue, is_gone) = (&mut self.queues[id], cx.clients.get(id.0).is_none());
         if is_gone && cx.env.has_passed(queue.deadline_tick()) {
@@ -239,7 +240,7 @@ impl Pipelines {
         });
     }
 
-    /// Refuses some of a client's commands that are not in flight.
+    /// Refuses a client's queued commands that `is_meant` selects, unless they are in flight.
     pub(crate) fn refuse_of(
         &mut self,
         cx: &mut Context,
@@ -281,7 +282,7 @@ impl Pipelines {
         self.queues.maybe_remove(id);
     }
 
-    /// Answers a member that has left its queue.
+    /// Answers a command that has left its queue, and releases its bytes.
     fn answer_member(
         &mut self,
         cx: &mut Context,
@@ -308,7 +309,7 @@ impl Pipelines {
         self.speculations.end_turn();
     }
 
-    /// Whether speculations wait for the next turn.
+    /// Returns true if speculations wait for the next turn.
     pub(crate) fn has_backlog(&self) -> bool {
         self.speculations.has_backlog()
     }
@@ -339,7 +340,7 @@ impl Pipelines {
         self.queues.check();
     }
 
-    /// The number of requests that are queued here or on their way in the router.
+    /// Returns the number of requests that are queued here or in flight in the router.
     pub(crate) fn all_requests(&self, cx: &Context) -> usize {
         let queues = self.queues.ids().map(|id| &self.queues[id]);
         // A burst counts as a sub-request, in place of its first command.
@@ -347,14 +348,14 @@ impl Pipelines {
         cx.router.len() + queued.sum::<usize>()
     }
 
-    /// The bytes of the requests that are queued here or on their way in the router.
+    /// Returns the bytes of the requests that are queued here or in flight in the router.
     #[inline]
     pub(crate) fn all_bytes(&self, cx: &Context) -> usize {
         cx.router.bytes() + self.queues.bytes()
     }
 }
 
-/// The slot of a request that uses no other. A command without keys has the first.
+/// Returns a request's slot, if it uses only one. A command without keys counts as slot 0.
 fn only_slot(env: &Env, call: &Call<'_>) -> Option<Slot> {
     let Call { spec, args, .. } = *call;
     let slot = slot_of_keys(keys_of(spec, args)).ok()?.unwrap_or_default();
@@ -370,7 +371,7 @@ fn only_slot(env: &Env, call: &Call<'_>) -> Option<Slot> {
     Some(slot)
 }
 
-/// The shard of a key, as far as known. A wrong guess costs time only.
+/// Returns the shard of a key, as far as known. A wrong guess only costs time.
 fn shard_of(cx: &Context, name: &[u8], groups: &dyn Groups) -> Shard {
     shard_of_slot(cx, cx.env.ranges.slot_of(name), groups)
 }
@@ -388,7 +389,7 @@ fn grace_tick(env: &Env) -> u64 {
     env.now_tick + env.config.deadline_ticks / STALLED_GRACE_DIVISOR
 }
 
-/// KVORUM.ORDER.
+/// Answers KVORUM.ORDER, which shows or sets whether a pipeline is ordered by connection or by key.
 pub(crate) fn answer_order(
     env: &Env,
     client: &mut Client,

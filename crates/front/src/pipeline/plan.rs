@@ -14,52 +14,52 @@ use crate::merge::merge_of;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Plan {
-    /// The first member as a request of its own, whose first key is in this shard.
+    /// Send the first command as a request of its own. Its first key is in this shard.
     Alone(Shard),
-    /// This number of members, which only read; and whether other clients' reads may join them.
+    /// Send this many commands, which only read. The flag says whether other clients' reads may join them.
     Reads(usize, bool),
-    /// This number of members, through a log; and which members of other clients may join them.
+    /// Send this many commands through a Raft log, and let this kind of other clients' commands join them.
     Logged(usize, Option<Sharing>),
 }
 
 /// The kinds of bursts over shards that clients share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Sharing {
-    /// Commands that can each go to their keys, in an epoch.
+    /// Commands that each shard can run on its own keys, such as SET or MSET. They go in an epoch.
     Epoch,
-    /// Other commands, and transactions among them.
+    /// Other commands, including transactions.
     Commands,
-    /// Scripts that use only a few declared keys, and small transactions. Their values may travel.
+    /// Scripts that use only a few declared keys, and small transactions. Their values may cross shards.
     Scripts,
-    /// Members that need a slot which no shard serves just now. They plan again at the next tick.
+    /// Commands that need a slot which no shard serves just now. They are planned again at the next tick.
     Later,
 }
 
-/// What the recent past allows.
+/// Recent history that limits how the next burst is planned.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outlook {
-    /// The last shared burst of scripts was not refused.
+    /// True unless a shared burst of scripts was refused recently.
     pub(super) shares_scripts: bool,
-    /// All slots had a primary a moment ago, so one that has none is likely to get one soon.
+    /// True if all slots had a primary a moment ago, so that one without is likely to get one soon.
     pub(super) was_all_led: bool,
 }
 
-/// Some members at the front of a queue.
+/// A summary of the first commands of a queue, as a candidate for one burst.
 #[derive(Clone, Copy, Default)]
 struct Prefix {
-    /// With the messages between them.
+    /// The number of commands, including any PUBLISH between them.
     len: usize,
-    /// How many stretches of members have one shard each. A member over shards counts for many, and the count
-    /// ends beyond [`STRETCHES_MAX`].
+    /// The number of runs of consecutive commands for one shard. A command over shards counts as several, and
+    /// counting stops beyond [`STRETCHES_MAX`].
     stretches: usize,
     needs_log: bool,
     finds_keys: bool,
     has_long_reads: bool,
-    /// A member uses keys of several shards together.
+    /// True if a command needs the values of keys from several shards together.
     needs_values: bool,
 }
 
-/// Whether the shards can each do their part of a member.
+/// Returns true if each shard can run its part of this command independently.
 fn splits(member: &Member) -> bool {
     member.role == Some(Role::Transaction { splits: true }) || merge_of(member.spec).is_some()
 }
@@ -73,7 +73,7 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Ou
         return alone();
     }
     let (stretch, all) = prefixes(queue, cx, groups);
-    // A first conflict may only mean that the point was old.
+    // Retry without the log: a first conflict may only be due to an outdated point (reference entry).
     let may_read = |prefix: Prefix| {
         !prefix.needs_log && (prefix.stretches == 1 || queue.conflicts <= READ_TRIES_MAX)
     };
@@ -98,13 +98,13 @@ pub(super) fn next(queue: &Queue, cx: &Context, groups: &dyn Groups, outlook: Ou
     }
 }
 
-/// Which other clients may share the loans of a burst over shards.
+/// Decides which kind of shared burst these commands over shards may join; `None` if they must go alone.
 fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> Option<Sharing> {
     let members = || (queue.members.range(..prefix.len)).filter(|member| member.role.is_some());
     let keys = || members().flat_map(Member::keys);
     let (remote, ranges) = (&cx.router.remote, &cx.env.ranges);
-    // The other clients would wait for a shard that they do not need. But if all clients of a hot key went
-    // alone while its slot moves, they would need seconds to get past each other.
+    // Do not make other clients wait for a shard that they do not need. But postpone briefly: if all clients
+    // of a hot key went alone while its slot moves, they would need seconds to get past each other.
     let is_led = |name| remote.group_of(ranges.slot_of(name)).is_some();
     if !remote.are_all_slots_led() && !keys().all(is_led) {
         let may_wait = outlook.was_all_led && !cx.env.has_passed(queue.deadline_tick());
@@ -122,7 +122,7 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
         epoch::may_join(member.spec, member.args.as_args(), role)
             || cx.env.config.planted.has(bugs::EPOCH_TRIES_WATCH) && !splits(member)
     };
-    // A shard counts the load of its ranges when it admits a request.
+    // Ordered keys join no epoch, since a shard counts the load of its ranges when it admits a request.
     let is_ordered = ranges.ordered() != 0 && keys().any(|name| ranges.is_ordered(name));
     match !prefix.needs_values && !is_ordered && members().all(may_join) {
         true => Some(Sharing::Epoch),
@@ -130,7 +130,7 @@ fn sharing_of(queue: &Queue, prefix: Prefix, cx: &Context, outlook: Outlook) -> 
     }
 }
 
-/// The first stretch of a queue, and all that fits into a burst.
+/// Returns two candidates for a burst: the queue's first run of same-shard commands, and all that fits.
 fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix) {
     let (mut stretch, mut all) = (Prefix::default(), Prefix::default());
     let (mut cost, mut last, mut passes_message, mut has_messages) = (0, None, false, false);
@@ -143,7 +143,7 @@ fn prefixes(queue: &Queue, cx: &Context, groups: &dyn Groups) -> (Prefix, Prefix
             continue;
         };
         cost += member.cost();
-        // PUBLISH, transactions and scripts each send their messages at another moment of a burst.
+        // PUBLISH, transactions and scripts emit messages at different moments, so a burst cannot mix them.
         let reorders = match role {
             Role::Finding => {
                 passes_message || has_messages || member.has_messages && all.finds_keys

@@ -12,23 +12,22 @@ use crate::event::PortMode;
 use crate::limits::{BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX, WORD_COST};
 use crate::request::{Asked, Call};
 
-/// A command in a pipeline.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(super) asked: Asked,
     pub(crate) spec: &'static Spec,
     pub(crate) args: ArgsBuf,
-    /// `None` if no burst can hold it: it goes alone when it is the first. Bursts pass messages.
+    /// How the command uses its keys; `None` if it must go alone, outside a burst. Bursts skip over PUBLISH.
     pub(super) role: Option<Role>,
     pub(super) prospect: Prospect,
-    /// The keys that its speculation has used, and that it does not name.
+    /// The undeclared keys that a speculative run of this script has used.
     pub(super) learnt: Option<Box<ArgsBuf>>,
-    /// It is a transaction whose messages leave with its reply.
+    /// True for a transaction with PUBLISH commands, whose messages are sent with its reply.
     pub(super) has_messages: bool,
     pub(super) deadline_tick: u64,
 }
 
-/// What a request adds to a burst, in bytes. The text of a script is sent once for all.
+/// Returns the cost of a request in a burst, in bytes. A script's text is sent only once, and is not counted.
 pub(super) fn cost_of(spec: &Spec, args: Args<'_>) -> usize {
     let text_bytes = if has_text(spec) { args.get(1).len() } else { 0 };
     args.payload_bytes() - text_bytes + args.len() * WORD_COST
@@ -39,7 +38,7 @@ impl Member {
         keys_of(self.spec, self.args.as_args())
     }
 
-    /// A script without keys runs where the empty key is: in the first slot.
+    /// Returns the first key. A script without keys gets the empty key, so it runs in slot 0.
     pub(crate) fn first_key(&self) -> &[u8] {
         self.keys().next().unwrap_or_default()
     }
@@ -58,7 +57,7 @@ impl Member {
     }
 }
 
-/// What is under way for a queue.
+/// The commands that a queue has in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Flight {
     None,
@@ -68,7 +67,7 @@ pub(super) enum Flight {
         shard: Shard,
         deadline_tick: u64,
     },
-    /// This number of members at the front of the queue.
+    /// A burst of this many commands, which are still at the front of the queue.
     Burst(usize),
 }
 
@@ -77,21 +76,21 @@ pub(super) struct Queue {
     pub(super) members: VecDeque<Member>,
     pub(super) version: Version,
     pub(super) flight: Flight,
-    /// How many members the next burst may have. With 0 the first one goes alone.
+    /// The most commands in the next burst. With 0 the first command goes alone.
     pub(super) window: usize,
-    /// How many reads over shards in a row have met a write.
+    /// The number of consecutive reads over shards that have conflicted with a write.
     pub(super) conflicts: u8,
-    /// How many epochs in a row have refused its burst.
+    /// The number of consecutive epochs that have refused this queue's burst.
     pub(super) refusals: u8,
-    /// Its next reads go without those of other clients, so that they can wait for a lock.
+    /// True if the next reads go without those of other clients, so that they can wait for a lock.
     pub(super) reads_alone: bool,
-    /// Whether any member so far was a candidate for a speculation.
+    /// True if any command so far might run speculatively, outside the log.
     pub(super) has_candidates: bool,
-    /// How many commands in a row have joined that could have gone by key.
+    /// The number of consecutive commands in this main queue that could have used a per-key queue.
     guests: usize,
-    /// Waiting behind commands that are being answered does not count towards a deadline.
+    /// The extended deadline of all commands. Waiting behind commands that make progress does not count.
     until_tick: u64,
-    /// How many flights in a row have met their deadline, and what the last one needed and was told.
+    /// The number of consecutive timeouts, and (`stall`) the shard and the error of the last one.
     stalls: u32,
     stall: Option<(Shard, Reason)>,
 }
@@ -114,24 +113,24 @@ impl Queue {
         }
     }
 
-    /// Whether a main queue takes the next command. It takes some that could go by key, since each change of
-    /// the kind of queue costs a commit.
+    /// Returns true if a main queue accepts the next command. It accepts some that could use a per-key queue,
+    /// since each switch between the kinds of queue costs a commit.
     pub(super) fn takes(&mut self, goes_by_key: bool, fits_burst: bool) -> bool {
         self.guests = if goes_by_key { self.guests + 1 } else { 0 };
         !goes_by_key || fits_burst && self.guests <= MAIN_QUEUE_GUESTS_MAX
     }
 
-    /// The deadline of the first member.
+    /// Returns the deadline of the first command.
     pub(super) fn deadline_tick(&self) -> u64 {
         self.members[0].deadline_tick.max(self.until_tick)
     }
 
-    /// Moves the deadline of its members to this tick, unless it is later already.
+    /// Extends the deadline of the queue's commands to this tick, unless it is later already.
     pub(super) fn extend_deadline(&mut self, until_tick: u64) {
         self.until_tick = self.until_tick.max(until_tick);
     }
 
-    /// How many members at the front are in a burst, or passed by it.
+    /// Returns how many commands at the front are in the current burst, or were skipped by it.
     pub(super) fn in_flight(&self) -> usize {
         match self.flight {
             Flight::Burst(count) => count,
@@ -139,7 +138,7 @@ impl Queue {
         }
     }
 
-    /// The members of its burst.
+    /// Returns the commands of the burst in flight.
     pub(super) fn burst(&self) -> impl Iterator<Item = &Member> + Clone {
         self.members
             .range(..self.in_flight())
@@ -150,7 +149,7 @@ impl Queue {
         self.members.split_off(self.in_flight())
     }
 
-    /// After a burst that was cut short the next is not much longer than what ran: the rest is sent in vain.
+    /// Records progress and grows the burst size. After a `cut` it grows from the number that ran.
     pub(super) fn progress(&mut self, until_tick: Option<u64>, cut: Option<usize>) {
         (self.until_tick, self.stalls) = (until_tick.unwrap_or(self.until_tick), 0);
         (self.reads_alone, self.refusals) = (false, 0);
@@ -161,7 +160,7 @@ impl Queue {
         (self.stalls, self.stall) = (self.stalls + 1, Some((shard, reason)));
     }
 
-    /// If the last flight has met its deadline: the shard to give up, or `None` for all, and the error.
+    /// After a timeout, returns the shard whose commands to refuse (`None` for all shards), and the error.
     pub(super) fn take_stall(&mut self) -> Option<(Option<Shard>, Reason)> {
         let (shard, reason) = self.stall.take()?;
         Some(((self.stalls == 1).then_some(shard), reason))

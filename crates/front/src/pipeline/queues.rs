@@ -3,10 +3,10 @@
 //! A connection has either its main queue or queues by key. Among those a slot keeps its queue until all are
 //! empty, wherever the slot goes. Otherwise:
 //!
-//! 1. A client pipelines `SET k 1` and `SET k 2`. The first is rejected, since its slot is moving, and waits.
+//! 1. A client pipelines `SET k 1` and `SET k 2`. The first is refused, since its slot is moving, and waits.
 //! 2. The second joins the queue of the slot's new shard, and is done. Then the first is, and 1 stays.
 //!
-//! That slot is the one of the key's hash, also in an ordered database, where keys walk from slot to slot.
+//! That slot is the key's hash slot, even in an ordered database, where keys move from slot to slot.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Index, IndexMut};
@@ -19,10 +19,10 @@ use super::speculation::Prospect;
 use crate::backend::Shard;
 use crate::request::Asked;
 
-/// Which commands of its connection a queue has.
+/// Which of its connection's commands a queue holds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Scope {
-    /// All: the main queue.
+    /// All commands: the main queue.
     Main,
     Shard(Shard),
     Slot(Slot),
@@ -30,23 +30,23 @@ pub(super) enum Scope {
 
 pub(super) type QueueId = (ConnId, Scope);
 
-/// What a connection with queues by key needs to find them.
+/// The index of a connection's per-shard and per-slot queues, for pipelines that are ordered only by key.
 #[derive(Default, Debug)]
 struct ByKey {
     of_slot: BTreeMap<Slot, Scope>,
-    /// Of the requests that are in flight alone.
+    /// The queue of each request that is in flight alone, by sequence number.
     of_request: BTreeMap<u32, Scope>,
 }
 
-/// Invariant: a queue without a flight has members, and is due.
+/// All pipeline queues. Invariant: a queue with nothing in flight has commands, and is in `due`.
 #[derive(Default, Debug)]
 pub(super) struct Queues {
-    /// By the place of their connection, since each command looks its queue up several times. A place may
-    /// still have the queues of its earlier connections.
+    /// The queues by connection index, since each command looks its queue up several times. An index may
+    /// still hold the queues of closed connections.
     places: Vec<BTreeMap<QueueId, Box<Queue>>>,
     by_key: BTreeMap<ConnId, ByKey>,
     due: VecDeque<QueueId>,
-    /// Of the members.
+    /// The bytes of all queued commands.
     bytes: usize,
 }
 
@@ -59,7 +59,7 @@ impl Queues {
         self.by_key.contains_key(&conn)
     }
 
-    /// The queue of a slot, which a member is about to join: `first` unless the slot has one.
+    /// Returns the queue for a connection's command on `slot`. A slot without one is assigned `first`.
     pub(super) fn assign(&mut self, conn: ConnId, slot: Slot, first: Scope) -> Scope {
         *self
             .by_key
@@ -127,7 +127,7 @@ impl Queues {
         }
     }
 
-    /// Takes the first member of a queue out, as its flight.
+    /// Removes the first command of a queue, to be sent alone, and marks it as in flight.
     pub(super) fn begin_alone(&mut self, id: QueueId, shard: Shard, deadline_tick: u64) -> Member {
         let queue = &mut self[id];
         let member = queue.members.pop_front().expect("a first member");
@@ -146,7 +146,7 @@ impl Queues {
         }
     }
 
-    /// A request is answered: gives the only queue whose flight it can be.
+    /// Returns the only queue that could have had this answered request in flight.
     #[inline]
     pub(super) fn answered(
         &mut self,

@@ -1,22 +1,22 @@
-//! Bursts of reads: one request to each shard, and no entry.
+//! Bursts of reads: one request to each shard, and no log entry.
 //!
 //! A *flight* takes the reads of all clients that are due, and a client is answered as soon as its own shards
-//! have replied. No client joins a flight that has left: it could miss an acknowledged write. A shard does
-//! not wait for a lock on behalf of a shared flight. It flags the piece, and that client repeats alone.
+//! have replied. No client joins a flight that was already sent: it could miss an acknowledged write. A shard
+//! does not wait for a lock on behalf of a shared flight. It flags the read, and that client retries alone.
 //!
 //! A client's reads over shards show one moment:
 //!
 //! 1. Before any part leaves, the front end fixes a [`Point`] for each shard: an entry that was applied
 //!    there. It takes that from its own replica, or from the shard's last reply.
-//! 2. Each shard reads, and flags the pieces whose keys may have changed after its point.
+//! 2. Each shard reads, and flags the reads whose keys may have changed after its point.
 //! 3. All other keys held their values when the flight left.
 //!
 //! A point must not be newer than any part. Otherwise A is read, a transfer from A to B commits, and B's
 //! point hides it.
 //!
-//! The members before the first flagged one are answered, and the others are read again. That member is
-//! answered too if one shard has all of it, since it shows a later moment. After some conflicts in a row the
-//! reads go through the log.
+//! The commands before the first flagged one are answered, and the others are read again. The flagged command
+//! is answered too if one shard has all its keys, since it shows a later moment. After some conflicts in a
+//! row the reads go through the log.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -40,24 +40,24 @@ use crate::router::table::{Owner, Replica, SubRequest};
 /// The request to one shard, and its answer.
 #[derive(Default, Debug)]
 struct Part {
-    /// Until the values are asked for.
+    /// The request, until it is sent to fetch the values.
     request: Option<Builder>,
-    /// The places of the readers that wait for it.
+    /// The indexes of the clients (`readers`) that wait for this part.
     readers: Vec<usize>,
-    /// During an upgrade, the versions from before the read.
+    /// During an upgrade, the versions of the keys from before the read.
     versions: Option<Vec<u8>>,
-    /// The replies of the pieces that have run; `None` if the shard has refused.
+    /// The replies to the reads that have run; `None` if the shard has refused.
     replies: Option<ArgsBuf>,
-    /// Their flags, if any were wished.
+    /// For each read, whether its keys have changed or are unavailable, if such flags were requested.
     flags: Vec<u8>,
 }
 
-/// One client of a flight.
+/// One client in a shared batch of reads.
 #[derive(Clone, Debug)]
 struct Reader {
     id: QueueId,
     members: Range<usize>,
-    /// The number of its parts, and of those that have not answered.
+    /// The number of shards that the client reads, and (`awaited`) of those that have not answered.
     parts: usize,
     awaited: usize,
 }
@@ -69,30 +69,30 @@ struct Reading {
     readers: Vec<Reader>,
     awaited: usize,
     has_points: bool,
-    /// Its share in [`Readings::bytes`].
+    /// The bytes of its buffered replies, which count in [`Readings::bytes`].
     bytes: usize,
 }
 
-/// What the clients of a flight have in common: their protocol, and whether they have said READONLY.
+/// Clients share a batch of reads only if this is equal: their RESP version, and whether they sent READONLY.
 type Kind = (Version, bool);
 
-/// The flights of reads, and the bytes of the replies that wait for others.
+/// The batches of reads in flight, and the bytes of the replies that wait for other shards.
 #[derive(Default, Debug)]
 pub(super) struct Readings {
-    /// The clients of the next shared flights.
+    /// The clients that wait for the next shared batches of reads.
     due: BTreeMap<Kind, Vec<QueueId>>,
     all: BTreeMap<u64, Reading>,
     last_number: u64,
     bytes: usize,
 }
 
-/// Why a client's members from some one on are read again.
+/// Why the rest of a client's reads must be repeated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Halt {
     Conflict,
-    /// A shard has not run the member at this place.
+    /// A shard has not run the command at this position in the client's burst.
     Missing(usize),
-    /// A shard has refused the flight, or could not use a key.
+    /// A shard has refused the batch, or a key was locked or not served there.
     Refused,
 }
 
@@ -124,7 +124,7 @@ impl Reading {
         });
     }
 
-    /// Takes in a shard's answer to the reads of a part. Returns its point, if it has told one.
+    /// Stores a shard's answer to its reads. Returns the shard's last applied entry, if it has reported one.
     fn take_answer(&mut self, at: usize, answers: &Answers<'_>) -> Option<Point> {
         let part = &mut self.parts[at];
         let bytes = answers.replies.iter().map(|reply| reply.len()).sum();
@@ -136,7 +136,7 @@ impl Reading {
                 None,
             ),
             (None, Some((flags, point))) if self.has_points => (flags.to_vec(), Some(point)),
-            // A node that knows no points has run nothing.
+            // An older node that does not support points has run nothing.
             (None, None) if self.has_points => return None,
             (None, _) => (answers.versions.to_vec(), None),
         };
@@ -144,7 +144,7 @@ impl Reading {
         point.map(Point::decode)
     }
 
-    /// The reply to the piece of a key, with its flag. `at`: the member's place in its client's burst.
+    /// Returns a shard's reply and change flag for a key. `at` is the command's index in its client's burst.
     fn piece(&self, spot: Spot, at: usize) -> Result<(&[u8], Flag), Halt> {
         let (part, piece) = (&self.parts[spot.part as usize], spot.piece as usize);
         let replies = part.replies.as_ref().ok_or(Halt::Refused)?.as_args();
@@ -157,7 +157,7 @@ impl Reading {
 }
 
 impl Pipelines {
-    /// Sends the first members of a queue, or has them wait for the other clients that are due.
+    /// Sends a queue's first `count` commands as reads, or queues them to share a batch with other clients.
     pub(super) fn read(
         &mut self,
         cx: &mut Context,
@@ -179,7 +179,7 @@ impl Pipelines {
         }
     }
 
-    /// The planted bug that gives a client the replies of an earlier one with the same reads.
+    /// Implements a planted bug: gives a client the replies of an earlier one with the same reads.
     fn join_late(&mut self, id: QueueId) -> bool {
         let words = |id: QueueId| self.queues[id].burst().map(|member| member.args.as_args());
         for reading in self.readings.all.values_mut() {
@@ -215,7 +215,7 @@ impl Pipelines {
         }
     }
 
-    /// How many of these clients fit into one burst, and its cost.
+    /// Returns how many of these clients fit into one burst, and that burst's cost.
     pub(super) fn fitting(&self, ids: &[QueueId]) -> (usize, usize) {
         let (mut count, mut cost) = (0, 0);
         for id in ids {
@@ -251,7 +251,7 @@ impl Pipelines {
         self.ask_shards(cx, reading, wish, Some(groups));
     }
 
-    /// Sends the parts whose values were not asked for yet.
+    /// Sends a batch of reads to each shard whose values have not been requested yet.
     fn ask_shards(
         &mut self,
         cx: &mut Context,
@@ -365,7 +365,7 @@ impl Pipelines {
         let queue = &mut self.queues[id];
         let (conflicts, was_alone) = (queue.conflicts, queue.reads_alone);
         match halt {
-            // Other clients may have used the reply up, and could do so every time.
+            // Other clients may have exhausted the reply's limit, and could do so every time. Go alone next.
             Some(Halt::Refused | Halt::Missing(_)) if reading.readers.len() > 1 => {
                 queue.reads_alone = true;
             }
@@ -387,7 +387,7 @@ impl Pipelines {
         self.queues.end_flight(id);
     }
 
-    /// Step 3.
+    /// Answers a client's reads in order, until one has a changed key or no reply (step 3 above).
     fn answer_reads(
         &mut self,
         cx: &mut Context,
@@ -426,7 +426,7 @@ impl Pipelines {
     }
 }
 
-/// The newest point that is known for the shard of a part. The replica here may lag.
+/// Returns the newest entry known to be applied at a shard: from its last reply, or from the local replica.
 fn point_of(part: &split::Part, cx: &Context, groups: Option<&dyn Groups>) -> Point {
     let remote = &cx.router.remote;
     if cx.env.config.planted.has(bugs::POINT_UNCOMMITTED) {

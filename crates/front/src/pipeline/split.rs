@@ -1,7 +1,7 @@
-//! Splits the members of a burst into a *part* for each shard, and puts their replies together again.
+//! Splits the commands of a burst into a *part* for each shard, and merges their replies again.
 //!
-//! A member is one *piece* of a part if that shard has all of its keys. Otherwise it has a piece in the part
-//! of each shard, with the keys of that shard in their order.
+//! A command is one *fragment* (`Piece`) of a part if that shard has all of its keys. Otherwise it has a
+//! fragment in the part of each shard, with the keys of that shard in their order.
 
 use std::ops::Range;
 
@@ -21,36 +21,36 @@ use crate::outcome::Outcome;
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) shard: Shard,
-    /// The slot of its first key.
+    /// The slot of the part's first key.
     pub(super) slot: Slot,
-    /// The number of its pieces.
+    /// The number of commands or fragments of commands in the part.
     pub(super) len: u32,
 }
 
-/// Where a key has gone.
+/// The position of a key after a burst was split by shard.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Spot {
     pub(super) slot: Slot,
     pub(super) part: u32,
-    /// The number of the piece in the part.
+    /// The index of the key's command, or fragment of a command, within the part.
     pub(super) piece: u32,
-    /// It stands for a member without keys.
+    /// True if this is the placeholder for a command without keys.
     pub(super) is_keyless: bool,
 }
 
 #[derive(Default, Debug)]
 pub(super) struct Split {
     pub(super) parts: Vec<Part>,
-    /// One for each key of each member, and one for a member without keys.
+    /// One position for each key of each command, and one for a command without keys.
     spots: Vec<Spot>,
-    /// Where the spots of each member end.
+    /// For each command, the end of its entries in `spots`.
     ends: Vec<u32>,
-    /// Reused between members.
+    /// This and `words` are scratch buffers that are reused between commands.
     order: Vec<(u32, usize)>,
     words: ArgsBuf,
 }
 
-/// Whether these keys are all in one part.
+/// Returns true if these keys all go to one shard.
 pub(super) fn is_whole(spots: &[Spot]) -> bool {
     spots.iter().all(|spot| spot.part == spots[0].part)
 }
@@ -64,19 +64,19 @@ impl Split {
         }
     }
 
-    /// The number of members.
+    /// Returns the number of commands.
     pub(super) fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// The keys of some members.
+    /// Returns the positions of the keys of these commands.
     pub(super) fn spots(&self, members: Range<usize>) -> &[Spot] {
         let end_of = |count: usize| count.checked_sub(1).map_or(0, |at| self.ends[at] as usize);
         &self.spots[end_of(members.start)..end_of(members.end)]
     }
 
-    /// Adds a member that lies in one shard or splits by key. `put` gets each piece with the number of its
-    /// part, which for a new part is the next number.
+    /// Adds a command that lies in one shard or splits by key. `put` gets each fragment with the index of its
+    /// shard's part; a new part has the next unused index.
     pub(super) fn add(
         &mut self,
         member: &Member,
@@ -90,7 +90,7 @@ impl Split {
             self.add_key(cx.env.ranges.slot_of(name), cx, groups);
         }
         if self.spots.len() == start {
-            // Wrong arguments can leave a read without keys. Any shard tells its error.
+            // Wrong arguments can leave a read without keys. Any shard can return its error.
             let slot = self.parts.first().map(|part| part.slot);
             self.add_key(slot.unwrap_or_default(), cx, groups);
             self.spots[start].is_keyless = true;
@@ -99,7 +99,7 @@ impl Split {
         let spots = &self.spots[start..];
         let step = match member.spec.keys {
             Keys::Range { step, .. } if !is_whole(spots) && merge_of(member.spec).is_some() => step,
-            // If the map has changed since the plan, the shard finds a key that it does not serve.
+            // Send it whole. If the map has changed since planning, the shard finds a foreign key.
             _ => {
                 let first = spots[0];
                 self.parts
@@ -145,7 +145,7 @@ impl Split {
         });
     }
 
-    /// Writes the reply to a member, from the replies to its pieces.
+    /// Writes the reply to a command, merged from the replies of its shards.
     pub(super) fn write_reply<'a>(
         &self,
         (at, spec): (usize, &Spec),

@@ -2,7 +2,7 @@
 //!
 //! 1. The front end notes the versions of the keys. A node takes them from its own replicas, however old
 //!    those are. Without such replicas it asks the shards first.
-//! 2. Each shard then reads, and tells the versions too.
+//! 2. Each shard then reads, and returns the versions too.
 //! 3. A key whose version is the same held its value all the time, and so at the end of step 1.
 
 use kvorum_kv::burst::Flag;
@@ -12,7 +12,7 @@ use crate::backend::local::Groups;
 
 const VERSION_BYTES: usize = size_of::<u64>();
 
-/// Step 1 without a message, for each part; `None` unless this process has a replica of each.
+/// Returns the keys' versions from local replicas, by shard (step 1); `None` unless each shard has one here.
 pub(super) fn of_local_replicas<'a>(
     split: &Split,
     keys: impl Iterator<Item = &'a [u8]>,
@@ -31,7 +31,7 @@ pub(super) fn of_local_replicas<'a>(
     (parts.map(|(part, names)| groups.versions(part.slot, &names))).collect()
 }
 
-/// Step 3: a flag for each piece of a part.
+/// Compares the versions before and after a shard's reads (step 3), and returns a change flag for each read.
 pub(super) fn compare(split: &Split, part: usize, before: &[u8], after: &[u8]) -> Vec<u8> {
     let mut flags = vec![Flag::Unchanged as u8; split.parts[part].len as usize];
     let (mut before, mut after) = (before.chunks(VERSION_BYTES), after.chunks(VERSION_BYTES));

@@ -1,10 +1,10 @@
-//! How much of the shared bursts of one kind may be in flight.
+//! A congestion window: how many bytes of shared bursts of one kind may be in flight.
 //!
 //! Large bursts of random keys nearly always have a key in common, so they run one after the other. Without a
 //! limit, overload ends all progress:
 //!
-//! 1. A hundred bursts wait at their homes, and each asks its lenders again and again.
-//! 2. They run out of patience and are dissolved, and their commands come back in new bursts.
+//! 1. A hundred bursts wait at the shards that run them, and each requests its keys again and again.
+//! 2. They time out and are dissolved, and their commands come back in new bursts.
 //!
 //! So a front end has only as much in flight as was answered in the last [`BURST_WINDOW_TICKS`]. By Little's
 //! law a burst then takes about that long at most. Other clients wait here, where waiting costs nothing.
@@ -14,11 +14,11 @@ use crate::limits::{BURST_COST_MAX, BURST_WINDOW_TICKS};
 #[derive(Debug)]
 pub(super) struct Window {
     cost_in_flight: usize,
-    /// The cost of the answered bursts, of which each tick forgets a part.
+    /// The cost of the recently answered bursts. It decays with each tick.
     cost_answered: usize,
-    /// One deadline after the last answer. Waiting behind bursts that are answered uses up no deadline.
+    /// The time of the last answer plus the request timeout. Waiting behind progress uses up no deadline.
     deadline_tick: u64,
-    /// That tick has passed: the shards are down rather than busy, and all clients are to get their errors.
+    /// True after `deadline_tick`: the shards are down rather than busy, so all clients go and get errors.
     is_stalled: bool,
 }
 
@@ -36,7 +36,7 @@ impl Window {
         self.cost_in_flight < self.cost_answered.max(BURST_COST_MAX / 2) || self.is_stalled
     }
 
-    /// The deadline for clients that have waited, if any burst was answered lately.
+    /// Returns the extended deadline for waiting clients, if any burst was answered lately.
     pub(super) fn renewed_deadline(&self) -> Option<u64> {
         (self.cost_answered > 0).then_some(self.deadline_tick)
     }
@@ -45,7 +45,7 @@ impl Window {
         self.cost_in_flight += cost;
     }
 
-    /// A burst has ended. If it ran, `next_deadline` is that of a request that begins now.
+    /// Records the end of a burst. If it ran, `next_deadline` is the deadline of a request that begins now.
     pub(super) fn ended(&mut self, cost: usize, next_deadline: Option<u64>) {
         self.cost_in_flight -= cost;
         if let Some(tick) = next_deadline {
@@ -54,7 +54,7 @@ impl Window {
         }
     }
 
-    /// Returns whether the window is still in use.
+    /// Decays the answered cost by one tick. Returns true if the window is still in use.
     pub(super) fn tick(&mut self, has_passed: impl Fn(u64) -> bool) -> bool {
         self.cost_answered -= self.cost_answered.div_ceil(BURST_WINDOW_TICKS);
         self.is_stalled = has_passed(self.deadline_tick);
@@ -68,8 +68,8 @@ mod tests {
 
     use super::*;
 
-    /// The bursts in flight at the end, and all answered ones, after 1,000 ticks of endless demand. Shards
-    /// serve one burst at a time, and the network adds its ticks.
+    /// Simulates 1,000 ticks of endless demand, and returns the bursts in flight at the end and the total
+    /// answered. Shards serve one burst at a time, and the network adds its ticks.
     fn run(service_ticks: u64, network_ticks: u64) -> (usize, u64) {
         let (mut window, mut ends, mut answered) = (Window::new(500), VecDeque::new(), 0);
         for now in 0..1000 {

@@ -15,8 +15,8 @@ use crate::limits::{
     MESSAGE_STEPS_PER_RECEIVER,
 };
 
-/// Sends a message to these subscribers. Returns the work, in the steps of a turn's budget. `receivers`
-/// counts all who get its text, by any name.
+/// Sends a message to these subscribers. Returns the work, in the units of a turn's budget. `receivers`
+/// counts the message's receivers over all channels and patterns.
 pub(super) fn notify(
     cx: &mut Context,
     message: &Message,
@@ -28,7 +28,7 @@ pub(super) fn notify(
         subscribers.len(),
         message.channel.len() + message.text.len(),
     );
-    // Replies share longer texts by themselves.
+    // `Replies` already shares longer texts without copying.
     let is_shared = count > 1 && (COPIED_MESSAGE_BYTES_MAX..SHARED_BYTES_MIN).contains(&bytes);
     let long_bytes = [&message.channel, &message.text].map(Bytes::len);
     let long_bytes = (long_bytes.iter()).filter(|bytes| **bytes >= SHARED_BYTES_MIN);

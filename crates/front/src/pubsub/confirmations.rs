@@ -1,11 +1,11 @@
 //! Replies to SUBSCRIBE that wait until the other nodes know of the subscription ([`super::reporter`]).
 //!
-//! The subscription itself holds at once, so a client that PUBLISH has counted gets the message. Only its
-//! confirmation waits, for at most [`CONFIRMATION_MS_MAX`]. Further subscriptions of the connection go on
-//! meanwhile and share epochs: a router that subscribes anew sends thousands.
+//! The subscription itself takes effect immediately, so a client that PUBLISH has counted gets the message.
+//! Only its confirmation waits, for at most [`CONFIRMATION_MS_MAX`]. Further subscriptions of the connection
+//! continue meanwhile and are acknowledged together: a router that resubscribes sends thousands.
 //!
-//! - A client's confirmation keeps its place in the connection, and later replies and messages queue behind
-//!   it.
+//! - A client's confirmation keeps its position in the connection, and later replies and messages queue
+//!   behind it.
 //! - A router's link is sent its confirmation later, as a push. Messages for the router's other clients must
 //!   not wait, and the router would take a PING without an answer for a dead node.
 
@@ -33,7 +33,7 @@ struct Waiting {
     since_tick: u64,
 }
 
-/// The waiting confirmations. They leave in their order, since a router only counts them.
+/// The pending SUBSCRIBE confirmations. They are sent in order, since a router matches them by counting.
 #[derive(Default, Debug)]
 pub(super) struct Confirmations {
     waiting: VecDeque<Waiting>,
@@ -44,7 +44,7 @@ impl Confirmations {
         self.waiting.is_empty()
     }
 
-    /// Writes the confirmation of a request, and keeps it until an epoch is acknowledged.
+    /// Builds a SUBSCRIBE confirmation, and withholds it until the peers have acknowledged report `epoch`.
     pub(super) fn withhold(
         &mut self,
         cx: &mut Context,
@@ -74,7 +74,7 @@ impl Confirmations {
         });
     }
 
-    /// Sends the confirmations up to an epoch, and those that have waited for longer than any lease lasts.
+    /// Sends the SUBSCRIBE confirmations up to the acknowledged `epoch`, and those older than any lease.
     pub(super) fn release(&mut self, cx: &mut Context, epoch: u64) {
         while let Some(first) = self.waiting.front()
             && (first.epoch <= epoch || cx.env.ms_since(first.since_tick) >= CONFIRMATION_MS_MAX)

@@ -12,29 +12,25 @@ use super::{INTERNAL, LARGE_REQUEST};
 use crate::env::Env;
 use crate::limits::{MESSAGE_STEPS_PER_TURN, SHARED_MESSAGE_BYTES_MIN};
 
-/// Another node of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Peer {
-    /// Its id.
     pub node: NodeId,
-    /// Whether it is alive and in service, and both nodes know level 4.
+    /// True if the peer is alive and in service, and both nodes support feature level 4.
     pub is_current: bool,
 }
 
-/// Messages for some nodes. A node must be sent its deliveries in their order.
+/// Pub/sub messages for some nodes. Each node must be sent its deliveries in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {
-    /// The receivers.
     pub to: Vec<NodeId>,
-    /// The messages, in order.
     pub messages: Vec<Message>,
-    /// Whether the messages are dropped on a congested link. The others are a few bytes, and may join the
-    /// turn's frame for the node, behind the droppable ones.
+    /// True if the messages may be dropped on a congested link. Other deliveries are a few bytes, and may
+    /// join the turn's frame for the node, after the droppable ones.
     pub may_be_dropped: bool,
 }
 
 impl Delivery {
-    /// A few bytes for one node.
+    /// Creates a short internal message for one node, which is never dropped.
     pub(super) fn brief(to: NodeId, channel: &[u8], text: &[u8]) -> Self {
         Self {
             to: vec![to],
@@ -44,7 +40,7 @@ impl Delivery {
     }
 }
 
-/// Appends the deliveries of the first messages, as many as a turn has time for. Returns their number.
+/// Routes the first messages to the nodes that need them, as many as a turn has time for. Returns how many.
 pub(super) fn route(
     env: &Env,
     subscriber_counts: &SubscriberCounts,

@@ -19,21 +19,21 @@ pub(super) struct Pending {
     pub(super) seq: u32,
     kind: Kind,
     names: Vec<Vec<u8>>,
-    /// Each with the pattern that it matches, if the client subscribes to patterns.
+    /// The buffered messages, each with the pattern that it matches if the client subscribes to patterns.
     pub(super) messages: Vec<(Message, Option<Vec<u8>>)>,
     bytes: usize,
 }
 
 #[derive(Default, Debug)]
 pub(super) struct EarlyMessages {
-    /// A client has one at most, since its later requests are not read meanwhile.
+    /// Each client's unconfirmed SUBSCRIBE. It has at most one, since its later requests are not read.
     pending: BTreeMap<ConnId, Pending>,
-    /// The clients in `pending`, by their names.
+    /// The clients in `pending`, indexed by the channels and patterns that they wait for.
     clients: Names<BTreeSet<ConnId>>,
 }
 
 impl EarlyMessages {
-    /// Begins to keep the messages for a request's new names, unless that has begun.
+    /// Starts buffering messages for the new channels of an unconfirmed SUBSCRIBE, unless already started.
     pub(super) fn begin<'a>(
         &mut self,
         (conn, seq): (ConnId, u32),
@@ -62,7 +62,7 @@ impl EarlyMessages {
         self.pending.insert(conn, pending);
     }
 
-    /// Keeps a message for the clients that wait for this name, up to what a subscriber may leave unread.
+    /// Buffers a message for the clients whose SUBSCRIBE to `name` is unconfirmed, up to their output limit.
     pub(super) fn keep(&mut self, kind: Kind, name: &[u8], message: &Message) {
         for conn in self.clients[kind].get(name).into_iter().flatten() {
             let pending = self.pending.get_mut(conn).expect("an indexed client");
@@ -75,12 +75,12 @@ impl EarlyMessages {
         }
     }
 
-    /// Whether a client waits for a name that a PUBLISH or SPUBLISH with these words would reach.
+    /// Returns true if this PUBLISH or SPUBLISH would reach a client whose subscription is unconfirmed.
     pub(super) fn awaits(&self, args: Args<'_>) -> bool {
         self.clients.reached_by_request(args).next().is_some()
     }
 
-    /// Stops keeping messages for a client, and returns those that were kept.
+    /// Stops buffering messages for a client, and returns the buffered ones.
     pub(super) fn end(&mut self, conn: ConnId) -> Option<Pending> {
         let pending = self.pending.remove(&conn)?;
         for name in &pending.names {

@@ -1,6 +1,6 @@
-//! Who listens to what (SUBSCRIBE and its relatives), and what listeners are told.
+//! The subscriptions of this process's clients (SUBSCRIBE and its relatives), and the messages that they get.
 //!
-//! A message goes to whoever listens at that moment and is kept nowhere, as in Redis.
+//! A message goes to the subscribers of that moment and is stored nowhere, as in Redis.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -14,24 +14,23 @@ use kvorum_resp::{Args, Replies};
 use super::names::Names;
 use crate::settings::notifications::Notifications;
 
-/// What a name takes beside its own bytes, here and where it is looked for.
+/// The memory overhead of one subscribed channel or pattern, including its index entries.
 const NAME_BYTES: usize = 100;
 
-/// What a name means to a listener.
+/// The kind of a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
-    /// One channel.
     Channel,
-    /// All channels that it matches.
+    /// A glob pattern, which covers all channels that match it.
     Pattern,
-    /// One channel of a shard, which has nothing to do with others of that name.
+    /// A shard channel (SSUBSCRIBE), which is unrelated to the ordinary channel of the same name.
     Shard,
 }
 
 impl Kind {
     pub(super) const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 
-    /// The command by which a client begins or ends to listen, and the first word of its reply.
+    /// Returns the name of this kind's subscribe or unsubscribe command, which also starts its reply.
     pub(crate) fn word(self, begins: bool) -> &'static str {
         match begins {
             true => ["subscribe", "psubscribe", "ssubscribe"][self as usize],
@@ -39,7 +38,7 @@ impl Kind {
         }
     }
 
-    /// The kind that has this word, and whether it begins.
+    /// Parses a command name into its kind of subscription, and true for subscribe or false for unsubscribe.
     #[must_use]
     pub fn of(word: &[u8]) -> Option<(Self, bool)> {
         let all = Self::ALL.map(|kind| [(kind, true), (kind, false)]);
@@ -48,17 +47,13 @@ impl Kind {
     }
 }
 
-/// A channel or a pattern.
 pub(super) type Name = (Kind, Vec<u8>);
 
-/// One message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
-    /// Whether the channel is one of a shard.
+    /// True for a message of SPUBLISH, on a shard channel.
     pub is_of_shard: bool,
-    /// The channel.
     pub channel: Bytes,
-    /// What is said.
     pub text: Bytes,
 }
 
@@ -71,7 +66,7 @@ impl Message {
         }
     }
 
-    /// The message of PUBLISH or SPUBLISH.
+    /// Creates a message from the arguments of PUBLISH or SPUBLISH.
     #[must_use]
     pub fn of(args: Args<'_>) -> Self {
         Self {
@@ -80,7 +75,7 @@ impl Message {
         }
     }
 
-    /// Tells a listener, who listens to the channel or to this pattern.
+    /// Writes the message as a push for a subscriber of its channel, or of `pattern`.
     pub fn tell(&self, pattern: Option<&[u8]>, replies: &mut Replies<'_>) {
         replies.push(3 + usize::from(pattern.is_some()));
         replies.bulk(match pattern {
@@ -100,41 +95,40 @@ fn with_kinds<'a>(names: [impl Iterator<Item = &'a Vec<u8>>; 3]) -> Vec<(Kind, V
     all.collect()
 }
 
-/// What a connection that listens stands for.
+/// How many clients a subscribed connection counts as, in the replies to PUBLISH and PUBSUB.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Weight {
-    /// No client of the store: it listens at a Sentinel port.
+    /// No client, since the connection subscribes at a Sentinel port.
     Nobody,
-    /// One client.
+    /// One client: an ordinary connection.
     One,
     /// The clients of a router, which subscribes and unsubscribes once for each of them.
     Counted,
 }
 
-/// All who listen.
+/// All subscriptions in this process.
 #[derive(Default, Debug)]
 pub struct Listeners {
-    /// By kind and name: the connections, and for how many clients each stands.
+    /// For each channel or pattern: the subscribed connections, and how many clients each represents.
     names: Names<BTreeMap<ConnId, u64>>,
     clients: BTreeMap<ConnId, Listener>,
 }
 
-/// What one client listens to.
+/// The subscriptions of one client.
 #[derive(Default, Clone, Debug)]
 struct Listener {
     names: [BTreeSet<Vec<u8>>; 3],
-    /// What its names count for.
+    /// The memory of the subscribed names, including their overhead.
     bytes: usize,
 }
 
 impl Listeners {
-    /// Whether nobody listens.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }
 
-    /// Whether somebody listens to what becomes of keys.
+    /// Returns true if any client subscribes to keyspace notifications.
     pub(crate) fn hears_of_keys(&self) -> bool {
         self.names.has_key_events()
     }
@@ -143,12 +137,12 @@ impl Listeners {
         self.names.notifications = notifications;
     }
 
-    /// The bytes that all searches for patterns have compared.
+    /// Returns the total bytes compared in pattern matching, as a measure of work.
     pub(super) fn steps(&self) -> u64 {
         self.names.steps()
     }
 
-    /// How many names of each kind a client listens to.
+    /// Returns a client's numbers of subscribed channels, patterns and shard channels.
     pub(crate) fn counts(&self, conn: ConnId) -> [usize; 3] {
         let listener = self.clients.get(&conn);
         listener.map_or([0; 3], |listener| {
@@ -156,31 +150,31 @@ impl Listeners {
         })
     }
 
-    /// All that anybody listens to.
+    /// Returns all channels and patterns that have a subscriber.
     pub(crate) fn all(&self) -> Vec<(Kind, Vec<u8>)> {
         with_kinds(Kind::ALL.map(|kind| self.names[kind].keys()))
     }
 
-    /// Who listens to this very name.
+    /// Returns the subscribers of exactly this channel or pattern, without pattern matching.
     pub fn of(&self, kind: Kind, name: &[u8]) -> impl ExactSizeIterator<Item = ConnId> {
         let listeners = self.names[kind].get(name);
         listeners.map(BTreeMap::keys).unwrap_or_default().copied()
     }
 
-    /// Whether a client listens to this very name.
+    /// Returns true if a client subscribes to exactly this channel or pattern.
     pub(super) fn has(&self, conn: ConnId, kind: Kind, name: &[u8]) -> bool {
         let listeners = self.names[kind].get(name);
         listeners.is_some_and(|listeners| listeners.contains_key(&conn))
     }
 
-    /// How many clients listen to this very name.
+    /// Returns the number of subscribers of exactly this channel or pattern.
     pub(super) fn count(&self, kind: Kind, name: &[u8]) -> u64 {
         self.names[kind]
             .get(name)
             .map_or(0, |listeners| listeners.values().sum())
     }
 
-    /// The names in their order, each with its number of clients: all, or those after one.
+    /// Returns the subscribed names in order, each with its number of subscribers, starting after `after`.
     pub(super) fn counts_after(
         &self,
         after: Option<&Name>,
@@ -204,7 +198,7 @@ impl Listeners {
         bytes + args.payload_bytes() + NAME_BYTES * args.len()
     }
 
-    /// A client listens to a name from now on, or no more.
+    /// Subscribes a client to one channel or pattern, or unsubscribes it.
     fn set(&mut self, conn: ConnId, (kind, listens): (Kind, bool), weight: Weight, name: &[u8]) {
         let listener = self.clients.entry(conn).or_default();
         let others = self.names.get_or_insert(kind, name);
@@ -232,7 +226,7 @@ impl Listeners {
         }
     }
 
-    /// SUBSCRIBE, UNSUBSCRIBE and their relatives, with their reply. Gives the names that they were about.
+    /// Runs SUBSCRIBE, UNSUBSCRIBE or a relative, and writes the reply. Returns the affected names.
     pub fn change(
         &mut self,
         (conn, weight): (ConnId, Weight),
@@ -260,13 +254,13 @@ impl Listeners {
         names
     }
 
-    /// All that a client listens to.
+    /// Returns all subscriptions of a client.
     pub(crate) fn names_of(&self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
         let names = self.clients.get(&conn).map(|one| one.names.each_ref());
         names.map_or(Vec::new(), |names| with_kinds(names.map(BTreeSet::iter)))
     }
 
-    /// A client listens to nothing any more. Gives what it listened to.
+    /// Removes all subscriptions of a client, and returns them.
     pub(crate) fn leave(&mut self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
         let left = self.names_of(conn);
         for (kind, name) in &left {
@@ -275,15 +269,15 @@ impl Listeners {
         left
     }
 
-    /// All who are to be told a message: each as often as it listens, by the channel's name first, then by
-    /// patterns.
+    /// Calls `tell` once for each subscription that a message matches: the channel's first, then the
+    /// patterns'.
     pub fn each(&self, message: &Message, mut tell: impl FnMut(ConnId, Option<&[u8]>)) {
         for (pattern, listeners) in self.names.reached_by(message) {
             listeners.keys().for_each(|conn| tell(*conn, pattern));
         }
     }
 
-    /// The pattern, if any, and the connections of each name that a message reaches.
+    /// Returns the subscribers that a message reaches, grouped by pattern (`None` for the channel itself).
     pub(super) fn audiences<'a>(
         &'a self,
         message: &'a Message,
@@ -292,17 +286,17 @@ impl Listeners {
         reached.map(|(pattern, listeners)| (pattern, listeners.keys().copied()))
     }
 
-    /// How many clients a PUBLISH or SPUBLISH with these words would reach from here.
+    /// Returns how many clients this PUBLISH or SPUBLISH would reach from this process.
     pub(crate) fn reached(&self, args: Args<'_>) -> u64 {
         self.names.receivers(args)
     }
 
-    /// How many names of each kind are listened to.
+    /// Returns the numbers of channels, patterns and shard channels that have subscribers.
     pub(crate) fn totals(&self) -> [u64; 3] {
         Kind::ALL.map(|kind| self.names[kind].len() as u64)
     }
 
-    /// The names that a subcommand of PUBSUB is about, with how many clients listen to each.
+    /// Returns the names that a PUBSUB subcommand selects, each with its number of subscribers.
     pub(crate) fn counts_for(
         &self,
         command: ListenCommand,
@@ -328,7 +322,7 @@ impl Listeners {
     }
 }
 
-/// Answers PUBSUB from what [`Listeners::counts_for`] has given.
+/// Answers PUBSUB from the result of [`Listeners::counts_for`].
 pub(crate) fn tell_counts(
     command: ListenCommand,
     args: Args<'_>,
@@ -349,8 +343,7 @@ pub(crate) fn tell_counts(
     }
 }
 
-/// Whether a client that speaks version 2 and listens may send this: it could not tell other replies from
-/// messages.
+/// Returns true if a RESP2 subscriber may send this command. It could not tell other replies from messages.
 pub(crate) fn may_send(spec: &Spec) -> bool {
     match spec.run {
         Run::Node(NodeCommand::Listen(_)) => Kind::of(spec.name.as_bytes()).is_some(),
@@ -359,7 +352,7 @@ pub(crate) fn may_send(spec: &Spec) -> bool {
     }
 }
 
-/// Said to one that sends something else.
+/// Returns the error for a command that a RESP2 subscriber may not send.
 pub(crate) fn only_listens(spec: &Spec) -> String {
     format!(
         "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in \

@@ -1,8 +1,8 @@
 //! PUBLISH, SUBSCRIBE and their relatives, and keyspace notifications.
 //!
-//! A node tells a message to its own listeners, and sends it once to each node that may have one
-//! ([`delivery`]). A router sends it to a node, and hears it back ([`subscription_link`]). No process keeps
-//! or repeats a message. Channels of shards are treated alike, so a listener need not follow a slot that
+//! A node delivers a message to its own subscribers, and sends it once to each node that may have one
+//! ([`delivery`]). A router sends it to a node, and receives it back ([`subscription_link`]). No process
+//! stores or repeats a message. Shard channels are treated alike, so a subscriber need not follow a slot that
 //! moves.
 //!
 //! Each node reports its subscribers to all others ([`reporter`], [`report`]), which keep the
@@ -10,15 +10,15 @@
 //! so no later message misses it.
 //!
 //! A message waits until the earlier requests of its connection are answered, and one in a transaction until
-//! that is applied. Otherwise a listener that is told of a write could read the old value.
+//! that is applied. Otherwise a subscriber that is told of a write could read the old value.
 //!
 //! An index finds the [`patterns`] that match. Messages for which a turn has no time wait in a [`backlog`].
 //!
-//! Noting what becomes of keys costs every write. So a node with a listener for that says so to all others,
-//! at once and then every second, and they note it for a while after that. Before level 4 an event
-//! may be missed in the first milliseconds. Around a failover one may be told twice.
+//! Recording keyspace notifications slows every write. So a node with a subscriber for them notifies all
+//! others, immediately and then every second, and they record them for three seconds after that. Before level
+//! 4 an event may be missed in the first milliseconds. Around a failover one may be delivered twice.
 //!
-//! A node drops a message for another node if much waits on that link already: entries must not wait behind
+//! A node drops a message for another node if that link is congested, since Raft entries must not wait behind
 //! messages.
 
 mod audience;
@@ -67,7 +67,7 @@ use reporter::Reporter;
 use subscriber_counts::SubscriberCounts;
 use subscription_link::SubscriptionLink;
 
-/// The channels on which nodes tell each other. No client hears that, or can send it.
+/// The internal channels between nodes. No client receives their messages, or can publish on them.
 const WANTS_KEY_EVENTS: &[u8] = b"__kvorum__:wants-key-events";
 const BUSY: &[u8] = b"__kvorum__:busy";
 const SCRIPT_LOADED: &[u8] = b"__kvorum__:script-loaded";
@@ -75,7 +75,7 @@ const SCRIPTS_FLUSHED: &[u8] = b"__kvorum__:scripts-flushed";
 const SENTINEL_HELLO: &[u8] = b"__kvorum__:sentinel";
 const COUNTS: &[u8] = b"__kvorum__:listeners";
 const WANTS_COUNTS: &[u8] = b"__kvorum__:wants-listeners";
-/// From level 4 on. An older program would pass these on to its clients, and lets them publish there.
+/// The internal channels of level 4 and later. Older versions would treat them as ordinary client channels.
 const LEASED_COUNTS: &[u8] = b"__kvorum__:leased-listeners";
 const COUNTS_ACKNOWLEDGED: &[u8] = b"__kvorum__:knows-listeners";
 const LARGE_REQUEST: &[u8] = b"__kvorum__:large-request";
@@ -99,27 +99,27 @@ pub(crate) struct PubSub {
     subscriber_counts: SubscriberCounts,
     reporter: Reporter,
     confirmations: Confirmations,
-    /// The messages of transactions that are on their way.
+    /// The messages of the transactions in flight. They are published if their transaction runs.
     unsent: BTreeMap<(ConnId, u32), Vec<Message>>,
     /// Internal messages for the other nodes. They overtake `unrouted`.
     for_peers: Vec<Message>,
     /// Published messages that have not left for the other nodes.
     unrouted: VecDeque<Message>,
-    /// Whether the last routing ran out of time.
+    /// True if the last turn ran out of time before it had routed all messages to other nodes.
     has_routing_left: bool,
     backlog: Backlog,
     /// The work of all writes to subscribers, in the unit of [`MESSAGE_STEPS_PER_TURN`].
     delivery_steps: u64,
-    /// [`Self::steps`] when this turn began.
+    /// The value of [`Self::steps`] when this turn began.
     turn_start_steps: u64,
-    /// Whether messages of this node were left over at the end of the last turn.
+    /// True if messages published at this node were left undelivered at the end of the last turn.
     is_congested: bool,
-    /// Whether a PUBLISH waits for the next turn that is not congested.
+    /// True if a PUBLISH waits for the next turn that is not congested.
     has_held_publisher: bool,
-    /// Acknowledgements, and requests for full lists, that leave at the end of the turn.
+    /// Acknowledgements of subscriber reports, and requests for full lists, to send at the end of the turn.
     answers: Vec<Delivery>,
     published_count: u64,
-    /// Until when another node wants to hear what becomes of keys.
+    /// The tick until which another node wants keyspace notifications.
     wanted_until_tick: u64,
 }
 
@@ -133,10 +133,10 @@ impl PubSub {
         Err(Cause::Messages)
     }
 
-    /// Sends a message whose turn has come.
+    /// Publishes a client's message, after the earlier requests of its connection are done.
     pub(crate) fn send_message(&mut self, cx: &mut Context, call: &Call<'_>) {
         if cx.env.is_router() {
-            // It goes where the channel's slot is, so that the messages of one channel stay in order.
+            // Send it to the owner of the channel's slot, so that the messages of one channel stay in order.
             let heard = self.listeners.reached(call.args);
             cx.send(
                 call,
@@ -151,8 +151,8 @@ impl PubSub {
         }
     }
 
-    /// At a node: the reply to a message with these words. A cluster client is told only of this node's own
-    /// clients, as in a Redis Cluster. So is a router before 0.3.0, which adds its own.
+    /// At a node: returns the receiver count for a PUBLISH. A cluster client gets only this node's count, as
+    /// in a Redis Cluster. So does a router before 0.3.0, which adds its own.
     pub(crate) fn reached(&self, cx: &Context, call: &Call<'_>, words: Args<'_>) -> u64 {
         if call.mode == PortMode::Redis
             || cx
@@ -178,10 +178,10 @@ impl PubSub {
     ) -> Ran {
         let (Asked { conn, seq, stamp }, args) = (call.asked, call.args);
         let limit = cx.env.config.subscription_limit();
-        // A router listens for many clients.
+        // A link is exempt from the limit, since a router subscribes for many clients.
         if begins && !cx.clients.is_link(conn) && self.listeners.bytes_with(conn, args) > limit {
             let text = format!(
-                "ERR a client listens to at most {limit} bytes of names: use further connections, or a pattern"
+                "ERR a client listens to at most {limit} bytes of names: use more connections or a pattern"
             );
             cx.clients.reply_error(call.asked, text);
             return Ok(());
@@ -227,18 +227,18 @@ impl PubSub {
         Ok(())
     }
 
-    /// Whether a client waits for the confirmation of a subscription.
+    /// Returns true if a client waits for the confirmation of a subscription.
     #[inline]
     pub(crate) fn withholds_for(&self, cx: &Context, conn: ConnId) -> bool {
         !self.confirmations.is_empty() && cx.clients[conn].withheld_count > 0
     }
 
-    /// Sends all confirmations that wait: the node ends.
+    /// Sends all pending SUBSCRIBE confirmations, since the node is shutting down.
     pub(crate) fn confirm_all(&mut self, cx: &mut Context) {
         self.confirmations.release(cx, u64::MAX);
     }
 
-    /// A client is gone, or listens to nothing any more.
+    /// Removes all subscriptions of a client.
     pub(crate) fn stop_listening(&mut self, cx: &mut Context, conn: ConnId) {
         let left = self.listeners.leave(conn);
         match cx.env.is_router() {
@@ -247,7 +247,7 @@ impl PubSub {
         }
     }
 
-    /// A request has ended: if it is a transaction that was run, its messages are sent.
+    /// Publishes the messages of a transaction that has ended, or drops them if it did not run.
     #[inline]
     pub(crate) fn publish_unsent(&mut self, cx: &mut Context, asked: Asked, was_run: bool) {
         let unsent = self.unsent.remove(&asked.key());
@@ -256,7 +256,7 @@ impl PubSub {
         }
     }
 
-    /// Tells a message here and at the other nodes.
+    /// Delivers a message to the local subscribers, and queues it for the other nodes.
     pub(crate) fn publish(&mut self, cx: &mut Context, message: Message) {
         match self.may_deliver() {
             true => self.deliver(cx, &message),
@@ -290,7 +290,7 @@ impl PubSub {
         self.is_congested || !self.backlog.is_empty()
     }
 
-    /// All work for messages so far.
+    /// Returns the total work spent on messages so far, in compared bytes of patterns.
     fn steps(&self) -> u64 {
         self.delivery_steps + self.listeners.steps() + self.subscriber_counts.steps()
     }
@@ -311,7 +311,7 @@ impl PubSub {
         }
     }
 
-    /// See [`crate::Front::take_deliveries`].
+    /// Returns this turn's messages for the other nodes. See [`crate::Front::take_deliveries`].
     pub(crate) fn take_deliveries(
         &mut self,
         cx: &mut Context,
@@ -353,7 +353,7 @@ impl PubSub {
         std::mem::take(&mut self.published_count)
     }
 
-    /// With each heartbeat a node also asks for the full lists of which it has missed a report.
+    /// Ticks the subscriber reports. Each heartbeat requests a full list from nodes whose reports had a gap.
     pub(crate) fn tick_counts(&mut self, env: &Env) {
         let is_heartbeat_due =
             env.ms_since(0) % SUBSCRIBER_COUNTS_HEARTBEAT_MS < env.config.tick_ms;
@@ -371,7 +371,7 @@ impl PubSub {
         self.subscriber_counts.end_lease(node);
     }
 
-    /// Another node has sent this message.
+    /// Handles a message from another node: acts on an internal one, and delivers any other to subscribers.
     pub(crate) fn told_by_peer(
         &mut self,
         cx: &mut Context,
@@ -399,7 +399,7 @@ impl PubSub {
                     sentinel.hear(text, cx.env.wall.get());
                 }
             }
-            // An older node does not say why it is busy.
+            // An older node does not say why it is busy, so assume a large request.
             BUSY => cx.env.pause.hear_node(from.node, ticks(), !from.is_current),
             LARGE_REQUEST if from.is_current => cx.env.pause.hear_node(from.node, ticks(), true),
             LEASED_COUNTS | COUNTS_ACKNOWLEDGED | WANTS_COUNTS | LARGE_REQUEST => {}
@@ -408,8 +408,8 @@ impl PubSub {
         }
     }
 
-    /// An unreadable report counts as lost. An acknowledgement is the incarnation and the epoch, 8 bytes
-    /// each.
+    /// Applies a node's subscriber report; a malformed one counts as lost. The acknowledgement holds the
+    /// sender's incarnation and the epoch, 8 bytes each.
     fn hear_report(&mut self, env: &Env, from: NodeId, report: &[u8], has_lease: bool) {
         if let Ok(Some((incarnation, epoch))) =
             self.subscriber_counts.hear(env, from, report, has_lease)
@@ -423,8 +423,8 @@ impl PubSub {
         }
     }
 
-    /// Tells all nodes of a SCRIPT LOAD or FLUSH that had this reply here. A router does that through a node.
-    /// Says whether it did, so that `owner` gets that node's answer.
+    /// Propagates a SCRIPT LOAD or FLUSH to all nodes, unless its local reply `stored` is an error. A router
+    /// forwards it to a node and returns true; `owner` then gets that node's answer.
     pub(crate) fn spread_scripts(
         &mut self,
         cx: &mut Context,
@@ -446,14 +446,14 @@ impl PubSub {
         }
 
         if owner == Owner::Client && channel == SCRIPTS_FLUSHED {
-            // A later LOAD must not overtake it.
+            // A later SCRIPT LOAD must not overtake the flush.
             cx.clients[call.asked.conn].awaits = Some(call.asked.seq);
         }
         cx.send(call, kvorum_base::Slot::default(), owner);
         true
     }
 
-    /// Whether a client of any node wants to know what becomes of keys.
+    /// Returns true if a client of any node subscribes to keyspace notifications.
     pub(crate) fn wants_key_events(&self, cx: &Context) -> bool {
         cx.env.now_tick < self.wanted_until_tick
             || self.listeners.hears_of_keys()
@@ -472,7 +472,7 @@ impl PubSub {
         }
     }
 
-    /// See [`crate::pause`].
+    /// Tells the other nodes how long this one is busy, so that they pause deadlines. See [`crate::pause`].
     pub(crate) fn tell_of_pause(&mut self, stall: Stall) {
         let counts = [
             (BUSY, stall.ticks),
@@ -489,7 +489,7 @@ impl PubSub {
             .push(Message::new(SENTINEL_HELLO, text.as_bytes()));
     }
 
-    /// Tells the clients of the Sentinel port, which hear no message of the store.
+    /// Publishes an event to the subscribers at the Sentinel port, which get no ordinary messages.
     pub(crate) fn tell_sentinel_clients(&self, cx: &mut Context, channel: &str, text: &str) {
         let message = Message::new(channel.as_bytes(), text.as_bytes());
         self.listeners.each(&message, |conn, pattern| {
@@ -500,7 +500,7 @@ impl PubSub {
         });
     }
 
-    /// Tells all listeners what has become of keys.
+    /// Publishes keyspace notifications, each on its `__keyspace` and its `__keyevent` channel.
     pub(crate) fn tell_of_keys(&mut self, cx: &mut Context, events: Vec<KeyEvent>) {
         for KeyEvent { event, name } in events {
             let (database, key) = parts_of(&name);

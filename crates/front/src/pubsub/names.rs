@@ -17,7 +17,7 @@ const KEY_EVENT_PREFIX: &[u8] = b"__key";
 #[derive(Default, Debug)]
 pub(super) struct Names<T> {
     by_kind: [BTreeMap<Vec<u8>, T>; 3],
-    /// Has exactly the names of [`Kind::Pattern`].
+    /// An index of exactly the names of [`Kind::Pattern`].
     patterns: PatternIndex,
     pub(super) notifications: Notifications,
     steps: Cell<u64>,
@@ -51,7 +51,7 @@ impl<T: Default> Names<T> {
         }
     }
 
-    /// Whether keyspace events may reach one of the names.
+    /// Returns true if keyspace events may reach one of the names.
     pub(super) fn has_key_events(&self) -> bool {
         let has_prefix = |kind: Kind| {
             let from = (Bound::Included(KEY_EVENT_PREFIX), Bound::Unbounded);
@@ -63,7 +63,7 @@ impl<T: Default> Names<T> {
             || self.notifications.is_on() && self.patterns.may_match_prefix(KEY_EVENT_PREFIX)
     }
 
-    /// The values that a message reaches: that of its channel, then those of patterns with the pattern.
+    /// Returns the values that match a message: its channel's first, then each pattern's, with that pattern.
     pub(super) fn reached_by(
         &self,
         message: &Message,
@@ -71,14 +71,14 @@ impl<T: Default> Names<T> {
         self.matching(message.is_of_shard, &message.channel, &message.text)
     }
 
-    /// The values that a PUBLISH or SPUBLISH with these arguments would reach.
+    /// Returns the values that a PUBLISH or SPUBLISH with these arguments would reach.
     pub(super) fn reached_by_request(&self, args: Args<'_>) -> impl Iterator<Item = &T> {
         let is_of_shard = args.get(0).eq_ignore_ascii_case(b"spublish");
         self.matching(is_of_shard, args.get(1), args.get(2))
             .map(|(_, value)| value)
     }
 
-    /// The bytes that all searches so far have compared.
+    /// Returns the total bytes compared in pattern matching, as a measure of work.
     pub(super) fn steps(&self) -> u64 {
         self.steps.get()
     }
@@ -109,7 +109,7 @@ impl<T: Default> Names<T> {
 }
 
 impl<K> Names<BTreeMap<K, u64>> {
-    /// The number of subscribers that a PUBLISH or SPUBLISH reaches.
+    /// Returns the number of subscribers that a PUBLISH or SPUBLISH reaches.
     pub(super) fn receivers(&self, args: Args<'_>) -> u64 {
         let counts = self.reached_by_request(args).flat_map(BTreeMap::values);
         counts.sum()

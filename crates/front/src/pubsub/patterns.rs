@@ -8,16 +8,16 @@ use std::collections::BTreeSet;
 
 use kvorum_kv::glob::{literals_of, matches_within};
 
-/// A set of patterns, and a node of its tree.
+/// A set of glob patterns, stored as a radix tree. Each node of the tree has this type too.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(super) struct PatternIndex {
     /// The bytes that lead here from the parent. Empty only at the root of a tree.
     label: Vec<u8>,
-    /// Sorted by the first byte of their labels.
+    /// The child nodes, sorted by the first byte of their labels.
     children: Vec<Self>,
-    /// The tree of the runs that follow a wildcard at this node.
+    /// The tree of the literal runs that follow a wildcard at this node.
     after_wildcard: Option<Box<Self>>,
-    /// The patterns whose last run ends here.
+    /// The patterns whose last run of literal bytes ends here.
     patterns: BTreeSet<Vec<u8>>,
 }
 
@@ -39,10 +39,10 @@ impl PatternIndex {
         }
     }
 
-    /// The patterns that match a channel, sorted. Adds the bytes that it has compared to `steps`.
+    /// Returns the patterns that match a channel, sorted. Adds the bytes that it has compared to `steps`.
     pub(super) fn matching(&self, channel: &[u8], steps: &mut u64) -> Vec<&[u8]> {
         let mut found = Vec::new();
-        // Each tree comes with the positions at which its runs may begin.
+        // Each tree comes with the positions in the channel at which its literal runs may begin.
         let (mut first, mut trees) = (Some((self, 0..1)), Vec::new());
         while let Some((root, starts)) = first.take().or_else(|| trees.pop()) {
             // Only the first occurrence of a run counts: it leaves the most room for the later runs.
@@ -78,7 +78,7 @@ impl PatternIndex {
         found
     }
 
-    /// Whether any pattern may match a channel that begins with `prefix`.
+    /// Returns true if any pattern may match a channel that begins with `prefix`.
     pub(super) fn may_match_prefix(&self, prefix: &[u8]) -> bool {
         match prefix.strip_prefix(&self.label[..]) {
             Some(rest @ [byte, ..]) => {
@@ -100,7 +100,7 @@ impl PatternIndex {
             .binary_search_by_key(&byte, |child| child.label[0])
     }
 
-    /// The node at the end of a run, which is made if it is missing.
+    /// Returns the node at the end of a run of literal bytes, and creates it if it is missing.
     fn make_path(&mut self, mut run: &[u8]) -> &mut Self {
         let mut node = self;
         while let Some(byte) = run.first() {

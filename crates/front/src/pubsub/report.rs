@@ -10,7 +10,7 @@
 //! | sent | 8 | only with a lease: the sender's monotonic clock, in microseconds |
 //! | counts | - | for each name: its kind (1 byte), the name as a block, its subscribers as a varint |
 //!
-//! The message's channel says whether the report has a lease. Programs before level 4 know only reports
+//! The message's channel says whether the report has a lease. Versions before level 4 know only reports
 //! without one. Counts are absolute, so a count may be sent twice.
 
 use kvorum_base::cursor::{put_block, put_varint};
@@ -18,7 +18,7 @@ use kvorum_base::{Malformed, Reader};
 
 use super::listeners::Kind;
 
-/// The start of a report.
+/// The header of a report of subscriber counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
     pub(super) incarnation: u64,
@@ -27,18 +27,18 @@ pub(super) struct Header {
     pub(super) lease: Option<Lease>,
 }
 
-/// Allows the receiver to leave out the messages for which the sender has no subscriber.
+/// The part of a report that lets its receiver skip the messages for which the sender has no subscriber.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Lease {
-    /// Whether counts are still missing after this report.
+    /// True if further reports must follow before the counts are complete.
     pub(super) is_unfinished: bool,
-    /// The epoch of subscriptions that the receiver should acknowledge, or 0.
+    /// The batch of subscriptions (epoch) that the receiver should acknowledge, or 0.
     pub(super) epoch: u64,
-    /// The sender's monotonic clock, by which the receiver notices a report that was held up.
+    /// The sender's monotonic clock, by which the receiver detects a delayed report.
     pub(super) sent_us: u64,
 }
 
-/// A name with its number of subscribers.
+/// A channel or pattern with its number of subscribers.
 pub(super) type Count<'a> = (Kind, &'a [u8], u64);
 
 pub(super) fn put_count(out: &mut Vec<u8>, (kind, name, count): Count<'_>) {
@@ -47,7 +47,7 @@ pub(super) fn put_count(out: &mut Vec<u8>, (kind, name, count): Count<'_>) {
     put_varint(out, count);
 }
 
-/// A report with counts from [`put_count`].
+/// Encodes a report. `counts` is the output of [`put_count`].
 pub(super) fn encode(header: Header, counts: &[u8]) -> Vec<u8> {
     let mut out = [header.incarnation, header.number]
         .map(u64::to_le_bytes)
@@ -85,7 +85,7 @@ pub(super) fn decode(
         let kind = Kind::ALL.get(usize::from(reader.u8("kind")?));
         let kind = *kind.ok_or(reader.malformed("kind"))?;
         let (name, count) = (reader.block("name")?, reader.varint("count")?);
-        // Sums of counts must not overflow.
+        // Cap the count, so that sums of counts cannot overflow.
         counts.push((kind, name, count.min(u32::MAX.into())));
     }
     Ok((header, counts))

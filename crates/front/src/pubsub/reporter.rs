@@ -2,7 +2,7 @@
 //!
 //! Each node gets its own numbered stream of reports: the changed counts at the end of a turn, and an empty
 //! report every [`crate::limits::SUBSCRIBER_COUNTS_HEARTBEAT_MS`]. Reports may be lost. A node that finds a
-//! gap asks for the full list, and gets one piece of it in each tick.
+//! gap asks for the full list, and gets one chunk of it in each tick.
 //!
 //! Reports to a live node of level 4 carry a *lease*, under which that node sends only the messages that have
 //! a subscriber here ([`super::subscriber_counts`]). So a subscription must be known there before it is
@@ -13,7 +13,7 @@
 //! 3. That node knows no subscriber here, and does not send the message.
 //!
 //! Therefore the subscriptions of a turn form an *epoch*, which every holder of a lease acknowledges. If one
-//! does not, the confirmation waits until its lease has run out ([`super::confirmations`]).
+//! does not, the confirmation waits until its lease has expired ([`super::confirmations`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,54 +26,54 @@ use super::{COUNTS, LEASED_COUNTS};
 use crate::env::Env;
 use crate::limits::SUBSCRIBER_COUNTS_MESSAGE_BYTES;
 
-/// The state of the reports to one node.
+/// The state of the subscriber reports to one node.
 #[derive(Default, Debug)]
 struct Stream {
     /// The number of the last report.
     number: u64,
     listing: Listing,
-    /// The last epoch that the node has acknowledged; `None` while it gets no lease.
+    /// The last batch of subscriptions (epoch) that the node has acknowledged; `None` while it gets no lease.
     acknowledged: Option<u64>,
 }
 
-/// The progress of a full list.
+/// The progress of sending a node the full list of subscriber counts.
 #[derive(Default, PartialEq, Eq, Debug)]
 enum Listing {
     #[default]
     Done,
     Wanted,
-    /// The names up to this one are sent. Later changes of their counts go as any others.
+    /// The names up to this one are sent. Later changes of their counts go in ordinary reports.
     After(Name),
 }
 
 #[derive(Default, Debug)]
 pub(super) struct Reporter {
     streams: BTreeMap<NodeId, Stream>,
-    /// The names whose counts have changed since the last reports.
+    /// The channels and patterns whose subscriber counts have changed since the last reports.
     changed: BTreeSet<Name>,
-    /// Whether anybody listened at the last reports. If not, the changes are the full list.
+    /// True if there was any subscriber at the last reports. If not, the changes are the full list.
     had_listeners: bool,
-    /// The last epoch that was reported.
+    /// The number of the last batch of subscriptions that was reported.
     epoch: u64,
-    /// Whether a subscription waits for the next epoch.
+    /// True if a SUBSCRIBE confirmation waits for the next batch to be reported and acknowledged.
     is_epoch_open: bool,
     has_ticked: bool,
     is_heartbeat_due: bool,
 }
 
 impl Reporter {
-    /// The counts of these names have changed here.
+    /// Records that the subscriber counts of these names have changed, for the next reports.
     pub(super) fn note(&mut self, names: Vec<Name>) {
         self.changed.extend(names);
     }
 
-    /// The epoch that will report the changes so far.
+    /// Returns the number of the next batch of subscriptions (epoch), which will report all changes so far.
     pub(super) fn open_epoch(&mut self) -> u64 {
         self.is_epoch_open = true;
         self.epoch + 1
     }
 
-    /// A node asks for the full list.
+    /// Schedules the full list of subscriber counts for a node that has requested it.
     pub(super) fn list_for(&mut self, node: NodeId) {
         if let Some(stream) = self.streams.get_mut(&node) {
             stream.listing = Listing::Wanted;
@@ -87,7 +87,7 @@ impl Reporter {
         }
     }
 
-    /// The last epoch that all holders of a lease have acknowledged; `None` if no node holds one.
+    /// Returns the last batch of subscriptions that all lease holders have acknowledged; `None` if none.
     pub(super) fn acknowledged_epoch(&self) -> Option<u64> {
         let streams = self.streams.values();
         streams.filter_map(|stream| stream.acknowledged).min()
@@ -98,7 +98,7 @@ impl Reporter {
         self.is_heartbeat_due |= is_heartbeat_due;
     }
 
-    /// Whether [`Self::report`] may have work.
+    /// Returns true if [`Self::report`] may have work.
     pub(super) fn is_due(&self) -> bool {
         self.has_ticked || !self.changed.is_empty()
     }
@@ -123,7 +123,7 @@ impl Reporter {
                 .then(|| stream.continue_list(listeners))
                 .flatten();
             let mut bodies: Vec<&[u8]> = listed.iter().chain(&changes).map(Vec::as_slice).collect();
-            // Without a lease, silence means that nobody listens.
+            // Send an empty heartbeat report. Without a lease, silence already means no subscribers.
             if bodies.is_empty() && is_heartbeat_due && (peer.is_current || had_listeners) {
                 bodies.push(&[]);
             }
@@ -139,7 +139,7 @@ impl Reporter {
         }
     }
 
-    /// Leaves one stream for each peer, with a lease if the peer is current.
+    /// Keeps exactly one stream of reports for each peer, with a lease if the peer is alive and up to date.
     fn follow_peers(&mut self, peers: &[Peer]) {
         if !self.streams.keys().eq(peers.iter().map(|peer| &peer.node)) {
             let stream = |peer: &Peer| {
@@ -151,7 +151,7 @@ impl Reporter {
             self.streams = peers.iter().map(stream).collect();
         }
         for (peer, stream) in peers.iter().zip(self.streams.values_mut()) {
-            // A new lease arrives behind the earlier epochs, or behind a gap.
+            // A new lease needs no ack of earlier epochs: it arrives after them, or after a detected gap.
             let acknowledged = stream.acknowledged.unwrap_or(self.epoch);
             stream.acknowledged = peer.is_current.then_some(acknowledged);
         }
@@ -159,7 +159,7 @@ impl Reporter {
 }
 
 impl Stream {
-    /// The counts of the next piece of the full list, if one is being sent.
+    /// Encodes the next chunk of the full list of subscriber counts, if one is being sent.
     fn continue_list(&mut self, listeners: &Listeners) -> Option<Vec<u8>> {
         let after = match std::mem::take(&mut self.listing) {
             Listing::Done => return None,
@@ -177,7 +177,7 @@ impl Stream {
         Some(counts)
     }
 
-    /// Makes one report of each body. The last one asks for the epoch, unless that is acknowledged.
+    /// Wraps each body in a numbered report. The last requests an ack of `epoch`, unless that has arrived.
     fn number_reports(
         &mut self,
         env: &Env,
@@ -212,7 +212,7 @@ impl Stream {
     }
 }
 
-/// The present counts of these names, cut into the bodies of reports.
+/// Encodes the current subscriber counts of these names, split into the bodies of reports.
 fn encode_changes(names: BTreeSet<Name>, listeners: &Listeners) -> Vec<Vec<u8>> {
     let mut bodies: Vec<Vec<u8>> = Vec::new();
     for (kind, name) in names {

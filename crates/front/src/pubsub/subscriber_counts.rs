@@ -1,12 +1,12 @@
-//! The subscribers of the other nodes, from their reports. PUBLISH counts them without asking, and a message
-//! goes only where it has one.
+//! The subscriber counts of the other nodes, from their reports. PUBLISH adds them up without a query, and a
+//! message goes only to nodes that have a subscriber for it.
 //!
 //! Silence never means "no subscribers". A node gets every message, unless all of these hold:
 //!
 //! - Its last report had a lease, by which it promises to confirm no SUBSCRIBE that this node has not
-//!   acknowledged, until the lease has run out ([`super::reporter`]).
-//! - That report is younger than [`SUBSCRIBER_COUNTS_LEASE_MS`], and no link to the node has broken
-//!   since. Its age includes the time that it has waited behind entries, or for this process.
+//!   acknowledged, until the lease has expired ([`super::reporter`]).
+//! - That report is younger than [`SUBSCRIBER_COUNTS_LEASE_MS`], and no link to the node has broken since.
+//!   Its age includes the time that it has waited behind Raft entries, or for this process to run.
 //! - No report is missing since the last full list. After a gap this node asks for a new list.
 
 use std::collections::BTreeMap;
@@ -22,23 +22,23 @@ use crate::env::Env;
 use crate::limits::{SUBSCRIBER_COUNTS_FORGET_MS, SUBSCRIBER_COUNTS_LEASE_MS};
 use crate::settings::notifications::Notifications;
 
-/// The state of the reports from one node.
+/// The state of the subscriber reports from one node.
 #[derive(Default, Debug)]
 struct Source {
     incarnation: u64,
-    /// The number of its last report.
+    /// The sequence number of the node's last report.
     number: u64,
-    /// The number of its entries in [`SubscriberCounts::names`].
+    /// The number of the node's entries in [`SubscriberCounts::names`].
     name_count: usize,
-    /// Whether every report has arrived since one that replaced all earlier ones.
+    /// True if no report was lost since the last full list.
     is_gapless: bool,
-    /// Whether its last report had a lease, and left no counts to later reports.
+    /// True if the last report had a lease, and its counts were complete.
     has_lease: bool,
     heard_tick: u64,
     heard_us: u64,
-    /// The least difference between this node's clock at a report's arrival and the sender's clock in it.
+    /// The lowest offset seen between a report's local arrival time and its send time on the sender's clock.
     least_offset_us: Option<i64>,
-    /// For how much longer than the quickest report the last one was on its way.
+    /// How much longer the last report took to arrive than the quickest one.
     delay_ms: u64,
 }
 
@@ -46,7 +46,7 @@ struct Source {
 const DRIFT_DIVISOR: u64 = 1000;
 
 impl Source {
-    /// Notes the sender's clock in a report that arrives now.
+    /// Estimates the delay of a report that arrives now, from the sender's clock in it.
     fn measure_delay(&mut self, env: &Env, sent_us: u64) {
         let offset_us = env.now_us.wrapping_sub(sent_us).cast_signed();
         let drift_us = (env.now_us - self.heard_us) / DRIFT_DIVISOR;
@@ -58,7 +58,7 @@ impl Source {
             (Some(least_us), offset_us.abs_diff(least_us) / 1000);
     }
 
-    /// The ticks that a stalled process misses count as one, so the clock is consulted too.
+    /// Returns the time since the last report. A stalled process misses ticks, so the clock is checked too.
     fn silent_ms(&self, env: &Env) -> u64 {
         env.ms_since(self.heard_tick)
             .max((env.now_us - self.heard_us) / 1000)
@@ -73,9 +73,9 @@ pub(super) struct SubscriberCounts {
 }
 
 impl SubscriberCounts {
-    /// Takes a report in. Returns the sender's incarnation and an epoch, if it wants that acknowledged.
+    /// Applies a node's subscriber report. Returns the sender's incarnation and the epoch to ack, if any.
     ///
-    /// An epoch is acknowledged after a gap too: the sender then gets all messages.
+    /// An epoch is acknowledged even after a lost report, since the sender then gets all messages anyway.
     pub(super) fn hear(
         &mut self,
         env: &Env,
@@ -120,7 +120,7 @@ impl SubscriberCounts {
         Ok((epoch > 0).then_some((header.incarnation, epoch)))
     }
 
-    /// A link to the node has broken, so it no longer waits for acknowledgements from here.
+    /// Stops filtering messages for a node whose link has broken: it no longer waits for this node's acks.
     pub(super) fn end_lease(&mut self, node: NodeId) {
         if let Some(source) = self.sources.get_mut(&node) {
             source.has_lease = false;
@@ -138,13 +138,13 @@ impl SubscriberCounts {
         });
     }
 
-    /// The nodes of which a report is missing, each with its incarnation.
+    /// Returns the nodes from which a report was lost, each with its incarnation.
     pub(super) fn gaps(&self) -> impl Iterator<Item = (NodeId, u64)> {
         let broken = self.sources.iter().filter(|(_, source)| !source.is_gapless);
         broken.map(|(node, source)| (*node, source.incarnation))
     }
 
-    /// Whether the node may be spared the messages for which it has reported no subscriber.
+    /// Returns true if a node's subscriber counts are complete and fresh enough to skip messages for it.
     pub(super) fn may_filter(&self, env: &Env, node: NodeId) -> bool {
         self.sources.get(&node).is_some_and(|source| {
             let mut is_fresh = source.silent_ms(env) + source.delay_ms < SUBSCRIBER_COUNTS_LEASE_MS;
@@ -153,19 +153,19 @@ impl SubscriberCounts {
         })
     }
 
-    /// The nodes with a subscriber for a message, each once for every name that matches.
+    /// Returns the nodes with a subscriber for a message, each once for every name that matches.
     pub(super) fn nodes_for(&self, message: &Message) -> impl Iterator<Item = NodeId> {
         self.names
             .reached_by(message)
             .flat_map(|(_, nodes)| nodes.keys().copied())
     }
 
-    /// How many clients of other nodes a PUBLISH or SPUBLISH with these words would reach.
+    /// Returns how many clients of other nodes this PUBLISH or SPUBLISH would reach.
     pub(super) fn reached(&self, args: Args<'_>) -> u64 {
         self.names.receivers(args)
     }
 
-    /// Whether another node has a subscriber for keyspace events.
+    /// Returns true if another node has a subscriber for keyspace events.
     pub(super) fn wants_key_events(&self) -> bool {
         self.names.has_key_events()
     }
@@ -174,14 +174,14 @@ impl SubscriberCounts {
         self.names.notifications = notifications;
     }
 
-    /// The bytes that all searches for patterns have compared.
+    /// Returns the total bytes compared in pattern matching, as a measure of work.
     pub(super) fn steps(&self) -> u64 {
         self.names.steps()
     }
 }
 
 fn remove_counts(names: &mut Names<BTreeMap<NodeId, u64>>, node: NodeId, source: &mut Source) {
-    // Every report of a node without subscribers replaces the earlier ones, and must cost no search.
+    // Skip the scan: a node without subscribers resets its counts in every report.
     if std::mem::take(&mut source.name_count) == 0 {
         return;
     }

@@ -1,8 +1,8 @@
-//! How a router hears messages: over a link of its own it listens to all that its clients want. It subscribes
-//! once for each client, so that the node can count them, and hears a message once. Any node will do.
+//! How a router receives messages: it forwards its clients' subscriptions to any one node, over a dedicated
+//! link. It subscribes once for each client, so that the node can count them, but receives each message once.
 //!
-//! A client is told that it listens when the node has said so: what is published from then on comes to it. If
-//! the link breaks, another node is taken, and what is published meanwhile is missed.
+//! A client gets its confirmation when the node has confirmed, and receives all messages from then on. If the
+//! link breaks, the router picks another node, and misses the messages that are published meanwhile.
 
 use std::collections::BTreeMap;
 
@@ -19,20 +19,20 @@ use crate::limits::{SUBSCRIPTION_PING_TICKS, SUBSCRIPTION_SILENCE_TICKS};
 
 #[derive(Default, Debug)]
 pub(crate) struct SubscriptionLink {
-    /// What the node was asked to tell for each client, with its place among the subscriptions on this link.
+    /// Each client's subscriptions, each with its sequence number among all subscriptions sent on this link.
     places: BTreeMap<ConnId, BTreeMap<Name, u64>>,
-    /// For how many clients each name was asked for.
+    /// For each channel or pattern, the number of clients for which the router has subscribed.
     counts: BTreeMap<Name, u64>,
     /// How many subscriptions were sent, and how many the node has confirmed.
     asked: u64,
     confirmed: u64,
-    /// Whose turn it is to be listened to.
+    /// A round-robin counter that picks the next node to subscribe at.
     turn: usize,
     early: EarlyMessages,
 }
 
 impl SubscriptionLink {
-    /// The names that a client listens to, or waits to.
+    /// Returns a client's subscriptions, including the unconfirmed ones.
     pub(super) fn names_of(&self, conn: ConnId) -> Vec<Name> {
         self.places
             .get(&conn)
@@ -42,7 +42,7 @@ impl SubscriptionLink {
             .collect()
     }
 
-    /// The place of a client's subscription, which is sent if it is new.
+    /// Sends a client's subscription to the node if it is new, and returns its sequence number on the link.
     fn subscribe(&mut self, cx: &mut Context, conn: ConnId, name: Name) -> u64 {
         *self
             .places
@@ -62,7 +62,7 @@ impl SubscriptionLink {
 }
 
 impl PubSub {
-    /// Whether a node has confirmed all these names for a client. It is asked for those that are new.
+    /// Returns true if the node has confirmed all these subscriptions of a client. Sends the new ones.
     pub(crate) fn hears_all(
         &mut self,
         cx: &mut Context,
@@ -88,14 +88,14 @@ impl PubSub {
         is_confirmed
     }
 
-    /// Whether a router holds a message until a subscription is confirmed. Many programs publish without
-    /// reading that confirmation, and the message would reach its node before the report of the first
+    /// Returns true if a router must hold a PUBLISH until a subscription is confirmed. Many applications
+    /// publish without reading that confirmation, and the message would overtake the report of the first
     /// subscriber.
     pub(crate) fn would_overtake_subscription(&self, args: Args<'_>) -> bool {
         self.subscription_link.early.awaits(args) && self.listeners.reached(args) == 0
     }
 
-    /// A client's request is confirmed: it gets the messages that have come for it meanwhile.
+    /// Delivers the messages that were buffered while a client's SUBSCRIBE waited for its confirmation.
     pub(super) fn tell_early_messages(&mut self, cx: &mut Context, (conn, seq): (ConnId, u32)) {
         let pending = self
             .subscription_link
@@ -108,7 +108,7 @@ impl PubSub {
         }
     }
 
-    /// The link is up: the node is asked for everything.
+    /// Sends all subscriptions again, after the link to a node has come up.
     pub(crate) fn hear_anew(&mut self, cx: &mut Context) {
         self.subscription_link = SubscriptionLink {
             turn: self.subscription_link.turn,
@@ -122,7 +122,7 @@ impl PubSub {
         cx.clients.retries_held = true;
     }
 
-    /// A client no longer listens to these names.
+    /// Cancels a client's subscriptions to these names at the node.
     pub(crate) fn stop_hearing(&mut self, cx: &mut Context, conn: ConnId, names: Vec<Name>) {
         let SubscriptionLink {
             places: by_client,
@@ -138,7 +138,7 @@ impl PubSub {
         {
             let link = cx.router.remote.touch(SUBSCRIPTION_LINK);
             let left = counts.remove(&name).map_or(0, |count| count - 1);
-            // A node before 0.3.0 does not count subscriptions: it would stop for all clients.
+            // A node before 0.3.0 does not count subscriptions, so it would unsubscribe all clients.
             if link.is_up() && (left == 0 || link.led.is_some()) {
                 link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
             }
@@ -147,7 +147,7 @@ impl PubSub {
         by_client.extend((!places.is_empty()).then_some((conn, places)));
     }
 
-    /// The node pushes a message or a confirmation.
+    /// Handles a message or a subscription confirmation that the node has pushed to this router.
     pub(crate) fn heard(
         &mut self,
         cx: &mut Context,
@@ -186,7 +186,7 @@ impl PubSub {
         }
     }
 
-    /// Nothing is outstanding on the link, so the node is asked whether it is there.
+    /// Maintains the subscription link. It is otherwise idle, so a periodic PING detects a dead node.
     pub(crate) fn tick_subscription_link(&mut self, cx: &mut Context) {
         let now_tick = cx.env.now_tick;
         let waits = |conn| {

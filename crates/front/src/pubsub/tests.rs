@@ -1,4 +1,4 @@
-//! One node's reports and another's counts of them, with each loss by hand.
+//! Tests of one node's subscriber reports and another's counts of them, with each loss staged by hand.
 
 use kvorum_base::{ConnId, NodeId};
 use kvorum_resp::{ArgsBuf, Replies};
@@ -16,7 +16,7 @@ use crate::limits::{
 
 const NODE: NodeId = NodeId(1);
 
-/// Both ends take the other for [`NODE`].
+/// A reporting and a receiving node. Each knows the other as [`NODE`].
 #[derive(Default)]
 struct Pair {
     env: Env,
@@ -139,7 +139,7 @@ fn a_list_in_pieces_counts_only_when_it_is_whole() {
 
     pair.reporter.list_for(NODE);
     for piece in 0..3 {
-        // A name before the place that the list has come to.
+        // This name sorts before the position that the full list has reached.
         pair.subscribe(Kind::Channel, "0");
         pair.heartbeat();
         assert_eq!((pair.filters(), pair.reached("0")), (false, piece + 1));

@@ -1,7 +1,7 @@
 //! Sub-requests whose answer may never come: their link has broken, or their shard has another primary.
 //!
-//! A write then becomes the question for its receipt ([`crate::receipt`]), and is retried as such until there
-//! is a verdict. A refusal of the question says nothing about the write.
+//! For a write the router then sends a query for its receipt, the stored reply ([`crate::receipt`]), and
+//! retries that until there is a verdict. A refusal of the query says nothing about the write.
 
 use kvorum_base::GroupId;
 use kvorum_resp::ArgsBuf;
@@ -36,7 +36,7 @@ pub(super) fn words_of(question: &Question) -> ArgsBuf {
 }
 
 impl Router {
-    /// Notes which primary an attempt is handed to. Gives the id that it is to carry, if it is a write.
+    /// Records the group and term that an attempt goes to. Returns the receipt id to send, if it is a write.
     #[inline]
     pub(super) fn address(&mut self, env: &Env, id: Id, via: Via) -> Option<ReceiptId> {
         let request = &mut self.table[id];
@@ -63,10 +63,10 @@ impl Router {
         if request.class != Class::Write || asked.is_some() {
             return None;
         }
-        // An id with term 0 runs nowhere, and the primary's refusal tells the right one.
+        // An id with term 0 runs nowhere, and the primary's refusal returns the right term.
         let has_id = led.is_some() && (to.is_some() || correction.is_none() && !env.is_upgrading);
         if has_id && matches!(request.owner, Owner::Wait(_)) {
-            // The client's timeout must not end a try that may have popped something.
+            // The client's timeout must not end an attempt that may have popped an element.
             request.patient_until_tick = env.deadline_tick();
         }
         let conn = (!matches!(request.owner, Owner::Wait(_))).then_some(request.asked.conn);
@@ -82,7 +82,7 @@ impl Router {
         Some(receipt)
     }
 
-    /// The node that can answer the open question of a write.
+    /// Returns the primary that can say whether a write with a lost reply has run.
     pub(super) fn node_with_receipt(&mut self, env: &Env, id: Id) -> Option<NodeAt> {
         let request = &mut self.table[id];
         let receipt = request.open_question()?.id;
@@ -96,7 +96,7 @@ impl Router {
         Some(node)
     }
 
-    /// Stops waiting for the answer to an attempt that a node may have.
+    /// Abandons an attempt that a node may have got: retries it, queries its receipt, or ends it as unknown.
     pub(super) fn doubt(&mut self, env: &Env, id: Id) {
         let request = &mut self.table[id];
         let mut is_lost = false;
@@ -105,7 +105,7 @@ impl Router {
             (Class::Once, _) => request.is_in_doubt = true,
             (Class::Message, _) => return self.end(id, NOT_HEARD),
             (Class::Write, Some(_)) => request.is_in_doubt = !request.is_harmless(),
-            // Without a receipt nobody can tell whether it has run, so it must not be sent again.
+            // Without a receipt nobody can tell whether the write has run, so it must not be sent again.
             (Class::Write, None) => is_lost = true,
         }
         if is_lost && !env.config.planted.has(bugs::UNKNOWN_RESENT) {
@@ -114,8 +114,8 @@ impl Router {
         self.table.recall(id);
     }
 
-    /// Doubts the attempts at primaries that have been replaced. They get until the next look to answer: one
-    /// that has handed over in good order does.
+    /// Abandons the attempts at primaries that have been replaced. They get until the next check to answer,
+    /// which a primary does after an orderly leadership transfer.
     pub(super) fn follow_terms(&mut self, env: &Env) {
         if self.table.len() == 0 || env.config.planted.has(bugs::HIGHER_TERM_IGNORED) {
             return;
@@ -132,7 +132,7 @@ impl Router {
         }
     }
 
-    /// The outcome of a write, if this answer is the verdict on it.
+    /// Returns a write's outcome, if `answer` is the shard's verdict on the query for its receipt.
     pub(crate) fn verdict_in<'a>(
         &mut self,
         env: &mut Env,
@@ -147,7 +147,7 @@ impl Router {
             return None;
         };
         let outcome = match Verdict::parse(reply)? {
-            // Only a new try puts the client into the wait queues of the new primary.
+            // Retry, since only a new attempt puts the client into the wait queues of the new primary.
             Verdict::Ran(reply) if matches!(request.owner, Owner::Wait(_)) && is_nothing(reply) => {
                 NOT_RUN.into()
             }

@@ -21,19 +21,19 @@ impl Router {
         }
     }
 
-    /// A node has told its map.
+    /// Reroutes waiting sub-requests after a node has sent its slot map.
     pub(crate) fn follow_map(&mut self, env: &Env, has_changed: bool) {
         if has_changed {
             self.wake_all();
             self.routes_changed = true;
         }
-        // Also if nothing is new: it may have been known before a node fell silent.
+        // Do this even if the map is unchanged: it may have been known before a node fell silent.
         self.remote
             .indexes()
             .for_each(|index| self.recall_astray(env, index));
     }
 
-    /// The node of this process says which groups it leads. Returns whether more than indexes has changed.
+    /// Records the groups that this process's node leads. Returns true if more than log indexes has changed.
     pub(crate) fn follow_own_lead(&mut self, env: &Env, led: Vec<Led>) -> bool {
         let is_news = is_other_lead(&led, self.remote.own_led.as_deref().unwrap_or_default());
         if is_news && let Some(own) = self.remote.own.filter(|_| self.remote.are_needed) {
@@ -47,7 +47,7 @@ impl Router {
         is_news
     }
 
-    /// The table of ranges has changed.
+    /// Reroutes refused sub-requests and blocked clients after the table of key ranges has changed.
     pub(crate) fn follow_ranges(&mut self) {
         self.wake_all();
         self.wait_queues.signal_all_ready();
@@ -61,8 +61,8 @@ impl Router {
         self.link_down(env, id, reason);
     }
 
-    /// Recalls what a link has for slots that its node does not own: the backlog, and if the node says
-    /// nothing, what changes nothing there.
+    /// Reroutes a link's sub-requests for slots that its node does not own: the unsent ones, and if the node
+    /// is silent also the sent ones that change nothing.
     fn recall_astray(&mut self, env: &Env, index: u32) {
         let link = &self.remote[index];
         let is_silent = link.is_silent(env.now_tick, LINK_DOUBT_TICKS);
@@ -101,10 +101,10 @@ impl Router {
                 if self.remote.is_optional(link) {
                     self.recall_astray(env, index);
                 }
-                // Its node may be stopped, and another one primary meanwhile.
+                // The node may be stopped, and another one may have become primary meanwhile.
                 self.remote.want_map();
             } else if link.is_silent(now_tick + 1, LINK_DOUBT_TICKS) && link.has_search() {
-                // A search may take minutes. The answer to this overtakes it, and shows that the node lives.
+                // A search may take minutes. The answer to a PING overtakes it, and shows the node is up.
                 self.remote.ping(index, now_tick);
             }
         }

@@ -1,13 +1,13 @@
-//! The router brings *sub-requests* to their shards, and tries again until each has an outcome for its owner.
+//! The router delivers *sub-requests* to their shards, and retries each until its owner has an outcome.
 //!
-//! All requests of one-Redis clients go this way. Of a cluster client only those do whose reply is not simply
-//! passed on: WATCH, waits and sweeps. They stay in this process, and the client gets their redirects.
+//! All requests of one-Redis clients go this way. A cluster client's do only if their reply needs processing:
+//! WATCH, blocking commands and sweeps. Those stay in this process, and the client gets their redirects.
 //!
 //! Sub-requests have no order among each other. An owner that needs one sends the next after an outcome.
 //!
-//! - [`table`]: those on their way; [`sending`]: to which back end they go;
-//! - [`retries`]: what an outcome or a deadline means for one; [`links`]: what a link's trouble does;
-//! - [`doubts`]: what becomes of one whose answer may be lost.
+//! - [`table`]: the sub-requests in flight; [`sending`]: to which back end they go;
+//! - [`retries`]: handling of outcomes and deadlines; [`links`]: handling of broken or silent links;
+//! - [`doubts`]: recovery when an answer may be lost.
 
 mod doubts;
 mod links;
@@ -32,16 +32,16 @@ use table::{Id, SubRequest, Table};
 #[derive(Default, Debug)]
 pub(crate) struct Router {
     table: Table,
-    /// The attempts that the groups in this process have.
+    /// The unanswered attempts that were submitted to the groups in this process.
     at_groups: Numbered<Ticket>,
-    /// The sub-requests that the router has ended itself, for their owners.
+    /// The sub-requests that the router has ended itself, whose owners have yet to get the outcome.
     ended: VecDeque<(SubRequest, Outcome<'static>)>,
-    /// A link has ended, or a key has another owner, since the clients that wait for keys were told.
+    /// True if a link has ended or a key has moved since the blocked clients were last rerouted.
     pub(crate) routes_changed: bool,
-    /// Room for the encoded id of the write that is being sent.
+    /// A scratch buffer for the encoded receipt id of the write that is being sent.
     id_bytes: Vec<u8>,
-    /// The tracking clients of recent writes, by group and number of the receipt, and until when each is
-    /// kept. `None` for the try of a blocking command, whose changes its client must hear of from the feed.
+    /// The tracking client of each recent write, by group and receipt number, and the tick until which it is
+    /// kept. `None` for a blocking command, whose client must get its invalidations from the change feed.
     pub(crate) writers: BTreeMap<(GroupId, u64), (Option<ConnId>, u64)>,
     pub(crate) remote: Remote,
     pub(crate) wait_queues: WaitQueues,
@@ -56,7 +56,7 @@ impl Router {
         }
     }
 
-    /// One that has waited before waits again, twice as long.
+    /// Adds a sub-request. One that has backed off before starts with another backoff, twice as long.
     pub(crate) fn push(&mut self, request: SubRequest, now_tick: u64) {
         self.remote.are_needed |= request.mode == PortMode::Redis;
         let has_waited = request.waits > 0;
@@ -86,7 +86,7 @@ impl Router {
         self.tick_links(env);
     }
 
-    /// Something has changed, so all that were rejected are sent again now.
+    /// Retries all refused sub-requests now, without their backoff, since the routing has changed.
     pub(crate) fn wake_all(&mut self) {
         self.table.wake(u64::MAX);
     }
@@ -95,12 +95,12 @@ impl Router {
         self.table.has_due() || self.routes_changed || self.wait_queues.has_ready_keys()
     }
 
-    /// How many sub-requests there are.
+    /// Returns the number of unfinished sub-requests.
     pub(crate) fn len(&self) -> usize {
         self.table.len()
     }
 
-    /// The bytes of their words.
+    /// Returns the bytes of the arguments of all unfinished sub-requests.
     pub(crate) fn bytes(&self) -> usize {
         self.table.bytes()
     }

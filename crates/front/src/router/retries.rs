@@ -1,7 +1,7 @@
 //! Whether an outcome goes to its owner, or the sub-request is sent again.
 //!
-//! A rejected one is sent again until its deadline. One that may have happened is sent again only if it is a
-//! read or has a session; see [`super::doubts`] for a write.
+//! A refused sub-request is retried until its deadline. One that may have happened is sent again only if it
+//! is a read or has a session; see [`super::doubts`] for a write.
 
 use kvorum_base::ConnId;
 use kvorum_kv::burst;
@@ -24,7 +24,7 @@ const UNANSWERED: Outcome<'_> = Outcome::Unknown(
 );
 
 impl Router {
-    /// The groups end the attempt of this number. `None` if its sub-request has gone on without it.
+    /// Takes the attempt that a local group has ended. `None` if its sub-request has ended or was resent.
     #[inline]
     pub(crate) fn take_attempt(&mut self, number: u32) -> Option<(Ticket, &SubRequest)> {
         let ticket = self
@@ -34,13 +34,13 @@ impl Router {
         Some((ticket, self.table.holder(ticket)?))
     }
 
-    /// Takes out that of a present ticket: a group is about to run it.
+    /// Removes and returns the sub-request of a valid ticket, which a local group is about to run.
     #[inline]
     pub(crate) fn finish(&mut self, ticket: Ticket) -> SubRequest {
         self.table.remove(ticket.id)
     }
 
-    /// A back end has ended an attempt. Gives the sub-request if this outcome is for its owner.
+    /// Handles an attempt's outcome. Returns the sub-request if that is final, or else schedules a retry.
     pub(crate) fn answered(
         &mut self,
         env: &mut Env,
@@ -57,7 +57,7 @@ impl Router {
             {
                 self.doubt(env, id);
             }
-            // A replica here lacks this front end's memory, which the primary's reply would need too.
+            // This front end lacks the memory for the reply, so a retry at the primary would fail too.
             (Outcome::Rejected(rejection), _) if rejection.text() == UNREAD_REPLIES.as_bytes() => {
                 return Some(self.table.remove(id));
             }
@@ -94,7 +94,7 @@ impl Router {
         None
     }
 
-    /// The groups have changed nothing for an attempt, and want it sent again.
+    /// Retries an attempt that a local group has handed back without running it.
     pub(crate) fn given_back(&mut self, env: &mut Env, number: u32) {
         if let Some((ticket, _)) = self.take_attempt(number) {
             self.try_at_once(env, ticket.id, Rejection::NO_PRIMARY);
@@ -116,12 +116,12 @@ impl Router {
         self.remote.want_map();
         let request = &mut self.table[id];
         if burst::is_any(request.spec) && !request.is_in_doubt || request.is_for_round() {
-            // Only the members that need this shard are to wait.
+            // Do not retry a whole burst: only its commands that need this shard should wait.
             return self.end(id, rejection);
         }
         request.rejection = Some(rejection.into());
         if let Owner::Manager(node) = &mut request.owner {
-            // That node may be gone, and any other knows who leads now.
+            // That node may be gone, and any other can redirect to the shard manager's new primary.
             *node = None;
         }
         if env.has_passed(request.last_tick()) {
@@ -131,8 +131,8 @@ impl Router {
         env.counters.parked += 1;
     }
 
-    /// What a back end has may still be answered for a while. A group ends what it has taken, and a cluster
-    /// client waits for that as long as it takes.
+    /// Times out overdue sub-requests. One that a back end has gets a grace period. A local group always ends
+    /// the requests that it has accepted, so a cluster client waits for that without limit.
     pub(super) fn give_up_overdue(&mut self, env: &mut Env) {
         let overdue = self.table.select(|request| match request.is_handed() {
             true if kvorum_kv::search::is_shard_search(request.spec) => {
@@ -163,7 +163,7 @@ impl Router {
         self.end(id, rejection);
     }
 
-    /// Ends all that may hold a command of this client, and have certainly not happened.
+    /// Refuses all sub-requests that may contain a command of this client, and have certainly not run.
     pub(crate) fn withdraw(&mut self, conn: ConnId, rejection: &Rejection) {
         let unsent = self.table.select(|request| {
             let may_be_own = request.asked.conn == conn || matches!(request.owner, Owner::Burst(_));

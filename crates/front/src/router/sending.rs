@@ -22,7 +22,7 @@ const WITHDRAWN: Rejection =
     Rejection::unavailable("TRYAGAIN the client waits no more; nothing was done");
 
 impl Router {
-    /// Sends all that are due. `is_needless` says whether a blocked client has no use for one any more.
+    /// Sends all ready sub-requests. `is_needless` says whether a blocked client no longer needs one.
     pub(crate) fn send_due(
         &mut self,
         env: &mut Env,
@@ -63,7 +63,7 @@ impl Router {
         }
     }
 
-    /// `Err`: why there is none now.
+    /// Picks the local groups or a link for a sub-request. `Err` says why no back end is available now.
     fn back_end_for(&mut self, env: &mut Env, id: Id, groups: &dyn Groups) -> Result<Via, String> {
         let (request, now_tick) = (&mut self.table[id], env.now_tick);
         request.range = env.ranges.range_of(request.spec, request.args.as_args());
@@ -168,7 +168,7 @@ impl Router {
         }
     }
 
-    /// Makes the typed request of a call, and asks the groups to take it.
+    /// Parses a call into a typed request, and submits it to the groups in this process.
     #[inline]
     pub(crate) fn admit(
         &self,
@@ -210,7 +210,7 @@ impl Router {
         groups.submit(&request, order)
     }
 
-    /// Puts on a link what waits for it, as far as it has room.
+    /// Sends the sub-requests that are queued for a link, as far as it has capacity.
     pub(crate) fn pump_link(&mut self, env: &mut Env, index: u32) {
         let wants_calls = self.remote.wants_calls;
         let via = Via::Link(self.remote.touch(index).id);
@@ -257,7 +257,7 @@ impl Router {
         }
     }
 
-    /// Takes a waiter out of the wait queues of a back end.
+    /// Removes a blocked client from the wait queues of a back end.
     pub(crate) fn leave_queue(&mut self, env: &Env, at: Option<Via>, conn: ConnId, number: u64) {
         match at {
             Some(Via::Link(link)) if let Some(link) = self.remote.touch_if_up(link) => {
@@ -270,7 +270,7 @@ impl Router {
     }
 }
 
-/// Whether a request only reads keys that one replica here serves.
+/// Returns true if a request only reads keys that one replica here serves.
 fn reads_one_replica(request: &SubRequest, groups: &dyn Groups) -> bool {
     let (spec, args) = (request.spec, request.args.as_args());
     let mut replicas = keys_of(spec, args).map(|name| groups.replica_of(groups.slot_of(name)));
@@ -279,8 +279,8 @@ fn reads_one_replica(request: &SubRequest, groups: &dyn Groups) -> bool {
         && (replicas.next().flatten()).is_some_and(|first| replicas.all(|one| one == Some(first)))
 }
 
-/// Whether a read may tell a time to live or an idle time. Transactions tell them by the primary's clock, and
-/// time must not go back between two reads of a client.
+/// Returns true if a read may return a TTL or an idle time. It then goes to the primary, whose clock
+/// transactions use, since time must not go back between two reads of a client.
 fn may_tell_time(spec: &Spec, args: Args<'_>) -> bool {
     match spec.keys {
         Keys::Burst => burst::may_tell_time(args),

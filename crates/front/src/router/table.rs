@@ -1,4 +1,4 @@
-//! The sub-requests that are on their way.
+//! The table of unfinished sub-requests.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
@@ -15,19 +15,19 @@ use crate::outcome::Rejection;
 use crate::receipt::{Leadership, Question, ReceiptId};
 use crate::request::{Asked, Call, pop_due};
 
-/// A sub-request's place in the table; used again after its end.
+/// A sub-request's index in the table. It is reused after the sub-request ends.
 pub(super) type Id = u32;
 
-/// What may be done with a sub-request that was handed over and has no answer.
+/// How to recover a sub-request that was sent and whose answer is lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Class {
-    /// Send it again: a second time changes nothing.
+    /// Send it again, since it is idempotent.
     Read,
-    /// Send it again: the shard knows whether it happened.
+    /// Send it again, since its session lets the shard detect a duplicate.
     Once,
-    /// Ask its shard for the receipt. Without one, only say that it may have happened.
+    /// Query its shard for the receipt, the stored reply. Without a receipt, report an unknown outcome.
     Write,
-    /// Take it for lost: a message is delivered at most once.
+    /// Treat it as lost, since a pub/sub message is delivered at most once.
     Message,
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum Class {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Replica {
     Primary,
-    /// The follower in this process, which saves the way to the primary's node and back.
+    /// The follower in this process, which saves sending the request to the primary's node.
     Local,
     /// Any follower, which takes load off the primary.
     Follower,
@@ -45,101 +45,99 @@ pub(crate) enum Replica {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Owner {
     Client,
-    /// The client, whose message it is; `heard` counts the receivers at this router.
+    /// A client's PUBLISH; `heard` counts the receivers at this router.
     Message {
         heard: u64,
     },
     Watch,
-    /// A request that was split, as its part of this number.
+    /// A request that was split by slot; the number is the index of this part.
     Part(u32),
     Sweep,
-    /// The search of this number.
     Search(u64),
     /// A subscription to the changes of a shard.
     Feed,
     /// WAIT or WAITAOF.
     Copies,
-    /// A request for keys in order.
+    /// A KVORUM.RANGE request.
     InOrder,
     /// A change of the catalog, and the node that was named as the shard manager's primary.
     Manager(Option<NodeAt>),
-    /// A question to all nodes, as its part for this one.
+    /// A query to all nodes; this sub-request goes to the given node.
     Broadcast(NodeAt),
-    /// The client that waits for keys under this number.
+    /// An attempt of the blocked client with this waiter number.
     Wait(u64),
-    /// A blocked client's registration with this number, at a key outside the slot of its first key.
+    /// A blocked client's entry in the wait queue of a key outside its first key's slot, by waiter number.
     Registration(u64),
-    /// The look of this number, at the keys that a client waits for in one shard.
+    /// A blocked client's probe of its keys in one shard, by waiter number.
     Look(u64),
-    /// The blocked clients whose tries are in the burst of this number.
+    /// The blocked clients whose attempts are in the burst with this number.
     Tries(u64),
-    /// A request over several slots that went as a whole, and is split if it cannot be one step.
+    /// A request over several slots that was sent whole, and is split if it cannot run atomically.
     Whole,
-    /// The pipelines whose members are in the burst of this number.
+    /// The pipelines whose commands are in the burst with this number.
     Burst(u64),
-    /// The burst of reads of this number, as one of its parts.
+    /// A batch of reads: its number, and the index of this shard's part.
     Reads(u64, u32),
-    /// The speculation of this number, as one of the sub-requests of its round.
+    /// A speculation: its number, and the index of this sub-request in its round.
     Speculation(u64, u32),
     Nobody,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
-    /// About to be sent.
     Due,
-    /// At a back end: handed over, or in the backlog of its link.
+    /// At a back end: handed over (`is_handed`), or still queued for its link.
     Sent { via: Via, is_handed: bool },
-    /// Rejected, and to be sent again at this tick.
+    /// Refused, and backing off until this tick.
     Parked(u64),
 }
 
-/// What one shard can answer: a burst, a request, or a part of one. It has a copy of its words, since it may
-/// have to be sent again.
+/// A unit of work for one shard: a burst, a request, or a part of one. It owns a copy of its arguments, since
+/// it may have to be sent again.
 #[derive(Debug)]
 pub(crate) struct SubRequest {
     pub(crate) asked: Asked,
     pub(crate) mode: PortMode,
     pub(crate) slot: Slot,
-    /// Where it is sent instead: see [`crate::Reason::RunAt`].
+    /// The slot whose shard must run the request instead: see [`crate::Reason::RunAt`].
     pub(crate) home: Option<Slot>,
-    /// The slot of its key's range, by the table at its last sending.
+    /// In an ordered database: the slot of the key's range, as of the last attempt.
     pub(super) range: Option<Slot>,
     pub(crate) owner: Owner,
     pub(crate) spec: &'static Spec,
     pub(crate) args: ArgsBuf,
     pub(crate) version: Version,
     pub(crate) class: Class,
-    /// Who is asked at its first attempt. Later ones go to the primary.
+    /// The replica that gets the first attempt. Retries go to the primary.
     pub(crate) replica: Replica,
-    /// It is the request of one tracking client.
+    /// True for the request of a single client that has CLIENT TRACKING on.
     pub(crate) is_tracked: bool,
-    /// Its last attempt reads only one replica in this process. Known only while there are local reads.
+    /// True if the last attempt reads only one local replica. Computed only while `local-reads` is on.
     pub(crate) is_read_here: bool,
     pub(crate) deadline_tick: u64,
     pub(super) stage: Stage,
     attempt: u64,
-    /// How often it was sent elsewhere since it last had to wait, and how often it had to.
+    /// The number of immediate retries since the last backoff, and (`waits`) the number of backoffs.
     pub(super) redirects: u32,
     pub(crate) waits: u32,
-    /// An earlier attempt may have happened.
+    /// True if an earlier attempt may have run.
     pub(super) is_in_doubt: bool,
-    /// How to ask for the outcome of a write's last attempt.
+    /// The query that fetches the outcome of a write's last attempt, should its reply be lost.
     pub(super) question: Option<Question>,
-    /// The group and term that its present attempt went to, if known.
+    /// The group and term that the current attempt went to, if known.
     pub(super) sent_to: Option<(GroupId, Term)>,
-    /// That group had a higher term at the last look.
+    /// True if the group in `sent_to` had a higher term at the last check.
     pub(super) is_outdated: bool,
-    /// What a node has told it to use at its next attempt: see [`crate::Reason::Misaddressed`].
+    /// The group and term that a node has named for the next attempt: see [`crate::Reason::Misaddressed`].
     pub(super) correction: Option<Box<Leadership>>,
-    /// Until when a write's outcome is waited for, if that is later than its deadline.
+    /// An extended deadline that applies while a write may have run and its outcome is awaited.
     pub(super) patient_until_tick: u64,
-    /// The error for its client at the deadline.
+    /// The last refusal, which the client gets if the deadline passes.
     pub(super) rejection: Option<Box<Rejection>>,
 }
 
 impl SubRequest {
-    /// A sub-request of this request, with these words.
+    /// Creates a sub-request of `call` with these arguments.
     pub(crate) fn new(call: &Call<'_>, args: ArgsBuf, slot: Slot, owner: Owner) -> Self {
         let class = match call.spec.keys {
             Keys::Wrapped { .. } => Class::Once,
@@ -182,7 +180,7 @@ impl SubRequest {
         }
     }
 
-    /// The request that it is, with these words.
+    /// Returns this sub-request as a call with these arguments.
     pub(crate) fn call<'a>(&self, args: &'a ArgsBuf) -> Call<'a> {
         Call {
             asked: self.asked,
@@ -197,23 +195,23 @@ impl SubRequest {
         }
     }
 
-    /// The slot whose owner gets it.
+    /// Returns the slot to whose owner the sub-request is sent.
     pub(crate) fn target(&self) -> Slot {
         self.home.or(self.range).unwrap_or(self.slot)
     }
 
-    /// Whether it only asks a replica in this process for a round of reads.
+    /// Returns true if the sub-request only asks a local replica for a ReadIndex round.
     pub(crate) fn is_for_round(&self) -> bool {
         std::ptr::eq(self.spec, &raw const kvorum_kv::speculation::CONFIRM)
     }
 
-    /// The question that is sent in its place: it is a write that may have happened.
+    /// Returns the receipt query to send instead of this write, if an earlier attempt may have run.
     #[inline]
     pub(crate) fn open_question(&self) -> Option<&Question> {
         self.question.as_ref().filter(|_| self.is_in_doubt)
     }
 
-    /// Whether its last attempt can change nothing: a read, or a write whose id names no term.
+    /// Returns true if the last attempt can change nothing: a read, or a write whose receipt id has no term.
     pub(super) fn is_harmless(&self) -> bool {
         self.class == Class::Read
             || self
@@ -221,7 +219,7 @@ impl SubRequest {
                 .is_some_and(|question| question.id.term == Term::ZERO)
     }
 
-    /// The tick at which the sub-request is given up.
+    /// Returns the tick at which the sub-request times out.
     pub(super) fn last_tick(&self) -> u64 {
         match self.is_in_doubt || self.is_handed() {
             true => self.deadline_tick.max(self.patient_until_tick),
@@ -241,14 +239,14 @@ impl SubRequest {
     }
 }
 
-/// Rising numbers, each open until it is closed.
+/// Consecutive receipt numbers from `oldest` on, each with whether its write may still be queried.
 #[derive(Debug, Default)]
 struct OpenNumbers {
     oldest: u64,
     are_open: VecDeque<bool>,
 }
 
-/// Invariant: each one is due, parked or at a back end.
+/// All unfinished sub-requests. Invariant: each is ready to send, backing off (parked), or at a back end.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     places: Vec<Option<SubRequest>>,
@@ -283,7 +281,7 @@ impl Table {
         std::iter::from_fn(|| self.due.pop_front()).find(is_due)
     }
 
-    /// Notes that a sub-request goes to a back end.
+    /// Marks a sub-request as sent to a back end, and returns the ticket of this new attempt.
     pub(super) fn attempt(&mut self, id: Id, via: Via) -> Ticket {
         self.attempts += 1;
         let (attempt, is_handed) = (self.attempts, via == Via::Groups);
@@ -291,7 +289,7 @@ impl Table {
         Ticket { id, attempt }
     }
 
-    /// Gives the next attempt of a write a new id.
+    /// Allocates a new receipt id for the next attempt of a write.
     pub(super) fn open_receipt(&mut self, id: Id, sender: u64, to: Leadership) -> ReceiptId {
         let (group, term, behind) = (to.group, to.term, to.index);
         let OpenNumbers { oldest, are_open } = self.receipts.entry(group).or_default();
@@ -310,7 +308,7 @@ impl Table {
         receipt
     }
 
-    /// The receipt of its last attempt will not be asked for.
+    /// Releases the receipt id of a sub-request's last attempt, so that replicas may drop the stored reply.
     pub(super) fn close_receipt(&mut self, id: Id) {
         if let Some(Question { id: receipt, .. }) = self[id].question.take()
             && let Some(OpenNumbers { oldest, are_open }) = self.receipts.get_mut(&receipt.group)
@@ -322,19 +320,19 @@ impl Table {
         }
     }
 
-    /// The sub-request of a ticket, unless it has ended or was recalled.
+    /// Returns the sub-request of a ticket, unless it has ended or that attempt was abandoned.
     pub(super) fn holder(&mut self, ticket: Ticket) -> Option<&mut SubRequest> {
         let request = self.places[ticket.id as usize].as_mut();
         request.filter(|request| request.attempt == ticket.attempt && request.via().is_some())
     }
 
-    /// Has one sent again, to a primary.
+    /// Schedules a sub-request to be sent again, this time to the primary.
     pub(super) fn recall(&mut self, id: Id) {
         (self[id].stage, self[id].replica) = (Stage::Due, Replica::Primary);
         self.due.push_back(id);
     }
 
-    /// Lets one wait for a while: twice as long each time.
+    /// Delays a sub-request's retry with exponential backoff.
     pub(super) fn park(&mut self, id: Id, now_tick: u64) {
         let request = &mut self[id];
         let until_tick = now_tick + (1 << request.waits.min(10)).min(BACK_OFF_TICKS_MAX);
@@ -343,7 +341,7 @@ impl Table {
         self.parked.insert((until_tick, id));
     }
 
-    /// Has the sub-requests sent again that were parked until this tick at most.
+    /// Schedules the sub-requests whose backoff ends at or before `tick` to be sent again.
     pub(super) fn wake(&mut self, tick: u64) {
         while let Some((_, id)) = pop_due(&mut self.parked, tick) {
             self[id].stage = Stage::Due;

@@ -9,7 +9,7 @@ use crate::config::address;
 const UNSUPPORTED: &str = "ERR SENTINEL takes MASTERS or MYID, or a name after GET-MASTER-ADDR-BY-NAME, \
     MASTER, SENTINELS, REPLICAS or CKQUORUM. To move clients away from a node, stop or drain it";
 
-/// Whether a request runs at a Sentinel port as at any other.
+/// Returns true if a request runs at a Sentinel port as at any other.
 pub(crate) fn is_common(args: Args<'_>) -> bool {
     let common =
         "auth client command hello ping psubscribe punsubscribe quit reset subscribe unsubscribe";
@@ -105,7 +105,7 @@ impl Sentinel {
     }
 }
 
-/// Some clients read the first five fields by position: name, ip, port, runid, flags.
+/// Writes a node's fields. Some clients read the first five by position: name, ip, port, runid, flags.
 fn describe(
     node: &Hello,
     (host, port): &Endpoint,

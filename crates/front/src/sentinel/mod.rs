@@ -4,17 +4,17 @@
 //! has been healthy, and each names the one that has been so for longest. Nodes that hear each other agree,
 //! and a node that comes back moves no client.
 //!
-//! A node names another master only if a majority has given up the old one. Otherwise:
+//! A node names another master only if a majority no longer votes for the old one. Otherwise:
 //!
 //! 1. A node is being cut off. It misses the master first, and the third node a moment later.
 //! 2. In between it counts as healthy, and announces itself.
 //! 3. Its subscribers leave a healthy master for a node that cannot serve.
 //!
-//! A healthy master keeps its role until it steps back, and it does that only for a lasting claim. Otherwise:
+//! A healthy master keeps its role until it steps down, and it does that only for a lasting claim. Otherwise:
 //!
 //! 1. The master is cut off. Until it notices, its hellos wait in the sockets.
 //! 2. The others name a new master. The partition heals, and the old hellos arrive.
-//! 3. The old master looks the eldest until its next hello, and all clients move there and back.
+//! 3. Until its next hello the old master seems healthy for longest, and all clients move there and back.
 
 pub(crate) mod commands;
 #[cfg(test)]
@@ -26,52 +26,48 @@ use kvorum_base::NodeId;
 
 pub(crate) const SWITCH_MASTER: &str = "+switch-master";
 
-/// A host and a port.
 type Endpoint = (String, u16);
 
 /// The settings of a node's Sentinel port.
 #[derive(Clone, Debug)]
 pub struct SentinelConfig {
-    /// The name that clients ask for.
+    /// The master name that clients ask for.
     pub name: String,
-    /// This node.
     pub node: NodeId,
-    /// Its one-Redis port.
+    /// The address of this node's one-Redis port.
     pub redis: Endpoint,
-    /// Its Sentinel port.
+    /// The address of this node's Sentinel port.
     pub sentinel: Endpoint,
 }
 
 /// Whether a node should get clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Health {
-    /// The node should get clients.
     Healthy,
-    /// It serves, but will not for long. It is named only if no other node is healthy.
+    /// The node serves, but will not for long. It is named as master only if no other node is healthy.
     Leaving,
-    /// It hears too few other nodes to serve.
+    /// The node reaches too few other nodes to serve.
     CutOff,
 }
 
-/// What a node sees of the cluster.
+/// A node's view of the cluster's health, as input for its Sentinel.
 #[derive(Clone, Debug)]
 pub struct Observation {
-    /// Its own health.
     pub health: Health,
-    /// The other members, and for how many milliseconds each was not heard.
+    /// The other members, each with the milliseconds since its last message.
     pub silent_ms: BTreeMap<NodeId, u64>,
-    /// The nodes with data, of which a majority must agree to a switch.
+    /// The nodes with data, of which a majority must agree to a switch of master.
     pub voters: BTreeSet<NodeId>,
-    /// After how much silence a node is down.
+    /// The milliseconds of silence after which a node counts as down.
     pub down_after_ms: u64,
 }
 
-/// What a node tells the others.
+/// The message in which a node's Sentinel announces its health, addresses and vote to the others.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Hello {
     node: NodeId,
     healthy_since_ms: Option<u64>,
-    /// The node that it would name by its own view. Programs before 0.4.0 send none.
+    /// The node that the sender would name as master. Versions before 0.4.0 send none.
     vote: Option<NodeId>,
     redis: Endpoint,
     sentinel: Endpoint,
@@ -82,7 +78,7 @@ impl Hello {
         format!("{:040x}", self.node.0)
     }
 
-    /// Words that a later version adds are ignored.
+    /// Parses a hello. Fields that a later version appends are ignored.
     fn parse(text: &[u8]) -> Option<Self> {
         let mut words = std::str::from_utf8(text).ok()?.split(' ');
         Some(Self {
@@ -101,19 +97,19 @@ pub(crate) struct Sentinel {
     own: Hello,
     /// The last hello of each other node, with the time at which it came or the node was last seen down.
     others: BTreeMap<NodeId, (Hello, u64)>,
-    /// Those of them that are heard.
+    /// The other nodes that have sent a hello and are not down.
     up: Vec<NodeId>,
     master: Hello,
     seen: Observation,
     seen_at_ms: u64,
     /// The last time at which no other node had been healthy for longer than this node.
     eldest_at_ms: u64,
-    /// When this node was last not cut off.
+    /// The last time at which this node was not cut off.
     connected_at_ms: u64,
 }
 
-/// A node that is heard, but sends no hello, was restarted without a Sentinel port. Full links drop hellos,
-/// so this is much longer than the silence of a node.
+/// How long a hello stays valid. A live node without hellos was restarted without a Sentinel port. Congested
+/// links drop hellos, so this is much longer than the timeout of a silent node.
 const HELLO_KEEP_MS: u64 = 10_000;
 
 /// A node counts towards a majority if it was heard within `down_after_ms` divided by this.
@@ -162,7 +158,7 @@ impl Sentinel {
         }
     }
 
-    /// Chooses the master anew. Gives the channels and texts of the events to publish.
+    /// Chooses the master again. Returns the channels and texts of the events to publish.
     pub(crate) fn observe(
         &mut self,
         seen: Observation,
@@ -173,7 +169,7 @@ impl Sentinel {
         let (name, new) = (&self.name, words_of(&self.master.redis));
         let mut events = Vec::new();
         if old != new {
-            // node-redis listens only for the first.
+            // node-redis listens only for `+sdown`.
             events.push(("+sdown", format!("master {name} {old}")));
             events.push((SWITCH_MASTER, format!("{name} {old} {new}")));
         }
@@ -190,7 +186,7 @@ impl Sentinel {
     }
 
     fn choose(&mut self, seen: Observation, now_ms: u64) {
-        // The others have given up a process that was frozen for so long.
+        // The other nodes have declared this process down if it was frozen for that long.
         let was_frozen = now_ms.saturating_sub(self.seen_at_ms) > seen.down_after_ms;
         let since_ms = self
             .own
@@ -206,7 +202,7 @@ impl Sentinel {
             .retain(|node, _| self.seen.silent_ms.contains_key(node));
         for (node, (hello, heard_ms)) in &mut self.others {
             if self.seen.silent_ms[node] > self.seen.down_after_ms {
-                // When its link heals, other frames come before its hello. Until then it agrees to no switch.
+                // After its link heals, other frames precede its hello. Until then it opposes a switch.
                 (hello.healthy_since_ms, hello.vote) = (None, Some(self.master.node));
                 *heard_ms = now_ms;
             } else if now_ms.saturating_sub(*heard_ms) > HELLO_KEEP_MS {
@@ -225,15 +221,15 @@ impl Sentinel {
         }
         let next = self.master_that_stays(now_ms).cloned().unwrap_or(eldest);
         self.own.vote = Some(next.node);
-        // A node names itself from its start, and needs no majority to step back.
+        // A node starts with itself as master, and needs no majority to step down.
         let is_free = [next.node, self.own.node].contains(&self.master.node);
         if !self.is_cut_off() && (is_free || self.has_majority_against_master()) {
             self.master = next;
         }
     }
 
-    /// The present master, if it is healthy and does not step back. A node that has just become healthy steps
-    /// back at once.
+    /// Returns the current master, if it is healthy and does not step down. A node that has just become
+    /// healthy steps down immediately.
     fn master_that_stays(&self, now_ms: u64) -> Option<&Hello> {
         if self.master.node != self.own.node {
             let (master, _) = self.others.get(&self.master.node)?;
@@ -245,13 +241,13 @@ impl Sentinel {
             .then_some(&self.own)
     }
 
-    /// Whether this node has been cut off for so long that the others name another master. A client that
-    /// asked them earlier would be sent back here, and rueidis then waits for its unanswered writes.
+    /// Returns true if this node has been cut off for so long that the others name another master. A client
+    /// that asked them earlier would be sent back here, and rueidis then waits for its unanswered writes.
     pub(crate) fn is_given_up(&self) -> bool {
         self.seen_at_ms.saturating_sub(self.connected_at_ms) > self.seen.down_after_ms / 2
     }
 
-    /// Whether most voters were heard just now, and do not vote for the present master.
+    /// Returns true if a majority of voters was heard recently, and does not vote for the current master.
     fn has_majority_against_master(&self) -> bool {
         let agrees = |node: &&NodeId| {
             let silent_ms = self.seen.silent_ms.get(node).copied().unwrap_or(0);

@@ -7,7 +7,7 @@ struct Three {
     now_ms: u64,
     /// When each node has last heard each other one.
     heard_ms: [[u64; 3]; 3],
-    /// From when the third node is cut off from the first, and from the second.
+    /// The times from which the third node is cut off from the first, and from the second.
     cut_ms: [u64; 2],
 }
 
@@ -34,12 +34,12 @@ impl Three {
         three
     }
 
-    /// Two seconds, in which a node without health is frozen. Gives what the third node publishes.
+    /// Runs two seconds, in which a node with health `None` is frozen. Returns the third node's events.
     fn run(&mut self, health: [Option<Health>; 3]) -> Vec<String> {
         self.run_for(60, health)
     }
 
-    /// The same for so many steps of 33 ms.
+    /// Like `run`, for `steps` steps of 33 ms.
     fn run_for(&mut self, steps: usize, health: [Option<Health>; 3]) -> Vec<String> {
         let mut switches = Vec::new();
         for at in (0..3).cycle().take(steps) {

@@ -1,7 +1,7 @@
 //! The settings that change while the cluster runs.
 //!
 //! CONFIG SET makes a row of the catalog ([`crate::catalog`]), so it holds for every node and router,
-//! outlives restarts, and is stronger than files and flags. The value `default` removes the row.
+//! outlives restarts, and overrides files and flags. The value `default` removes the row.
 
 pub(crate) mod notifications;
 pub(crate) mod output_limits;
@@ -28,24 +28,24 @@ pub(crate) const LOCAL_READS: &str = "local-reads";
 pub(crate) const BULK_LEN: &str = "proto-max-bulk-len";
 pub(crate) const POLICY: &str = "maxmemory-policy";
 pub(crate) const DATABASE_POLICIES: &str = "maxmemory-db-policies";
-/// The settings whose flags only the nodes know.
+/// The settings whose flags only the nodes have, so that CONFIG GET must query them.
 pub(crate) const OF_NODES: [&str; 3] = ["maxmemory", POLICY, DATABASE_POLICIES];
 
-/// Stands for what each process has in its file or its flags.
+/// The value that resets a setting to each process's own file or flags.
 pub(crate) const UNSET: &str = "default";
 
 /// A setting that CONFIG SET changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Setting {
-    /// Entries of ACL LOG.
+    /// The most entries of ACL LOG.
     AclLogMaxLen,
-    /// Bytes a second that a node's background work gets however long clients wait.
+    /// The bytes a second that a node's background work always gets, even if client latency suffers.
     BackgroundBandwidthMin,
-    /// Taken for programs that set it. No client is ever told BUSY.
+    /// Accepted for compatibility only. No client ever gets a BUSY error.
     BusyReplyThreshold,
     /// The older name of `busy-reply-threshold`.
     LuaTimeLimit,
-    /// Commands in one MULTI.
+    /// The most commands in one MULTI.
     MultiCommandsLimit,
     /// See [`RequestLimits::reply_bytes`].
     RequestReplyLimit,
@@ -53,33 +53,33 @@ pub enum Setting {
     RequestWorkLimit,
     /// See [`RequestLimits::script_bytes`].
     ScriptMemoryLimit,
-    /// Client connections of each process.
+    /// The most client connections of each process.
     MaxClients,
-    /// Bytes of data on each node; 0 for no limit.
+    /// The most bytes of data on each node; 0 for no limit.
     MaxMemory,
-    /// The number of a [`Policy`].
+    /// The eviction [`Policy`], encoded as a number.
     Policy,
-    /// The number of [`DatabasePolicies`].
+    /// The [`DatabasePolicies`], encoded as a number.
     DatabasePolicies,
-    /// Bytes a second for slots that leave a node.
+    /// The most bytes a second for slots that move away from a node.
     MoveBandwidth,
     /// The letters of `notify-keyspace-events`, as bits.
     Notifications,
-    /// What keeps its order in a pipeline: 0 for the connection, 1 for each key.
+    /// The order that a pipeline keeps: 0 for the whole connection, 1 only for each key.
     PipelineOrder,
-    /// Bytes of one argument of a request.
+    /// The most bytes of one argument of a request.
     ProtoMaxBulkLen,
-    /// Microseconds from which on a request is slow; below 0 for never.
+    /// The latency in microseconds from which a request enters the slow log; negative for never.
     SlowlogLogSlowerThan,
-    /// Entries of SLOWLOG.
+    /// The most entries of SLOWLOG.
     SlowlogMaxLen,
-    /// Bytes a second for a node's snapshots.
+    /// The most bytes a second for a node's snapshots.
     SnapshotBandwidth,
     /// Seconds after which an idle client is closed; 0 for never.
     Timeout,
 }
 
-/// The words for the values of [`Setting::PipelineOrder`].
+/// The names of the values of [`Setting::PipelineOrder`].
 pub(crate) const PIPELINE_ORDERS: [&str; 2] = ["connection", "key"];
 
 impl Setting {
@@ -88,7 +88,6 @@ impl Setting {
         found.map(|(setting, _)| *setting)
     }
 
-    /// The allowed values.
     fn range(self) -> RangeInclusive<i64> {
         match self {
             Self::AclLogMaxLen => 0..=100_000,
@@ -136,7 +135,7 @@ impl Setting {
         })
     }
 
-    /// The row that stores a client's value; empty for none. `Err` says what is wrong with the value.
+    /// Encodes a CONFIG SET value as a catalog row; empty for `default`. `Err` says why it is invalid.
     pub(crate) fn row_of(self, value: &[u8]) -> Result<Vec<u8>, String> {
         if value.eq_ignore_ascii_case(UNSET.as_bytes()) {
             return Ok(Vec::new());
@@ -150,7 +149,7 @@ impl Setting {
         }
     }
 
-    /// A value as clients write it.
+    /// Formats a value for CONFIG GET.
     pub(crate) fn text(self, value: i64) -> String {
         match self {
             Self::PipelineOrder => PIPELINE_ORDERS[value as usize].to_owned(),
@@ -162,7 +161,6 @@ impl Setting {
     }
 }
 
-/// Each setting with its name.
 pub(crate) const SETTINGS: [(Setting, &str); 20] = [
     (Setting::BackgroundBandwidthMin, "background-bandwidth-min"),
     (Setting::BusyReplyThreshold, "busy-reply-threshold"),
@@ -198,7 +196,7 @@ impl Tuning {
         });
         let mut values: BTreeMap<_, _> = values.collect();
         if catalog.is_standby() {
-            // The source evicts for both. Under the same limit, the standby of a full cache would stop.
+            // A standby only copies its source's evictions. With the same limit, a full cache would stop it.
             let unset = [
                 Setting::MaxMemory,
                 Setting::Policy,
@@ -209,7 +207,7 @@ impl Tuning {
         Self(values)
     }
 
-    /// The value of a setting, if CONFIG SET has given one; `u64::MAX` for one below 0.
+    /// Returns the value of a setting, if CONFIG SET has given one; `u64::MAX` for one below 0.
     #[must_use]
     pub fn get(&self, setting: Setting) -> Option<u64> {
         self.0
@@ -217,7 +215,7 @@ impl Tuning {
             .map(|value| u64::try_from(*value).unwrap_or(u64::MAX))
     }
 
-    /// The policies in force at a node that was started with these.
+    /// Returns the effective eviction policies: those of CONFIG SET, or else the node's `given` ones.
     #[must_use]
     pub fn policies(&self, given: Policies) -> Policies {
         Policies {
@@ -236,13 +234,13 @@ impl Tuning {
     }
 }
 
-/// The stored value of a setting, if CONFIG SET has given one.
+/// Returns the stored value of a setting, if CONFIG SET has given one.
 pub(crate) fn row_in<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a [u8]> {
     let mut rows = rows_of(catalog.rows(), SETTING_ROW);
     rows.find_map(|(known, value)| (known == name.as_bytes()).then_some(value))
 }
 
-/// The row of `local-reads`; empty for none. No bound at all is a value too, since it overrides the flag.
+/// Encodes `local-reads` as a catalog row; empty for `default`. "Off" is stored too, to override the flag.
 pub(crate) fn row_of_staleness(value: &[u8]) -> Result<Vec<u8>, String> {
     if value.eq_ignore_ascii_case(UNSET.as_bytes()) {
         return Ok(Vec::new());
@@ -254,7 +252,7 @@ pub(crate) fn row_of_staleness(value: &[u8]) -> Result<Vec<u8>, String> {
     })
 }
 
-/// A size as Redis reads it: `1k` is 1,000 bytes and `1kb` is 1,024.
+/// Returns a size as Redis reads it: `1k` is 1,000 bytes and `1kb` is 1,024.
 fn parse_size(text: &[u8]) -> Option<i64> {
     let (digits, unit) =
         text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count());
@@ -275,7 +273,7 @@ fn parse_size(text: &[u8]) -> Option<i64> {
         .checked_mul(factor)
 }
 
-/// Whether the client's next write counts on all nodes having this row, so that the reply waits for them.
+/// Returns true if CONFIG SET must delay its reply until all nodes have this row, as later requests need it.
 pub(crate) fn must_spread([row, before, after]: &[Vec<u8>; 3]) -> bool {
     let is_row_of = |name: &str| row.strip_prefix(&[SETTING_ROW]) == Some(name.as_bytes());
     ["maxmemory", BULK_LEN, LOCAL_READS]
@@ -284,7 +282,7 @@ pub(crate) fn must_spread([row, before, after]: &[Vec<u8>; 3]) -> bool {
         || is_row_of(NOTIFICATIONS) && before != after
 }
 
-/// Whether apply goes by the setting of this row, so that every shard needs a copy.
+/// Returns true if applying log entries depends on this catalog row, so that every shard needs a copy.
 pub(crate) fn is_of_shards(row: &[u8]) -> bool {
     let names = [
         POLICY,

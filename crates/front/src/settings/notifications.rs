@@ -7,25 +7,25 @@ use std::fmt::{self, Write};
 /// The letters of the setting, in the order in which Redis prints them. Stored rows have their positions as
 /// bits, so new letters go to the end.
 const LETTERS: &[u8] = b"g$lshzxetdnocKEm";
-/// The letters that `A` stands for.
+/// The bits of the event classes that the letter `A` stands for.
 const ALL_CLASSES: u16 = (1 << 10) - 1;
 
-/// One bit for each of [`LETTERS`].
+/// The value of `notify-keyspace-events`: one bit for each of [`LETTERS`].
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Notifications(pub(crate) u16);
 
 impl Notifications {
-    /// Ignores unknown letters: each release of Redis adds some.
+    /// Parses the setting. It ignores unknown letters, since each release of Redis adds some.
     pub(crate) fn parse(text: &[u8]) -> Self {
         Self(text.iter().fold(0, |bits, letter| bits | bits_of(*letter)))
     }
 
-    /// Whether any event is selected.
+    /// Returns true if any event is selected.
     pub(crate) fn is_on(self) -> bool {
         self.0 & ALL_CLASSES != 0 && (self.has(b'K') || self.has(b'E'))
     }
 
-    /// Whether the keyspace event with this channel and text is selected.
+    /// Returns true if the keyspace event with this channel and text is selected.
     pub(crate) fn selects(self, channel: &[u8], text: &[u8]) -> bool {
         let (form, event) = match channel.starts_with(b"__keyspace@") {
             true => (b'K', text),
@@ -66,7 +66,7 @@ fn bits_of(letter: u8) -> u16 {
     }
 }
 
-/// The letter that selects an event.
+/// Returns the letter of `notify-keyspace-events` that selects an event.
 fn class_of(event: &[u8]) -> u8 {
     match event {
         b"expired" => b'x',

@@ -29,7 +29,7 @@ impl OutputLimit {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct OutputLimits {
     pub(crate) normal: OutputLimit,
-    /// Only stored and shown: replicas are no clients.
+    /// Only stored and shown, since replicas do not connect as clients.
     replica: OutputLimit,
     pub(crate) pubsub: OutputLimit,
 }

@@ -1,52 +1,50 @@
-//! What is counted of a front end as a whole.
+//! The counters of a front end as a whole.
 
 use crate::event::Process;
 
-/// What has been counted since the start.
+/// A front end's counters since its start.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Counters {
-    /// Requests of clients.
+    /// The number of requests from clients.
     pub commands: u64,
-    /// The writes among them that this front end routes: those of one-Redis clients.
+    /// The number of writes from one-Redis clients, which this front end routes.
     pub routed_writes: u64,
-    /// Bytes from clients.
+    /// The bytes received from clients.
     pub input_bytes: u64,
-    /// Requests and parts of requests sent to nodes, each attempt counted.
+    /// The number of sub-requests sent to other nodes, counting each retry.
     pub sent: u64,
     /// The attempts among `sent` that went to replicas.
     pub at_replicas: u64,
-    /// Reads that were answered under `local-reads`, without a round of their own.
+    /// The number of reads answered under `local-reads`, without a ReadIndex round of their own.
     pub local_reads: u64,
-    /// Requests that a speculation has answered: scripts and transactions without an entry, and reads between
-    /// them.
+    /// The number of this front end's requests that a speculative run has answered, without a log entry.
     pub speculations_confirmed: u64,
-    /// The same, counted where the speculation ran instead of where the client is.
+    /// The number of requests answered by speculative runs in this process, for clients of any front end.
     pub speculated_reads: u64,
-    /// Speculations that have left their request to the log.
+    /// The number of speculations that fell back to the log.
     pub speculations_given_up: u64,
-    /// Runs of speculations here whose reads had changed.
+    /// The number of speculative runs here whose keys changed before they were confirmed.
     pub speculation_conflicts: u64,
-    /// Runs that needed replies from other nodes.
+    /// The number of speculative runs that had to fetch keys from other nodes.
     pub speculation_fetches: u64,
-    /// Runs on other threads.
+    /// The number of speculative runs on other threads.
     pub long_speculations: u64,
-    /// Redirects followed.
+    /// The number of MOVED redirects followed.
     pub redirects: u64,
-    /// Times that a request had to wait after a refusal, or for a node that cannot be reached.
+    /// The number of backoffs of requests, after a refusal or because a node could not be reached.
     pub parked: u64,
-    /// Requests that were split.
+    /// The number of requests that were split by slot or shard.
     pub splits: u64,
-    /// Requests over the whole keyspace.
+    /// The number of requests over the whole keyspace, such as DBSIZE or SCAN.
     pub sweeps: u64,
-    /// Requests, and parts, whose outcome is unknown.
+    /// The number of sub-requests whose outcome is unknown.
     pub unknown: u64,
-    /// Requests, and parts, that were refused since they were not done in time.
+    /// The number of sub-requests that were refused at their deadline.
     pub timeouts: u64,
-    /// Writes whose answers were lost, and whose shards have said what they know of them.
+    /// The number of writes whose reply was lost, and whose shard then answered the query for their receipt.
     pub receipts: u64,
-    /// Maps of the cluster that were learnt.
+    /// The number of slot maps received (replies to CLUSTER SLOTS).
     pub maps: u64,
-    /// Links that broke.
     pub links_broken: u64,
 }
 
@@ -54,7 +52,7 @@ pub struct Counters {
 #[derive(Default, Debug)]
 pub(crate) struct Rates {
     pub(crate) memory_bytes_peak: u64,
-    /// Commands, bytes from clients and bytes to them: in the last full second, and up to its end.
+    /// Commands, input bytes and output bytes: in the last full second, and (`totals`) up to its end.
     pub(crate) per_second: [u64; 3],
     totals: [u64; 3],
 }

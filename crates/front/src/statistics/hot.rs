@@ -15,15 +15,15 @@ use kvorum_resp::{Args, Replies};
 use crate::limits::{HOT_KEY_BYTES_MAX, HOT_KEYS_MAX, HOT_KEYS_OF_REQUEST_MAX, HOT_SAMPLES_MAX};
 
 const WINDOW_TICKS: u64 = 1000;
-/// Finished windows that count beside the open one.
+/// The number of finished time windows that count in addition to the current one.
 const PAST_WINDOWS: usize = 5;
-/// Among millions of keys, some are sampled once or twice by chance.
+/// The fewest samples for a key to count as hot. Among millions, some are sampled once or twice by chance.
 const SAMPLES_MIN: u64 = 3;
 
 #[derive(Default, Debug)]
 struct Window {
     names: Vec<Box<[u8]>>,
-    /// Each name stands for 2 to this power of requests.
+    /// How often the sampling rate was halved. Each sample stands for 2 to this power of requests.
     halvings: u32,
 }
 
@@ -31,14 +31,14 @@ struct Window {
 pub(crate) struct HotKeys {
     open: Window,
     past: VecDeque<Window>,
-    /// Requests to pass over before the next sample.
+    /// The number of requests to skip before the next sample.
     gap: u64,
     ticks: u64,
     rng: Prng,
 }
 
 impl HotKeys {
-    /// Counts a request that has names in the places of its keys.
+    /// Counts a request for the hot-key sample. Its keys must be qualified with their database.
     #[inline]
     pub(crate) fn note(&mut self, spec: &Spec, args: Args<'_>) {
         match self.gap {
@@ -69,7 +69,7 @@ impl HotKeys {
         }
     }
 
-    /// The names of the hottest keys, each with an estimate of its requests.
+    /// Returns the names of the hottest keys, each with an estimate of its requests.
     pub(crate) fn rows(&self) -> BTreeMap<Vec<u8>, u64> {
         let mut counts = BTreeMap::<&[u8], (u64, u64)>::new();
         for window in self.past.iter().chain([&self.open]) {
@@ -88,7 +88,7 @@ impl HotKeys {
     }
 }
 
-/// Replies database, key and requests for the hottest of these rows.
+/// Answers KVORUM.HOTKEYS with the database, key and request count of the hottest of these rows.
 pub(crate) fn tell(rows: &BTreeMap<Vec<u8>, u64>, replies: &mut Replies<'_>) {
     let keys = hottest(rows.iter().map(|(name, requests)| (&name[..], *requests)));
     replies.array(keys.len());

@@ -1,7 +1,7 @@
 //! LATENCY: how long commands take, in the form that Redis tools read.
 //!
-//! Redis watches events (forks, slow commands) if it is told to, and otherwise has none to tell. So has
-//! this, always: the histograms say more.
+//! Redis records latency events (forks, slow commands) only if that is configured, and otherwise reports
+//! none. kvorum never reports any, since the histograms say more.
 
 use kvorum_kv::{LatencyCommand, printed};
 use kvorum_resp::{Args, Replies};
@@ -13,7 +13,6 @@ const DOCTOR: &str = "kvorum does not monitor latency events. For the latency of
      SLOWLOG.\n";
 
 impl Statistics {
-    /// Answers one of these commands.
     pub(crate) fn answer(
         &self,
         command: LatencyCommand,
@@ -35,7 +34,7 @@ impl Statistics {
     }
 }
 
-/// LATENCY HISTOGRAM: of all commands, or of those named.
+/// Answers LATENCY HISTOGRAM, for all commands or for the named ones.
 fn histogram(statistics: &Statistics, args: Args<'_>, replies: &mut Replies<'_>) {
     let wanted = |name: &str| {
         let mut names = args.iter().skip(2);
@@ -56,7 +55,7 @@ fn histogram(statistics: &Statistics, args: Args<'_>, replies: &mut Replies<'_>)
     }
 }
 
-/// Bounds, and how many were not above them; where nothing is added the bound is left out.
+/// Writes a cumulative histogram: each bound with the count of values up to it. Empty buckets are omitted.
 fn cumulated(powers: &Powers, replies: &mut Replies<'_>) {
     let places = powers.counts.into_iter().enumerate();
     let filled: Vec<_> = places.filter(|(_, count)| *count > 0).collect();

@@ -1,14 +1,14 @@
-//! What is counted of commands: how often, with what outcome, and how long they took.
+//! Command statistics: how often each ran, with what outcome, and how long it took.
 //!
-//! A core has no clock, and to look at one for each command would cost more than some commands do. So the
-//! shell looks twice a turn, however much is in it: when a wait for sockets is over, before it hands in what
-//! they delivered, and when the replies of the turn are written. Each look is handed in as a *moment*. A
-//! request has come at the moment before its bytes, and is answered at the one behind its reply: that is
-//! the time from socket to socket, waiting for its turn included.
+//! The core has no clock, and reading one for each command would cost more than some commands do. So the
+//! shell reads it twice a turn: after polling the sockets, before it hands in their data, and after writing
+//! the turn's replies. Each reading is handed in as a *moment*. A request arrives at the moment before its
+//! bytes, and is answered at the moment after its reply. That is the time from socket to socket, including
+//! queueing.
 //!
-//! What was done in a turn is gathered in rows of equal stamps, one after the other: a turn of five hundred
-//! SETs that were ready together is one row, and goes into the histogram as one. So counting costs a
-//! command one comparison and one addition.
+//! A turn's completed commands are run-length encoded in *rows* of equal stamps: five hundred SETs that were
+//! ready together are one row, and update the histogram once. So counting costs a command one comparison and
+//! one addition.
 
 pub(crate) mod counters;
 pub(crate) mod hot;
@@ -29,49 +29,49 @@ use pending::Pending;
 use reset::Baseline;
 use slow::SlowLog;
 
-/// Rows of a turn that are kept. More are put into the histograms before the turn is over.
+/// The most runs of equal commands buffered in a turn. Beyond it they go into the histograms early.
 const ROWS_MAX: usize = 4096;
 
-/// Codes of errors beyond the known ones that are counted by name, as in Redis: scripts make up their own.
+/// The most unknown error codes that are counted by name, as in Redis. Scripts can invent any code.
 const CODES_MAX: usize = 128;
 
-/// What a request is counted as: which command it is, and when it came.
+/// A request's identity for the statistics: its command and its arrival time.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Stamp {
-    /// In microseconds. Wraps after 71 minutes; no request takes as long.
+    /// The arrival time in microseconds. It wraps after 71 minutes; no request takes as long.
     since_us: u32,
-    /// Its number in the table of commands; 0 for what is no command.
+    /// The command's number in the table of commands; 0 for an unknown command.
     pub(crate) command: u16,
 }
 
-/// How often numbers were how large, by powers of two.
+/// A histogram whose buckets are powers of two.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Powers {
-    /// The number at place `i` is of those that were at most `2^i` and more than half of that; the last
-    /// place has all that were larger, too.
+    /// Bucket `i` counts the values of at most `2^i` and more than half of that. The last bucket also counts
+    /// all larger values.
     pub counts: [u64; Self::PLACES],
-    /// All of them added.
+    /// The sum of all recorded values.
     pub sum: u64,
 }
 
 impl Powers {
-    /// Up to 16 million: 16 seconds in microseconds.
+    /// The number of buckets. They reach 16 million, which is 16 seconds in microseconds.
     pub const PLACES: usize = 25;
 
-    /// Notes a number that came so often.
+    /// Records `times` occurrences of a value.
     pub fn note(&mut self, number: u64, times: u64) {
         let place = (u64::BITS - number.saturating_sub(1).leading_zeros()) as usize;
         self.counts[place.min(Self::PLACES - 1)] += times;
         self.sum += number * times;
     }
 
-    /// How many were noted.
+    /// Returns the number of recorded values.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// Adds what another has.
+    /// Merges another histogram into this one.
     pub fn add(&mut self, other: &Self) {
         for (count, more) in self.counts.iter_mut().zip(other.counts) {
             *count += more;
@@ -79,7 +79,7 @@ impl Powers {
         self.sum += other.sum;
     }
 
-    /// A number that is not exceeded by so many of a thousand; at most twice the least such.
+    /// Returns an upper bound on the `per_mille` quantile, which is at most twice the exact value.
     #[must_use]
     pub fn quantile(&self, per_mille: u64) -> u64 {
         let wanted = (self.count() * per_mille).div_ceil(1000).max(1);
@@ -92,20 +92,18 @@ impl Powers {
     }
 }
 
-/// What a command does with the keyspace.
+/// Whether a command reads, writes, or does not use the keyspace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Class {
-    /// It reads.
     Read,
-    /// It goes through the log.
+    /// The command goes through the Raft log.
     Write,
-    /// Neither: it is about the connection, the server or the cluster.
+    /// The command is about the connection, the server or the cluster.
     #[default]
     Other,
 }
 
 impl Class {
-    /// Its name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -124,48 +122,46 @@ impl Class {
     }
 }
 
-/// A command, as it was counted.
+/// The statistics of one command.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct CommandStatus {
-    /// Its name in lower case; "other" for what is no command.
+    /// The command's name in lower case; "other" for unknown commands.
     pub name: &'static str,
-    /// What it does with the keyspace.
     pub class: Class,
-    /// How often it was done.
+    /// The number of successful calls.
     pub done: u64,
-    /// How often it was refused: it did not happen.
+    /// The number of calls that were refused or failed, and did not take effect.
     pub refused: u64,
-    /// How many of those times it was run, and answered with an error of its own.
+    /// The number of calls among `refused` that ran and returned an error of the command.
     pub failed: u64,
-    /// How often its arguments were too few or too many. Those are among the refusals of "other".
+    /// The number of calls with too few or too many arguments. They also count as refusals of "other".
     pub malformed: u64,
-    /// How often its outcome was unknown.
+    /// The number of calls whose outcome was unknown.
     pub unknown: u64,
-    /// How long it took where it was done, in microseconds.
+    /// The latency histogram of the successful calls, in microseconds.
     pub took_us: Powers,
 }
 
-/// All that is counted of commands.
+/// The statistics of all commands, with the slow log and the hot keys.
 #[derive(Default, Debug)]
 pub(crate) struct Statistics {
     now_us: u32,
-    /// By number.
+    /// The statistics of each command, by its number in the table of commands.
     commands: Vec<Option<Box<CommandStatus>>>,
-    /// By [`Reason`].
+    /// The number of error replies, by [`Reason`].
     refusals: [u64; Reason::ALL.len()],
-    /// Those of [`Reason::Other`] by their first word.
+    /// The number of error replies of [`Reason::Other`], by error code.
     codes: BTreeMap<String, u64>,
-    /// What was done since the last moment: stamps that follow each other, and how often each came.
+    /// The commands completed since the last clock reading, run-length encoded as (stamp, count).
     rows: Vec<(Stamp, u64)>,
-    /// See [`crate::Front::take_latency`].
+    /// The count and total latency of recent commands. See [`crate::Front::take_latency`].
     pub(crate) latency: (u64, u64),
-    /// What took long.
     pub(crate) slow: SlowLog,
     pub(crate) hot: HotKeys,
     baseline: Baseline,
 }
 
-/// From when on commands are counted.
+/// The point in time from which statistics are reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Since {
     Start,
@@ -174,13 +170,13 @@ pub(crate) enum Since {
 }
 
 impl Statistics {
-    /// So late it is: behind the replies of a turn, or before what sockets have delivered.
+    /// Takes a reading of the shell's clock, and records the latency of the newly completed commands.
     pub(crate) fn moment(&mut self, now_us: u32) {
         self.now_us = now_us;
         self.settle();
     }
 
-    /// What a request of this command is counted as that comes now.
+    /// Returns the statistics stamp for a request of this command that arrives now.
     #[inline]
     pub(crate) fn stamp(&self, spec: &Spec) -> Stamp {
         Stamp {
@@ -189,7 +185,7 @@ impl Statistics {
         }
     }
 
-    /// Keeps the arguments of a client's request for the slow log, unless the request waits on purpose.
+    /// Saves the arguments of a client's request for the slow log, unless it is a blocking command.
     #[inline]
     pub(crate) fn keep(&self, pending: &mut Pending, seq: u32, spec: &Spec, args: Args<'_>) {
         let waits = spec.waits.is_some() && matches!(kvorum_kv::waits_ms(spec, args), Ok(Some(_)))
@@ -202,7 +198,7 @@ impl Statistics {
         }
     }
 
-    /// Drops the requests that are over, and logs the slow ones under the client's address and name.
+    /// Drops the finished requests, and logs the slow ones with the client's address and name.
     pub(crate) fn log_slow(
         &mut self,
         pending: &mut Pending,
@@ -215,7 +211,7 @@ impl Statistics {
         });
     }
 
-    /// A request was answered.
+    /// Counts an answered request.
     #[inline]
     pub(crate) fn answered(&mut self, stamp: Stamp, outcome: ReplyKind) {
         if let ReplyKind::Error(reason) = outcome {
@@ -249,7 +245,7 @@ impl Statistics {
         counted.failed += u64::from(was_run);
     }
 
-    /// A request was refused before it was run.
+    /// Counts a request that was refused before it ran.
     pub(crate) fn rejected(&mut self, stamp: Stamp, args: Args<'_>, text: &[u8]) {
         self.refusals[Reason::of(text) as usize] += 1;
         counted(&mut self.commands, stamp).refused += 1;
@@ -259,7 +255,7 @@ impl Statistics {
         }
     }
 
-    /// An error begins with a word that is not among the known ones.
+    /// Counts an error whose code is not among the known ones.
     #[cold]
     pub(crate) fn note_code(&mut self, code: &str) {
         if self.codes.len() < CODES_MAX || self.codes.contains_key(code) {
@@ -267,7 +263,7 @@ impl Statistics {
         }
     }
 
-    /// The lines of INFO's section "errorstats".
+    /// Appends the lines of INFO's section "errorstats".
     pub(crate) fn put_errorstats(&self, text: &mut String) {
         for (code, count) in self.errors_by_code() {
             if let count @ 1.. =
@@ -303,20 +299,20 @@ impl Statistics {
         }
     }
 
-    /// Error replies since the start.
+    /// Returns the number of error replies since the start.
     pub(crate) fn errors(&self) -> u64 {
         self.refusals.iter().sum()
     }
 
-    /// Error replies by their first word, where there were any.
+    /// Returns the number of error replies for each error code that has occurred.
     pub(crate) fn refusals(&self) -> Vec<(&'static str, u64)> {
         let all = Reason::ALL.iter().map(|reason| reason.word());
         let all = all.zip(self.refusals);
         all.filter(|(_, count)| *count > 0).collect()
     }
 
-    /// The commands that were asked for, in the order of their names. What was done in the turn that is not
-    /// over is not among it. Subcommands that are not about keys are added up under their command.
+    /// Returns the statistics of the commands that clients have sent, sorted by name, without the current
+    /// turn. Subcommands that are not about keys are added up under their command.
     pub(crate) fn commands(&self, since: Since) -> Vec<CommandStatus> {
         let mut commands = self.named_by(reported_name, since);
         commands.dedup_by(|other, sum| {
@@ -334,7 +330,7 @@ impl Statistics {
         commands
     }
 
-    /// The same with each subcommand by itself.
+    /// Returns the statistics of each command and subcommand separately, labelled by `name`.
     pub(crate) fn named_by(
         &self,
         name: fn(&'static Spec) -> &'static str,
@@ -367,7 +363,7 @@ impl Statistics {
     }
 }
 
-/// The name under which metrics and INFO report a command.
+/// Returns the name under which metrics and INFO report a command.
 fn reported_name(spec: &'static Spec) -> &'static str {
     match spec.name.split_once('|') {
         Some((command, _)) if !spec.is_of_shards() => command,
@@ -380,7 +376,7 @@ fn counted(commands: &mut Vec<Option<Box<CommandStatus>>>, stamp: Stamp) -> &mut
     commands[usize::from(stamp.command)].get_or_insert_default()
 }
 
-/// The lines of INFO's section "commandstats".
+/// Appends the lines of INFO's section "commandstats".
 pub(crate) fn put_commandstats(commands: &[CommandStatus], text: &mut String) {
     for command in commands {
         let calls = command.done + command.failed + command.unknown;
@@ -397,7 +393,7 @@ pub(crate) fn put_commandstats(commands: &[CommandStatus], text: &mut String) {
     }
 }
 
-/// The lines of INFO's section "latencystats".
+/// Appends the lines of INFO's section "latencystats".
 pub(crate) fn put_latencystats(commands: &[CommandStatus], text: &mut String) {
     for command in commands.iter().filter(|command| command.done > 0) {
         let [p50, p99, p999] = [500, 990, 999].map(|part| command.took_us.quantile(part));
@@ -420,7 +416,7 @@ mod tests {
     #[test]
     fn a_command_takes_from_the_moment_before_it_to_the_one_behind_its_reply() {
         let mut statistics = Statistics::default();
-        // Across the wrap of the clock.
+        // This latency spans a wrap of the 32-bit clock.
         statistics.moment(u32::MAX - 9);
         let (get, set) = (statistics.stamp(spec("GET")), statistics.stamp(spec("set")));
         for _ in 0..3 {

@@ -14,14 +14,13 @@ use kvorum_resp::Args;
 
 use crate::limits::{SLOW_ARGUMENT_BYTES_MAX, SLOW_ARGUMENTS_MAX};
 
-/// A larger buffer is freed when the connection falls idle.
+/// A connection's buffer of saved arguments is freed when it becomes empty, if it is larger than this.
 const IDLE_BYTES_MAX: usize = 4096;
 
-/// Requests in their order.
 #[derive(Default, Debug)]
 pub(crate) struct Pending {
     bytes: Vec<u8>,
-    /// Where the oldest request begins.
+    /// The offset in `bytes` at which the oldest request begins.
     head: usize,
 }
 
@@ -57,7 +56,7 @@ impl Pending {
         bytes[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
     }
 
-    /// Removes the oldest requests while they are over, and shows the arrival and the arguments of each.
+    /// Removes the oldest requests while they are finished, and calls `show` with arrival and arguments.
     pub(super) fn drain(
         &mut self,
         is_over: impl Fn(u32) -> bool,
@@ -81,7 +80,7 @@ impl Pending {
     }
 }
 
-/// Kept arguments as SLOWLOG GET shows them.
+/// Decodes saved arguments into the form that SLOWLOG GET shows.
 pub(super) fn spelled_out(mut kept: &[u8]) -> Vec<Vec<u8>> {
     let count = take_number(&mut kept).unwrap_or(0) as usize;
     let mut arguments = Vec::new();
@@ -105,7 +104,7 @@ fn take_number(bytes: &mut &[u8]) -> Option<u32> {
     Some(u32::from_le_bytes(*number))
 }
 
-/// Whether an argument may be a password, a password's hash, or a proof of the cluster's secret.
+/// Returns true if an argument may be a password, a password's hash, or a proof of the cluster's secret.
 fn is_secret(spec: &Spec, args: Args<'_>, at: usize) -> bool {
     let before = |places: usize| {
         at.checked_sub(places)
@@ -115,7 +114,7 @@ fn is_secret(spec: &Spec, args: Args<'_>, at: usize) -> bool {
     match spec.run {
         Run::Node(NodeCommand::Auth) => at > 0,
         Run::Node(NodeCommand::Hello) => before(1) == b"auth" || before(2) == b"auth",
-        // Also the settings of Redis that kvorum refuses, such as `masterauth`.
+        // This also covers the Redis settings that kvorum refuses, such as `masterauth`.
         Run::Node(NodeCommand::ConfigSet) => {
             before(1).ends_with(b"pass") || before(1).ends_with(b"auth")
         }

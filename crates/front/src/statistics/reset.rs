@@ -7,7 +7,7 @@ use super::{CommandStatus, Statistics};
 use crate::event::PortMode;
 use crate::info::number;
 
-/// The counters in INFO's section "Stats", by the beginnings of their names.
+/// The name prefixes of the counters in INFO's section "Stats".
 const COUNTERS: [&str; 9] = [
     "acl_access_denied_",
     "client_output_buffer_limit_",
@@ -30,7 +30,7 @@ pub(super) struct Baseline {
 }
 
 impl Statistics {
-    /// `stats` is the section "Stats" for cluster clients, and for one-Redis clients.
+    /// Saves the current counters as the baseline. `stats` is INFO "Stats" for cluster and one-Redis clients.
     pub(crate) fn reset(&mut self, stats: [String; 2]) {
         self.settle();
         self.baseline = Baseline {
@@ -40,7 +40,7 @@ impl Statistics {
         };
     }
 
-    /// The section "Stats" with its counters since the last reset.
+    /// Returns the INFO section "Stats" with the values at the last CONFIG RESETSTAT subtracted.
     pub(crate) fn since_reset(&self, stats: &str, mode: PortMode) -> String {
         let before = &self.baseline.stats[usize::from(mode == PortMode::Redis)];
         let lines = stats

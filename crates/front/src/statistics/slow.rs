@@ -16,12 +16,12 @@ use crate::limits::SLOW_ARGUMENT_BYTES_MAX;
 
 /// The default of `slowlog-log-slower-than`, as in Redis.
 pub(crate) const SLOW_US: u32 = 10_000;
-/// Entries that are kept.
+/// The default of `slowlog-max-len`: the most entries of the slow log.
 pub(crate) const ENTRIES_MAX: usize = 128;
-/// Entries that SLOWLOG GET gives, if not said otherwise.
+/// The number of entries that SLOWLOG GET returns by default.
 const ENTRIES_GIVEN: i64 = 10;
 
-/// The rows that count the entries of a log: those that it ever had, and those that it has.
+/// The names of the rows that carry a slow log's total number of entries ever, and its current length.
 const EVER_ROW: &[u8] = b"ever";
 const LEN_ROW: &[u8] = b"len";
 
@@ -56,7 +56,7 @@ impl SlowLog {
         if u64::from(took_us) < self.slow_us.unwrap_or(SLOW_US.into()) {
             return;
         }
-        // Under overload every request is slow, so the oldest entry's memory is used again.
+        // Under overload every request is slow, so reuse the allocation of the oldest entry.
         let is_full = self.entries.len() >= self.capacity();
         let mut entry = is_full
             .then(|| self.entries.pop_back())
@@ -82,7 +82,7 @@ impl SlowLog {
         self.entries_max.unwrap_or(ENTRIES_MAX)
     }
 
-    /// Runs a subcommand on this log, for a reply of at most `limit` entries. `Err` is the reply.
+    /// Runs a SLOWLOG subcommand on this process's log, and returns rows with at most `limit` entries.
     pub(crate) fn run(
         &mut self,
         command: SlowCommand,
@@ -162,7 +162,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// How many entries SLOWLOG GET asks for.
+/// Parses the number of entries that SLOWLOG GET asks for.
 fn wanted(args: Args<'_>) -> Result<usize, Vec<u8>> {
     let count = match args.len() {
         2 => Some(ENTRIES_GIVEN),

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use super::Users;
 use super::user::{User, words_of};
 
-/// What some editors put in front of a text.
+/// The UTF-8 byte order mark, which some editors put at the start of a file.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// The users of a file, by name. `Err` names the first line that is wrong, and shows nothing of it: it may
-/// have a password.
+/// Parses an ACL file into users by name. `Err` names the first wrong line without quoting it, since it may
+/// contain a password.
 pub(crate) fn read(text: &[u8]) -> Result<BTreeMap<Vec<u8>, User>, String> {
     if text.contains(&0) {
         return Err("the file is not plain text: save it as UTF-8".to_owned());

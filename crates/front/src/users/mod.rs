@@ -1,7 +1,7 @@
 //! Users: who may log in, and what each may do.
 //!
 //! A user is a row of the catalog ([`crate::catalog`]). `default` has none until an ACL command changes it:
-//! until then it has every right, and the password of this process's settings. That password also holds
+//! until then it has all permissions, and the password of this process's settings. That password also holds
 //! while the row says `on nopass`, so no file, backup or command opens a process that was given a password.
 //!
 //! [`user`] has one user and its rules, and [`file`] all of them as a file of Redis.
@@ -18,33 +18,33 @@ use kvorum_resp::ArgsBuf;
 
 use user::User;
 
-/// The user of a client that names none.
+/// The name of the user that a client is if it names none.
 pub(crate) const DEFAULT: &[u8] = b"default";
 
 /// All users of a cluster, as one process knows them.
 #[derive(Clone, Default, Debug)]
 pub struct Users {
-    /// Those of the catalog, each with its row.
+    /// The users of the catalog by name, each with its encoded row.
     stored: BTreeMap<Vec<u8>, (Vec<u8>, Arc<User>)>,
-    /// `default` as the settings have it.
+    /// The user `default` according to this process's settings.
     given: Arc<User>,
-    /// `default` as it is in force.
+    /// The effective user `default`, from the settings and the catalog.
     default: Arc<User>,
 }
 
-/// What the catalog makes of the password in a process's settings.
+/// How the catalog's user `default` affects the password that this process was started with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum GivenPassword {
-    /// The catalog has no row for `default`.
+    /// The password applies, since the catalog has no row for `default`.
     Holds,
-    /// The row would let every client in.
+    /// The password still applies, although the catalog's row says `nopass`.
     OverridesNopass,
-    /// The row has its own passwords, or is switched off.
+    /// The password no longer applies: the row has its own passwords, or is switched off.
     Replaced,
 }
 
 impl GivenPassword {
-    /// The line for the log of a process that has a password.
+    /// Returns the warning to log if the catalog conflicts with the process's configured password.
     pub(crate) fn conflict(self) -> Option<&'static str> {
         match self {
             Self::Holds => None,
@@ -62,7 +62,7 @@ impl GivenPassword {
 }
 
 impl Users {
-    /// Only `default`, with this password or none.
+    /// Creates a set with only the user `default`, with this password or none.
     #[must_use]
     pub fn new(password: Option<&str>) -> Self {
         let given = Arc::new(User::of_settings(password));
@@ -73,7 +73,7 @@ impl Users {
         }
     }
 
-    /// The users of a catalog. Those that have not changed are not read again.
+    /// Returns the users of a new catalog. Unchanged users are reused, and not parsed again.
     #[must_use]
     pub fn of(&self, catalog: &Catalog) -> Self {
         let stored = rows_of(catalog.rows(), USER_ROW).map(|(name, row)| {
@@ -105,13 +105,13 @@ impl Users {
         &self.default
     }
 
-    /// Whether a client is the user `default` without a login.
+    /// Returns true if a client is the user `default` without a login.
     #[must_use]
     pub fn is_default_open(&self) -> bool {
         self.default.is_open()
     }
 
-    /// The row of a user; empty if it has none.
+    /// Returns a user's encoded row in the catalog; empty if it has none.
     pub(crate) fn row(&self, name: &[u8]) -> &[u8] {
         self.stored.get(name).map_or(&[], |(row, _)| row)
     }
@@ -124,13 +124,13 @@ impl Users {
         }
     }
 
-    /// Whether an ACL command has made or changed any.
+    /// Returns true if an ACL command has created or changed any user.
     #[must_use]
     pub fn are_stored(&self) -> bool {
         !self.stored.is_empty()
     }
 
-    /// All of them, by name.
+    /// Returns all users, sorted by name.
     pub(crate) fn all(&self) -> Vec<&User> {
         let stored = self.stored.values().map(|(_, user)| &**user);
         let mut all: Vec<&User> = stored.filter(|user| user.name() != DEFAULT).collect();
@@ -139,13 +139,13 @@ impl Users {
         all
     }
 
-    /// Whether a user can log in with this password.
+    /// Returns true if a user can log in with this password.
     #[must_use]
     pub fn admits(&self, name: &[u8], password: &[u8]) -> bool {
         self.get(name).is_some_and(|user| user.admits(password))
     }
 
-    /// Whether a user may send this request, which has names in the places of its keys.
+    /// Returns true if a user may send this request, whose keys must be qualified with their database.
     #[must_use]
     pub fn allows(&self, name: &[u8], request: &[&[u8]]) -> bool {
         let request: ArgsBuf = request.iter().collect();
@@ -153,7 +153,7 @@ impl Users {
         asked.is_some_and(|(user, spec)| user.rights.check(spec, request.as_args()).is_ok())
     }
 
-    /// Whether this is the password of a user who may call INFO. Such a user may read the HTTP interface.
+    /// Returns true if this is the password of a user who may call INFO, and so read the HTTP interface.
     #[must_use]
     pub fn may_watch(&self, name: &[u8], password: &[u8]) -> bool {
         self.admits(name, password) && self.allows(name, &[b"info"])

@@ -1,4 +1,4 @@
-//! One user: the rules of `ACL SETUSER` that make it, and those that describe it.
+//! One ACL user: applies the rules of `ACL SETUSER`, and lists the rules that describe the user.
 //!
 //! ```text
 //! its row   | when it was made, varint | each rule that describes it, block |
@@ -25,19 +25,19 @@ const _: () = assert!(USER_BYTES_MAX == 65_536, "the text says so");
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct User {
-    /// When it was made. A process that has missed a deletion tells the two users of a name by it.
+    /// The user's creation time. It tells a process that missed a deletion that a user was recreated.
     pub(crate) made_ms: u64,
     pub(crate) is_on: bool,
-    /// Any password will do.
+    /// True for `nopass`: any password is accepted.
     pub(crate) needs_no_password: bool,
-    /// Only kept and shown: kvorum checks every payload.
+    /// The flag `skip-sanitize-payload`. It is only stored and shown: kvorum checks every payload.
     skips_sanitizing: bool,
-    /// In hexadecimal digits.
+    /// The SHA-256 hashes of the passwords, in hexadecimal.
     hashes: Vec<Vec<u8>>,
     pub(crate) rights: Rights,
 }
 
-/// One who may do nothing.
+/// A user without any permissions.
 impl Default for User {
     fn default() -> Self {
         Self::new(DEFAULT)
@@ -60,7 +60,6 @@ fn checked_hash(hash: &[u8]) -> Result<Vec<u8>, WrongRule> {
     is_hash.then(|| hash.to_vec()).ok_or(NO_HASH)
 }
 
-/// The words between spaces.
 pub(crate) fn words_of(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(u8::is_ascii_whitespace)
         .filter(|word| !word.is_empty())
@@ -81,7 +80,7 @@ impl User {
         }
     }
 
-    /// `default`, before any ACL command has changed it.
+    /// Returns the user `default` with this password, as it is before any ACL command changes it.
     pub(crate) fn of_settings(password: Option<&str>) -> Self {
         let mut user = Self::new(DEFAULT);
         let login = password.map_or_else(|| "nopass".to_owned(), |password| format!(">{password}"));
@@ -91,7 +90,7 @@ impl User {
         user
     }
 
-    /// This user's rights with the passwords of `other`.
+    /// Returns a user with this user's permissions and the passwords of `other`.
     pub(crate) fn with_passwords_of(&self, other: &Self) -> Self {
         Self {
             needs_no_password: other.needs_no_password,
@@ -100,7 +99,7 @@ impl User {
         }
     }
 
-    /// A later version may have written rules about commands that this one lacks. They are passed over.
+    /// Decodes a user from its catalog row. Rules about commands that only a later version has are skipped.
     pub(crate) fn of_row(name: &[u8], row: &[u8]) -> Self {
         let (mut user, mut reader) = (Self::new(name), Reader::new(row));
         user.made_ms = reader.varint("time").unwrap_or(0);
@@ -114,7 +113,7 @@ impl User {
         &self.rights.user
     }
 
-    /// Whether a client that gives this password is logged in.
+    /// Returns true if a client that gives this password is logged in.
     pub(crate) fn admits(&self, password: &[u8]) -> bool {
         self.admits_hash(&hash_of(password))
     }
@@ -124,13 +123,13 @@ impl User {
             && (self.needs_no_password || self.hashes.iter().any(|own| same_bytes(own, hash)))
     }
 
-    /// Whether a client is this user without a word.
+    /// Returns true if a client can be this user without a password.
     pub(crate) fn is_open(&self) -> bool {
         self.is_on && self.needs_no_password
     }
 
-    /// Applies rules. The words of a selector may stand apart. `Err` is the text of the error, without a
-    /// code. `may_be_done`: a cluster client sends the same rules to every node.
+    /// Applies ACL SETUSER rules; a selector may span arguments. `Err` is the error text, without a code.
+    /// `may_be_done` tolerates rules that are already applied: a cluster client sends them to every node.
     pub(crate) fn apply_all<'a>(
         &mut self,
         words: impl Iterator<Item = &'a [u8]>,
@@ -238,7 +237,7 @@ impl User {
         flags
     }
 
-    /// The rules that make it anew.
+    /// Returns the ACL rules that recreate this user.
     fn rules(&self) -> Vec<Vec<u8>> {
         let mut rules: Vec<Vec<u8>> = self.flags().into_iter().map(Vec::from).collect();
         rules.extend(self.hashes.iter().map(|hash| [b"#", &hash[..]].concat()));
@@ -259,12 +258,12 @@ impl User {
         row
     }
 
-    /// Its line in ACL LIST and in a file.
+    /// Returns the user's line in ACL LIST and in an ACL file.
     pub(crate) fn line(&self) -> Vec<u8> {
         [b"user ", self.name(), b" ", &self.rules().join(&b' ')].concat()
     }
 
-    /// The reply to ACL GETUSER.
+    /// Writes the reply to ACL GETUSER.
     pub(crate) fn describe(&self, replies: &mut Replies<'_>) {
         let describe = |selector: &Selector, replies: &mut Replies<'_>| {
             for (title, rules) in [

@@ -29,7 +29,7 @@ impl Distance {
 }
 
 impl Remote {
-    /// Whether any node is far from this process.
+    /// Returns true if any node is far from this process.
     pub(crate) fn has_far_node(&self) -> bool {
         self.main_links().any(|link| link.distance.is_far())
     }

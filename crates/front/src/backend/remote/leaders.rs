@@ -1,4 +1,4 @@
-//! Which node leads which group, as the nodes themselves say. What a link has said ends with the link.
+//! Which node leads which group, as the nodes report it. A report is dropped when its link ends.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::receipt::{Leadership, Led};
 #[derive(Debug)]
 pub(super) struct Shards {
     groups: Vec<GroupId>,
-    /// Places in `groups`, or beyond it for none.
+    /// For each slot, an index into `groups`; out of range if the slot has no primary.
     place_of_slot: Vec<u16>,
     is_complete: bool,
     first_slot: Option<Slot>,
@@ -49,13 +49,13 @@ impl Remote {
         all.flat_map(|(led, node)| led.iter().flatten().map(move |led| (led.leadership, node)))
     }
 
-    /// The highest term in which a node says that it leads a group, and that node.
+    /// Returns the highest term in which a node reports to lead a group, and that node.
     pub(crate) fn primary_of(&self, group: GroupId) -> Option<(Term, NodeAt)> {
         let of_group = self.leaderships().filter(|(one, _)| one.group == group);
         of_group.map(|(one, node)| (one.term, node)).max()
     }
 
-    /// The highest known term of each group.
+    /// Returns the highest known term of each group.
     pub(crate) fn terms(&self) -> BTreeMap<GroupId, Term> {
         let mut terms = BTreeMap::new();
         for (Leadership { group, term, .. }, _) in self.leaderships() {
@@ -70,7 +70,7 @@ impl Remote {
         of_links.chain([&self.own_led]).flatten().flatten()
     }
 
-    /// A group that is said to serve a slot.
+    /// Returns the group that serves a slot, according to the primaries' reports.
     #[inline]
     pub(crate) fn group_of(&self, slot: Slot) -> Option<GroupId> {
         let shards = self.shards();
@@ -78,12 +78,12 @@ impl Remote {
         shards.groups.get(usize::from(place)).copied()
     }
 
-    /// Whether each slot is in a group with a primary.
+    /// Returns true if each slot is in a group with a primary.
     pub(crate) fn are_all_slots_led(&self) -> bool {
         self.shards().is_complete
     }
 
-    /// A slot of the lowest group that has a primary and serves any.
+    /// Returns a slot of the lowest-numbered group that has a primary and serves any slots.
     pub(crate) fn slot_of_first_group(&self) -> Option<Slot> {
         self.shards().first_slot
     }
@@ -94,19 +94,19 @@ impl Remote {
             .get_or_init(|| Shards::of(self.all_led().collect()))
     }
 
-    /// A node leads other groups or slots, or its link has ended.
+    /// Invalidates the cached group of each slot, after a node's report has changed or its link has ended.
     pub(crate) fn forget_shards(&mut self) {
         self.shards.take();
     }
 
-    /// The planted bug that takes the end of a log for a point.
+    /// Returns the last log entry of a slot's primary, which a planted bug mistakes for an applied entry.
     pub(crate) fn end_of_log(&self, slot: Slot) -> Option<Point> {
         let led = self.all_led().find(|led| led.slots.contains(slot))?;
         let Leadership { group, term, index } = led.leadership;
         Some(Point { group, term, index })
     }
 
-    /// The groups that a back end leads; `None` if it does not say.
+    /// Returns the groups that a back end leads; `None` if it has not reported them.
     pub(crate) fn led_at(&self, via: Via) -> Option<&[Led]> {
         match via {
             Via::Groups => self.own_led.as_deref(),
@@ -114,7 +114,7 @@ impl Remote {
         }
     }
 
-    /// Enters a node's groups into the map, unless another node has a higher term.
+    /// Points the slot map at `node` for the groups that it leads, unless another node has a higher term.
     pub(crate) fn follow_lead(&mut self, node: NodeAt, all: &[Led], now_tick: u64) {
         if self.nodes[usize::from(node.0)].is_alias {
             return;

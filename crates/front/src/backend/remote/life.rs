@@ -1,4 +1,4 @@
-//! The life of a link at the end that dials: its greeting, what comes over it, and its end.
+//! The life cycle of a link at the connecting end: its handshake, its replies and pushes, and its end.
 
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
@@ -12,29 +12,29 @@ use crate::event::{Effect, LinkId};
 use crate::outcome::Outcome;
 use crate::proof::proof;
 
-/// What a node has said that concerns other parts of the front end.
+/// A reply or push from a node that other parts of the front end must handle.
 #[derive(Debug)]
 pub(crate) enum Heard<'a> {
     Nothing,
     Outcome(Ticket, Outcome<'a>),
-    /// The link takes requests now.
+    /// The handshake is complete, and the link accepts requests.
     Opened,
     Map {
         has_changed: bool,
     },
-    /// The waiter of this number is to be tried again.
+    /// The blocked client with this number should retry its command.
     Ready(u64),
-    /// See [`wire::OFFER`].
+    /// A blocked client's number, and the index of a key with an element for it. See [`wire::OFFER`].
     Offer(u64, usize),
     Catalog(&'a [u8]),
     Ranges(&'a [u8]),
-    /// A batch of a feed.
+    /// A batch of changed keys, for client tracking.
     Changed(&'a [u8]),
-    /// A number, and a command about the clients of this router.
+    /// A request number, and a command such as CLIENT LIST to run on the clients of this router.
     AboutClients(ArgsBuf),
     /// A line for MONITOR.
     Called(&'a [u8]),
-    /// A message or the confirmation of a subscription: its first word, and the rest.
+    /// A pub/sub message or the confirmation of a subscription: its first element, and the rest.
     Published(&'a [u8], Elements<'a>),
 }
 
@@ -52,7 +52,7 @@ impl Remote {
         link.put_text(&words, Awaited::Challenge, env.now_tick);
     }
 
-    /// Chooses the protocol and names the link. A node of the first release wants the password for that.
+    /// Sends HELLO and CLIENT SETNAME on a new link. A first-release node requires the password for that.
     fn introduce(&mut self, env: &Env, index: u32, gives_password: bool) {
         let name = if env.is_router() {
             "kvorum-router"
@@ -69,10 +69,10 @@ impl Remote {
         link.put_text(&["CLIENT", "SETNAME", name], Awaited::Nobody, env.now_tick);
     }
 
-    /// Proves the secret. A node of the first release has no challenge, and takes the password alone.
+    /// Answers the node's challenge to prove the secret. A first-release node checks only the password.
     fn open(&mut self, env: &Env, index: u32, challenge: Option<&[u8]>) {
         let port = env.is_router().then(|| env.config.http_port.to_string());
-        // A router's file may have the new secret before the nodes do.
+        // A router may get the new secret before the nodes do, so alternate keys after each failure.
         let keys = env.config.links;
         let key = keys
             .other
@@ -96,7 +96,7 @@ impl Remote {
         link.put(words.into_iter(), awaited, env.now_tick);
     }
 
-    /// Has the links of this process prove the present secret, if they have proved another one.
+    /// Re-authenticates with the current secret each open link that has proved another one.
     pub(crate) fn renew_links(&mut self, env: &Env) {
         let Some(key) = env.config.links.key else {
             return;
@@ -117,7 +117,7 @@ impl Remote {
         }
     }
 
-    /// A link has ended: gives its tickets, and whether each was sent.
+    /// Handles a broken link. Returns the tickets of its requests, each with whether it was fully sent.
     pub(crate) fn link_down(
         &mut self,
         env: &mut Env,
@@ -136,7 +136,7 @@ impl Remote {
         Some(self[id.index].broke(reason, env.now_tick))
     }
 
-    /// The bytes of the unfinished replies on all links.
+    /// Returns the bytes of the unfinished replies on all links.
     pub(crate) fn arriving_bytes(&self) -> usize {
         self.links
             .iter()
@@ -144,7 +144,7 @@ impl Remote {
             .sum()
     }
 
-    /// One whole reply has come over a link. `Err`: why the link must end.
+    /// Handles one complete reply or push from a link. `Err` says why the link must be closed.
     pub(crate) fn replied<'a>(
         &mut self,
         env: &mut Env,
@@ -202,9 +202,9 @@ impl Remote {
         Ok(Heard::Nothing)
     }
 
-    /// A node has refused a link for this reason, which is given back.
+    /// Logs that a node has refused a link, and returns `why`.
     fn refused(&self, env: &mut Env, index: u32, why: String) -> String {
-        // It is dialled twice a second, and the operator needs the reason once.
+        // The link reconnects twice a second, and the operator needs the reason only once.
         if self[index].reason != why {
             let note = format!("{} refuses a router's link: {why}", self.address(index));
             env.effects.push(Effect::Note(note));
@@ -214,7 +214,7 @@ impl Remote {
 
     fn opened(&mut self, env: &mut Env, index: u32) -> Result<(), String> {
         match self[index].login_error.take() {
-            // The router would let its clients in by a password that is not the cluster's.
+            // Otherwise the router would admit its clients with a password that is not the cluster's.
             Some(why) if env.is_router() && !self.is_password_outdated => {
                 return Err(self.refused(env, index, why));
             }
@@ -227,7 +227,7 @@ impl Remote {
         Ok(())
     }
 
-    /// A node says something unasked.
+    /// Handles a push from a node.
     fn pushed<'a>(&mut self, env: &mut Env, index: u32, push: &'a [u8]) -> Option<Heard<'a>> {
         let mut elements = Elements::new(push);
         elements.array()?;
@@ -299,7 +299,7 @@ impl Remote {
         })
     }
 
-    /// A router believes any node that reports a newer rule: others may lag.
+    /// At a router: enables each feature that any node reports, since the other nodes may lag.
     fn follow_rules(&self, env: &mut Env) {
         if env.is_router() {
             env.is_upgrading = !self.links.iter().any(|link| link.takes_bursts);

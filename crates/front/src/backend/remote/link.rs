@@ -18,10 +18,10 @@ use crate::event::LinkId;
 use crate::limits::{DIAL_TICKS_MAX, LINK_BYTES_MAX, LINK_DOUBT_TICKS, LINK_REQUESTS_MAX};
 use crate::receipt::Led;
 
-/// Which of the links to a node a request goes over.
+/// The class of link to a node that a request uses, so that slow replies do not delay quick ones.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Way {
-    /// What is answered at once: nearly all.
+    /// Requests that are answered quickly: nearly all.
     #[default]
     Quick,
     /// Reads of a key that take long: milliseconds.
@@ -44,22 +44,22 @@ impl Way {
 pub(super) enum State {
     #[default]
     Down,
-    /// The shell connects.
+    /// The shell is establishing the connection.
     Dialling,
     Greeting,
     Up,
 }
 
-/// Who waits for an answer.
+/// The purpose of an unanswered request on a link, which decides who gets the answer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Awaited {
-    /// The steps of the greeting.
+    /// This and the next two variants are the steps of the handshake.
     Hello,
     Challenge,
     Opening {
         is_numbered: bool,
     },
-    /// The proof of a new secret, by the link's count of them.
+    /// The proof of a new secret, numbered by the link's count of such proofs.
     Renewal(u32),
     Map,
     /// The cluster's time, which was requested at this microsecond of the monotonic clock.
@@ -67,12 +67,11 @@ pub(crate) enum Awaited {
     /// A `PING` that left at this microsecond.
     Probe(u64),
     Request(Ticket, &'static Spec),
-    /// The client that waits for keys under this number: whether it is still queued.
+    /// A check whether the blocked client with this number is still in the node's wait queues.
     Still(u64),
     Nobody,
 }
 
-/// One connection to a node.
 #[derive(Default, Debug)]
 pub(crate) struct Link {
     pub(crate) id: LinkId,
@@ -81,41 +80,41 @@ pub(crate) struct Link {
     pub(super) version: Version,
     pub(super) state: State,
     pub(crate) out: OutBuf,
-    /// How many bytes were put on it since it was made.
+    /// The total bytes of requests queued on this link since it connected.
     pub(super) put_bytes: u64,
-    /// The requests without an answer, each with `put_bytes` at its end.
+    /// The unanswered requests, each with the value of `put_bytes` after its last byte.
     pub(super) sent: Numbered<(Awaited, u64)>,
-    /// What waits for the link to be up or to have room.
+    /// The requests that wait for the link to be up or to have capacity.
     pub(crate) backlog: VecDeque<Ticket>,
     pub(super) is_numbered: bool,
     pub(super) takes_bursts: bool,
     pub(super) takes_large_values: bool,
-    /// The level in use, as its node has told a router.
+    /// The cluster's feature level, as this link's node has reported it to a router.
     pub(super) level: u32,
     pub(super) distance: Distance,
-    /// The groups that its node leads; `None` for a node before 0.3.0.
+    /// The groups that this link's node leads; `None` for a node before 0.3.0.
     pub(crate) led: Option<Vec<Led>>,
-    /// Why the node did not take the password. The secret may open the link all the same.
+    /// The node's error for the password. The secret may still open the link.
     pub(super) login_error: Option<String>,
-    /// What the node wants proofs of, the key that it has had one by, and the last key that was offered.
+    /// The node's challenge. Below it: the key that the node has accepted, and the last key offered.
     pub(super) challenge: Vec<u8>,
     pub(super) key: Option<[u8; 32]>,
     pub(super) offered: Option<[u8; 32]>,
     pub(super) offers: u32,
-    /// The number of the answer that comes next, once the node has said it.
+    /// The request number of the next answer, once the node has sent that number.
     pub(super) number: Option<u32>,
-    /// Whether the node tells what scripts call; `None` if it cannot.
+    /// Whether the node pushes the commands that scripts call, for MONITOR; `None` if it cannot.
     pub(super) tells_calls: Option<bool>,
-    /// The headroom that the node was told last.
+    /// The free memory for replies that was last reported to the node.
     pub(super) told_headroom: Option<usize>,
-    /// On a tagged link, the tag of the next answer.
+    /// The outcome tag that applies to the next answer; `None` if the link has no tags.
     pub(super) tag: Option<Tag>,
     pub(crate) reader: ReplyReader,
-    /// The scripts that it has carried.
+    /// The script texts that were already sent on this link.
     pub(super) texts: SentTexts,
-    /// When it last said something, or began to owe it.
+    /// The tick of the node's last bytes, or of the first unanswered request if that is later.
     pub(crate) heard_tick: u64,
-    /// How often in a row it could not be made, why not, and when it may be dialled again.
+    /// The number of consecutive failures. Below it: the last cause, and the earliest tick to reconnect.
     pub(super) failures: u32,
     pub(super) reason: String,
     pub(super) dial_tick: u64,
@@ -131,12 +130,12 @@ impl Link {
         self.state == State::Down && self.dial_tick <= now_tick
     }
 
-    /// Whether a request can be put on it at once.
+    /// Returns true if the link is up and below its limits, so that a request can be sent now.
     pub(crate) fn has_room(&self) -> bool {
         self.is_up() && self.sent.len < LINK_REQUESTS_MAX && self.out.len() < LINK_BYTES_MAX
     }
 
-    /// Whether it owes answers and has said nothing for so many ticks.
+    /// Returns true if the link has unanswered requests, and has received nothing for over `ticks`.
     pub(crate) fn is_silent(&self, now_tick: u64, ticks: u64) -> bool {
         self.sent.len > 0 && now_tick.saturating_sub(self.heard_tick) > ticks
     }
@@ -148,12 +147,12 @@ impl Link {
         )
     }
 
-    /// Whether an answer is soon to come on it.
+    /// Returns true if the link has capacity and its node is responsive.
     pub(crate) fn is_usable(&self, now_tick: u64) -> bool {
         self.has_room() && !self.is_silent(now_tick, LINK_DOUBT_TICKS)
     }
 
-    /// The sub-requests on it that have no answer, and whether the socket took all of each.
+    /// Returns the unanswered sub-requests, each with whether the socket has accepted all its bytes.
     pub(crate) fn tickets(&self) -> impl Iterator<Item = (Ticket, bool)> {
         let taken_bytes = self.put_bytes - self.out.len() as u64;
         self.sent.all.iter().filter_map(move |sent| match sent {
@@ -162,7 +161,7 @@ impl Link {
         })
     }
 
-    /// Puts words on the link that are answered by pushes only.
+    /// Sends a command that gets no reply, only pushes, such as SUBSCRIBE.
     pub(crate) fn say<'a>(&mut self, words: impl ExactSizeIterator<Item = &'a [u8]>) {
         let before = self.out.len();
         put_request(&mut self.out, words);
@@ -182,7 +181,7 @@ impl Link {
         self.sent.push((awaited, self.put_bytes));
     }
 
-    /// Puts on the link some words that end with a request, without the scripts that its node has got.
+    /// Sends `words`, which end with `request`, and omits the script texts that the node already has.
     pub(crate) fn put_short<'a>(
         &mut self,
         words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
@@ -208,7 +207,7 @@ impl Link {
         self.put(words.iter().map(|word| word.as_bytes()), awaited, now_tick);
     }
 
-    /// Has the node tell what the scripts on this link call, or stop that.
+    /// Turns on or off the node's pushes of the commands that scripts call, for MONITOR.
     pub(crate) fn ask_for_calls(&mut self, is_wanted: bool, now_tick: u64) {
         if self.tells_calls == Some(!is_wanted) {
             self.tells_calls = Some(is_wanted);
@@ -217,7 +216,7 @@ impl Link {
         }
     }
 
-    /// Tells the node how much memory this process has for replies; `None` for enough.
+    /// Reports this process's free memory for replies to the node, if it has changed; `None` for enough.
     pub(crate) fn tell_headroom(&mut self, bytes: Option<usize>, now_tick: u64) {
         if std::mem::replace(&mut self.told_headroom, bytes) != bytes {
             let bytes = bytes.map(|bytes| bytes.to_string()).unwrap_or_default();
@@ -229,7 +228,7 @@ impl Link {
         }
     }
 
-    /// It has ended: gives the sub-requests that were on it or waited for it, and whether each was sent.
+    /// Resets a broken link. Returns its unanswered and queued sub-requests, each with whether it was sent.
     pub(crate) fn broke(&mut self, reason: &str, now_tick: u64) -> Vec<(Ticket, bool)> {
         let unsent = self.backlog.iter().map(|ticket| (*ticket, false));
         let tickets = self.tickets().chain(unsent).collect();

@@ -1,7 +1,8 @@
 //! Which node serves which slot, as far as known.
 //!
-//! Soft: a wrong entry costs a redirect. It is learnt from CLUSTER SLOTS, which any node answers, and from
-//! every redirect. A redirect that came after the question for the map knows more than its answer.
+//! The map is only a cache: a wrong entry costs a redirect. It comes from CLUSTER SLOTS, which any node
+//! answers, and from every redirect. A redirect that arrived after CLUSTER SLOTS was sent overrides its
+//! reply.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +13,19 @@ use kvorum_resp::covered::read_run;
 
 use crate::config::address;
 
-/// A node's place in the list of nodes.
+/// A node's index in the list of nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct NodeAt(pub(crate) u16);
 
-/// The map.
 #[derive(Debug)]
 pub(crate) struct Map {
-    /// By slot. Every request looks here, so it is small.
+    /// The owner of each slot. Every request reads this, so it is kept small.
     owners: Vec<Option<NodeAt>>,
-    /// When a redirect said so, in ticks; 0: no redirect did.
+    /// For each slot, the tick of the last redirect that named its owner; 0 if there was none.
     redirect_ticks: Vec<u64>,
-    /// Runs of slots in order, and the ports for replicas of each, as the last map told.
+    /// The addresses of the replicas for each run of slots, from the last CLUSTER SLOTS.
     pub(super) replicas: BTreeMap<(u16, u16), Vec<NodeAt>>,
-    /// How often an entry has changed.
+    /// Counts the changes of owner.
     pub(crate) changes: u64,
 }
 
@@ -45,14 +45,14 @@ impl Map {
         self.owners[usize::from(slot.get())]
     }
 
-    /// A redirect says that a node serves a slot.
+    /// Records a redirect, which says that `node` serves `slot`.
     pub(crate) fn redirected(&mut self, slot: Slot, node: NodeAt, now_tick: u64) {
         let at = usize::from(slot.get());
         self.changes += u64::from(self.owners[at].replace(node) != Some(node));
         self.redirect_ticks[at] = now_tick;
     }
 
-    /// A map that was asked for at `asked_tick` says that a node serves these slots.
+    /// Records a range from a CLUSTER SLOTS sent at `asked_tick`, except for slots redirected since.
     pub(crate) fn told(&mut self, (first, last): (u16, u16), node: NodeAt, asked_tick: u64) {
         for at in usize::from(first)..=usize::from(last) {
             if self.redirect_ticks[at] < asked_tick {
@@ -61,7 +61,7 @@ impl Map {
         }
     }
 
-    /// The ports for replicas of a slot.
+    /// Returns the replicas of a slot.
     pub(crate) fn replicas(&self, slot: Slot) -> &[NodeAt] {
         match self.replicas.range(..=(slot.get(), u16::MAX)).next_back() {
             Some(((_, last), nodes)) if slot.get() <= *last => nodes,
@@ -69,30 +69,29 @@ impl Map {
         }
     }
 
-    /// The first slot of the run that has this one. One shard has all slots of a run.
+    /// Returns the first slot of the run that contains `slot`. One shard has all slots of a run.
     pub(crate) fn run_of(&self, slot: Slot) -> Option<u16> {
         let ((first, last), _) = self.replicas.range(..=(slot.get(), u16::MAX)).next_back()?;
         (slot.get() <= *last).then_some(*first)
     }
 
-    /// How many slots have a known owner.
+    /// Returns the number of slots whose owner is known.
     pub(crate) fn known(&self) -> usize {
         self.owners.iter().flatten().count()
     }
 }
 
-/// A range of slots, and who is said to serve it.
+/// One range of slots in a reply to CLUSTER SLOTS, with the nodes that serve it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Range {
-    /// The first slot and the last one.
     pub(crate) run: (u16, u16),
-    /// Where its primary takes clients: `host:port`.
+    /// The primary's client address: `host:port`.
     pub(crate) primary: String,
-    /// Where replicas of it take readers.
+    /// The replicas' client addresses.
     pub(crate) replicas: Vec<String>,
 }
 
-/// The ranges of a reply to CLUSTER SLOTS; `None` if it is not one.
+/// Parses a reply to CLUSTER SLOTS; `None` if it is malformed.
 #[must_use]
 pub(crate) fn parse_slots(reply: &[u8]) -> Option<Vec<Range>> {
     let mut elements = Elements::new(reply);
@@ -114,7 +113,7 @@ pub(crate) fn parse_slots(reply: &[u8]) -> Option<Vec<Range>> {
     Some(ranges)
 }
 
-/// The address of a node that serves a range.
+/// Parses a node's entry in CLUSTER SLOTS into `host:port`.
 fn endpoint(element: &[u8]) -> Option<String> {
     let mut parts = Elements::new(element);
     parts.array().filter(|len| *len >= 2)?;

@@ -3,12 +3,12 @@
 //! All clients share a few links to each node. A link speaks one version of the protocol, so that replies are
 //! passed on as they are. Nothing that belongs to a connection is sent over one: no MULTI, WATCH or SELECT.
 //!
-//! A request's number is its place on the link. On a numbered link each answer says that number first, and
-//! comes when it is ready. Other links are answered in order ([`wire`] has both greetings). Long reads have
-//! links of their own ([`Way`]), since a reply of many megabytes holds up what is behind it on any socket.
+//! A request's number is its position on the link. On a numbered link each answer starts with that number,
+//! and comes when it is ready. Other links are answered in order ([`wire`] has both handshakes). Long reads
+//! have links of their own ([`Way`]), since a reply of many megabytes delays all later ones on its socket.
 //!
-//! What is in doubt when a link breaks is told by counting bytes: a request whose last byte the socket did
-//! not take was not run.
+//! When a link breaks, byte counts show which requests are in doubt: a request whose last byte the socket did
+//! not accept has not run.
 //!
 //! Links use the port for cluster clients and not the peers' port, because a node of the first release drops
 //! a whole peer frame for one unknown message. A front end that proves the cluster's secret gets a numbered
@@ -42,29 +42,28 @@ use link::{Awaited, Link, State, Way};
 use map::{Map, NodeAt, parse_slots};
 use time::TimeBounds;
 
-/// The first link is that over which a router listens. Each node has one for each way and version behind it.
+/// The index of the link on which a router subscribes. After it, each node has a link per `Way` and protocol.
 pub(crate) const SUBSCRIPTION_LINK: u32 = 0;
 const LINKS_PER_NODE: u32 = 6;
-/// The link that is always there, and on which an answer is soon to come.
+/// The kind of link that is always kept open to each node, and that carries only quick requests.
 const MAIN: (Way, Version) = (Way::Quick, Version::Resp2);
 
 #[derive(Debug)]
 struct Node {
     address: String,
-    /// It is a port for replicas, or no member any more: it is dialled only for a request.
+    /// True for a replica port or a former member. The front end connects to it only when a request needs it.
     is_optional: bool,
-    /// It is a seed that the cluster knows by another address, if at all.
+    /// True for a seed address that the cluster does not list, though it may know the node by another.
     is_alias: bool,
 }
 
 /// A node as a front end sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeStatus {
-    /// `host:port`.
     pub address: String,
-    /// Links to it that are up.
+    /// The number of links to the node that are up.
     pub links_up: usize,
-    /// Requests on them that have no reply yet.
+    /// The number of unanswered requests on those links.
     pub unanswered: usize,
 }
 
@@ -74,35 +73,35 @@ pub(crate) struct Remote {
     nodes: Vec<Node>,
     /// The node of this process, to which there is no link.
     pub(crate) own: Option<NodeAt>,
-    /// The groups that it leads, once it has said so.
+    /// The groups that this process's node leads, once it has reported them.
     pub(crate) own_led: Option<Vec<Led>>,
-    /// A node dials no other before its first one-Redis client.
+    /// True once links are needed. A node connects to no other before its first one-Redis client.
     pub(crate) are_needed: bool,
-    /// A link has been up, so a router has been told of the users.
+    /// True once any link has been up. A router has then received the ACL users.
     pub(crate) was_reached: bool,
-    /// The catalog has replaced the password of this process.
+    /// True if the catalog has replaced the password that this process was started with.
     pub(crate) is_password_outdated: bool,
-    /// A client wants to see what scripts call.
+    /// True while a MONITOR client needs the commands that scripts call.
     pub(crate) wants_calls: bool,
-    /// The headroom of this process, if it is so low that nodes must know it.
+    /// This process's free memory for replies, if it is so low that the nodes must know it.
     pub(crate) headroom: Option<usize>,
     /// The IP address at which some node last had a link to each host. DNS may still have an older one.
     pub(crate) ips: BTreeMap<String, String>,
     links: Vec<Link>,
-    /// Links that are to be dialled, and those that may have output.
+    /// The pending connection attempts, and (`touched`) the links that may have output.
     dials: Vec<Effect>,
     touched: Vec<u32>,
     pub(crate) map: Map,
-    /// Derived from what the nodes lead, when it is needed.
+    /// A cache of the group of each slot, built on demand from the groups that the nodes lead.
     shards: OnceCell<Shards>,
-    /// The point in the last reply of each shard. They end with any link: a rebuilt cluster repeats its ids.
+    /// The applied entry in each shard's last reply. Cleared if a link breaks: a new cluster reuses ids.
     pub(crate) points: BTreeMap<Shard, Point>,
     pub(crate) time: TimeBounds,
-    /// When the map was last asked for, and on which link the question is.
+    /// When the slot map was last requested, and the link on which that request is unanswered.
     map_asked_tick: u64,
     map_asked_at: Option<u32>,
     is_map_wanted: bool,
-    /// Whose turn it is: to tell the map, and among the replicas of a slot.
+    /// Round-robin counters: for the node to request the slot map from, and for the replica to read from.
     map_turn: usize,
     replica_turn: usize,
 }
@@ -132,7 +131,7 @@ impl Remote {
         self.want_map();
     }
 
-    /// A node has told this router of all nodes.
+    /// Takes the list of all members, which a node has pushed to this router.
     fn learn_members(&mut self, members: &[String], seeds: &[String]) {
         self.learn(None, &[members, seeds].concat());
         for node in &mut self.nodes {
@@ -159,7 +158,7 @@ impl Remote {
         self.links.push(link);
     }
 
-    /// The node at an address, which is noted if it is new. The first one if there are too many.
+    /// Returns the node at an address, and adds it if it is new. Returns the first node if the list is full.
     pub(crate) fn node_at(&mut self, address: &str, is_optional: bool) -> NodeAt {
         let known = self.nodes.iter().position(|node| node.address == address);
         if known.is_some() || self.nodes.len() >= NODES_MAX {
@@ -186,19 +185,19 @@ impl Remote {
         self.nodes[usize::from(link.node.0)].is_optional
     }
 
-    /// The main link to each other node.
+    /// Returns the main link to each other node.
     fn main_links(&self) -> impl Iterator<Item = &Link> {
         let links = self.links.iter().skip(1).step_by(LINKS_PER_NODE as usize);
         links.filter(|link| !self.is_optional(link) && Some(link.node) != self.own)
     }
 
-    /// A link, unless it has ended.
+    /// Returns the link with this id, unless it has ended.
     pub(crate) fn link(&mut self, id: LinkId) -> Option<&mut Link> {
         let link = self.links.get_mut(id.index as usize);
         link.filter(|link| link.id == id && link.state != State::Down)
     }
 
-    /// A link whose output is written at the end of this turn.
+    /// Returns a link, and schedules its output to be written at the end of this turn.
     pub(crate) fn touch(&mut self, index: u32) -> &mut Link {
         if !std::mem::replace(&mut self[index].is_touched, true) {
             self.touched.push(index);
@@ -206,7 +205,7 @@ impl Remote {
         &mut self[index]
     }
 
-    /// Like [`Self::touch`], if this link is still up.
+    /// Like [`Self::touch`], but returns `None` unless this link is still up.
     pub(crate) fn touch_if_up(&mut self, id: LinkId) -> Option<&mut Link> {
         self.link(id)?.is_up().then(|| self.touch(id.index))
     }
@@ -226,7 +225,7 @@ impl Remote {
         }
     }
 
-    /// The owner of a slot; where none is known, any node, which will know more.
+    /// Returns the node for a slot's request: its owner if known, or else any node, which can redirect.
     pub(crate) fn to_ask(&self, slot: Slot) -> Result<NodeAt, String> {
         let any = || Some(self.main_links().find(|link| link.is_up())?.node);
         let node = self.map.owner(slot).or(self.own).or_else(any);
@@ -238,7 +237,7 @@ impl Remote {
         })
     }
 
-    /// Why each node cannot be asked, if none can.
+    /// If no link is up, returns the reason for each node.
     pub(crate) fn trouble(&self) -> Option<String> {
         let tried = self.main_links().filter(|link| !link.reason.is_empty());
         let reasons = tried.map(|link| format!("{}: {}", self.address(link.id.index), link.reason));
@@ -250,7 +249,7 @@ impl Remote {
         failed.map(|link| self.address(link.id.index)).collect()
     }
 
-    /// The other nodes, except those that are known to be away.
+    /// Returns the other nodes, except those whose link has failed or is silent.
     pub(crate) fn reachable_nodes(&self, now_tick: u64) -> Vec<NodeAt> {
         let is_there =
             |link: &&Link| link.failures == 0 && !link.is_silent(now_tick, LINK_DOUBT_TICKS);
@@ -261,7 +260,7 @@ impl Remote {
             .collect()
     }
 
-    /// A link to a node that is up or being made. `Err`: why there is none now.
+    /// Returns a link to a node that is up or connecting. `Err` says why there is none now.
     pub(crate) fn link_to(
         &mut self,
         node: NodeAt,
@@ -277,8 +276,8 @@ impl Remote {
         }
     }
 
-    /// The link to the next replica of the slot. A replica asks its primary before it answers, so its answer
-    /// is as fresh. No read waits for one: a link that is not up, is full or says nothing is passed over.
+    /// Picks a link to a replica of the slot, round-robin. The replica gets a ReadIndex from its primary, so
+    /// its answer is as fresh. Links that are down, full or silent are skipped, so no read waits for one.
     pub(crate) fn replica_link(
         &mut self,
         slot: Slot,
@@ -287,7 +286,7 @@ impl Remote {
         now_tick: u64,
     ) -> Option<LinkId> {
         for at in 0..self.map.replicas(slot).len() {
-            // For the reads to come.
+            // Connects now, so that later reads can use this replica.
             self.maybe_dial(index_of(self.map.replicas(slot)[at], kind), now_tick);
         }
         self.replica_turn = self.replica_turn.wrapping_add(1);
@@ -297,12 +296,12 @@ impl Remote {
         usable.nth(self.replica_turn.checked_rem(usable.clone().count())?)
     }
 
-    /// The places of all links.
+    /// Returns the indexes of all links.
     pub(crate) fn indexes(&self) -> std::ops::Range<u32> {
         0..self.links.len() as u32
     }
 
-    /// Any node may know the map, or may be needed when another one is gone.
+    /// Keeps a link open to every node and refreshes the slot map. Any node may be needed when another fails.
     pub(crate) fn keep_in_touch(&mut self, env: &Env) {
         let main = self.main_links().map(|link| link.id.index);
         for index in main.collect::<Vec<_>>() {
@@ -313,7 +312,7 @@ impl Remote {
         self.maybe_ask_map(env);
     }
 
-    /// Whether a link is up and leads to the owner of a slot.
+    /// Returns true if a link is up and leads to the owner of a slot.
     pub(crate) fn serves(&self, id: LinkId, slot: Slot) -> bool {
         let link = &self[id.index];
         link.id == id && link.is_up() && self.map.owner(slot) == Some(link.node)
@@ -323,7 +322,7 @@ impl Remote {
         self.is_map_wanted = true;
     }
 
-    /// Asks some node for the map, if that is due. A router asks for the time as well.
+    /// Requests the slot map from some node, if that is due. A router requests the cluster's time as well.
     fn maybe_ask_map(&mut self, env: &Env) {
         let now_tick = env.now_tick;
         let since = now_tick - self.map_asked_tick;
@@ -347,13 +346,13 @@ impl Remote {
         self.is_map_wanted = false;
     }
 
-    /// One of the nodes that answer: another one at each turn.
+    /// Picks a responsive node, round-robin by `turn`.
     pub(crate) fn usable_node(&self, turn: usize, now_tick: u64) -> Option<NodeAt> {
         let usable = || self.main_links().filter(|link| link.is_usable(now_tick));
         Some(usable().nth(turn.checked_rem(usable().count())?)?.node)
     }
 
-    /// Takes in a reply to CLUSTER SLOTS; says whether an owner has changed.
+    /// Updates the slot map from a reply to CLUSTER SLOTS. Returns true if an owner has changed.
     fn map_told(&mut self, reply: &[u8]) -> bool {
         self.map_asked_at = None;
         let Some(ranges) = parse_slots(reply) else {
@@ -382,7 +381,7 @@ impl Remote {
         }
     }
 
-    /// A port for replicas at which no client has read is only another name of a node, and is left out.
+    /// Returns the status of each other node. Unused replica ports are only aliases, and are omitted.
     pub(crate) fn status(&self) -> Vec<NodeStatus> {
         let links = self.links[1..].chunks(LINKS_PER_NODE as usize);
         let all = self.nodes.iter().zip(links);
@@ -398,7 +397,7 @@ impl Remote {
             .collect()
     }
 
-    /// The client address of this process's node. A router has none.
+    /// Returns the client address of this process's node. A router has none.
     pub(crate) fn own_address(&self) -> Option<&str> {
         Some(&self.nodes[usize::from(self.own?.0)].address)
     }

@@ -1,7 +1,7 @@
-//! Requests on a link that have [each script's text once](kvorum_base::texts).
+//! Shortens requests so that a link carries [each script's text only once](kvorum_base::texts).
 //!
-//! Such a request has two words: [`SHORT`], and the short form of its true words, each as a block. Both
-//! tables end with the connection.
+//! A shortened request has two arguments: [`SHORT`], and the short form of its original arguments, each as a
+//! block. Both ends drop their table of texts when the connection ends.
 
 use std::ops::Range;
 
@@ -13,10 +13,9 @@ use kvorum_resp::Args;
 
 use crate::limits::{LINK_SAVED_BYTES_MAX, WORD_COST};
 
-/// The first word.
 pub(crate) const SHORT: &[u8] = b"KVORUM.SHORT";
 
-/// The true words of a request.
+/// The original arguments of a shortened request.
 #[derive(Default)]
 pub(crate) struct Words {
     blocks: Vec<u8>,
@@ -35,10 +34,10 @@ impl Words {
     }
 }
 
-/// The second word for `words`, which end with a request; `None` if they are to be sent as they are.
+/// Encodes `words`, which end with `request`, without known script texts; `None` to send them unchanged.
 ///
-/// The receiver expands all that it reads at once. So behind many `unanswered` requests the texts stay, and
-/// the socket slows the sender down.
+/// The receiver expands everything that it reads immediately. So with many `unanswered` requests the texts
+/// stay in, and the socket applies backpressure.
 pub(crate) fn shorten<'a>(
     words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
     (spec, request): (&Spec, Args<'_>),
@@ -64,7 +63,7 @@ pub(crate) fn shorten<'a>(
     Some(short)
 }
 
-/// The true words for a second word. There is at least one.
+/// Restores the original arguments from their short form. There is always at least one.
 pub(crate) fn expand(short: &[u8], kept: &mut KeptTexts) -> Result<Words, Malformed> {
     let Words {
         mut blocks,

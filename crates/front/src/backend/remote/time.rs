@@ -1,4 +1,4 @@
-//! What a router knows of the cluster's time.
+//! A router's estimate of the cluster's time.
 //!
 //! A router asks a node for the time whenever it asks for the map. The node computed its reply between the
 //! request and the reply's arrival, so the monotonic clock yields a lower and an upper bound from then on. A
@@ -17,7 +17,7 @@ pub(crate) struct TimeBounds {
     last: Option<Exchange>,
     /// How far the wall clock was ahead of the monotonic clock at the last tick, in milliseconds.
     wall_offset_ms: u64,
-    /// Until this tick a node may not have heard of its peers' steps.
+    /// Until this tick a node may not have noticed that its peers' clocks have stepped.
     unsettled_until_tick: u64,
 }
 
@@ -30,7 +30,7 @@ struct Exchange {
 }
 
 impl TimeBounds {
-    /// Takes a node's reply to the request that was sent at `sent_us`.
+    /// Records the time in a node's reply to the request that was sent at `sent_us`.
     pub(super) fn note(&mut self, env: &Env, sent_us: u64, reply: Option<i64>) {
         if let Some(ms @ 1..) = reply {
             self.last = Some(Exchange {
@@ -41,8 +41,8 @@ impl TimeBounds {
         }
     }
 
-    /// Whether the wall clock has stepped lately. The nodes' clocks may have stepped too, or the machine was
-    /// suspended, so the bounds should be renewed. Call it at every tick.
+    /// Returns true if the wall clock has stepped lately. The nodes' clocks may have stepped too, or the
+    /// machine was suspended, so the bounds should be renewed. Call it at every tick.
     pub(super) fn has_stepped(&mut self, env: &Env) -> bool {
         let offset_ms = env.wall.get().saturating_sub(env.clocks_us / 1000);
         let before_ms = std::mem::replace(&mut self.wall_offset_ms, offset_ms);
@@ -52,7 +52,7 @@ impl TimeBounds {
         env.now_tick < self.unsettled_until_tick
     }
 
-    /// The time within the bounds that is nearest to the wall clock.
+    /// Returns the local wall clock, clamped to the known bounds on the cluster's time.
     pub(crate) fn clamp(&self, env: &Env) -> UnixMillis {
         self.last.as_ref().map_or(env.wall, |last| {
             let earliest = last.time + (env.clocks_us - last.received_us) / 1000;

@@ -1,12 +1,12 @@
-//! What both ends of a link say.
+//! The wire protocol of a link, the connection from a front end to a node.
 //!
 //! ```text
 //! KVORUM.LINK CHALLENGE [TAGGED incarnation]   -> bytes that no other connection gets
 //! KVORUM.LINK NUMBERED|ORDERED proof [port]    -> OK; the proof is the MAC of the challenge
-//! KVORUM.LINK ROUTER [port]                    -> OK; as a user with all rights, answered in order
-//! KVORUM.LINK TOOL proof                       -> OK; no link, but a client with all rights and no user
+//! KVORUM.LINK ROUTER [port]                    -> OK; as an unrestricted user, answered in order
+//! KVORUM.LINK TOOL proof                       -> OK; no link, but an unrestricted client without a user
 //! on a link:
-//! KVORUM.LINK PROOF proof                      -> OK; of the secret that replaces the one of its opening
+//! KVORUM.LINK PROOF proof                      -> OK; of the secret that replaces the one of the handshake
 //! KVORUM.LINK SCRIPTS hash ... | FORGET        -> the texts of scripts | OK
 //! KVORUM.LINK BURST|READS|TRY ...              -> many commands: see `kvorum_kv::burst`
 //! KVORUM.LINK EPOCH ...                        -> the same, split by shard: see `kvorum_kv::burst::epoch`
@@ -15,22 +15,22 @@
 //! KVORUM.LINK TIME                             -> the median of the nodes' clocks in milliseconds, or null
 //! KVORUM.LINK HEADROOM [bytes]                 -> OK; the other end's memory for replies, if it is little
 //! id command ...                               -> the command, with a receipt: see `crate::receipt`
-//! KVORUM.SHORT words                           -> any request with scripts: see `texts.rs`
+//! KVORUM.SHORT arguments                       -> any request with scripts: see `texts.rs`
 //! KVORUM.LINK RECEIPT question                 -> the verdict
 //! KVORUM.LINK COPIES slot group index          -> how many disks have a shard's log: see `fanout/copies.rs`
 //! KVORUM.LINK FEED slot                        -> a position; pushes of changed keys: see `crate::feeds`
 //! KVORUM.LINK CLIENTS NODE|ROUTERS command ... -> rows about clients: see `admin/clients.rs`
 //! KVORUM.LINK ROWS number rows                 -> OK; a router's answer to a push with such a command
-//! KVORUM.AWAIT number [command ... | STILL]    -> a try of a waiter, a question, or its end
-//! KVORUM.AWAIT number POST command ...         -> a place in the queue of its key, without a try
-//! KVORUM.AWAIT number LOOK command ...         -> places in the queues of a shard: see `backend/look.rs`
+//! KVORUM.AWAIT number [command ... | STILL]    -> a waiter's attempt, a check of it, or its removal
+//! KVORUM.AWAIT number POST command ...         -> joins the wait queue of its key, without an attempt
+//! KVORUM.AWAIT number LOOK command ...         -> joins a shard's wait queues: see `backend/look.rs`
 //! ```
 //!
-//! The secret needs no user. The port is that of a router's HTTP interface, and a router is told the catalog.
+//! The secret needs no user. The port is that of a router's HTTP interface, and a router is sent the catalog.
 //!
-//! A numbered link that has asked for it is *tagged*, and its opening has the reply 1. On such a link a push
-//! with a [`Tag`] comes before each answer whose request has not run, or may have. Any link that has asked is
-//! told which groups the node leads. That push also says that the node knows ids, COPIES and CLIENTS.
+//! A numbered link that has requested it is *tagged*, and its handshake ends with the reply 1. On such a link
+//! a push with a [`Tag`] precedes each answer whose outcome is refused or unknown. Any link that has asked
+//! learns which groups the node leads. That push implies support for ids, COPIES and CLIENTS.
 
 use bytes::Bytes;
 use kvorum_base::slot::SLOT_COUNT;
@@ -46,18 +46,18 @@ use crate::limits::REPLY_BYTES_MAX;
 use crate::outcome::{Outcome, Reason, Rejection};
 use crate::receipt::{Leadership, Led};
 
-/// The pushes: a waiter is to be tried again; a script has called a command; the next answer has this tag.
+/// Push types: a blocked client should retry; a script has called a command; the next answer has this tag.
 pub(crate) const READY: &[u8] = b"kvorum.ready";
 pub(crate) const CALLED: &[u8] = b"kvorum.called";
 pub(crate) const OUTCOME: &[u8] = b"kvorum.outcome";
-/// The number of a waiter that has looked, and the place of a key with an element for it.
+/// A push with a blocked client's number, and the index of a key that has an element for it.
 pub(crate) const OFFER: &[u8] = b"kvorum.offer";
-/// A batch of a feed.
+/// A push with a batch of changed keys, for client tracking.
 pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
-/// The groups that the node leads: see [`put_led`].
+/// A push with the groups that the node leads: see [`put_led`].
 pub(crate) const LEADS: &[u8] = b"kvorum.leads";
-/// Those to routers: the addresses of all nodes; a command about clients; the catalog; the table of ranges;
-/// the pause of deadlines; whether the cluster takes bursts, and large values; the level in use.
+/// The pushes to routers, in order: the addresses of all nodes; a command about clients; the catalog; the key
+/// ranges; the pause of deadlines; support for bursts, and for large values; the feature level.
 pub(crate) const MEMBERS: &[u8] = b"kvorum.members";
 pub(crate) const CLIENTS: &[u8] = b"kvorum.clients";
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
@@ -67,7 +67,7 @@ pub(crate) const BURSTS: &[u8] = b"kvorum.bursts";
 pub(crate) const LARGE_VALUES: &[u8] = b"kvorum.large";
 pub(crate) const LEVEL: &[u8] = b"kvorum.level";
 
-/// A push with host names, each with the IP address at which the node has a link to that peer. Programs
+/// A push with host names, each with the IP address at which the node has a link to that peer. Versions
 /// before 0.6.0 ignore it.
 pub(crate) const HOSTS: &[u8] = b"kvorum.hosts";
 
@@ -121,7 +121,7 @@ impl Tag {
         }))
     }
 
-    /// The outcome of the answer with this reply.
+    /// Combines this tag with the reply that follows it into an outcome.
     pub(crate) fn with(self, reply: &[u8]) -> Outcome<'_> {
         let text = reply[1..].strip_suffix(b"\r\n").unwrap_or(&reply[1..]);
         match self {
@@ -167,7 +167,7 @@ pub(crate) fn put_led(all: &[Led], has_slots: bool, replies: &mut Replies<'_>) {
     }
 }
 
-/// Reads that; `before` is what the same link has told last.
+/// Parses the output of `put_led`. Omitted slots are taken from `before`, the link's previous report.
 pub(crate) fn read_led(elements: &mut Elements<'_>, before: &[Led]) -> Option<Vec<Led>> {
     let places = 0..elements.array()? / 2;
     let read = places.map(|at| {
@@ -181,7 +181,7 @@ pub(crate) fn read_led(elements: &mut Elements<'_>, before: &[Led]) -> Option<Ve
     read.collect()
 }
 
-/// Whether two lists differ in more than their indexes.
+/// Returns true if two reports differ in a group, a term or slots, and not just in log indexes.
 pub(crate) fn is_other_lead(one: &[Led], other: &[Led]) -> bool {
     fn essence(led: &Led) -> impl PartialEq {
         (led.leadership.group, led.leadership.term, &led.slots)
@@ -189,13 +189,12 @@ pub(crate) fn is_other_lead(one: &[Led], other: &[Led]) -> bool {
     one.iter().map(essence).ne(other.iter().map(essence))
 }
 
-/// Cuts the bytes of a link into replies.
+/// Splits the byte stream of a link into replies.
 #[derive(Default, Debug)]
 pub(crate) struct ReplyReader {
-    /// An unfinished reply.
     partial: Vec<u8>,
     scanner: Scanner,
-    /// The unfinished reply has not fit. Its bytes are dropped, and an error stands in its place.
+    /// True if the unfinished reply exceeds the free memory. Its bytes are dropped, and an error replaces it.
     is_dropping: bool,
 }
 
@@ -204,13 +203,13 @@ impl ReplyReader {
         self.partial.len()
     }
 
-    /// Whether the unfinished reply may take seconds.
+    /// Returns true if the unfinished reply is so large that it may take seconds to arrive.
     pub(crate) fn is_long(&self) -> bool {
         self.partial.len() > VALUE_BYTES_MAX || self.is_dropping
     }
 
-    /// Goes on with an unfinished reply that may take `room` bytes, and returns it once it is whole. Moves
-    /// `data` behind it. `Err`: why the link must end.
+    /// Continues an unfinished reply that may take `room` bytes, and returns it once it is complete. Advances
+    /// `data` past the consumed bytes. `Err` says why the link must be closed.
     pub(crate) fn finish(
         &mut self,
         data: &mut &[u8],
@@ -219,13 +218,13 @@ impl ReplyReader {
         if self.partial.is_empty() && !self.is_dropping {
             return Ok(None);
         }
-        // A push has no request that could get the error, and fits the least room.
+        // A push is never dropped: no request could get the error, and it fits the smallest `room`.
         self.is_dropping |=
             self.partial.len() + data.len() > room && !self.partial.starts_with(b">");
         if self.is_dropping {
             self.scanner.discard(&mut self.partial);
         }
-        // The room may grow meanwhile, but a second reservation would copy the reply.
+        // `room` may grow meanwhile, so ignore it here: a second allocation would copy the reply.
         reserve_within(&mut self.partial, data.len(), REPLY_BYTES_MAX);
         self.partial.extend_from_slice(data);
         let Some(len) = self.scanner.advance(&self.partial).or(Err(INVALID))? else {
@@ -244,7 +243,7 @@ impl ReplyReader {
         }))
     }
 
-    /// Takes the next reply off `data`, after [`Self::finish`]. It keeps the beginning of an unfinished one.
+    /// Takes the next complete reply from `data`, and buffers an incomplete one. Call [`Self::finish`] first.
     pub(crate) fn next<'a>(&mut self, data: &mut &'a [u8]) -> Result<Option<&'a [u8]>, String> {
         if data.is_empty() {
             return Ok(None);

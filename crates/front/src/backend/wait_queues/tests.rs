@@ -1,8 +1,8 @@
-//! Which waiters the elements of keys wake.
+//! Tests of which waiters are woken when keys get elements.
 
 use super::*;
 
-/// A client comes, is tried and finds nothing.
+/// Queues a blocked client whose first attempt finds nothing.
 fn waits(queues: &mut WaitQueues, number: u64, request: &str) {
     let args: ArgsBuf = request.split(' ').collect();
     let spec = kvorum_kv::find(args.as_args()).expect("a command");
@@ -56,7 +56,7 @@ fn as_many_are_woken_as_can_be_served_from_the_front() {
     assert_eq!(woken(&mut queues, |_, _| 2), [0, 1]);
     queues.signal_all_ready();
     assert_eq!(woken(&mut queues, |_, _| 2), []);
-    // The first was too late, and stands in front again. The second still claims one element.
+    // The first client's retry failed, so it is in front again. The second still claims one element.
     waits(&mut queues, 0, "BLPOP a 0");
     assert_eq!(woken(&mut queues, |_, _| 1), []);
     queues.signal_all_ready();

@@ -1,13 +1,13 @@
-//! Who speculates, and how each gets its replies or goes on to the log.
+//! The sources of speculative requests, and how each gets its replies or falls back to the log.
 //!
-//! - *A pipeline* speculates if all of its next flight may only read. So the flight keeps its place among the
-//!   connection's writes, and a pipeline that needs an entry anyway gets only one.
+//! - *A pipeline* speculates if its whole next burst might only read. So the burst keeps its position among
+//!   the connection's writes, and a pipeline that needs a log entry anyway gets only one.
 //! - *A link* brings the speculations of a router, or of a node that lacks the replica of the first key. They
-//!   never travel twice. A node before level 5 refuses them, which counts as a write.
+//!   are never forwarded twice. A node before level 5 refuses them, which counts as a write.
 //! - *A cluster client* has no queue, so only a request that is alone on its connection speculates.
 //!
 //! ```text
-//! the reply to KVORUM.LINK TRY: that of a burst. If no member has run, then in place of the versions:
+//! the reply to KVORUM.LINK TRY: that of a burst. If no command has run, then in place of the versions:
 //! | 1 if the script is to blame, 1 | a block for each key that the run has learnt |
 //! ```
 
@@ -34,36 +34,36 @@ use crate::pipeline::{Pipelines, shard_of};
 use crate::request::Call;
 use crate::statistics::Stamp;
 
-/// The script that makes a burst borrow the keys that a speculation has learnt.
+/// An empty script. Its declared keys make a burst borrow the keys that a speculative run has discovered.
 const BORROWS: &str = "-- borrows the keys of the next script";
 
 #[derive(Debug)]
 pub(super) enum Asker {
     Queue(QueueId),
-    /// With what the members are counted as.
+    /// A link, with the statistics stamp of each command.
     Link(Vec<Stamp>),
     ClusterClient(Fingerprint),
 }
 
-/// What a member of a pipeline means for a speculation.
+/// Whether a pipelined command can run speculatively, outside the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Prospect {
-    /// It cannot be a part of one, or has given up.
+    /// The command cannot run speculatively, or has already fallen back to the log.
     None,
-    /// It is a plain read, which may go along.
+    /// A plain read, which may join the speculative run of other commands.
     Read,
-    /// It is a plain read that does not split by key. If its keys lie in several shards, it is a candidate.
+    /// A read that does not split by key, such as SINTER. It is a candidate if its keys span shards.
     Combining,
-    /// It is a candidate, unless a replica here has one of its sources.
+    /// A poll: a write such as RPOP. It is a candidate unless a local replica has one of its source keys.
     Poll,
     Candidate(Fingerprint),
 }
 
-/// How a speculation has given up.
+/// The details of a speculation that falls back to the log.
 #[derive(Default, Debug)]
 pub(super) struct GivenUp {
     pub(super) blames_script: bool,
-    /// The keys that it has used beside those that its requests name.
+    /// The undeclared keys that the run has used.
     pub(super) learnt: ArgsBuf,
 }
 
@@ -100,7 +100,7 @@ impl GivenUp {
     }
 }
 
-/// How a speculation has ended at another node.
+/// Parses the result of a speculation that another node has run.
 pub(super) fn read_ending(Answers { replies, versions }: Answers<'_>) -> Ending {
     if !replies.is_empty() {
         return Ok(replies.into_iter().map(<[u8]>::to_vec).collect());
@@ -113,7 +113,7 @@ pub(super) fn read_ending(Answers { replies, versions }: Answers<'_>) -> Ending 
 }
 
 impl Pipelines {
-    /// Makes a speculation the next flight of a queue, if that is worth a try. Returns whether it did.
+    /// Runs a queue's next commands speculatively, outside the log, if that is promising. Returns true if so.
     pub(in super::super) fn maybe_speculate(
         &mut self,
         cx: &Context,
@@ -163,7 +163,7 @@ impl Pipelines {
         true
     }
 
-    /// Takes the members of a checked KVORUM.LINK TRY.
+    /// Starts a speculation for the commands of a validated KVORUM.LINK TRY from another front end.
     pub(crate) fn speculate_for_link(&mut self, cx: &Context, call: &Call<'_>, stamps: Vec<Stamp>) {
         let members = burst::members(call.args);
         let requests = Requests {
@@ -183,7 +183,7 @@ impl Pipelines {
             .begin(Asker::Link(stamps), flight, requests);
     }
 
-    /// Takes a cluster client's script or transaction, if it is worth a try. Returns whether it did.
+    /// Runs a cluster client's script or transaction speculatively, if that is promising. Returns true if so.
     pub(crate) fn maybe_speculate_for_cluster_client(
         &mut self,
         cx: &mut Context,
@@ -217,7 +217,7 @@ impl Pipelines {
         true
     }
 
-    /// Runs the speculations that are due. While MONITOR looks on they give up: it would show each run.
+    /// Runs the ready speculations. Under MONITOR they fall back to the log, since it would show every rerun.
     pub(crate) fn speculate(
         &mut self,
         cx: &mut Context,
@@ -324,7 +324,7 @@ impl Pipelines {
     fn answer_flight(&mut self, cx: &mut Context, id: QueueId, replies: &[Vec<u8>]) {
         let count = self.queues[id].in_flight();
         let cut = Some(replies.len()).filter(|ran| *ran < count);
-        // A poll that has found something ends the tries, or a worker would pay for one in each pipeline.
+        // A pop that found an element is a strike, or a busy worker would waste a run in each pipeline.
         let busy = cut.and_then(|ran| self.queues[id].members[ran].give_up_poll());
         if let Some(poll) = busy {
             self.speculations.writers.note_strike(poll);
@@ -340,7 +340,7 @@ impl Pipelines {
         self.queues.end_flight(id);
     }
 
-    /// Lets a queue plan again, without a speculation for its first member.
+    /// Falls back to the log: the queue plans its next burst again, without speculating on the first command.
     fn leave_to_log(&mut self, id: QueueId, given_up: GivenUp) {
         let count = self.queues[id].in_flight();
         let mut flight = self.queues[id].members.range_mut(..count);
@@ -363,8 +363,8 @@ impl Pipelines {
 }
 
 impl Member {
-    /// Decides on a prospect that depends on where the keys are. A lone poll of one shard is left to its
-    /// primary, which knows without a try whether it finds something.
+    /// Decides from the location of its keys whether this command should speculate. A lone pop on one shard
+    /// is left to its primary, which can see directly whether there is an element.
     fn settle_prospect(&mut self, is_lone: bool, cx: &Context, groups: &dyn Groups) {
         let spans = |names: &mut dyn Iterator<Item = &[u8]>| {
             let mut shards = names.map(|name| shard_of(cx, name, groups));
@@ -388,14 +388,14 @@ impl Member {
         };
     }
 
-    /// Leaves a poll to the log, and returns its fingerprint. `None` for other members.
+    /// Makes a pop go to the log instead of speculating. Returns its fingerprint; `None` if it is no pop.
     fn give_up_poll(&mut self) -> Option<Fingerprint> {
         Poll::of(self.spec, self.args.as_args())?;
         self.prospect = Prospect::None;
         Some(fingerprint(&self.call()))
     }
 
-    /// Forgets the learnt keys if the shard of the first key has them all. Returns whether any are left.
+    /// Returns true if a speculative run found undeclared keys in other shards. Otherwise forgets those keys.
     pub(crate) fn must_borrow(&mut self, cx: &Context, groups: &dyn Groups) -> bool {
         let Some(learnt) = self.learnt.take() else {
             return false;
@@ -407,7 +407,7 @@ impl Member {
         must_borrow
     }
 
-    /// The request that goes before this member in a burst, so that its learnt keys come in one round.
+    /// Returns an empty script to precede this command, so that its undeclared keys are borrowed together.
     pub(crate) fn borrowing(&self) -> Option<(&'static Spec, ArgsBuf)> {
         let names = self.learnt.as_ref()?.as_args();
         let words = names.behind(&["EVAL_RO", BORROWS, &names.len().to_string()]);

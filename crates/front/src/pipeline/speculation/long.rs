@@ -1,13 +1,13 @@
-//! Speculations that are too long for the event loop. They run on views, so no shard stands still.
+//! Speculations that are too long for the event loop. They run on views (snapshots), so no shard stalls.
 //!
-//! Keys would change during such a run, so the round comes first:
+//! Keys would change during such a run, so the ReadIndex round comes first:
 //!
 //! 1. The node takes a view of each of its replicas.
-//! 2. Each replica has a round of reads, and then gives a second view.
+//! 2. Each replica has a ReadIndex round, and then gives a second view.
 //! 3. Another thread runs the request on the second views, and compares the versions with the first.
 //!
-//! The argument is the same, with *t* between steps 1 and 2. Only the writes of one round can conflict,
-//! however long the run takes.
+//! The parent module's proof applies, with *t* between steps 1 and 2. Only the writes during one round can
+//! conflict, however long the run takes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,19 +26,19 @@ use crate::ranges::RangeTable;
 
 #[derive(Default, Debug)]
 pub(super) struct LongRuns {
-    /// The speculations that have views, and whether another thread has those.
+    /// The speculations that hold views, each with whether it is running on another thread.
     active: BTreeMap<u64, bool>,
-    /// The speculations that wait for a thread, or for busy replicas to show their keys.
+    /// The speculations that wait for a thread, or for replicas whose keyspace another thread holds.
     waiting: VecDeque<u64>,
-    /// For the node to hand out.
+    /// The runs that the node has yet to hand to other threads.
     jobs: Vec<LongSpeculation>,
 }
 
-/// The states of the replicas here before a round and after it.
+/// Frozen views of the local replicas, from before and after a ReadIndex round.
 #[derive(Default, Debug)]
 pub(super) struct Views {
     before: BTreeMap<GroupId, Keyspace>,
-    /// With whether the replica leads, and its first deadline.
+    /// Each replica's view, whether the replica is primary, and the earliest expiry time of its keys.
     after: BTreeMap<GroupId, (Keyspace, bool, Option<UnixMillis>)>,
     ranges: Arc<RangeTable>,
 }
@@ -50,7 +50,7 @@ pub struct LongSpeculation {
     requests: Requests,
     fetched: Fetched,
     views: Views,
-    /// The run, and whether its reads of the views are confirmed.
+    /// The finished run, and whether the keys that it read are unchanged between the two views.
     result: Option<(Run, bool)>,
 }
 
@@ -87,7 +87,7 @@ impl Replicas for Views {
 }
 
 impl LongSpeculation {
-    /// Does the work, which may take as long as the limits allow. It also frees the views.
+    /// Runs the requests, for as long as the limits allow, and frees the views. Call it off the event loop.
     pub fn run(&mut self) {
         let views = std::mem::take(&mut self.views);
         let run = (self.requests).run(&mut None, (&views, &self.fetched), Pace::Long);
@@ -104,7 +104,7 @@ impl LongSpeculation {
 }
 
 impl Speculations {
-    /// Step 1, unless the speculation must wait.
+    /// Takes a view of each local replica and starts its ReadIndex round (step 1), or queues the speculation.
     pub(super) fn freeze(&mut self, cx: &mut Context, number: u64, groups: &mut dyn Groups) {
         if self.long.active.len() >= LONG_SPECULATIONS_MAX || !groups.show_keys() {
             return self.long.waiting.push_back(number);
@@ -138,7 +138,7 @@ impl Speculations {
         self.long.active.insert(number, false);
     }
 
-    /// Step 3.
+    /// Queues a speculation to run on another thread, on the views from after its round (step 3).
     pub(super) fn start_long_run(&mut self, cx: &mut Context, number: u64, views: Views) {
         let one = self.all.get_mut(&number).expect("a speculation that asked");
         cx.env.counters.long_speculations += 1;
@@ -186,7 +186,7 @@ impl Speculations {
         }
     }
 
-    /// Has the speculations that wait for a long run try again.
+    /// Requeues the speculations that wait to start a long run.
     pub(crate) fn retry_long_runs(&mut self) {
         self.due.append(&mut self.long.waiting);
     }
@@ -208,7 +208,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether a long run that reads `a` and `b` in two shards counts, if `written` is set during its round.
+    /// Returns true if a long run on `a` and `b` in two shards holds, when `written` is set in its round.
     fn holds(written: &str, planted: Planted) -> bool {
         let mut views = Views::default();
         for (group, key) in [(GroupId(1), "a"), (GroupId(2), "b")] {

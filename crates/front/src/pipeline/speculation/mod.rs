@@ -1,12 +1,12 @@
 //! Scripts, functions, transactions and [polls](kvorum_kv::Poll) that turn out to only read, and reads that
-//! combine the keys of several shards: no entry, and no lock.
+//! combine the keys of several shards: no log entry, and no lock.
 //!
 //! A node *speculates* that such a request writes nothing:
 //!
 //! 1. It runs the request on its own replicas, however old those are ([`kvorum_kv::speculation`]). The run
 //!    notes the version of each key that it reads, and of each slot whose keys it lists. Commands on other
 //!    nodes' keys are fetched as bursts of reads, with their versions, and the request runs again.
-//! 2. Each shard that was read has a round of reads, as for a GET. Then it must still serve the keys, at the
+//! 2. Each shard that was read has a ReadIndex round, as for a GET. Then it must still serve the keys, at the
 //!    same versions and without a lock.
 //! 3. The client gets the reply.
 //!
@@ -24,23 +24,23 @@
 //! | the slots of SCAN, KEYS and DBSIZE | the same, for keys that it does not know of |
 //! | locks | it sees a transfer at the home, and the old balance at the lender |
 //! | the owner of each key | it reads the copy that a move has left behind |
-//! | the versions of watched keys | EXEC rests on a key that has changed |
-//! | deadlines, against the latest clock of its shards | of two keys with one deadline it sees only one |
+//! | the versions of watched keys | EXEC depends on a key that has changed |
+//! | expiry times, against the latest clock of its shards | of two keys that expire together it sees one |
 //! | level and catalog | it calls a function that was replaced |
 //!
-//! An unconfirmed run may have seen a state that never existed. So its error, its excess of a limit and its
-//! hits count only as its reply does, and PUBLISH is a write.
+//! An unconfirmed run may have seen a state that never existed. So its errors, exceeded limits and keyspace
+//! hits count only once it is confirmed, like its reply, and PUBLISH is a write.
 //!
 //! # Conflicts
 //!
 //! After a conflict the request runs again. If it then reads only one shard, whose round is over, it is an
 //! ordinary read and needs no step 2. So a hot key costs a second run, and no entry.
 //!
-//! At its first write, or after [`READ_TRIES_MAX`] conflicts, the request *gives up* and goes through the
+//! At its first write, or after [`READ_TRIES_MAX`] conflicts, the request *falls back* and goes through the
 //! log. That is always right, since a run has no effect. It is also the answer to any trouble, so only the
-//! log's way needs retries and errors.
+//! path through the log needs retries and errors.
 //!
-//! - [`askers`]: pipelines, links and cluster clients; [`writers`]: which scripts are not worth a try;
+//! - [`askers`]: pipelines, links and cluster clients; [`writers`]: which scripts are to skip;
 //! - [`long`]: runs on another thread; [`sharing`]: one request for a round serves many runs.
 
 mod askers;
@@ -83,54 +83,54 @@ struct Speculation {
     asked: Asked,
     deadline_tick: u64,
     requests: Requests,
-    /// The replies of the last round.
+    /// The replies that the last round fetched from other nodes.
     fetched: Fetched,
-    /// The replicas here that have had a round since the requests came, and what they had applied then.
+    /// The local replicas that had a ReadIndex round after the requests arrived, with their applied indexes.
     current: Vec<(GroupId, Index)>,
     conflicts: u8,
     rounds: u8,
     is_long: bool,
     round: Round,
-    /// Its share in [`Speculations::bytes`].
+    /// The bytes of its buffered replies, which count in [`Speculations::bytes`].
     bytes: usize,
 }
 
-/// The sub-requests that a speculation waits for.
+/// The sub-requests that a speculative run waits for: ReadIndex rounds, and reads at other nodes.
 #[derive(Default, Debug)]
 struct Round {
     awaited: usize,
-    /// The run that the round confirms, if any.
+    /// The speculative run that this round confirms, if any.
     run: Option<Run>,
     has_conflict: bool,
-    /// The reads of each burst, and the replies so far.
+    /// The reads in each burst sent to other nodes, and (`fetched`) the replies so far.
     fetches: Vec<Vec<Fetch>>,
     fetched: Fetched,
     fetched_bytes: usize,
-    /// The round comes before a long run.
+    /// The replicas' views, if this round precedes a long run on another thread.
     views: Option<Views>,
 }
 
-/// The replies to the first requests of a speculation, or else how it has given up.
+/// The result of a speculation: the replies to its first requests, or why it falls back to the log.
 type Ending = Result<Vec<Vec<u8>>, GivenUp>;
 
 #[derive(Default, Debug)]
 pub(super) struct Speculations {
     all: BTreeMap<u64, Box<Speculation>>,
     last_number: u64,
-    /// The speculations that are to run.
+    /// The numbers of the speculations that are ready to run.
     due: VecDeque<u64>,
     ended: VecDeque<(Box<Speculation>, Ending)>,
     long: LongRuns,
     shared: SharedRounds,
     writers: Writers,
     blank: Option<Box<Keyspace>>,
-    /// The work of this turn's runs.
+    /// The work of this turn's speculative runs, in units of about a nanosecond.
     units: u64,
-    /// The bytes of the replies that wait for a round.
+    /// The bytes of the replies that wait for a ReadIndex round to confirm them.
     bytes: usize,
 }
 
-/// The replicas of this process, as they are now.
+/// The current state of this process's replicas, as opposed to frozen views.
 struct Live<'a>(&'a dyn Groups, &'a Context);
 
 impl Replicas for Live<'_> {
@@ -167,13 +167,13 @@ impl Speculations {
         self.due.push_back(self.last_number);
     }
 
-    /// Differs between the speculations of this process, and from those of other processes.
+    /// Returns a random seed that differs between speculations, also across processes.
     fn next_seed(&self, cx: &Context) -> u64 {
         let process = u64::from(crc32c(cx.env.config.run_id.as_bytes()));
         (process << 32 ^ cx.env.wall.get() << 16).wrapping_add(self.last_number)
     }
 
-    /// Whether this turn has time for a run that is due.
+    /// Returns true if a speculation is ready to run, and this turn has time for it.
     pub(super) fn has_work(&self) -> bool {
         self.has_backlog() && self.units < SPECULATION_UNITS_PER_TURN
     }
@@ -190,7 +190,7 @@ impl Speculations {
         self.units = 0;
     }
 
-    /// Step 1, for as many speculations as the turn has time for.
+    /// Runs ready speculations on the local replicas (step 1), as many as the turn has time for.
     fn run_due(&mut self, cx: &mut Context, groups: &mut dyn Groups) {
         debug_assert!(
             self.shared.is_closed(),
@@ -222,7 +222,7 @@ impl Speculations {
         self.shared.close();
     }
 
-    /// Decides what follows a run. `is_confirmed`: it needs no round.
+    /// Picks the step after a run: fetch, confirm, reply or fall back. `is_confirmed`: it needs no round.
     fn judge(
         &mut self,
         cx: &mut Context,
@@ -248,7 +248,7 @@ impl Speculations {
                         continue;
                     }
                     one.ask_for_round(cx, (number, place), reads.slot);
-                    // The router drops the reads of a client that has gone.
+                    // Share only a live client's request: the router drops a closed client's reads.
                     if cx.clients.get(one.asked.conn).is_some() {
                         self.shared.open(reads.group, waiter);
                     }
@@ -267,7 +267,7 @@ impl Speculations {
         }
     }
 
-    /// Step 2 at a replica here, which a round has just proved current.
+    /// Checks a run's reads against a local replica that a ReadIndex round has just proved current (step 2).
     fn confirm(&mut self, cx: &mut Context, (number, place): Waiter, replica: Replica<'_>) {
         let Some(one) = self.all.get_mut(&number) else {
             return;
@@ -297,7 +297,7 @@ impl Speculations {
         let Some(one) = self.all.get_mut(&number) else {
             return;
         };
-        // The shard is in trouble, and not the script.
+        // An unavailable shard is not the script's fault, so it counts as no strike.
         let is_passing = outcome.reason() == Some(&Reason::Unavailable);
         let fits = |reply: &&[u8]| cx.clients.may_gather(self.bytes + reply.len());
         let (reply, failure) = (
@@ -309,7 +309,7 @@ impl Speculations {
             return self.end(number, answers.map_or(Err(failure), askers::read_ending));
         }
         if std::ptr::eq(spec, &raw const CONFIRM) {
-            // The next run avoids a replica that lags or has lost its primary.
+            // The ReadIndex round failed. The next run avoids a replica that lags or has lost its primary.
             one.round.has_conflict = true;
         } else {
             let fetches = std::mem::take(&mut one.round.fetches[place as usize]);
@@ -323,7 +323,7 @@ impl Speculations {
         self.count_answer(cx, number);
     }
 
-    /// Step 3, if this answer was the last of its round.
+    /// Counts one answer of a round. After the last one, replies (step 3) or runs the request again.
     fn count_answer(&mut self, cx: &mut Context, number: u64) {
         let one = self.all.get_mut(&number).expect("a speculation that asked");
         one.round.awaited -= 1;
@@ -378,14 +378,14 @@ impl Speculations {
 }
 
 impl Speculation {
-    /// Counts a run as load of the first request's keys.
+    /// Counts the work of a speculative run as load on the first request's keys, for the balancer.
     fn count_work(&self, run: &Run, groups: &mut dyn Groups) {
         let (spec, args) = &self.requests.all[0];
         let is_routed = matches!(self.asker, Asker::Queue(_));
         groups.count_read((spec, args.as_args()), is_routed, run.units);
     }
 
-    /// Whether a run has read one shard, in a state that is no older than the requests.
+    /// Returns true if a run needs no confirmation: it read one shard, in a state no older than the requests.
     fn is_ordinary_read(&self, cx: &Context, run: &Run, groups: &dyn Groups) -> bool {
         let (reads, planted) = (&run.reads, cx.env.config.planted);
         let is_alone = reads.sources() == 1 || planted.has(bugs::CURRENT_SHARDS_UNCONFIRMED);
@@ -405,7 +405,7 @@ impl Speculation {
             })
     }
 
-    /// Sends all remote commands of a run, not only its misses: one burst shows one moment of its shard.
+    /// Sends all remote commands of a run, not only the new ones, so that each shard is read at one moment.
     fn fetch(&mut self, cx: &mut Context, number: u64, run: &Run, groups: &dyn Groups) {
         if run.reads.remote.is_empty() {
             return;
@@ -436,7 +436,7 @@ impl Speculation {
         }
     }
 
-    /// Has a node with a replica of the first key speculate instead.
+    /// Forwards the requests to a node with a replica of the first key, which speculates instead.
     fn forward(&mut self, cx: &mut Context, number: u64) {
         let home = self.requests.first_key();
         let (mut builder, slot) = (Builder::new(&TRIED, home), slot_of(home));
@@ -450,14 +450,14 @@ impl Speculation {
         cx.send_request(request);
     }
 
-    /// Asks the replica here that serves a slot for a round of reads.
+    /// Requests a ReadIndex round at the local replica that serves `slot`.
     fn ask_for_round(&mut self, cx: &mut Context, owner: (u64, usize), slot: Slot) {
         let mut request = self.sub_request(owner, (&CONFIRM, ArgsBuf::new()), slot);
         request.home = Some(slot);
         cx.send_request(request);
     }
 
-    /// A further sub-request of the round.
+    /// Builds a sub-request, and counts it among the answers that the current round awaits.
     fn sub_request(
         &mut self,
         (number, place): (u64, usize),

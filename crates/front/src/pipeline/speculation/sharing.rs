@@ -1,4 +1,4 @@
-//! Runs that end at the same moment share one request for a round at each replica.
+//! Speculative runs that end at the same moment share one ReadIndex request at each replica.
 //!
 //! A round must begin after the runs that it confirms. The router sends a sub-request only once all runs that
 //! were due have ended. So until then further runs may join it, and no later one.
@@ -7,24 +7,24 @@ use std::collections::BTreeMap;
 
 use kvorum_base::GroupId;
 
-/// The number of a speculation, and the place of a replica among those that its run has read.
+/// The number of a speculation, and the index of a replica among those that its run has read.
 pub(super) type Waiter = (u64, u32);
 
 #[derive(Default, Debug)]
 pub(super) struct SharedRounds {
-    /// The unsent requests: the replica, the waiter that has asked, and those that have joined.
+    /// The unsent ReadIndex requests: the group, the speculation that made it, and those that have joined.
     open: Vec<(GroupId, Waiter, Vec<Waiter>)>,
-    /// The waiters that have joined a request, by the one that has asked.
+    /// The speculations that share each sent request, keyed by the one that made it.
     closed: BTreeMap<Waiter, Vec<Waiter>>,
 }
 
 impl SharedRounds {
-    /// Lets others join a request that is about to be sent.
+    /// Lets other speculations join a ReadIndex request that is about to be sent.
     pub(super) fn open(&mut self, group: GroupId, asker: Waiter) {
         self.open.push((group, asker, Vec::new()));
     }
 
-    /// Adds a waiter to the open request for a replica. Returns whether there is one.
+    /// Adds a speculation to a group's unsent ReadIndex request. Returns false if there is none.
     pub(super) fn join(&mut self, group: GroupId, waiter: Waiter) -> bool {
         let found = self.open.iter_mut().find(|(other, ..)| *other == group);
         found.map(|(.., joined)| joined.push(waiter)).is_some()
@@ -42,7 +42,7 @@ impl SharedRounds {
         self.open.is_empty()
     }
 
-    /// All waiters of a request that has ended.
+    /// Takes all speculations that waited for a finished ReadIndex request.
     pub(super) fn take(&mut self, asker: Waiter) -> impl Iterator<Item = Waiter> + use<> {
         std::iter::once(asker).chain(self.closed.remove(&asker).unwrap_or_default())
     }

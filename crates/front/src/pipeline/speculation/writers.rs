@@ -1,8 +1,8 @@
 //! Remembers the scripts that mostly write or meet conflicts, so that they do not run twice.
 //!
-//! Each speculation that gives up is a strike against its script, and each reply takes one away. After some
-//! strikes a script goes straight to the log, and is tried only now and then. So a rate limiter pays for one
-//! call in a hundred, and gains again when it begins to refuse.
+//! Each speculation that falls back to the log is a strike against its script, and each success removes one.
+//! After some strikes a script goes straight to the log, and is tried only now and then. So a rate limiter
+//! wastes one run in a hundred calls, and gains again when it begins to refuse and stops writing.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,17 @@ use kvorum_kv::{Keys, Transaction, keys_of, without_rights};
 use crate::limits::{WRITER_SKIPS_MAX, WRITERS_MAX};
 use crate::request::Call;
 
-/// The number of strikes from which on a script is skipped.
+/// With this many failed speculations (strikes), a script goes straight to the log.
 const STRIKES_TO_SKIP: u8 = 3;
 
-/// Stands for a script or a function. Without one it stands for a connection's kind of poll, whose keys may
-/// never repeat, or else for the first key. Two may have the same, which costs only time.
+/// A hash that identifies a script or a function. Other requests hash their connection and pop command, whose
+/// keys may never repeat, or else their first key. A collision only costs time.
 pub(super) type Fingerprint = u32;
 
 #[derive(Clone, Copy, Default, Debug)]
 struct Record {
     strikes: u8,
-    /// The flights that go to the log before the next try.
+    /// The number of calls that go straight to the log before the next speculative run.
     skips: u8,
 }
 
@@ -62,7 +62,7 @@ impl Record {
 }
 
 impl Writers {
-    /// Whether to try a script now. While a doubtful one is tried, its other calls go to the log.
+    /// Returns true if a script should speculate now. A doubtful one gets only one trial run at a time.
     pub(super) fn admits(&mut self, script: Fingerprint) -> bool {
         let Some(record) = self.records.get_mut(&script) else {
             return true;
@@ -88,7 +88,7 @@ impl Writers {
 
     pub(super) fn note_strike(&mut self, script: Fingerprint) {
         if self.records.len() >= WRITERS_MAX && !self.records.contains_key(&script) {
-            // Fingerprints are random, so the next one is any.
+            // Fingerprints are random, so evicting the next one evicts a random record.
             let next = self.records.range(script..).chain(&self.records).next();
             let forgotten = next.map_or(script, |(other, _)| *other);
             self.records.remove(&forgotten);
@@ -103,7 +103,7 @@ impl Writers {
 mod tests {
     use super::*;
 
-    /// How many of some calls of a script are tried.
+    /// Returns how many of `calls` calls of a script run speculatively.
     fn tries(writers: &mut Writers, calls: u32, writes: impl Fn(u32) -> bool) -> usize {
         let is_tried = |call: &u32| {
             let is_tried = writers.admits(7);
