@@ -1,7 +1,8 @@
 //! The interface of commands to keys: reads, writes, clocks, random numbers and limits.
 //!
-//! A command need not know where a key lies, or whether its step may be taken back. A read finds a borrowed
-//! key in its loan. A [write](mod@write) first fills the [undo log](undo), and lists the key for the node.
+//! A command need not know where a key is stored, or whether its step may be rolled back. A read finds a
+//! borrowed key in its loan. A [write](mod@write) first fills the [undo log](undo), and reports the key to
+//! the node as changed.
 #![allow(missing_docs, reason = "some names say it all")]
 
 mod expiry;
@@ -32,15 +33,16 @@ use crate::table::Table;
 use crate::undo::UndoLog;
 use crate::value::ValueRef;
 
-/// Set in the version of a key that is expired and not removed yet: neither its own version, which
-/// it had while it was there, nor that of the last removal, which it had before it was set.
+/// Flag in the version of a key that has expired but is not removed yet. The result differs both from the
+/// key's version while it was live and from the version that it had before it was created (the last
+/// removal's).
 const EXPIRED_VERSION: u64 = 1 << 62;
 
-/// Set in the version of a hash with fields that have ended and are not removed yet. More may end with any
-/// entry, so the rest of that version depends on the clock.
+/// Flag in the version of a hash with fields that have expired but are not removed yet. More fields may
+/// expire with any log entry, so the rest of that version depends on the clock.
 const FIELDS_ENDED_VERSION: u64 = 1 << 61;
 
-/// The keys of a shard as a command sees them. It offers no step of a loan, a move or a snapshot.
+/// The keys of a shard as a command sees them. Loans, slot moves and snapshots cannot be driven through it.
 #[derive(Debug)]
 pub struct KeyAccess {
     pub(crate) table: Table,
@@ -57,7 +59,7 @@ pub struct KeyAccess {
     pub(crate) polls: RefCell<Polls>,
 }
 
-/// A key as a read finds it.
+/// The result of looking up a live key: its value, expiry time and version.
 #[derive(Clone, Copy, Debug)]
 pub struct Found<'a> {
     pub value: ValueRef<'a>,
@@ -82,7 +84,7 @@ impl KeyAccess {
         }
     }
 
-    /// Whether this replica has a planted bug.
+    /// Returns true if a test has planted `bug` in this replica.
     #[must_use]
     #[inline]
     pub fn has_planted(&self, bug: Bug) -> bool {
@@ -94,31 +96,31 @@ impl KeyAccess {
         rule.holds_at(self.level)
     }
 
-    /// The level by which commands are applied.
+    /// Returns the feature level that decides how commands are applied.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.level
     }
 
-    /// Whether the shard copies another cluster, which alone decides what expires or is evicted.
+    /// Returns true if the shard is a standby copy of another cluster, which alone expires and evicts keys.
     #[inline]
     pub fn is_standby(&self) -> bool {
         self.catalog.is_standby() && self.follows(Rule::Standby)
     }
 
-    /// The keyed hash that places keys and members.
+    /// Returns the keyed hasher that determines the positions of keys and members.
     #[inline]
     pub fn locator(&self) -> &Locator {
         self.table.locator()
     }
 
-    /// The position of a key, whether it exists or not.
+    /// Computes the position (slot and hash) of a key, whether or not the key exists.
     #[inline]
     pub fn locate<'a>(&self, key: &'a [u8]) -> Located<'a> {
         self.table.locate(key)
     }
 
-    /// A key, unless it is absent or expired.
+    /// Looks up a key. Returns `None` if it is absent or expired.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Found<'_>> {
         let at = self.locate(key);
@@ -151,34 +153,34 @@ impl KeyAccess {
         entry.is_expired_at(self.expiry_clock())
     }
 
-    /// The logical bytes of a key and its value, unless the key is absent or expired.
+    /// Returns the logical size of a key and its value, or `None` if the key is absent or expired.
     #[must_use]
     pub fn bytes_of(&self, key: &[u8]) -> Option<u64> {
         let entry = self.entry(self.locate(key))?;
         (!self.is_expired(entry)).then(|| entry.weight().bytes)
     }
 
-    /// Whether a key is here, expired or not.
+    /// Returns true if the key is stored, even if it has expired.
     #[must_use]
     pub fn is_stored(&self, key: &[u8]) -> bool {
         self.entry(self.locate(key)).is_some()
     }
 
-    /// How many elements the collection of a key has, expired or not; none if there is no such key.
+    /// Returns the number of elements in a key's collection, even an expired one; 0 if the key is absent.
     pub fn collection_len(&self, at: Located<'_>) -> u64 {
         let held = self.entry(at).and_then(Entry::collection);
         held.map_or(0, CollectionRef::len)
     }
 
-    /// The version of a key: that of its last change; of an absent key, that of the last removal
-    /// from its slot, or from its part of a range.
+    /// Returns the version of the key's last change. For an absent key, returns the version of the last
+    /// removal from its slot, or from its part of a range.
     #[must_use]
     pub fn version_of(&self, key: &[u8]) -> u64 {
         let at = self.locate(key);
         self.version_of_entry(at, self.entry(at))
     }
 
-    /// [`Self::version_of`] and [`crate::Keyspace::next_deadline_of`], with one look-up.
+    /// Returns both [`Self::version_of`] and [`crate::Keyspace::next_deadline_of`], with one lookup.
     #[must_use]
     pub fn version_and_deadline(&self, at: Located<'_>) -> (u64, Option<UnixMillis>) {
         let entry = self.entry(at);
@@ -225,38 +227,38 @@ impl KeyAccess {
         &self.guard
     }
 
-    /// Whether the step may do `units` more work. Without a guard it always may.
+    /// Returns true if the running step may do `units` more work. Always true for an unguarded step.
     #[must_use]
     pub fn affords(&self, units: u64) -> bool {
         self.guard.affords(units, &self.table)
     }
 
-    /// As [`Self::affords`], for an upper estimate. It counts against patience, not against the limit.
+    /// As [`Self::affords`], for an upper estimate: checks the event loop's time budget, not the work limit.
     #[must_use]
     pub fn has_time_for(&self, units: u64) -> bool {
         self.guard.has_time_for(units, self.meter())
     }
 
-    /// Whether a command may do `units` of work at once. Without a guard it may only if that `is_small`. The
-    /// same holds in bursts and trials, since the second run of a trial has no guard.
+    /// Returns true if a command may do `units` of work in one go. An unguarded command may only if
+    /// `is_small`. The same holds in bursts and trials, since the second run of a trial has no guard.
     #[must_use]
     pub fn permits(&self, is_small: bool, units: u64) -> bool {
         self.guard.permits(is_small, units, &self.table)
     }
 
-    /// How much work the step still [affords](Self::affords), if it is guarded.
+    /// Returns the work that the step can still [afford](Self::affords), or `None` if it is unguarded.
     pub fn units_left(&self) -> Option<u64> {
         self.guard.units_left(self.meter())
     }
 
-    /// The memory that one command may take for its own work. It follows from the entry's ceiling and
-    /// headroom, so all replicas have it. An unguarded command has no limit: it is small, or repeats a trial
-    /// that has passed.
+    /// Returns the scratch memory that one command may use. It is derived from the log entry's memory limit
+    /// and headroom, so all replicas agree. An unguarded command has no limit: it is small, or repeats a
+    /// passed trial.
     pub fn scratch_room(&self) -> u64 {
         (self.scratch_below_ceiling()).min(self.guard.scratch_headroom(&self.table))
     }
 
-    /// The most memory for the variables of a guarded script.
+    /// Returns the memory limit for the variables of a guarded script.
     pub fn script_room(&self) -> u64 {
         let limits = self.catalog.limits();
         limits.script_bytes.min(match limits.is_script_set {
@@ -272,12 +274,12 @@ impl KeyAccess {
         }
     }
 
-    /// The [headroom](crate::Headroom) that the step has left. Without a guard there is no limit.
+    /// Returns the [headroom](crate::Headroom) (free memory) that the step has left; unlimited if unguarded.
     pub fn room(&self) -> u64 {
         self.guard.room(&self.table)
     }
 
-    /// Whether the running command may hold `bytes` more for a moment. If not, the step is stopped.
+    /// Returns true if the running command may briefly allocate `bytes` more. If not, stops the step.
     #[must_use]
     pub fn has_room_for(&self, bytes: u64) -> bool {
         if bytes > self.room() {
@@ -286,13 +288,13 @@ impl KeyAccess {
         !self.guard.is_stopped()
     }
 
-    /// The same for the copies of a reply. A limit that an operator has set holds instead.
+    /// As [`Self::has_room_for`], for copies of a reply. Skipped if an operator has set a reply limit.
     #[must_use]
     pub fn has_room_for_reply(&self, bytes: u64) -> bool {
         self.has_room_for(bytes * u64::from(!self.catalog.limits().is_reply_set))
     }
 
-    /// A generator for a read of a key in this slot.
+    /// Returns a random number generator for a read of a key in `slot`.
     pub fn chance(&self, slot: Slot) -> Prng {
         match self.rng.seed_of_read.get() {
             Some(seed) => Prng::new(seed),
@@ -300,14 +302,14 @@ impl KeyAccess {
         }
     }
 
-    /// Runs a read outside the log, with draws that follow from `seed` alone. `read` must not unwind.
+    /// Runs a read outside the log, with random numbers that depend only on `seed`. `read` must not unwind.
     pub fn with_seed(&self, seed: u64, read: impl FnOnce()) {
         self.rng.seed_of_read.set(Some(seed));
         read();
         self.rng.seed_of_read.set(None);
     }
 
-    /// A generator for a write to a key in this slot.
+    /// Returns a random number generator for a write to a key in `slot`.
     pub fn chance_of_write(&self, slot: Slot) -> Prng {
         let is_borrowed = self.step.reach().is_some() && !self.table.served().contains(slot);
         self.draw(slot, self.rng.of_write(is_borrowed))
@@ -322,18 +324,18 @@ impl KeyAccess {
         &self.effects
     }
 
-    /// Notes a secondary event of the running command.
+    /// Records an additional keyspace notification for the running command.
     pub fn note_besides(&mut self, event: &str, name: &[u8]) {
         self.effects.note_besides(event, name);
     }
 
-    /// Notes that a consumer has polled a stream just now.
+    /// Records that a consumer has just polled a stream.
     pub fn note_poll(&self, stream: &[u8], group: u64, consumer: &Consumer) {
         let poller = (self.locate(stream).position, group, consumer.number);
         (self.polls.borrow_mut()).note(poller, self.reading_clock().get());
     }
 
-    /// When a consumer last asked for entries, in Unix milliseconds. A read in the log gets the logged time.
+    /// Returns when a consumer last polled the stream, in Unix ms. A read in the log sees only logged polls.
     pub fn last_poll_ms(&self, stream: &[u8], group: u64, consumer: &Consumer) -> u64 {
         if self.rng.is_logged() {
             return consumer.seen_ms;

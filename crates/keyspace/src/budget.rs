@@ -1,11 +1,12 @@
 //! Counts the work of commands, in units of about a nanosecond. Not replicated.
 //!
-//! An entry of the log holds thousands of commands, and most take less than a microsecond. But five bytes of
-//! a request can ask for 32 MiB. So apply must know when to pause, and all replicas where to stop a step.
+//! A log entry holds thousands of commands, and most take less than a microsecond. But five bytes of a
+//! request can cause 32 MiB of work. So apply must know when to pause, and all replicas must agree where to
+//! stop a step.
 //!
-//! Commands count the work that does not follow from their own length: long strings, many elements, all
+//! Commands count any work that is not proportional to their own size: long strings, many elements, all
 //! slots. Work that depends only on the log is the same on every replica, and may stop a step. Work that
-//! depends on this replica's views, or on how its trees and buckets are cut, may only decide when to pause.
+//! depends on this replica's views, or on how its trees and buckets are split, may only decide when to pause.
 
 use std::cell::Cell;
 
@@ -14,44 +15,44 @@ use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STRING_BYTES_PER_UNIT};
 /// The work so far, in units of about a nanosecond.
 #[derive(Default, Debug)]
 pub struct Meter {
-    /// The work that is the same on every replica.
+    /// The deterministic work, which is the same on every replica.
     certain: Cell<u64>,
     /// The work that only this replica had to do.
     own: Cell<u64>,
 }
 
 impl Meter {
-    /// The work that is the same on every replica.
+    /// Returns the deterministic work, which is the same on every replica.
     #[inline]
     pub fn certain(&self) -> u64 {
         self.certain.get()
     }
 
-    /// Counts work that every replica does alike.
+    /// Counts work that is the same on every replica.
     #[inline]
     pub fn add(&self, units: u64) {
         self.certain.set(self.certain.get() + units);
     }
 
-    /// Bytes of strings were copied, hashed or combined.
+    /// Counts the work of copying, hashing or combining `bytes` bytes of strings.
     #[inline]
     pub fn on_bytes(&self, bytes: usize) {
         self.add(bytes as u64 / STRING_BYTES_PER_UNIT);
     }
 
-    /// Elements of a collection, or keys, were looked at one after the other.
+    /// Counts the work of iterating over `count` elements or keys.
     #[inline]
     pub fn on_elements(&self, count: u64) {
         self.add(count * ELEMENT_UNITS);
     }
 
-    /// Elements of a collection were found one by one, or sorted.
+    /// Counts the work of looking up `count` elements one by one, or of sorting them.
     #[inline]
     pub fn on_places(&self, count: u64) {
         self.add(count * PLACE_UNITS);
     }
 
-    /// A string was copied because a view of this replica, or a reply to a client, holds it.
+    /// Counts a copy-on-write of a string that a local view or a pending reply still references.
     pub fn on_own_copy(&self, bytes: usize) {
         let units = bytes as u64 / STRING_BYTES_PER_UNIT;
         self.own.set(self.own.get() + units);

@@ -5,72 +5,72 @@ kvorum_base::bugs! {
     OF_KEYSPACE:
     /// Sessions are left out of snapshots.
     SESSIONS_NOT_IN_SNAPSHOT = "sessions-not-in-snapshot",
-    /// Whether a key is expired is asked of the local clock.
+    /// Expiry is checked against the local wall clock instead of the logged clock.
     EXPIRY_BY_LOCAL_CLOCK = "expiry-by-local-clock",
-    /// A session's row is dropped to save room.
+    /// A session's row is evicted to save memory.
     SESSION_EVICTED = "session-evicted",
-    /// An absent key has version 0 instead of that of its slot's last removal.
+    /// An absent key has version 0 instead of the version of the last removal from its slot.
     ABSENT_VERSION_ZERO = "absent-version-zero",
-    /// A replica that did not take a pinned view shows its state of now under that name.
+    /// A replica that lacks a pinned view serves its current state under that view's name.
     VIEW_TAKEN_ANEW = "view-taken-anew",
-    /// A write passes a fence whatever its number is.
+    /// A write passes a fence regardless of its fencing token.
     FENCE_IGNORED = "fence-ignored",
-    /// A shard that raises a fence says that all slots are covered.
+    /// A shard that raises a fence reports all slots as covered, not only its own.
     FENCE_ON_ONE_SHARD = "fence-on-one-shard",
-    /// A shard says that it stands at a mark although it has written since.
+    /// A shard reports that it is unchanged since a backup mark, although it has applied writes since.
     MARK_SURVIVES_WRITES = "mark-survives-writes",
-    /// A step uses a key of its shard that is lent.
+    /// A step uses a local key although the key is locked by a loan to another shard.
     LOCK_IGNORED = "lock-ignored",
-    /// A lender removes a lent key at its deadline.
+    /// A lender expires a key while the key is lent to another shard.
     LOCKED_KEY_EXPIRES = "locked-key-expires",
-    /// A key comes back changed, with the version that it was lent with.
+    /// A lent key comes back modified, but keeps its old version.
     RETURN_KEEPS_VERSION = "return-keeps-version",
-    /// A parcel does not move the clock of its receiver.
+    /// A loan message (parcel) does not advance the clock of the shard that receives it.
     LOAN_WITHOUT_CLOCK = "loan-without-clock",
-    /// A lender unlocks at the first piece of a return.
+    /// A lender unlocks its keys when the first chunk of their return arrives, not the last.
     RETURN_SHOWN_EARLY = "return-shown-early",
-    /// A cursor of an ordered database has the slot in it.
+    /// A SCAN cursor of an ordered database includes the slot number.
     CURSOR_HAS_SLOT = "cursor-has-slot",
-    /// A database becomes ordered though other shards have keys of it.
+    /// A database becomes ordered although other shards already hold keys in it.
     ORDERS_WITH_KEYS = "orders-with-keys",
-    /// A lock is looked for in the slot of its key's hash, wherever the key has walked.
+    /// A lock is looked up in its key's hash slot, even if a range split has moved the key to another slot.
     LOCK_STAYS_BEHIND = "lock-stays-behind",
-    /// A walk leaves the replies of sessions in the old slot.
+    /// A range split or join leaves the sessions' stored replies in the old slot.
     WALK_LEAVES_REPLIES = "walk-leaves-replies",
-    /// A walk forgets when keys were removed.
+    /// A range split or join loses the versions at which keys were removed.
     WALK_LEAVES_REMOVALS = "walk-leaves-removals",
     /// A new range takes a slot that its shard does not serve.
     RANGE_IN_FOREIGN_SLOT = "range-in-foreign-slot",
-    /// A step that is taken back keeps what it has drawn of chance.
+    /// A step that is rolled back does not restore the state of the random number generator.
     HAND_OVER_LEAVES_TRACE = "hand-over-leaves-trace",
-    /// A lender runs its trial for good although the home has not run the burst.
+    /// A lender commits its trial (tentatively run commands) although the home shard has not run the burst.
     UNCONFIRMED_TRIAL_RUN = "unconfirmed-trial-run",
-    /// A lender runs all tried commands on remote keys, also those that the last run did not use.
+    /// A lender commits all tried commands on remote keys, even those that the last run did not use.
     UNUSED_COMMANDS_RUN = "unused-commands-run",
-    /// A command on a remote key gets the next tried reply, whichever command that was for.
+    /// A command on a remote key gets the next trial reply, even if that reply belongs to another command.
     REMOTE_COMMAND_UNCHECKED = "remote-command-unchecked",
-    /// A command at the home uses a remote key as it was before a remote write of the same step.
+    /// A command at the home shard sees a remote key as it was before a remote write of the same step.
     REMOTE_WRITE_UNSEEN = "remote-write-unseen",
     /// A step uses the replies of a remote key that has expired since its trial.
     TRIAL_OUTLIVES_KEY = "trial-outlives-key",
-    /// A request runs at its fixed time although a key has expired since.
+    /// A request runs at its pinned timestamp although one of its keys has expired since then.
     FIXED_CLOCK_REVIVES = "fixed-clock-revives",
     /// A change of a borrowed key is not reported to tracking clients.
     BORROWED_CHANGE_UNTOLD = "borrowed-change-untold",
-    /// A key that returns from a loan is not marked for the search indexes.
+    /// A key that returns from a loan is not marked as changed for the search indexes.
     RETURN_UNMARKED = "return-unmarked",
-    /// A search counts the documents of slots that have left.
+    /// A search counts documents in slots that have migrated away.
     HIDDEN_SLOT_SEARCHED = "hidden-slot-searched",
-    /// A shard compares its stamps with a point in another shard's log.
+    /// A shard compares its keys' last-write indexes (stamps) with a position in another shard's log.
     POINT_OF_OTHER_GROUP = "point-of-other-group",
-    /// A shard compares its stamps with a point from before a recovery.
+    /// A shard compares its keys' last-write indexes (stamps) with a log position from before a recovery.
     POINT_OF_OTHER_TERM = "point-of-other-term",
-    /// A lent key is stamped when it is locked, and not when it returns.
+    /// A lent key's last-write index (stamp) is set when it is locked, and not when it returns.
     STAMPED_AT_LEND = "stamped-at-lend",
-    /// The removal of a key leaves no stamp.
+    /// Removing a key does not record a last-write index (stamp).
     REMOVAL_UNSTAMPED = "removal-unstamped",
     /// A key that has expired and is still stored counts as unchanged.
     EXPIRY_UNFLAGGED = "expiry-unflagged",
-    /// Moves and flushes leave the stamps as they are.
+    /// Slot moves and flushes do not invalidate the keys' last-write indexes (stamps).
     FLOOR_KEPT = "floor-kept",
 }

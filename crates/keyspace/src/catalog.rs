@@ -1,9 +1,9 @@
 //! The catalog: rows that belong to the whole cluster, such as libraries of functions, users and settings.
 //!
-//! The shard manager's group has the original in its keyspace, where changes get their order. Every shard has
-//! a copy, since apply may see nothing but its own state. A copy is only ever replaced whole, by one of a
-//! higher version; so copies may come late, twice and in any order. The catalog goes along with every slot
-//! that moves, as fences do: a new shard has it with its first slot.
+//! The shard manager's group has the original in its keyspace, which orders all changes. Every shard has a
+//! copy, since apply may see nothing but its own state. A copy is only ever replaced whole, by one of a
+//! higher version; so copies may arrive late, twice or out of order. The catalog travels with every slot that
+//! moves, as fences do: a new shard receives it with its first slot.
 //!
 //! ```text
 //! | version, varint | for each row, by rising names: name, block | value, block |
@@ -21,25 +21,25 @@ use kvorum_resp::number::parse_integer;
 use crate::hash;
 use crate::limits::{CATALOG_BYTES_MAX, SESSION_COUNT_BITS};
 
-/// Values by name. The first byte of a name says whose row it is.
+/// The catalog's values by row name. The first byte of a name is the row's kind.
 pub type Rows = BTreeMap<Bytes, Bytes>;
 
 pub const LIBRARY_ROW: u8 = b'l';
 pub const FUNCTION_ROW: u8 = b'f';
-/// A setting, or something else that all front ends must know.
+/// Name prefix of a setting, or of other data that all front ends must know.
 pub const SETTING_ROW: u8 = b's';
 pub const USER_ROW: u8 = b'u';
-/// The definition of a search index, or an alias of one.
+/// Name prefix of a search index's definition or alias.
 pub const INDEX_ROW: u8 = b'i';
-/// The notes of backups and restores. No backup has these rows.
+/// Name prefix of the bookkeeping rows of backups and restores. These rows are never backed up.
 pub const BACKUP_ROW: u8 = b'b';
 
-/// Whether front ends write the row of this name.
+/// Returns true if the row is of a kind that front ends write: a setting, a user or an index.
 pub fn is_of_front_ends(name: &[u8]) -> bool {
     matches!(name, [SETTING_ROW | USER_ROW | INDEX_ROW, ..])
 }
 
-/// The rows of one kind, without the first byte of their names.
+/// Iterates over the rows of one kind, with the kind byte stripped from their names.
 pub fn rows_of(rows: &Rows, kind: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
     let rows = rows.range(Bytes::from(vec![kind])..);
     rows.map_while(move |(name, value)| Some((name.strip_prefix(&[kind])?, &value[..])))
@@ -47,33 +47,33 @@ pub fn rows_of(rows: &Rows, kind: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
 
 /// The row with the last good backup and the last failure.
 pub const LAST_BACKUP_ROW: &[u8] = b"bstate";
-/// The row that a restore leaves: sessions are counted from this number on, and earlier ones are refused.
+/// The row that a restore writes: the first valid session number. Earlier sessions are refused.
 pub const FIRST_SESSION_ROW: &[u8] = b"bfirst-session";
-/// The row that says where the cluster's data comes from.
+/// The row that records the origin of the cluster's data.
 pub const HISTORY_ROW: &[u8] = b"bhistory";
 /// While this row exists, the shards refuse their clients.
 pub const CLOSED_ROW: &[u8] = b"bclosed";
-/// While this row exists, the cluster copies another one, and no key expires or is evicted.
+/// While this row exists, the cluster is a standby of another cluster, and no key expires or is evicted.
 pub const STANDBY_ROW: &[u8] = b"bstandby";
 /// While this row exists, a backup is being restored. Its value names the backup.
 pub const RESTORING_ROW: &[u8] = b"srestoring";
-/// Connections of this name may use keys during a restore, if they have the secret or `~* +@all`.
+/// Connections with this name may use keys during a restore, if they have the cluster secret or `~* +@all`.
 pub const RESTORER: &str = "kvorum-restore";
-/// Like [`RESTORER`]. After KVORUM.ROUTED, any port also serves such a connection as one Redis.
+/// Like [`RESTORER`], for a standby's writer. After KVORUM.ROUTED, any port serves it as a single Redis.
 pub const STANDBY_WRITER: &str = "kvorum-standby";
 
-/// The settings that apply goes by. They come with the catalog, so all replicas agree on them.
+/// The per-request limits that apply enforces. They are stored in the catalog, so all replicas agree on them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestLimits {
-    /// The counted work of one request, in milliseconds.
+    /// The limit on the counted work of one request, in milliseconds.
     pub work_ms: u64,
-    /// The reply of a script or a transaction, and of each command in a script.
+    /// The size limit for the reply of a script or transaction, and of each command in a script.
     pub reply_bytes: u64,
-    /// The most memory for the variables of one script.
+    /// The memory limit for the variables of one script.
     pub script_bytes: u64,
-    /// An operator has set `reply_bytes`, so it holds whatever memory is free.
+    /// True if an operator has set `reply_bytes`. That limit then applies regardless of free memory.
     pub is_reply_set: bool,
-    /// The same for `script_bytes`.
+    /// True if an operator has set `script_bytes`. That limit then applies regardless of free memory.
     pub is_script_set: bool,
 }
 
@@ -114,7 +114,7 @@ impl RequestLimits {
     }
 }
 
-/// One version of the rows. Version 0 has none, and is in no snapshot, move or hash.
+/// One version of the catalog. Version 0 is empty, and is left out of snapshots, moves and the state hash.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub struct Catalog {
     version: u64,
@@ -128,7 +128,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// The one that bytes from outside are, if they are one.
+    /// Decodes untrusted bytes. Returns `None` if they are not a valid catalog.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let encoded = (bytes.len() <= CATALOG_BYTES_MAX).then(|| Bytes::copy_from_slice(bytes))?;
         let (mut reader, mut rows) = (Reader::new(&encoded), Rows::new());
@@ -151,8 +151,8 @@ impl Catalog {
         })
     }
 
-    /// Encodes the next version. Versions follow the clock, since a recovered shard manager may have
-    /// forgotten some that shards have.
+    /// Encodes `rows` as the next version. Versions follow the clock, since a shard manager restored from
+    /// older state may have forgotten versions that shards already hold.
     pub(crate) fn encode_next(&self, rows: &Rows, clock: UnixMillis) -> Vec<u8> {
         let mut encoded = Vec::new();
         put_varint(&mut encoded, clock.get().max(self.version + 1));
@@ -163,12 +163,12 @@ impl Catalog {
         encoded
     }
 
-    /// The encoded catalog; empty for version 0.
+    /// Returns the encoded catalog; empty for version 0.
     pub fn encoded(&self) -> &[u8] {
         &self.encoded
     }
 
-    /// A later one has a higher version. It is not below the logged clock of its change.
+    /// Returns the version, which grows with each change and is at least the logged clock of that change.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -182,25 +182,22 @@ impl Catalog {
         &self.limits
     }
 
-    /// Whether it has the [`CLOSED_ROW`].
     #[inline]
     pub fn is_closed(&self) -> bool {
         self.is_closed
     }
 
-    /// Whether it has the [`STANDBY_ROW`].
     #[inline]
     pub fn is_standby(&self) -> bool {
         self.is_standby
     }
 
-    /// Whether it has an [`INDEX_ROW`].
     #[inline]
     pub fn has_indexes(&self) -> bool {
         self.has_indexes
     }
 
-    /// The count of the first session since the last restore; 0 without one.
+    /// Returns the counter value of the first session since the last restore, or 0 if there was no restore.
     pub fn first_session(&self) -> u64 {
         let row = self.rows.get(FIRST_SESSION_ROW);
         let number = row.and_then(|row| parse_integer(row));

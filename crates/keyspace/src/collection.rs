@@ -1,27 +1,27 @@
-//! The values that are not strings: several ways to use one tree.
+//! Collections: all value types other than strings, stored in the same kind of tree.
 //!
 //! | type | an element's [encoded](encoding) key | its value | order |
 //! |---|---|---|---|
-//! | list | - | the element | as the client made it |
-//! | set | hash 4, member | - | as they came ([`order`]); if many, of the hash, then the member |
-//! | hash | hash 4, field | the value, perhaps with a deadline | likewise |
-//! | sorted set | score 8, member | - | of the score, then the member |
-//! | stream | id, or what [`stream`] says | fields with values | of the id, then all else |
-//! | document, Bloom filter | the name of a block | its bytes | of the name |
+//! | list | - | the element | chosen by the client |
+//! | set | hash 4, member | - | by insertion ([`order`]); if large, by hash, then member |
+//! | hash | hash 4, field | the value, perhaps with an expiry time | likewise |
+//! | sorted set | score 8, member | - | by score, then member |
+//! | stream | id, or see [`stream`] | fields with values | entries by id, then all else |
+//! | document, Bloom filter | the name of a block | its bytes | by name |
 //!
 //! The encoding is a stored format, and decides hashes and logical sizes. In memory the elements are *packed*
-//! instead: integers as numbers, no hashes in small collections, and a stream's names once for each leaf.
-//! Commands see neither, but [`Element`]s.
+//! instead: integers as numbers, no hashes in small collections, and a stream's field names once per leaf.
+//! Commands see neither form, only [`Element`]s.
 //!
 //! Like the hash of keys, the hash of members is keyed with the cluster's secret. So the order is the same on
-//! every replica, a scan's cursor outlives failovers and moves, and no client can craft collisions.
+//! every replica, a scan's cursor survives failovers and moves, and no client can craft collisions.
 //!
 //! A sorted set that is not small has a second tree, from its members to their scores, in the order of a set.
 //! That index is derived, so no snapshot has it. A small sorted set uses linear search instead. A hash has a
-//! second tree as long as a field has a deadline ([`fields`]).
+//! second tree as long as a field has a TTL ([`fields`]).
 //!
-//! A collection that fits is one leaf, and lies beside its key like a short string. [`kind`] says how to add
-//! a type.
+//! A small collection is a single leaf, stored inline with its key like a short string. See [`kind`] to add a
+//! type.
 #![allow(missing_docs, reason = "some names say it all")]
 
 mod comparison;
@@ -67,7 +67,7 @@ pub(crate) const SMALL_BYTES_MAX: u64 = 16 * 1024;
 /// The header of an inline collection, before its leaf: `| hash 8 | count 1 | bytes 2 |`.
 const INLINE_SUMS_BYTES: usize = 11;
 
-/// The memory that holds the trees of any other collection, beyond that of an inline one.
+/// The memory overhead of a collection that is not inline: the allocation that holds its trees.
 const HOLDER_BYTES: u64 = 256;
 
 /// An owned collection. Cloning only increments reference counts.
@@ -75,7 +75,7 @@ const HOLDER_BYTES: u64 = 256;
 pub struct Collection {
     kind: Kind,
     elements: Tree,
-    /// A derived index: members to scores for a sorted set that is not small, ordered deadlines for a hash.
+    /// A derived index: member to score for a large sorted set, fields by expiry time for a hash.
     index: Option<Tree>,
 }
 
@@ -87,13 +87,13 @@ pub struct CollectionRef<'a> {
 
 #[derive(Clone, Copy)]
 enum Stored<'a> {
-    /// The parts from [`Collection::as_inline`], or nothing.
+    /// The header and leaf from [`Collection::as_inline`]; empty for an empty collection.
     Inline(&'a [u8]),
     Trees(&'a Collection),
 }
 
 impl Collection {
-    /// An empty collection. No key holds one for longer than a command, except in a slot that is moving.
+    /// Creates an empty collection. A key holds one only during a command, or while its slot is migrating.
     pub(crate) fn new(kind: Kind) -> Self {
         Self {
             kind,
@@ -102,7 +102,7 @@ impl Collection {
         }
     }
 
-    /// Copies a collection that lies beside its key.
+    /// Creates an owned copy of an inline collection.
     pub(crate) fn of_inline(kind: Kind, inline: &[u8]) -> Self {
         let elements = Tree::of_row(CollectionRef::of_inline(kind, inline).row());
         Self {
@@ -116,14 +116,14 @@ impl Collection {
         self.kind
     }
 
-    /// Moves the next nodes to new allocations. Returns whether it has finished.
+    /// Defragments by moving the next tree nodes to new allocations. Returns true when it has finished.
     pub(crate) fn compact(&mut self, pass: &mut Compaction) -> bool {
         let len = self.elements.row().len();
         self.elements.compact(0, pass)
             && (self.index.as_mut()).is_none_or(|index| index.compact(len, pass))
     }
 
-    /// The sums and the leaf of a collection that is nothing else, if they may lie beside this key.
+    /// Returns the header and the only leaf, if the collection can be stored inline with `key`.
     pub(crate) fn as_inline(&self, key: &[u8]) -> Option<([u8; INLINE_SUMS_BYTES], &[u8])> {
         let layout = self.kind.layout();
         let is_plain = self.index.is_none() && self.elements.form() == layout.form;
@@ -147,7 +147,7 @@ impl Collection {
         }
     }
 
-    /// The number of steps needed to free the collection.
+    /// Returns the number of inner tree nodes, which is the number of steps needed to free the collection.
     pub(crate) fn inner_nodes(&self) -> usize {
         let members = self.index.as_ref().map_or(0, Tree::inner_nodes);
         self.elements.inner_nodes() + members
@@ -200,7 +200,7 @@ impl<'a> CollectionRef<'a> {
         CollectionRef::of_inline(kind, &[])
     }
 
-    /// Borrows the parts from [`Collection::as_inline`], one behind the other.
+    /// Borrows an inline collection: the header and leaf from [`Collection::as_inline`], concatenated.
     #[inline]
     pub(crate) const fn of_inline(kind: Kind, inline: &'a [u8]) -> Self {
         let stored = Stored::Inline(inline);
@@ -225,12 +225,12 @@ impl<'a> CollectionRef<'a> {
         self.row().is_empty()
     }
 
-    /// Whether enough elements have arrived for commands to use the collection.
+    /// Returns true if a collection that is being received has enough elements for commands to use it.
     pub(crate) fn is_whole(self) -> bool {
         (self.kind.layout().is_whole)(self)
     }
 
-    /// The elements in order.
+    /// Returns the elements in order.
     #[inline]
     pub fn row(self) -> Row<'a> {
         let inline = match self.stored {
@@ -259,7 +259,7 @@ impl<'a> CollectionRef<'a> {
         }
     }
 
-    /// A sorted set's index from members to scores, in hash order, if it has one.
+    /// Returns a sorted set's index from members to scores, in hash order, if it has one.
     pub fn members(self) -> Option<Row<'a>> {
         self.index().filter(|_| self.kind == Kind::SortedSet)
     }
@@ -271,12 +271,12 @@ impl<'a> CollectionRef<'a> {
         sums.count <= SMALL_ELEMENTS_MAX && sums.bytes <= SMALL_BYTES_MAX
     }
 
-    /// The size that is the same on every replica: see `Keyspace::logical_bytes`.
+    /// Returns the logical size, which is the same on every replica: see `Keyspace::logical_bytes`.
     pub fn logical_bytes(self) -> u64 {
         self.weight().bytes
     }
 
-    /// The collection's share of the hash and the bytes of its key.
+    /// Returns the collection's contribution to its key's state hash and size.
     pub(crate) fn weight(self) -> Weight {
         let sums = self.row().sums();
         let has_members = self.kind == Kind::SortedSet && !self.is_small();
@@ -295,9 +295,9 @@ impl<'a> CollectionRef<'a> {
         }
     }
 
-    /// The splices that build this collection, and whether they apply to `old` instead of an empty one.
+    /// Returns the splices that build this collection, and true if they start from `old`, not from empty.
     pub(crate) fn splices_since(self, old: Option<Self>) -> (VecDeque<Splice>, bool) {
-        // The two forms of a hash or set have no order in common, so a changed form is sent whole.
+        // The insertion-ordered and hash-ordered forms cannot be diffed, so a changed form is sent whole.
         let form = |collection: Self| (collection.kind, collection.is_listed());
         if let Some(old) = old.filter(|old| form(*old) == form(self)) {
             let splices = splices(old.row(), self.row());
@@ -311,7 +311,7 @@ impl<'a> CollectionRef<'a> {
         (splices(Row::EMPTY, self.row()), false)
     }
 
-    /// Whether untrusted elements may replace `removed` others: they suit this kind, and keep the order.
+    /// Validates an untrusted splice: the elements `fresh` must be valid for this kind, and keep the order.
     pub fn fits(self, locator: &Locator, place: u64, removed: u64, fresh: &[u8]) -> bool {
         let len = self.len();
         let Some(end) = place.checked_add(removed).filter(|end| *end <= len) else {
@@ -338,7 +338,7 @@ impl<'a> CollectionRef<'a> {
     }
 }
 
-/// Whether untrusted elements are a whole stream: ordered, and consistent with each other. They come from the
+/// Returns true if untrusted elements form a complete, ordered and consistent stream. They come from the
 /// first release, whose streams have no extension and no index.
 pub fn is_stream(locator: &Locator, encoded: &[u8]) -> bool {
     if !CollectionRef::empty(Kind::Stream).fits(locator, 0, 0, encoded) {
@@ -363,7 +363,7 @@ impl fmt::Debug for CollectionRef<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |one: Element<'_>| {
             let (name, value) = (one.member(), one.value.bytes());
-            // Equal collections look alike, whether or not they store hashes.
+            // Equal collections must print the same, whether or not they store member hashes.
             let rank = match one.rank {
                 Rank::Hash(_) => Rank::None,
                 rank => rank,
@@ -376,8 +376,8 @@ impl fmt::Debug for CollectionRef<'_> {
     }
 }
 
-/// Puts all removals before all additions. A member whose score changes, or that leaves a listed collection
-/// and comes again, changes its place, and must never be in both places.
+/// Reorders splices so that all removals precede all additions. A member whose score changes, or that is
+/// removed from a listed collection and added again, changes its index, and must never be at both indexes.
 fn removals_first(splices: &VecDeque<Splice>) -> VecDeque<Splice> {
     let mut passed = 0;
     let removals = splices.iter().map(|splice| {

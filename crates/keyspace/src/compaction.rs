@@ -1,19 +1,19 @@
-//! Compaction: copies data to new allocations, so that the allocator can release its sparse pages.
+//! Compaction (defragmentation): moves data to new allocations, so that sparse pages can be released.
 //!
 //! After most keys are removed, each page of the allocator still holds a few of the others. New allocations
 //! fill the holes of one page after the other. So copying all data once leaves few full pages, and many empty
 //! ones. A *pass* does that for entries, buckets and the nodes of collections, in the order of positions.
 //!
-//! A pass changes only addresses: no version, hash, size, order or meter. It skips whatever is shared, since
-//! a copy would take more memory, and diffs recognise unchanged data by its address. The exception is a
-//! bucket that only the keyspace's own pinned views share, which moves for all of them at once. A journal
-//! always pins one, and would otherwise prevent all compaction. The directory's nodes above the buckets are
-//! copied in any case, so the next diff visits every bucket once.
+//! A pass changes only addresses: no version, hash, size, order or work count. It skips whatever is shared,
+//! since a copy would take more memory, and diffs recognise unchanged data by its address. The exception is a
+//! bucket that only the keyspace's own pinned views share, which moves for all of them at once. The change
+//! journal always pins a view, and would otherwise prevent all compaction. The directory's nodes above the
+//! buckets are copied in any case, so the next diff visits every bucket once.
 
 use crate::limits::{COMPACTED_BYTES_MAX, COMPACTION_STEP_UNITS, PLACE_UNITS};
 use crate::position::Position;
 
-/// The progress of one pass over a keyspace. Writes may happen between its steps.
+/// The progress of one defragmentation pass over a keyspace. Writes may happen between its steps.
 #[derive(Debug)]
 pub struct Compaction {
     /// The position of the next key; `None` at the end.
@@ -22,7 +22,7 @@ pub struct Compaction {
     pub(crate) elements_done: u64,
     /// The work of the running step.
     step_units: u64,
-    /// The keys and elements that the pass has reached, and the shared ones among them.
+    /// The number of keys and elements that the pass has visited; `skipped` counts the shared ones.
     reached: u64,
     skipped: u64,
 }
@@ -40,13 +40,13 @@ impl Default for Compaction {
 }
 
 impl Compaction {
-    /// Whether the pass has reached the last key.
+    /// Returns true if the pass has reached the last key.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.next.is_none()
     }
 
-    /// Whether the pass has skipped so much shared data that a later one could gain more.
+    /// Returns true if the pass has skipped so much shared data that a later one could gain more.
     #[must_use]
     pub fn is_partial(&self) -> bool {
         self.skipped > self.reached / 8
@@ -61,12 +61,12 @@ impl Compaction {
         std::mem::take(&mut self.step_units)
     }
 
-    /// Goes on with the first key from this position on.
+    /// Moves the pass on to the first key at or after position `next`.
     pub(crate) fn advance_to(&mut self, next: Option<Position>) {
         (self.next, self.elements_done) = (next, 0);
     }
 
-    /// Counts an allocation with this many keys or elements. Returns whether it is small enough to be copied.
+    /// Counts an allocation of `count` keys or elements. Returns true if it is small enough to be copied.
     pub(crate) fn admit(&mut self, count: u64, bytes: usize) -> bool {
         let is_small = bytes <= COMPACTED_BYTES_MAX;
         self.reached += count;
@@ -74,7 +74,7 @@ impl Compaction {
         is_small
     }
 
-    /// Counts keys or elements that stay, since they are shared.
+    /// Counts keys or elements that are not moved, because a view shares them.
     pub(crate) fn skip(&mut self, count: u64) {
         self.reached += count;
         self.skipped += count;

@@ -1,11 +1,11 @@
 //! The side effects that commands leave for the node: keyspace events, changed keys for client tracking, used
 //! keys for eviction, the calls of scripts for MONITOR, and messages. Not replicated.
 //!
-//! Events, changes, uses and calls are listed only while the node asks for them. Only some replicas list
-//! them, so that never counts as work: a script must be stopped at the same step everywhere.
+//! Events, changes, uses and calls are recorded only while the node has enabled them. Only some replicas
+//! record them, so that never counts as work: a script must be stopped at the same point on every replica.
 //!
-//! A borrowed key is listed as changed at its home, where the change commits, and as used at its lender,
-//! which may evict it.
+//! A borrowed key is reported as changed at its home shard, where the change commits, and as used at its
+//! lender, which may evict it.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::cell::{Cell, RefCell};
@@ -21,15 +21,15 @@ use crate::position::{KeyHash, Located, Name};
 /// The side effects that the node cannot derive from a request's keys.
 #[derive(Default, Debug)]
 pub struct SideEffects {
-    /// Messages of scripts, as requests of PUBLISH and SPUBLISH.
+    /// The messages that scripts have published, as PUBLISH and SPUBLISH requests.
     pub messages: Vec<ArgsBuf>,
-    /// The names of changed keys that no request named: those of scripts, and streams that have expired.
+    /// Changed keys that no request named: keys written by scripts, and streams that have expired.
     pub touched: Vec<Name>,
-    /// Whether any key may be gone, as after FLUSHALL.
+    /// True if arbitrary keys may have been removed, as by FLUSHALL.
     pub removed_unnamed: bool,
 }
 
-/// A keyspace notification. The keyspace notes expiry and eviction; commands note all other events.
+/// A keyspace notification. The keyspace records expiry and eviction; commands record all other events.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyEvent {
     /// The name of the event in Redis.
@@ -40,12 +40,12 @@ pub struct KeyEvent {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Changed {
     Key(Name),
-    /// More keys than the list has room for.
+    /// More keys have changed than the list can hold, so any key may have.
     Unlisted,
     Flushed,
 }
 
-/// The keys that have changed. No key is listed behind an item that stands for many.
+/// The changed keys, for client tracking. No single key is listed after an item that stands for many keys.
 pub type Changes = Vec<Changed>;
 
 /// A command that a script called: the database, and the arguments as the script gave them, the name first.
@@ -60,14 +60,14 @@ pub struct Effects {
     uses: Option<Uses>,
     /// In a cell, since read-only scripts have only a shared reference.
     calls: Option<RefCell<NotedCalls>>,
-    /// The hits and misses of reads.
+    /// The counts of keyspace hits and misses.
     lookups: Cell<(u64, u64)>,
     savepoint: Savepoint,
-    /// Further events are dropped, as on a congested link: a script can make millions, each with a long key.
+    /// The memory limit for events. Beyond it they are dropped: a script can cause millions, with long keys.
     pub(crate) event_bytes_max: Option<u64>,
 }
 
-/// The lengths of the lists, and the other values, when the undo log began.
+/// The state of [`Effects`] when the undo log began, which a rollback restores.
 #[derive(Default, Debug)]
 struct Savepoint {
     events: usize,
@@ -143,20 +143,20 @@ impl Effects {
         self.lookups.set(self.savepoint.lookups);
     }
 
-    /// The side effects since the last call, if there are any.
+    /// Takes the side effects that have accumulated since the last call, if there are any.
     pub fn take_side_effects(&mut self) -> Option<SideEffects> {
         let left = &mut self.side_effects;
         let is_any = !left.messages.is_empty() || !left.touched.is_empty() || left.removed_unnamed;
         is_any.then(|| std::mem::take(left))
     }
 
-    /// How often reads of this replica found a key, and how often they did not.
+    /// Returns this replica's counts of keyspace hits and misses.
     #[must_use]
     pub fn lookups(&self) -> (u64, u64) {
         self.lookups.get()
     }
 
-    /// Goes back to earlier counts: the reads since then answer no client.
+    /// Restores earlier hit and miss counts, because the reads since then served no client.
     pub fn reset_lookups(&self, lookups: (u64, u64)) {
         self.lookups.set(lookups);
     }
@@ -175,7 +175,7 @@ impl Effects {
         })
     }
 
-    /// The list of events, if they are wanted and one more on this key fits.
+    /// Returns the event list if events are enabled and one more event for key `name` fits its memory limit.
     fn events_with_room(&mut self, name: &[u8]) -> Option<&mut Events> {
         let events = self.events.as_mut()?;
         events.bytes += RECORD_BYTES + name.len() as u64;
@@ -189,7 +189,7 @@ impl Effects {
         }
     }
 
-    /// Notes the main change of the running command.
+    /// Records the main keyspace notification of the running command.
     pub fn note_event(&mut self, event: String, name: &[u8]) {
         if let Some(events) = self.events_with_room(name) {
             let name = name.to_vec();
@@ -216,7 +216,7 @@ impl Effects {
         }
     }
 
-    /// The changes since the last call, if there are any.
+    /// Takes the keys that have changed since the last call, if there are any.
     #[inline]
     pub fn take_changes(&mut self) -> Option<Changes> {
         let changes = self.changes.as_mut();
@@ -232,14 +232,14 @@ impl Effects {
         self.uses.is_some()
     }
 
-    /// The keys that were read, and those that were written, since the last call.
+    /// Takes the hashes of the keys that were read, and of those written, since the last call.
     pub fn take_uses(&mut self) -> [Vec<KeyHash>; 2] {
         let take = |uses: &mut Uses| [uses.reads.take(), std::mem::take(&mut uses.writes)];
         let uses = self.uses.as_mut();
         uses.map(take).unwrap_or_default()
     }
 
-    /// Says whether the next command only asks about keys, which does not count as using them.
+    /// Sets whether the next command only inspects keys, which does not count as an access for eviction.
     #[inline]
     pub fn set_peeking(&self, is_peeking: impl FnOnce() -> bool) {
         if let Some(uses) = &self.uses {
@@ -247,14 +247,14 @@ impl Effects {
         }
     }
 
-    /// Starts noting the calls of scripts, or stops and drops them.
+    /// Starts recording the commands that scripts call (for MONITOR), or stops and discards them.
     pub fn note_calls(&mut self, is_wanted: bool) {
         if self.calls.is_some() != is_wanted {
             self.calls = is_wanted.then(RefCell::default);
         }
     }
 
-    /// Notes a call of the running script, if calls are noted and there is room.
+    /// Records a command that the running script calls, if recording is on and the list has room.
     pub fn note_call(&self, database: u8, args: Args<'_>) {
         let Some(noted) = &self.calls else {
             return;
@@ -269,7 +269,7 @@ impl Effects {
         }
     }
 
-    /// The calls that were noted since the last time, in order.
+    /// Takes the script calls that were recorded since the last time, in order.
     pub fn take_calls(&self) -> Vec<ScriptCall> {
         let noted = self.calls.as_ref();
         noted.map_or_else(Vec::new, |noted| noted.take().calls)
@@ -279,7 +279,7 @@ impl Effects {
         (self.calls.as_ref()).map_or(0, |noted| noted.borrow().calls.len())
     }
 
-    /// Forgets the calls of a step that was taken back.
+    /// Discards the script calls of a step that was rolled back.
     pub(crate) fn truncate_calls(&self, len: usize) {
         if let Some(noted) = &self.calls {
             noted.borrow_mut().calls.truncate(len);
@@ -297,7 +297,7 @@ impl Effects {
         }
     }
 
-    /// A use that every replica sees.
+    /// Records an access to a key, for eviction. Only for accesses in the log, which every replica sees.
     #[inline]
     pub(crate) fn trace_use(&mut self, at: Located<'_>, served: &SlotSet) {
         if let Some(uses) = &mut self.uses

@@ -1,6 +1,6 @@
-//! The logged clock, and the index of deadlines.
+//! The logged clock (the time carried by log entries), and the index of expiry times.
 //!
-//! A key is expired exactly when the logged clock has passed its deadline. Every read, scan, count and
+//! A key is expired exactly when the logged clock has passed its expiry time. Every read, scan, count and
 //! version makes that comparison, so replicas agree. The same holds for the fields of a hash.
 
 mod moments;
@@ -58,8 +58,8 @@ impl Clock {
         self.elapsed_ms = self.steadied(self.logged + elapsed_ms) - self.logged;
     }
 
-    /// Estimates waver, and a time to live must not grow. So a short step back is ignored. A long one
-    /// corrects a wrong clock, and counts.
+    /// Keeps the time estimate from stepping back, since it jitters and a TTL must not grow. A large step
+    /// back is accepted, because it corrects a wrong clock.
     pub(crate) fn steadied(&self, now: UnixMillis) -> UnixMillis {
         match self.estimated() - now {
             1..=CLOCK_WAVER_MS_MAX => self.estimated(),
@@ -67,13 +67,13 @@ impl Clock {
         }
     }
 
-    /// Whether a request's time is fixed, and not too long ago.
+    /// Returns true if a request has a pinned timestamp `fixed` that is at most [`FIXED_CLOCK_MS_MAX`] old.
     pub(crate) fn is_recent(&self, fixed: UnixMillis) -> bool {
         fixed != UnixMillis::ZERO && self.logged - fixed <= FIXED_CLOCK_MS_MAX
     }
 
-    /// The clock for commands on keys with these deadlines: the request's fixed time, unless that is long ago
-    /// or would bring back a key or field that has expired since.
+    /// Chooses the clock for a request whose keys have the expiry times `deadlines`: its pinned time `fixed`,
+    /// or the logged clock if `fixed` is too old or would revive a key or field that has expired since.
     pub(crate) fn for_request(
         &self,
         fixed: UnixMillis,
@@ -89,14 +89,14 @@ impl Clock {
     }
 }
 
-/// The deadlines of the served, unlocked keys. Derived, so no snapshot has it.
+/// The index of expiry times of served, unlocked keys. It is derived, so snapshots omit it.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Deadlines {
-    /// When keys end: [`Due::end`].
+    /// The times at which keys expire: [`Due::end`].
     at: Moments,
-    /// When the first fields of hashes end.
+    /// For each hash with field TTLs, the time at which its first field expires.
     fields: Moments,
-    /// How many keys have a deadline of their own.
+    /// The number of keys with a TTL of their own, for each database.
     by_database: [u64; DATABASES as usize],
 }
 
@@ -105,7 +105,7 @@ impl Deadlines {
         &self.by_database
     }
 
-    /// A copy of the counts without the index.
+    /// Returns a copy of the counts without the index.
     pub(crate) fn count_only(&self) -> Self {
         Self {
             by_database: self.by_database,
@@ -113,7 +113,7 @@ impl Deadlines {
         }
     }
 
-    /// The earliest deadline of any key or field.
+    /// Returns the earliest expiry time of any key or field.
     pub(crate) fn next(&self) -> Option<UnixMillis> {
         let firsts = [self.at.first(), self.fields.first()];
         firsts.iter().flatten().map(|(end, _)| *end).min()
@@ -155,7 +155,7 @@ impl Deadlines {
         }
     }
 
-    /// The first deadline of any key from a moment on, and the first of any field.
+    /// Returns the first key expiry time at or after `moment`, and the first expiry time of any field.
     pub(crate) fn next_from(&self, moment: UnixMillis) -> Due {
         let next = self.at.first_from((moment, Position(0)));
         Due {
@@ -165,8 +165,8 @@ impl Deadlines {
         }
     }
 
-    /// The number of expired keys at matching positions. O(expired keys), which removal keeps small unless
-    /// very many keys end at once.
+    /// Returns the number of expired keys at matching positions. O(expired keys), which removal keeps small
+    /// unless very many keys expire at once.
     pub(crate) fn passed_where(&self, clock: UnixMillis, is_in: impl Fn(Position) -> bool) -> u64 {
         let passed = self.at.iter().take_while(|(end, _)| *end < clock);
         passed.filter(|(_, at)| is_in(*at)).count() as u64
@@ -179,7 +179,7 @@ impl Deadlines {
         *len = *len + u64::from(new.key.is_some()) - u64::from(old.key.is_some());
     }
 
-    /// Frees up to `limit` items of an index that is garbage.
+    /// Frees up to `limit` items of an index that has been dropped.
     pub(crate) fn discard(&mut self, limit: usize) {
         self.at.discard(limit);
         self.fields.discard(limit);
@@ -203,7 +203,7 @@ fn shift(moments: &mut Moments, at: Position, old: Option<UnixMillis>, new: Opti
     }
 }
 
-/// Where hashes collide the smallest key goes first, on every replica.
+/// Returns the first expired key. If hashes collide, the smallest name goes first, so that replicas agree.
 fn first_due<'a>(
     moments: &Moments,
     keys: &'a Directory<Entry>,

@@ -1,22 +1,22 @@
-//! Fences: of several writers that may all believe to be the one, only the last one's writes count.
+//! Fences (fencing tokens): if several writers believe they own a task, only the newest one's writes apply.
 //!
-//! A piece of work (one part of a job's output, say) has a name and a number that whoever decides raises
-//! each time somebody else is to do it. A write that carries a number applies only while the fence of that
-//! name stands at exactly that number. So a writer that was given up, and wakes up in the middle of its
-//! work, changes nothing any more, however long it slept and whatever it still has on its way.
+//! A task (one part of a job's output, say) has a name and a number, which its coordinator raises each time
+//! it reassigns the task. A write that carries a number applies only while the fence of that name has exactly
+//! that number. So an abandoned writer that wakes up in the middle of its work changes nothing, however long
+//! it slept and whatever it still has in flight.
 //!
-//! 1. Writer 1 has written half of its keys and stands still.
+//! 1. Writer 1 has written half of its keys and stalls.
 //! 2. The fence is raised to 2 on all slots, and writer 2 writes all keys.
-//! 3. Writer 1 wakes up: every write that it has left meets a fence at 2, and is refused where it is applied.
+//! 3. Writer 1 wakes up: each of its remaining writes meets a fence at 2, and is refused at apply.
 //!
-//! *No fence* refuses as well: a fence has an end in the logged clock, which is a part of its name. After
-//! it the row is forgotten, and nobody can raise one of that name and end again, so that what a writer that
-//! slept for days has left finds no way around.
+//! A *missing* fence refuses writes as well. A fence has an expiry time on the logged clock, which is part of
+//! its name. After that time the row is dropped, and nobody can create a fence with that name and expiry
+//! again. So a writer that slept for days still cannot write.
 //!
-//! A fence belongs to slots, and must be there before the first write to any of them; but a row in each of
-//! 16384 slots for every part of every job would be more than the keys. Since a number is only ever raised
-//! for all slots, it may count for all that a group holds: the group has one row, and the slots that leave it
-//! take the rows along ([`Change::Fence`](crate::Change::Fence)), where the higher number stands.
+//! A fence applies to slots, and must exist before the first write to any of them. But a row in each of 16384
+//! slots for every part of every job would outnumber the keys. Since a number is only ever raised for all
+//! slots, a group keeps one row for all its slots. Migrating slots carry the rows along
+//! ([`Change::Fence`](crate::Change::Fence)), and at the target the higher number wins.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,17 +27,17 @@ use kvorum_base::UnixMillis;
 use crate::hash;
 use crate::limits::{FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX};
 
-/// All fences of a group: end and name, and the number at which each stands. The first to end is first.
+/// All fences of a group: (expiry time, name) to current number. The first to expire sorts first.
 pub type Fences = BTreeMap<(UnixMillis, Bytes), u64>;
 
 /// Why a fence is not raised, or a write does not pass it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fenced {
-    /// The fence stands at this number.
+    /// The fence has another number: this one.
     At(u64),
-    /// The fence does not exist, or has ended.
+    /// The fence does not exist, or has expired.
     Absent,
-    /// The fence's end is too far away.
+    /// The fence's expiry time is too far in the future.
     TooLong,
     /// The limit of fences is reached.
     TooMany,
@@ -60,7 +60,7 @@ impl FenceTable {
         self.0.get(&(end, Bytes::copy_from_slice(name))).copied()
     }
 
-    /// `clock` is the running step's, which may be before `logged_clock`.
+    /// Creates a fence or raises it to `number`. `clock` is the step's, and may lag `logged_clock`.
     pub(crate) fn raise(
         &mut self,
         end: UnixMillis,
@@ -86,8 +86,8 @@ impl FenceTable {
         Ok(())
     }
 
-    /// Adds a fence that arrives with slots; the higher number wins. No limit applies, since writers may be
-    /// on their way. Returns false for an invalid name.
+    /// Adds a fence that arrives with migrating slots; the higher number wins. No limit applies, since its
+    /// writers may still be active. Returns false for an invalid name.
     pub(crate) fn stage(
         &mut self,
         end: UnixMillis,
@@ -122,7 +122,7 @@ impl FenceTable {
     }
 }
 
-/// Whether a fence can have such a name.
+/// Returns true if `name` has a valid length for a fence.
 pub fn is_name(name: &[u8]) -> bool {
     (1..=FENCE_NAME_BYTES_MAX).contains(&name.len())
 }

@@ -1,7 +1,7 @@
-//! Frees dropped data in bounded steps: a million keys at once would hold up every client.
+//! Frees dropped data in bounded steps: a million keys at once would stall every client.
 //!
-//! Clients must not make garbage faster than that. So a write frees as much as it may leave behind, and all
-//! work pays for further steps. Idle time does the rest.
+//! Clients must not create garbage faster than it is freed. So a write frees as much as it may leave behind,
+//! and all counted work earns further steps. The rest is freed in idle time.
 
 use std::collections::{BTreeSet, btree_set};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(crate) struct Garbage {
     batches: Vec<Batch>,
     /// The sorted keys of dropped ranges.
     names: Vec<btree_set::IntoIter<Box<[u8]>>>,
-    /// The steps that all work so far has paid for.
+    /// The total number of freeing steps that the counted work has earned so far.
     steps_paid: u64,
 }
 
@@ -72,22 +72,22 @@ impl Garbage {
         self.names.extend(unshared.map(BTreeSet::into_iter));
     }
 
-    /// The number of steps that the work since the last call pays for. `spent` is all work so far.
+    /// Returns the number of freeing steps earned since the last call. `spent` is the total counted work.
     pub(crate) fn steps_due(&mut self, spent: u64) -> u64 {
         let paid = spent / UNITS_PER_GARBAGE_STEP;
         let steps = paid.saturating_sub(std::mem::replace(&mut self.steps_paid, paid));
         steps.min(GARBAGE_STEPS_MAX) * u64::from(!self.is_empty())
     }
 
-    /// Frees inner nodes of large collections. A write passes the number that it has made, so a key that is
-    /// replaced a hundred times in one entry leaves only one old value behind.
+    /// Frees inner nodes of large collections. A write passes the number that it has allocated, so a key that
+    /// is replaced a hundred times in one entry leaves only one old value behind.
     pub(crate) fn free_nodes(&mut self, nodes: usize) {
         if let Some(batch) = self.batches.last_mut() {
             tree::free(&mut batch.nodes, nodes);
         }
     }
 
-    /// Frees up to this many buckets, and some nodes of large collections.
+    /// Frees up to `buckets` buckets, and some nodes of large collections.
     pub(crate) fn free(&mut self, buckets: usize) {
         (self.names).pop_if(|names| names.nth(buckets * BUCKET_ITEMS_MAX).is_none());
         self.batches.pop_if(|batch| !batch.free(buckets));
@@ -95,7 +95,7 @@ impl Garbage {
 }
 
 impl Batch {
-    /// Frees some of it; false once nothing is left.
+    /// Frees a part of the batch. Returns false once nothing is left.
     fn free(&mut self, buckets: usize) -> bool {
         let mut steps = tree::free(&mut self.nodes, GARBAGE_NODES_AT_ONCE);
         let mut left = buckets;
@@ -110,7 +110,7 @@ impl Batch {
                     for entry in Bucket::into_values(bucket) {
                         entry.into_garbage(&mut self.nodes);
                     }
-                    // A dropped view has a node or two in nearly every bucket that was written under it.
+                    // A dropped view holds a node or two in nearly every bucket written since it was taken.
                     steps = tree::free(&mut self.nodes, steps);
                 }
             }

@@ -1,10 +1,10 @@
 //! The hash by which replicas compare their states.
 //!
-//! It is additive: the hash of a slot is the wrapping sum of the hashes of what is in it, so a
-//! change costs one subtraction and one addition, and a slot that moves carries its proof with it.
-//! It guards against accidents (a forgotten snapshot field, a diverging apply, a flipped bit in
-//! memory), not against an enemy, so it is chosen for speed: two 64-bit words a multiplication,
-//! high and low half folded together. Integers in little-endian order only: the same everywhere.
+//! It is additive: the hash of a slot is the wrapping sum of the hashes of its contents, so a change costs
+//! one subtraction and one addition, and a slot that moves carries its checksum with it. It guards against
+//! accidents (a forgotten snapshot field, a diverging apply, a flipped bit in memory), not against an
+//! attacker, so it is chosen for speed: two 64-bit words per multiplication, high and low half folded
+//! together. Integers are always read little-endian, so every machine agrees.
 
 use std::ops::Range;
 
@@ -16,18 +16,18 @@ const KEYS: [u64; 4] = [
     0x5899_65cc_7537_4cc3,
 ];
 
-/// The share of a key or a session row in the sums of its slot.
+/// The contribution of a key or a session row to the hash and size totals of its slot.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Weight {
     pub(crate) hash: u64,
     /// The logical size.
     pub(crate) bytes: u64,
-    /// By how much it is smaller in memory. Replicas may differ in this.
+    /// The bytes that packing saves in memory, compared with the logical size. Replicas may differ in this.
     pub(crate) saved_bytes: u64,
 }
 
 impl Weight {
-    /// For data that is not packed.
+    /// Creates the weight of data that is not packed.
     #[inline]
     pub(crate) fn of(hash: u64, bytes: u64) -> Self {
         Self {
@@ -46,13 +46,13 @@ impl Weight {
     }
 }
 
-/// The 128-bit product of two words, folded to 64 bits.
+/// Returns the 128-bit product of two words, folded to 64 bits.
 fn fold(a: u64, b: u64) -> u64 {
     let product = u128::from(a) * u128::from(b);
     (product >> 64) as u64 ^ product as u64
 }
 
-/// Up to eight bytes, filled up with zeros. Loads that overlap are quicker than a copy of unknown length.
+/// Loads up to eight bytes, zero-padded. Overlapping loads are quicker than a copy of unknown length.
 #[inline]
 fn word(bytes: &[u8]) -> u64 {
     let len = bytes.len();
@@ -73,7 +73,7 @@ fn whole_word(bytes: &[u8]) -> u64 {
     u64::from_le_bytes(word)
 }
 
-/// The hash of a byte string, its length included.
+/// Returns the hash of a byte string, its length included.
 pub fn bytes(data: &[u8]) -> u64 {
     let mut state = SEED ^ data.len() as u64;
     let mut second = KEYS[3];
@@ -101,11 +101,11 @@ pub fn bytes(data: &[u8]) -> u64 {
     fold(state ^ KEYS[2], second ^ KEYS[1])
 }
 
-/// How much of a value is hashed on its own.
+/// The size of the blocks of a value that are hashed separately.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
-/// The hash of a value: the sum over its blocks, so that a change of a long value costs as much as
-/// what it touches.
+/// Hashes a value as the sum of its block hashes, so that changing a long value rehashes only the touched
+/// blocks.
 pub(crate) fn value(data: &[u8]) -> u64 {
     match data.len() {
         1..=BLOCK_BYTES => bytes(data),
@@ -113,7 +113,7 @@ pub(crate) fn value(data: &[u8]) -> u64 {
     }
 }
 
-/// The part of [`value`] that some blocks have in it. Blocks that are not there have none.
+/// Returns the contribution to [`value`] of the blocks in `numbers_of`. Blocks past the end contribute 0.
 pub(crate) fn blocks(data: &[u8], numbers_of: Range<usize>) -> u64 {
     data.chunks(BLOCK_BYTES)
         .enumerate()
@@ -123,7 +123,7 @@ pub(crate) fn blocks(data: &[u8], numbers_of: Range<usize>) -> u64 {
         .fold(0, u64::wrapping_add)
 }
 
-/// The summand of one block in the hash of a [`value`].
+/// Returns the summand of one block in the hash of a [`value`].
 pub(crate) fn share_of_block(number: usize, hash: u64) -> u64 {
     if number == 0 {
         hash
@@ -132,7 +132,7 @@ pub(crate) fn share_of_block(number: usize, hash: u64) -> u64 {
     }
 }
 
-/// The hash of some numbers in their order.
+/// Returns the hash of some numbers in their order.
 pub fn numbers<const N: usize>(numbers: [u64; N]) -> u64 {
     numbers
         .iter()
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn the_hash_is_fixed_for_ever() {
-        // Replicas of different builds compare it.
+        // Replicas that run different builds compare this hash, so it must never change.
         assert_eq!(bytes(b"kvorum"), GOLDEN.0);
         assert_eq!(numbers([1, 2, 3]), GOLDEN.1);
         assert_eq!(value(&[7; 5000]), GOLDEN.2);

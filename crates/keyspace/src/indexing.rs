@@ -1,10 +1,10 @@
-//! Notes the changes that search indexes have to follow. None of it is a part of the state.
+//! Tracks the changes that search indexes have to follow. None of this is replicated state.
 //!
-//! The table notes *dirty* keys where it keeps its sums in step, which no write passes by: not a return from
-//! a loan, a walk between ranges, expiry, or undo.
+//! The table marks keys as *dirty* in the code that updates its sums, which no write can bypass: not the
+//! return of a loan, a range split or join, expiry, or undo.
 //!
-//! Only keys of served slots become dirty. Borrowed and staged keys lie in hidden slots, and a slot becomes
-//! dirty as a whole when it is shown or hidden.
+//! Only keys of served slots become dirty. Borrowed and staged keys are in hidden slots, and a slot becomes
+//! dirty as a whole when it starts or stops being served.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::cell::{Cell, RefCell};
@@ -20,20 +20,20 @@ use crate::storage::{Directory, Entry, StoredKey};
 /// The link between a table and its search indexes. In cells, since a search has only a shared reference.
 #[derive(Default, Debug)]
 pub struct Indexing {
-    /// Sorted, and none begins with another. Empty without indexes.
+    /// The key prefixes that indexes watch: sorted, and none a prefix of another. Empty if there is no index.
     prefixes: RefCell<Vec<Vec<u8>>>,
     dirty: RefCell<Dirty>,
     load: Cell<IndexLoad>,
 }
 
-/// The keys and slots that may have changed since the indexes last asked.
+/// The keys and slots that may have changed since the search indexes last fetched changes.
 #[derive(Default, Debug)]
 pub struct Dirty {
     /// The names that were written or removed.
     pub keys: BTreeSet<Name>,
-    /// The slots that were shown or hidden.
+    /// The slots that started or stopped being served.
     pub slots: BTreeSet<Slot>,
-    /// All keys were removed at once, although undo may have brought them back.
+    /// True if all keys were flushed at once, even if undo has restored them since.
     pub is_all: bool,
 }
 
@@ -44,33 +44,33 @@ pub struct IndexLoad {
     pub memory_bytes: u64,
     /// The written keys that wait to be indexed.
     pub dirty_keys: usize,
-    /// Whether each index has ended its first build.
+    /// True if every index has finished its initial build.
     pub is_built: bool,
 }
 
-/// The keys of one moment. Writes may go on meanwhile.
+/// A point-in-time copy of the keys, which stays valid while writes continue.
 #[derive(Debug)]
 pub struct KeysAt {
     keys: Directory<Entry>,
     locator: Locator,
-    /// Only if the indexed database is ordered.
+    /// The key ranges; present only if the indexed database is ordered.
     ranges: Option<Box<Ranges>>,
 }
 
 impl Indexing {
-    /// From now on, names with one of these prefixes become dirty.
+    /// Sets the key prefixes to watch: from now on, a write to a matching key marks it as dirty.
     pub fn watch_prefixes(&self, mut prefixes: Vec<Vec<u8>>) {
         prefixes.sort_unstable();
         prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
         self.prefixes.replace(prefixes);
     }
 
-    /// The changes since the last call. Only between steps that write: undo may still take changes back.
+    /// Takes the changes since the last call. Call it only between write steps, or undo may revert them.
     pub fn take_dirty(&self) -> Dirty {
         self.dirty.take()
     }
 
-    /// The load that the indexes have last reported.
+    /// Returns the load that the indexes have last reported.
     #[inline]
     pub fn load(&self) -> IndexLoad {
         self.load.get()
@@ -104,7 +104,7 @@ impl Indexing {
         self.dirty.get_mut().is_all = self.is_on();
     }
 
-    /// Only for a planted bug.
+    /// Unmarks a dirty key. Used only by a planted bug.
     pub(crate) fn forget_key(&mut self, name: &[u8]) {
         self.dirty.get_mut().keys.remove(name);
     }
@@ -124,7 +124,7 @@ impl KeysAt {
         }
     }
 
-    /// A key, which may be hidden or expired.
+    /// Looks up a key, even one that is expired or in a slot that is not served.
     pub fn get(&self, name: &[u8]) -> Option<StoredKey<'_>> {
         let slot = self
             .ranges

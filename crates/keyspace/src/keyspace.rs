@@ -13,8 +13,8 @@
 //! | `D` | data that a higher crate derives from the state: search indexes, the script interpreter |
 //!
 //! The files beside this one call the parts in order. The replicated state is a function of the applied
-//! commands and their clocks. Replicas may differ in how buckets are cut and in their garbage, but that never
-//! shows in a reply, a version or the hash.
+//! commands and their clocks. Replicas may differ in how buckets are split and in their garbage, but that
+//! never shows in a reply, a version or the hash.
 #![allow(missing_docs, reason = "some names say it all")]
 
 mod blank;
@@ -51,19 +51,19 @@ pub struct Keyspace<D = ()> {
     access: KeyAccess,
     views: Views,
     fences: FenceTable,
-    /// Not replicated. It follows the keyspace to other threads, and ends with it.
+    /// Derived data, not replicated. It moves with the keyspace to other threads, and is dropped with it.
     derived: D,
 }
 
 impl<D: Default> Keyspace<D> {
-    /// An empty keyspace that serves all slots. The secret is the cluster's: the same on every replica,
-    /// and for ever.
+    /// Creates an empty keyspace that serves all slots. `secret` keys the hash: it is cluster-wide, and never
+    /// changes.
     #[must_use]
     pub fn new(secret: [u8; 16]) -> Self {
         Self::serving(secret, SlotSet::all(), SessionId(1))
     }
 
-    /// An empty keyspace that serves these slots and numbers its sessions from here on.
+    /// Creates an empty keyspace that serves the slots `served`, with session ids starting at `next_session`.
     #[must_use]
     pub fn serving(secret: [u8; 16], served: SlotSet, next_session: SessionId) -> Self {
         let access = KeyAccess::new(Table::new(secret, served, next_session));
@@ -117,7 +117,7 @@ impl<D> Keyspace<D> {
         &self.derived
     }
 
-    /// The slots whose keys commands see and change.
+    /// Returns the slots whose keys commands see and change.
     pub fn served(&self) -> &Arc<SlotSet> {
         self.table().served()
     }
@@ -127,38 +127,38 @@ impl<D> Keyspace<D> {
         self.table().serves(name)
     }
 
-    /// The slot of a key. A key in another shard's range gets some slot that is not served here.
+    /// Returns the slot of a key. A key in another shard's range gets some slot that is not served here.
     #[inline]
     pub fn slot_of(&self, name: &[u8]) -> Slot {
         self.ranges().slot_of(name)
     }
 
-    /// Raises the level; a lower one changes nothing. Only in apply.
+    /// Raises the feature level; a lower level is ignored. Only in apply.
     ///
     /// # Panics
-    /// If this program does not know the level: the reader of entries refuses it first.
+    /// If this binary does not know the level. The decoder of log entries refuses such a level first.
     pub fn raise_level(&mut self, level: u32) {
         assert!(level <= LEVEL_MAX, "level {level} of a newer program");
         self.access.level = self.level().max(level);
     }
 
-    /// A fresh generator for a script in the log that names a key of this slot.
+    /// Returns a new random number generator for a logged script that names a key in `slot`.
     pub fn chance_of_script(&mut self, slot: Slot) -> Prng {
         let count = self.access.rng.next_of_script();
         self.draw(slot, count)
     }
 
-    /// A read in the log begins, or has ended.
+    /// Marks the start (`true`) or the end (`false`) of a read that runs from the log.
     pub fn set_reading_in_log(&mut self, is_logged: bool) {
         self.access.rng.set_logged(is_logged);
     }
 
-    /// The time and the seed of the running step, if they are fixed.
+    /// Returns the running step's pinned time and random seed, if it has them.
     pub fn fixed(&self) -> Option<Fixed> {
         self.access.rng.fixed()
     }
 
-    /// Does a fraction of a millisecond of upkeep. Returns the units of work; 0 if there was none.
+    /// Does a fraction of a millisecond of background work. Returns the units of work; 0 if there was none.
     pub fn do_upkeep(&mut self) -> u64 {
         self.access.table.do_upkeep(&mut self.views)
     }

@@ -1,20 +1,21 @@
-//! What an applied entry means, when a newer program means something else by it.
+//! Feature levels, which keep the meaning of a log entry the same across versions of kvorum.
 //!
-//! During an upgrade replicas of two programs apply one log. So nothing that apply does may depend on the
-//! program: it depends on the *level* of the keyspace, which an entry of the log raises once every program in
-//! the cluster knows the next one. What a program did at a level it does there for ever, and a keyspace never
-//! goes back. Reads go by the level too, or a client would be told two things by two nodes.
+//! During an upgrade, replicas of two versions apply one log. So apply must not depend on the binary. It
+//! depends on the keyspace's *level*, which a log entry raises once every node in the cluster supports the
+//! next one. The behaviour at a given level never changes, and a level is never lowered. Reads follow the
+//! level too, or two nodes would give a client different answers.
 //!
-//! Two kinds of change need a level: whatever moves the state (values, versions, the order of elements, what
-//! a script sees and where it is stopped), and whatever is written in a way that older programs cannot read.
-//! Scripts see replies and sessions keep them, so even the text of an error is of the first kind.
+//! Two kinds of change need a level: anything that affects the state (values, versions, the order of
+//! elements, what a script sees and where it is stopped), and anything written in a format that older
+//! versions cannot read. Scripts see replies and sessions keep them, so even the text of an error is of the
+//! first kind.
 //!
-//! Each difference between two levels is a [`Rule`], and code asks for the rule, never for a number.
+//! Each difference between two levels is a [`Rule`], and code checks the rule, never for a number.
 
 /// The level that every keyspace begins with.
 pub const LEVEL_FIRST: u32 = 1;
 
-/// The highest level that this program applies.
+/// The highest feature level that this binary can apply.
 pub const LEVEL_MAX: u32 = 6;
 
 /// A behaviour that the first level does not have.
@@ -27,43 +28,43 @@ pub enum Rule {
     /// Scripts behave as in Redis 7.2 instead of 7.0: version, numbers as arguments, the limit of `unpack`,
     /// blocking commands, SORT of a set, coroutines, the depth of calls.
     ScriptsOf72,
-    /// The COUNT of SCAN leaves out most keys that lack the fixed beginning of the pattern.
+    /// SCAN does not count most keys that lack the pattern's literal prefix against its COUNT.
     ScanSkips,
     /// The timeout of a blocking command may be hexadecimal.
     HexTimeouts,
-    /// The counter and the lag of a consumer group allow for entries that were removed before it read them.
+    /// A consumer group's entries-read counter and lag account for entries removed before it read them.
     LagAfterRemovals,
     /// Shards lend keys to each other, and transactions may have commands about all keys.
     Loans,
-    /// The commands and options that came after Redis 7.2, and with them deadlines of fields.
+    /// The commands and options that came after Redis 7.2, and with them TTLs of hash fields.
     NewerCommands,
-    /// Groups have a catalog, and functions in it.
+    /// Groups have a catalog, which stores function libraries.
     Functions,
-    /// The catalog has users and settings, and scripts carry the rights of their callers.
+    /// The catalog has users and settings, and scripts carry the permissions of their callers.
     Users,
-    /// The shard manager brings slots together that are used together.
+    /// The shard manager moves slots that are often used together to one shard.
     Bundles,
-    /// DUMP tells payloads of Redis, and RESTORE takes them.
+    /// DUMP returns payloads in Redis's format, and RESTORE accepts them.
     PayloadsOfRedis,
-    /// Shards take views of one moment together.
+    /// All shards can pin views of one consistent moment (a mark), for backups.
     Marks,
     /// A database can keep its keys in order, in ranges.
     Ranges,
-    /// The commands of a pipeline are one command of the log, and go to their keys as trials.
+    /// Pipelined commands are logged as one command (a burst), and run at their keys' shards as trials.
     Bursts,
     /// Transactions and scripts run whole or not at all, under limits that operators set.
     WholeSteps,
-    /// Strings grow to 512 MiB.
+    /// Strings can grow to 512 MiB.
     LongStrings,
-    /// Writes carry ids under which replicas keep their replies. WAITAOF is a command.
+    /// Writes carry ids under which replicas keep their replies, for retries. WAITAOF is supported.
     Receipts,
-    /// Entries name keys to evict.
+    /// Log entries name the keys to evict.
     Eviction,
-    /// A follower names its term when it asks for a read index.
+    /// A follower includes its term in a ReadIndex request.
     AsksInTerm,
-    /// The commands of scripts and transactions go to large values in other shards, in round trips.
+    /// Scripts and transactions send commands to large values in other shards instead of borrowing them.
     RemoteKeys,
-    /// An entry removes expired data before its commands, and then as much as they have added.
+    /// A log entry removes expired data before its commands, and afterwards as much again as they added.
     ExpiryKeepsPace,
     /// Memory limits count collections at their packed size.
     PackedSizes,
@@ -71,8 +72,8 @@ pub enum Rule {
     Standby,
     /// Keys may hold JSON documents and Bloom filters, and the catalog definitions of search indexes.
     Documents,
-    /// A script or a command on documents is refused if it needs more memory than its entry leaves. Commands
-    /// that copy a value of a large document have a guard.
+    /// A script or a JSON command is refused if it needs more scratch memory than its log entry allows.
+    /// Commands that copy a value out of a large document run under a guard.
     ScratchMemory,
     /// INCREX, XNACK, idempotent XADD, and AGGREGATE COUNT.
     CommandsOf88,
@@ -83,14 +84,14 @@ pub enum Rule {
     /// The definition of a search index may have a FILTER. Also, the steps of a search read a JSON path as
     /// numbers, which changes their results and adds a kind of value to a shard's reply.
     IndexFilters,
-    /// Entries carry the free memory of the nodes, and a step that needs more is taken back. Commands that
-    /// repeat a value in their reply have a guard.
+    /// Log entries carry the nodes' free memory, and a step that needs more is rolled back. Commands that
+    /// repeat a value in their reply run under a guard.
     Headroom,
-    /// Shards tell which keys of a read have changed since a [`Point`](crate::Point). Apply is unchanged.
+    /// Shards report which keys of a read have changed since a [`Point`](crate::Point). Apply is unchanged.
     Points,
-    /// A home runs the bursts of all front ends as one step. A trial may have known replies.
+    /// One home shard runs the bursts of all front ends as one step. A trial may have known replies.
     Epochs,
-    /// Entries and links carry the text of a script once, and then its number.
+    /// Log entries and links carry a script's text once, and afterwards only its number.
     TextsOnce,
     /// XREADGROUP claims from an index of the pending entries by idle time, and so finds all of them.
     IdleIndex,
@@ -103,7 +104,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// Whether the rule holds at a level.
+    /// Returns true if the rule holds at a level.
     #[inline]
     pub fn holds_at(self, level: u32) -> bool {
         let since = match self {

@@ -1,8 +1,8 @@
-//! The replicated state of one shard. It knows no command, no log and no script language.
+//! The replicated state of one shard. This crate knows nothing of commands, the Raft log or scripts.
 //!
-//! A [`Keyspace`] has keys in buckets in the order of slot and keyed hash, counters per slot, rows of
-//! sessions, and the logged clock. Two replicas that made the same calls hold the same state, and an additive
-//! hash per slot lets them prove it.
+//! A [`Keyspace`] holds keys (in buckets, ordered by slot and keyed hash), per-slot counters, the session
+//! table and the logged clock. Two replicas that made the same calls hold the same state, and an additive
+//! hash per slot lets them verify that.
 //!
 //! The commands of data types (the crate `kv`) get only its [`KeyAccess`], to:
 //!
@@ -11,23 +11,23 @@
 //!   [`KeyAccess::write`], [`KeyAccess::edit_collection`], [`KeyAccess::set_deadline`] or
 //!   [`KeyAccess::remove`]. Only an applied command may write, or replicas would differ;
 //! - work on a [`collection`]: a hash, list, set, sorted set or stream;
-//! - count their work ([`Meter`]), draw random numbers, and ask which [`Rule`] holds at the keyspace's level.
+//! - count their work ([`Meter`]), draw random numbers, and check which [`Rule`] applies.
 //!
-//! Transactions, scripts and the commands on a whole shard get the keyspace, to:
+//! Transactions, scripts and the commands on a whole shard get the whole keyspace, to:
 //!
 //! - read many keys ([`Table::keys_from`], [`Table::walk`]);
-//! - run a request once ([`Once`]), pin a view ([`Keyspace::pin`]), keep replaced writers out ([`fences`]);
+//! - deduplicate retries ([`Once`]), pin a view ([`Keyspace::pin`]), fence off old writers ([`fences`]);
 //! - keep the keys of a database in order ([`ranges`]), and read the cluster's [`catalog`];
 //! - leave a [`KeyEvent`], a [`ScriptCall`] or [`SideEffects`] for the node.
 //!
 //! A node uses it to:
 //!
-//! - move the clock ([`Keyspace::advance_clock`]) and remove what has expired;
-//! - give fragmented memory back ([`Keyspace::compact`]);
-//! - hear which keys were changed ([`Changes`]) or used, and [evict](Keyspace::evict) some;
-//! - take a [`View`] while writes go on, and load it back ([`Loader`]);
-//! - lend keys to other shards ([`loans`]), and run a step that can be taken back ([`Keyspace::step`]);
-//! - move slots: a [`Delta`] is what changed between two moments, and [`Keyspace::stage`] takes it in.
+//! - advance the clock ([`Keyspace::advance_clock`]) and remove expired keys;
+//! - defragment memory ([`Keyspace::compact`]);
+//! - learn which keys were changed ([`Changes`]) or used, and [evict](Keyspace::evict) keys;
+//! - take a [`View`] (a copy-on-write snapshot) while writes continue, and load it back ([`Loader`]);
+//! - lend keys to other shards ([`loans`]), and run a step that can be rolled back ([`Keyspace::step`]);
+//! - migrate slots: a [`Delta`] holds the changes between two views, and [`Keyspace::stage`] applies it.
 //!
 //! The directory, the layout of entries, the nodes of trees and all indexes are private. Every write keeps
 //! versions, sums and indexes in step, so no command has to. [`limits`] has every limit with its reason.
@@ -44,12 +44,12 @@
 //! | `ranges`, `sessions`, `views` | ordered databases, the session table, pinned views |
 //! | `stamps` | the entry that last changed each key |
 //! | `garbage` | frees dropped data in steps |
-//! | `expiry`, `catalog`, `fences` | clock and deadlines; rows that hold for all slots |
+//! | `expiry`, `catalog`, `fences` | clock and expiry times; rows that apply to all slots |
 //! | `storage` | entries, their directory, counters |
 //! | `value` | strings and collections as values |
 //! | `collection` | the tree, and the types that it stores |
-//! | `budget`, `compaction` | counts work; the progress of copying data to new allocations |
-//! | `position`, `hash`, `level`, `limits`, `bugs` | the ground |
+//! | `budget`, `compaction` | counts work; tracks the progress of defragmentation |
+//! | `position`, `hash`, `level`, `limits`, `bugs` | basic types and constants |
 
 mod access;
 mod budget;

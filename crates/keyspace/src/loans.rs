@@ -1,4 +1,4 @@
-//! Keys that one shard lends to another, so that a command finds all of its keys in one place.
+//! Loans: keys that a shard lends to another (the *home*), so that a command has all its keys in one shard.
 //!
 //! At every moment one shard at most may use a key. Five steps, each a command in a log, pass it on and back:
 //!
@@ -7,12 +7,12 @@
 //! home:                  └─► borrow ─► commands ─► close ─┘                        └─► forget
 //! ```
 //!
-//! Locked keys stand still: no command sees them and no clock removes them. Borrowed keys lie apart from the
-//! home's own, since their slot may just be moving there; only a [`step`](crate::Keyspace::step) reaches
+//! Locked keys are frozen: no command sees them and they do not expire. Borrowed keys are stored apart from
+//! the home's own, since their slot may be migrating there; only a [`step`](crate::Keyspace::step) reaches
 //! them.
 //!
-//! Steps come late and twice, and one that does not fit changes nothing. A lock is known by its loan *and* by
-//! the entry that made it. Otherwise:
+//! Steps may arrive late or twice, and one that does not match changes nothing. A lock is identified by its
+//! loan *and* by the log entry that created it. Otherwise:
 //!
 //! 1. Loan 7 adds 1 to `k` and returns. A client sets `k` to 50.
 //! 2. A late copy of the request for loan 7 locks `k` again.
@@ -43,27 +43,27 @@ pub(crate) use remote::{RESULTS, Results, TriedCommand};
 pub(crate) use stored::StoredLoan;
 pub use wants::{ByName, Wants, trial_of_burst};
 
-/// Names a loan for ever: a primary counts the loans of its term.
+/// The id of a loan, which is never reused: a primary numbers the loans within its Raft term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LoanId {
     /// The shard that borrows.
     pub home: GroupId,
-    /// The only term of the home in which commands may use the keys.
+    /// The home shard's Raft term. Commands may use the borrowed keys only in this term.
     pub term: Term,
     pub number: u64,
 }
 
-/// The entry of the lender's log that made a lock.
+/// The term and index of the lender's log entry that created a lock.
 pub type LockedAt = (Term, Index);
 
-/// The loans of a shard, as a lender and as a home.
+/// The loans of a shard: the keys that it has lent, and the keys that it has borrowed.
 #[derive(Clone, Copy, Debug)]
 pub struct Loans<'a> {
     locks: &'a Locks,
     borrows: &'a Borrows,
 }
 
-/// Frees the capacity that a large loan has left in a table.
+/// Releases the spare capacity that a large loan has left in a map.
 pub fn shrink<T>(names: &mut ByName<T>) {
     const KEPT: usize = 4096;
     if names.capacity() > 8 * names.len().max(KEPT) {
@@ -71,7 +71,7 @@ pub fn shrink<T>(names: &mut ByName<T>) {
     }
 }
 
-/// Removes the keys of a loan from a table that has all of them.
+/// Removes a loan's keys from a map that contains all of them.
 pub fn remove_all<T>(names: &mut ByName<T>, wants: &Wants) {
     if names.len() == wants.keys.len() {
         names.clear();
@@ -94,13 +94,13 @@ impl<'a> Loans<'a> {
         self.locks().is_empty() && self.borrowed().is_empty()
     }
 
-    /// The loans to other shards.
+    /// Returns the loans to other shards.
     #[inline]
     pub fn locks(self) -> &'a BTreeMap<LoanId, Lock> {
         self.locks.all()
     }
 
-    /// The loans from other shards.
+    /// Returns the loans from other shards.
     pub fn borrowed(self) -> &'a BTreeMap<LoanId, Borrowed> {
         self.borrows.all()
     }
@@ -109,7 +109,7 @@ impl<'a> Loans<'a> {
         self.locks.holder(name)
     }
 
-    /// The keys that are locked by name.
+    /// Returns the keys that are locked by name.
     pub fn locked_names(self) -> impl Iterator<Item = &'a Name> {
         self.locks.names().keys()
     }
@@ -119,12 +119,12 @@ impl<'a> Loans<'a> {
         self.borrows.bytes()
     }
 
-    /// At the home: the replies of a loan's trial, as long as they are true.
+    /// Returns the replies of the commands that a lender has tried, unless a step has changed its keys since.
     pub fn trial_replies(self, id: LoanId) -> Option<&'a [u8]> {
         self.borrows.trial_answer(id, REPLIES)
     }
 
-    /// Whether there are such loans, and each is open with the true results of a [`RemoteTrial`].
+    /// Returns true if `loans` is not empty, and each is open with still valid results of a [`RemoteTrial`].
     pub fn has_remote_results(self, loans: &[LoanId]) -> bool {
         !loans.is_empty()
             && (loans.iter()).all(|id| self.borrows.trial_answer(*id, RESULTS).is_some())

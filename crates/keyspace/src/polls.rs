@@ -1,7 +1,7 @@
-//! When the consumers of streams last polled and found nothing. No part of the state.
+//! The times at which stream consumers last polled and found nothing. Not replicated.
 //!
-//! XINFO tells for how long a consumer has not asked. To log each empty poll would keep idle shards writing,
-//! so the primary notes the time here, and only reads outside the log see it.
+//! XINFO reports how long a consumer has been idle. Logging each empty poll would keep idle shards writing,
+//! so the primary records the time here, and only reads outside the log see it.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,9 @@
-//! Where a key stands: its slot, then a keyed hash.
+//! The position of a key in the storage order: its slot, then a keyed hash.
 //!
-//! Positions order everything that is kept per key: buckets, SCAN cursors, snapshot pieces, slot
-//! moves. A slot is one contiguous range of positions. The hash is keyed with a secret of the
-//! cluster: the same on every replica and owner, so that a cursor means the same everywhere, and
-//! never a constant, since anybody could then make a hundred thousand keys of one position: a
-//! bucket that cannot be split, and an unbounded copy under every view.
+//! Positions order everything that is kept per key: buckets, SCAN cursors, snapshot chunks, slot moves. A
+//! slot is one contiguous range of positions. The hash is keyed with a cluster-wide secret, so a cursor means
+//! the same on every replica and shard. With a constant key, anybody could craft a hundred thousand keys with
+//! one position: a bucket that cannot be split, and an unbounded copy under every view.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::Slot;
@@ -13,17 +12,17 @@ use siphasher::sip::SipHasher13;
 /// The name of a key: its database and the key itself.
 pub type Name = std::sync::Arc<[u8]>;
 
-/// How many bytes of a record's key are its member's hash.
+/// The length of the hash prefix in the key of a member's record.
 pub const HASH_BYTES: usize = 4;
 
 /// How many low bits of a position are hash; the others are the slot.
 pub(crate) const HASH_BITS: u32 = 50;
 
-/// How many low bits of a position a cursor leaves out. What is left has 53 bits: many clients read it as a
-/// double or a signed number, and would go on somewhere else.
+/// The number of low bits of a position that a SCAN cursor drops, which leaves 53. Many clients parse a
+/// cursor as a double or a signed number, and would otherwise resume at the wrong position.
 const CURSOR_SHIFT: u32 = 11;
 
-/// A place in the order of all keys: slot (14 bits), then hash (50 bits).
+/// A key's position in the order of all keys: slot (14 bits), then hash (50 bits).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Position(pub(crate) u64);
 
@@ -40,7 +39,7 @@ impl Position {
         Self(u64::from(slot.get()) << HASH_BITS)
     }
 
-    /// The first and the last position of a slot.
+    /// Returns the first and the last position of a slot.
     pub(crate) fn range_of(slot: Slot) -> (Self, Self) {
         let first = Self::first_of(slot);
         (first, Self(first.0 | ((1 << HASH_BITS) - 1)))
@@ -51,13 +50,13 @@ impl Position {
         Slot((self.0 >> HASH_BITS) as u16)
     }
 
-    /// The SCAN cursor, below 2^53. A few positions share one, and their keys are returned together.
+    /// Returns the SCAN cursor, below 2^53. A few positions share one, and their keys are returned together.
     #[inline]
     pub fn cursor(self) -> u64 {
         self.0 >> CURSOR_SHIFT
     }
 
-    /// The last position with the same cursor.
+    /// Returns the last position with the same cursor.
     pub(crate) fn end_of_cursor(self) -> Self {
         Self(self.0 | ((1 << CURSOR_SHIFT) - 1))
     }
@@ -66,13 +65,13 @@ impl Position {
         self.0.checked_add(1).map(Self)
     }
 
-    /// The first position with this cursor. Numbers that are none stand for the last.
+    /// Returns the first position with this SCAN cursor. Out-of-range numbers are clamped to the last cursor.
     pub fn of_cursor(cursor: u64) -> Self {
         Self(cursor.min(u64::MAX >> CURSOR_SHIFT) << CURSOR_SHIFT)
     }
 }
 
-/// A key and where it stands, so that neither checksum nor hash is computed twice for a command.
+/// A key with its position, so that a command computes neither the slot's CRC nor the hash twice.
 #[derive(Clone, Copy, Debug)]
 pub struct Located<'a> {
     pub(crate) key: &'a [u8],
@@ -96,7 +95,7 @@ impl<'a> Located<'a> {
     }
 }
 
-/// The keyed hash of one cluster.
+/// The keyed hasher of one cluster, which computes the positions of keys and members.
 #[derive(Clone, Debug)]
 pub struct Locator {
     hasher: SipHasher13,
@@ -109,17 +108,17 @@ impl Locator {
         }
     }
 
-    /// The hash that orders the members of a large collection.
+    /// Returns the hash that orders the members of a large collection.
     pub fn member_hash(&self, member: &[u8]) -> u32 {
         (self.hasher.hash(member) >> (u64::BITS - u32::BITS)) as u32
     }
 
-    /// The key of a member's record: its hash, then itself.
+    /// Returns the key of a member's record: the member's hash, then the member.
     pub fn member(&self, member: &[u8]) -> Vec<u8> {
         [&self.member_hash(member).to_be_bytes(), member].concat()
     }
 
-    /// A number that nobody can foresee without the secret.
+    /// Returns a deterministic pseudo-random number that nobody can predict without the secret.
     pub fn draw(&self, seed: &[u8]) -> u64 {
         self.hasher.hash(seed)
     }
@@ -131,14 +130,14 @@ impl Locator {
         Located { key, position }
     }
 
-    /// The position of a key or of a session's row in a slot.
+    /// Returns the position of a key or of a session's row in a slot.
     pub(crate) fn within(&self, slot: Slot, name: &[u8]) -> Position {
         let hash = self.hasher.hash(name) >> (u64::BITS - HASH_BITS);
         Position(Position::first_of(slot).0 | hash)
     }
 }
 
-/// The first key behind all keys with this prefix; empty if there is none.
+/// Returns the smallest key that sorts after all keys with `prefix`; empty if there is none.
 pub(crate) fn end_of_prefix(mut prefix: Vec<u8>) -> Vec<u8> {
     while prefix.pop_if(|byte| *byte == u8::MAX).is_some() {}
     if let Some(last) = prefix.last_mut() {
@@ -190,7 +189,7 @@ mod tests {
 
     #[test]
     fn the_order_is_fixed_for_ever() {
-        // Cursors and snapshots of other versions rely on it.
+        // Cursors and snapshots from other versions rely on this value.
         let at = position(&Locator::new(*b"0123456789abcdef"), b"foo");
         assert_eq!(at.0, GOLDEN);
     }

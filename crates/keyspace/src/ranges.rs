@@ -1,16 +1,16 @@
 //! Ordered databases: their keys lie in *ranges*, and all keys of a range lie in one slot.
 //!
-//! So moves, hashes, locks and views work on them as on any slot. They differ in the way from a key to its
-//! slot: the state has the bounds of the ranges in its slots, and only the shard itself can say whether it
-//! has a key. Front ends guess.
+//! So slot moves, hashes, locks and views treat them like any slot. Only the mapping from key to slot
+//! differs: a shard stores the bounds of the ranges in its slots, and only it can say whether a key is its
+//! own. Front ends guess.
 //!
-//! - [`bounds`]: the keys from one to another;
+//! - [`bounds`]: an interval of keys;
 //! - [`founding`]: an empty database becomes ordered, in all shards at one moment;
-//! - [`boundary`]: a boundary walks, which splits or joins ranges;
+//! - [`boundary`]: a boundary *walks* (moves step by step), which splits or joins ranges;
 //! - [`sorted`]: the keys of each range in order.
 //!
-//! A key of another shard's range gets the *stray* slot, which is some slot that is not served here. So
-//! "is its slot served" means the same for every key, and a borrowed key has a place for its visit.
+//! A key of another shard's range gets the *stray* slot, which is some slot that is not served here. So "is
+//! its slot served" means the same for every key, and a borrowed key has a slot to be written in.
 //!
 //! ```text
 //! | ordered databases as bits, varint | per range, by rising slot:
@@ -43,18 +43,18 @@ pub use bounds::{Bounds, Place};
 pub use founding::NotOrdered;
 pub(crate) use founding::{Founding, RANGES_EACH};
 
-/// The keys of an ordered database that lie in one slot.
+/// One range of an ordered database: an interval of keys, all stored in one slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Range {
     /// The keys that the range covers.
     pub bounds: Bounds,
     /// Whether only an operator may join it with the range below.
     pub is_fixed: bool,
-    /// The key that the end of the range is walking down to. A goal at or below its beginning ends the
-    /// range.
+    /// During a split or join, the key to which the range's end is being lowered. At or below its start, the
+    /// range ends.
     pub goal: Option<Bytes>,
-    /// The slot's version at the last removal of a key, for each part of the keys' hashes. An absent key has
-    /// that of its part: with one number for the range, any removal in it would break every WATCH of one.
+    /// The slot's version at the last key removal, per hash partition. An absent key has its partition's
+    /// version: with one number for the whole range, any removal would abort every WATCH of an absent key.
     removals: Arc<[u64; REMOVAL_PARTS]>,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct RangeTable {
     by_slot: BTreeMap<Slot, Range>,
 }
 
-/// The ranges of the served slots in order: derived.
+/// The ranges of the served slots, sorted by key. Derived.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 struct ServedRanges {
     in_order: Vec<(Bounds, Slot)>,
@@ -84,7 +84,7 @@ pub struct Ranges {
     leaving: SlotSet,
 }
 
-/// Whether a database is among these bits.
+/// Returns true if the bit mask `databases` contains `database`.
 #[inline]
 #[must_use]
 pub fn is_among(databases: u16, database: u8) -> bool {
@@ -134,7 +134,7 @@ impl RangeTable {
         ranges.map(|(slot, range)| (*slot, range))
     }
 
-    /// The ordered databases, and the ranges that are wanted.
+    /// Encodes the set of ordered databases, and the ranges that `is_wanted` accepts.
     pub(crate) fn encode(&self, is_wanted: impl Fn(Slot, &Range) -> bool) -> Vec<u8> {
         let mut out = Vec::new();
         put_varint(&mut out, self.ordered.into());
@@ -146,7 +146,7 @@ impl RangeTable {
         out
     }
 
-    /// Encodes the ranges of moving slots that differ from `old`; `None` if there is no news.
+    /// Encodes the ranges of moving slots that differ from `old`; `None` if nothing has changed.
     pub(crate) fn encode_since(&self, old: &Self, moves: impl Fn(Slot) -> bool) -> Option<Vec<u8>> {
         let is_news = |slot, range: &Range| moves(slot) && old.by_slot.get(&slot) != Some(range);
         let mut ranges = self.by_slot.iter();
@@ -172,7 +172,7 @@ impl RangeTable {
         hashes.fold(0, u64::wrapping_add)
     }
 
-    /// Zero without an ordered database, as in the first release.
+    /// Hashes the table. The hash is zero without an ordered database, as in the first release.
     pub(crate) fn hash(&self) -> u64 {
         self.hash_of(&SlotSet::all())
             .wrapping_add(self.ordered.into())
@@ -205,19 +205,18 @@ impl Ranges {
         &self.table
     }
 
-    /// The ordered databases, as bits.
+    /// Returns the ordered databases, as bits.
     #[inline]
     pub fn ordered(&self) -> u16 {
         self.table.ordered
     }
 
-    /// Whether a database is ordered.
     #[inline]
     pub fn is_ordered(&self, database: u8) -> bool {
         is_among(self.table.ordered, database)
     }
 
-    /// Whether the slot of a key follows from its name alone.
+    /// Returns true if a key's slot is the hash of its name, that is, if its database is not ordered.
     #[inline]
     pub(crate) fn is_hashed(&self, name: &[u8]) -> bool {
         self.table.ordered == 0 || !is_among(self.table.ordered, database_of(name))
@@ -232,7 +231,7 @@ impl Ranges {
         found.map_or(self.served.stray, |(_, slot)| slot)
     }
 
-    /// The served range at a place, with its slot.
+    /// Returns the bounds and slot of the served range that contains `place`.
     #[inline]
     pub fn at(&self, place: Place<'_>) -> Option<(&Bounds, Slot)> {
         let ranges = &self.served.in_order;
@@ -241,15 +240,16 @@ impl Ranges {
         bounds.has(place).then_some((bounds, *slot))
     }
 
-    /// The served ranges in order, with their slots.
+    /// Returns the served ranges in order, with their slots.
     pub fn in_order(&self) -> impl Iterator<Item = (Slot, &Range)> {
         let slots = self.served.in_order.iter().map(|(_, slot)| *slot);
         slots.map(|slot| (slot, &self.table.by_slot[&slot]))
     }
 
-    /// Keys walk from slot to slot, so a sweep that covers each slot once may still miss a key or meet it
-    /// twice. Each range adds a hash of its beginning and subtracts one of its end, and slot 0 closes the
-    /// ring. So the sum over a sweep is zero exactly if its ranges cover every key once, up to chance.
+    /// Returns a coverage checksum for `slots`. Splits and joins move keys between slots, so a sweep that
+    /// covers each slot once may still miss or repeat a key. Each range adds a hash of its start and
+    /// subtracts one of its end, and slot 0 closes the ring. So a sweep sums to zero exactly if it covers
+    /// every key once, barring collisions.
     pub(crate) fn seam(
         &self,
         database: Option<u8>,
@@ -271,14 +271,14 @@ impl Ranges {
         Some(seams.chain(closings).fold(0, u64::wrapping_add))
     }
 
-    /// Whether a key can lie in a slot. One that had expired when its database became ordered may still lie
-    /// in the slot of its hash.
+    /// Returns true if the key may be stored in `slot`. A key that had expired when its database became
+    /// ordered may still be in its hash slot.
     pub(crate) fn may_lie_in(&self, slot: Slot, name: &[u8]) -> bool {
         let range = self.table.by_slot.get(&slot);
         range.is_some_and(|range| range.bounds.has(Place::of_name(name))) || slot_of(name) == slot
     }
 
-    /// The last removal in a key's part of its served range, if it lies in one.
+    /// Returns the version of the last removal in the key's hash partition, if the key is in a served range.
     #[inline]
     pub(crate) fn last_removal(&self, at: Located<'_>, served: &SlotSet) -> Option<u64> {
         let range = self.table.by_slot.get(&at.slot())?;
@@ -286,7 +286,7 @@ impl Ranges {
         is_its.then(|| range.removals[at.position.0 as usize % REMOVAL_PARTS])
     }
 
-    /// Sets [`Self::last_removal`] for a key that lies in a range.
+    /// Sets [`Self::last_removal`] for a key that is in a range.
     pub(crate) fn set_last_removal(&mut self, at: Located<'_>, version: u64) {
         let removals = Arc::make_mut(&mut self.range_mut(at.slot()).removals);
         removals[at.position.0 as usize % REMOVAL_PARTS] = version;
@@ -305,7 +305,7 @@ impl Ranges {
         range.expect("a slot with a range")
     }
 
-    /// The slot of a key that arrives with these slots.
+    /// Returns the slot of a key that arrives in a move of `slots`.
     pub(crate) fn slot_among(&self, slots: &SlotSet, name: &[u8]) -> Slot {
         let ranges = (!self.is_hashed(name)).then(|| self.table.of(slots));
         let has_it = |(_, range): &(Slot, &Range)| range.bounds.has(Place::of_name(name));
@@ -313,8 +313,8 @@ impl Ranges {
         found.map_or_else(|| slot_of(name), |(slot, _)| slot)
     }
 
-    /// The served slots without a range, beginning at a random one. Ranges are scattered, so that a new shard
-    /// gets its share of them with its share of the slots.
+    /// Returns the served slots without a range, beginning at a random one. Ranges are scattered, so that a
+    /// new shard gets its share of them with its share of the slots.
     pub(crate) fn free_slots(&self, random: u64, served: &SlotSet) -> impl Iterator<Item = Slot> {
         let first = random as u16 % SLOT_COUNT;
         let slots = (first..SLOT_COUNT).chain(0..first).map(Slot);
@@ -337,7 +337,7 @@ impl Ranges {
         }
     }
 
-    /// Updates the served ranges and the stray slot after `slot` was shown or hidden.
+    /// Updates the served ranges and the stray slot after `slot` became served or hidden.
     pub(crate) fn set_served(&mut self, slot: Slot, served: &SlotSet) {
         let stray = self.served.stray;
         let moves_stray = self.table.ordered != 0 && (slot <= stray || served.contains(stray));

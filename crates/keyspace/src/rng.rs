@@ -1,11 +1,11 @@
 //! Random numbers for commands: SPOP, SRANDMEMBER, HRANDFIELD and the like.
 //!
-//! Every replica applies SPOP and must take out the same member, so draws must be deterministic. Nothing
-//! needs to be logged for it: the slot's version says how many changes there were, and no two commands that
-//! change anything meet the same. Hashed with the cluster's secret, it is a draw that no client can foresee.
+//! Every replica applies SPOP and must remove the same member, so draws must be deterministic. Nothing needs
+//! to be logged for that: the slot's version counts its changes, so no two writes see the same one. Hashed
+//! with the cluster's secret, it gives a draw that no client can predict.
 //!
-//! Reads change no version. They count how often they asked: those in the log since their entry began, which
-//! is the same on every replica; other reads in a local counter.
+//! Reads change no version, so they count their draws. Reads in the log count from the start of their log
+//! entry, which is the same on every replica; other reads use a local counter.
 
 use std::cell::Cell;
 
@@ -29,17 +29,17 @@ pub(crate) struct Rng {
 }
 
 impl Rng {
-    /// Draws from a request's fixed seed from now on, or with `None` from the state again.
+    /// Makes draws use a request's pinned seed from now on, or with `None` the keyspace's state again.
     pub(crate) fn fix(&self, fixed: Option<Fixed>) {
         self.fixed.set(fixed);
     }
 
-    /// A step begins that may use borrowed keys.
+    /// Advances the counter at the start of a step that may use borrowed keys, so that its draws differ.
     pub(crate) fn next_step(&mut self) {
         self.logged += 1;
     }
 
-    /// The number of logged draws in this entry.
+    /// Returns the number of logged draws in this entry.
     pub(crate) fn position(&self) -> u64 {
         self.logged
     }
@@ -48,7 +48,6 @@ impl Rng {
         self.logged = position;
     }
 
-    /// Whether a read in the log is running.
     pub(crate) fn is_logged(&self) -> bool {
         self.is_logged
     }
@@ -62,7 +61,7 @@ impl Rng {
         self.fixed.get()
     }
 
-    /// The number that sets a read's draw apart from others at the same version and clock.
+    /// Returns the counter that distinguishes a read's draw from others at the same version and clock.
     pub(crate) fn next_of_read(&self) -> u64 {
         if self.is_logged {
             return self.logged;
@@ -76,7 +75,7 @@ impl Rng {
         self.logged | 1 << 61
     }
 
-    /// The slot of a borrowed key has the same version here in every step, so the steps are counted.
+    /// Returns the counter for a write's draw. A borrowed key's slot version is constant, so steps count.
     pub(crate) fn of_write(&self, is_borrowed: bool) -> u64 {
         1 << 62 | if is_borrowed { self.logged } else { 0 }
     }

@@ -17,10 +17,10 @@ use crate::storage::{Directory, SlotState, Slots};
 
 pub use row::{Recorded, SessionRow, Token};
 
-/// Ends are rounded up to this, so that counting open sessions by end takes little room.
+/// Session expiry times are rounded up to a multiple of this, so that counting sessions by expiry is cheap.
 const END_STEP_MS: u64 = 1000;
 
-/// No shard's logged clock is so far behind another's.
+/// The assumed upper bound on how far one shard's logged clock lags behind another's.
 const CLOCK_LAG_MS_MAX: u64 = SESSION_LIFE_MS_MAX;
 
 /// Why a command was not run under its sequence number.
@@ -32,26 +32,25 @@ pub enum NotRun {
     OtherCommand,
     /// The number is below the session's window.
     Forgotten,
-    /// The session has ended.
+    /// The session has expired.
     Ended,
-    /// The session is older than a restore, which brings no replies.
+    /// The session predates a restore from backup, which does not restore stored replies.
     BeforeRestore,
-    /// No shard gave this token out.
+    /// No shard issued this token.
     WrongToken,
     /// The keyspace has no room for another row.
     TooManyRows,
 }
 
-/// A command's place in its session.
+/// The identity of a command within its session, used to deduplicate retries.
 #[derive(Clone, Copy, Debug)]
 pub struct Once {
-    /// The slot of its keys, which has the row.
+    /// The slot of the command's keys, which stores the session row.
     pub slot: Slot,
-    /// The session.
     pub token: Token,
-    /// The number that the client gave it.
+    /// The sequence number that the client gave the command.
     pub sequence: u64,
-    /// Tells a repetition from another command under the same number.
+    /// Distinguishes a retry from a different command with the same sequence number.
     pub command_hash: u64,
 }
 
@@ -61,9 +60,9 @@ pub(crate) struct Sessions {
     locator: Locator,
     rows: Directory<Arc<SessionRow>>,
     next_id: SessionId,
-    /// How many sessions end at each whole second. Past seconds may linger.
+    /// The number of sessions that expire at each whole second. Past seconds may linger.
     open: BTreeMap<UnixMillis, u64>,
-    /// The rows of served slots in the order of their ends. Derived.
+    /// The rows of served slots, sorted by expiry time. Derived.
     ends: BTreeSet<(UnixMillis, Position, SessionId)>,
     /// The logical bytes of all rows. Derived.
     bytes: u64,
@@ -85,7 +84,7 @@ impl Sessions {
         }
     }
 
-    /// A copy of the counts without the rows.
+    /// Returns a copy of the counts without the rows.
     pub(crate) fn count_only(&self) -> Self {
         Self {
             rows: self.rows.count_only(),
@@ -94,8 +93,8 @@ impl Sessions {
         }
     }
 
-    /// The next id and the open sessions: the replicated state beside the rows. The pattern names every
-    /// field, so that a new one cannot be left out of snapshots by accident.
+    /// Returns the next id and the open sessions: the replicated state beside the rows. The pattern names
+    /// every field, so that a new one cannot be left out of snapshots by accident.
     pub(crate) fn meta(&self) -> (SessionId, &BTreeMap<UnixMillis, u64>) {
         let Self {
             next_id,
@@ -145,7 +144,7 @@ impl Sessions {
         Some(Token { session, end })
     }
 
-    /// Decides whether a command runs. `clock` is the running step's, which may be before `logged_clock`.
+    /// Decides whether a command runs or is a duplicate. `clock` is the step's, and may lag `logged_clock`.
     pub(crate) fn judge(
         &self,
         once: Once,
@@ -153,8 +152,8 @@ impl Sessions {
         logged_clock: UnixMillis,
         catalog: &Catalog,
     ) -> Result<(), NotRun> {
-        // No session ends so late: a token that was never given out must not leave a row for ever. It may
-        // have been given out by another shard, whose clock is ahead of this one's.
+        // No real session expires this late, and a forged token must not leave a row for ever. The margin
+        // allows for a token from another shard, whose clock is ahead of this one's.
         if once.token.end > clock + (SESSION_LIFE_MS_MAX + END_STEP_MS + CLOCK_LAG_MS_MAX) {
             return Err(NotRun::WrongToken);
         }
@@ -226,8 +225,8 @@ impl Sessions {
         self.weigh(slots.get_mut(slot), before, after);
     }
 
-    /// Adds the replies in one slot to another. They fit together, since a session has one count for all
-    /// slots.
+    /// Copies the stored replies of slot `from` to slot `to`. Sequence numbers span all slots, so none
+    /// collide.
     pub(crate) fn copy_replies(
         &mut self,
         from: Slot,
@@ -246,7 +245,7 @@ impl Sessions {
         }
     }
 
-    /// Returns whether the row existed.
+    /// Removes a session's row from a slot. Returns true if the row existed.
     pub(crate) fn remove(&mut self, slot: Slot, session: SessionId, slots: &mut Slots) -> bool {
         let at = self.position(slot, session);
         let Some(row) = self.rows.remove(at, |row| row.session.cmp(&session)) else {
@@ -258,7 +257,7 @@ impl Sessions {
         true
     }
 
-    /// Removes up to `limit` rows that ended before `clock`, and returns their number.
+    /// Removes up to `limit` rows that expired before `clock`, and returns their number.
     pub(crate) fn expire(&mut self, clock: UnixMillis, limit: usize, slots: &mut Slots) -> usize {
         let mut removed = 0;
         while removed < limit
@@ -272,7 +271,7 @@ impl Sessions {
         removed
     }
 
-    /// Only the rows of served slots expire.
+    /// Adds a slot's rows to the expiry index, or removes them: only the rows of served slots expire.
     pub(crate) fn set_served(&mut self, slot: Slot, is_served: bool) {
         for item in self.rows.in_slot(slot) {
             let end = (item.value.end, item.position, item.value.session);
@@ -333,7 +332,7 @@ impl Sessions {
     }
 }
 
-/// By how much the count of a session is below the first one since the last restore.
+/// Returns how far a session's counter is below the first one since the last restore; 0 if it is not.
 fn lead_of_restore(catalog: &Catalog, session: SessionId) -> u64 {
     let count = session.get() % (1 << SESSION_COUNT_BITS);
     catalog.first_session().saturating_sub(count)

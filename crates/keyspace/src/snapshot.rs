@@ -1,5 +1,4 @@
-//! Copies of the state: whole for snapshots ([`view`]), and as differences for slot moves ([`frozen`],
-//! [`delta`]).
+//! Copies of the state: whole for snapshots ([`view`]), and as diffs for slot moves ([`frozen`], [`delta`]).
 
 pub(crate) mod delta;
 pub(crate) mod frozen;

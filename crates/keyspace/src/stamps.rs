@@ -1,9 +1,10 @@
-//! Tells whether a key may have changed since a [`Point`], so that a read over shards needs only one round.
+//! Reports whether a key may have changed since a [`Point`], so that a multi-shard read needs only one round.
 //!
-//! A table maps the hash of each written key to the index of the entry that wrote it: its *stamp*. A cell
-//! knows its last key by a fingerprint, and has one stamp for all its other keys. So the answer may be a
-//! needless "yes" if two other keys of a cell have changed, but never a wrong "no". Changes of many keys at
-//! once drop the table instead. It is made again at the next read, and knows nothing below its *floor*.
+//! A table maps the hash of each written key to the index of the log entry that wrote it: its *stamp*. A cell
+//! identifies its last key by a fingerprint, and shares one stamp among its other keys. So false positives
+//! are possible if two other keys of a cell have changed, but false negatives are not. Bulk changes drop the
+//! table instead. The next read recreates it, and it knows nothing before its *floor*, the index at that
+//! time.
 //!
 //! Stamps are derived, and apply never reads them. A shard without such reads has no table.
 //!
@@ -22,14 +23,11 @@ use crate::bugs;
 use crate::limits::STAMP_CELLS;
 use crate::position::Position;
 
-/// An entry that a replica has applied whole. It was committed before anybody learnt of the point.
+/// The position of a log entry that a replica has fully applied, so it was committed before anybody saw it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Point {
-    /// The shard.
     pub group: GroupId,
-    /// The term of the entry.
     pub term: Term,
-    /// The index of the entry.
     pub index: Index,
 }
 
@@ -49,7 +47,7 @@ struct Cells {
     stamps: Box<[Cell]>,
 }
 
-/// Stamps are distances from the floor.
+/// One cell of the stamp table. Its stamps (log indexes) are stored as offsets from the table's floor.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Cell {
     fingerprint: u32,
@@ -62,7 +60,7 @@ pub(crate) struct Cell {
 pub(crate) enum Since<'a> {
     All,
     None,
-    /// The keys with a higher stamp.
+    /// The keys whose stamp in these cells is above the given offset.
     Above(&'a [Cell], u32),
 }
 
@@ -70,14 +68,14 @@ impl Point {
     /// The length of [`Self::encode`].
     pub const BYTES: usize = 24;
 
-    /// Group, term and index, each in little-endian order.
+    /// Encodes group, term and index, each in little-endian order.
     #[must_use]
     pub fn encode(self) -> [u8; Self::BYTES] {
         let numbers = [self.group.0, self.term.0, self.index.0].map(u64::to_le_bytes);
         std::array::from_fn(|at| numbers[at / 8][at % 8])
     }
 
-    /// The inverse of [`Self::encode`].
+    /// Decodes the output of [`Self::encode`].
     #[must_use]
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Self {
         let number = |at: usize| u64::from_le_bytes(bytes.as_chunks().0[at]);
@@ -119,7 +117,7 @@ impl Stamps {
         }
     }
 
-    /// Counts as a change of every key.
+    /// Drops the stamp table, so that every key counts as changed.
     pub(crate) fn raise_floor(&mut self, planted: Planted) {
         if !planted.has(bugs::FLOOR_KEPT) {
             self.table.take();
@@ -160,7 +158,7 @@ impl Since<'_> {
     }
 }
 
-/// A key's cell and fingerprint. They ignore the slot, so a key keeps them when its range is split.
+/// Returns a key's cell and fingerprint. They ignore the slot, so a key keeps them when its range is split.
 fn cell_of(at: Position) -> (usize, u32) {
     let (hash, cells) = (at.key_hash(), STAMP_CELLS as u64);
     ((hash % cells) as usize, (hash / cells) as u32)

@@ -1,15 +1,15 @@
 //! A step that may need keys which this shard cannot use: locked ones, or those of other shards.
 //!
-//! A script finds that out only while it runs. Such a key is noted, and the step goes on as if a key of
-//! another shard were absent, so one run finds many. In the end it is [taken back](crate::undo) and says what
-//! it wants.
+//! A script discovers that only while it runs. The missing key is recorded, and the step continues as if it
+//! were absent, so one run finds many. In the end the step is [rolled back](crate::undo) and returns the keys
+//! it needs.
 //!
 //! A step that may be large has a [`guard`], which stops it at a limit, such as its [`headroom`]. Its
 //! commands on large values of other shards run there ([`remote`]).
 //!
-//! A step reads a borrowed key in its loan. Before the first write the key *visits* the directory, so that
-//! commands need no second way to write. At the end of the step it goes back into its loan, and its slot is
-//! again what it was: a move may be filling that slot.
+//! A step reads a borrowed key in its loan. Before the first write the key *visits* the directory, as a
+//! temporary copy, so that commands need no second write path. At the end of the step it goes back into its
+//! loan, and its slot is restored: a move may be filling that slot.
 
 mod guard;
 mod headroom;
@@ -31,12 +31,12 @@ pub use guard::{Guard, Limit, Pace};
 pub use headroom::Headroom;
 pub(crate) use remote::Remote;
 
-/// How a step runs.
+/// The conditions under which a step runs: which keys it may use, and how long it may take.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Terms {
-    /// `None` if it can meet no lock and borrows nothing.
+    /// Which keys the step may use; `None` if it can meet no lock and borrows nothing.
     pub reach: Option<Reach>,
-    /// `None` if it needs no [guard](Guard).
+    /// How long the step may take; `None` if it needs no [guard](Guard).
     pub pace: Option<Pace>,
     /// Whether a client waits for the step here. If not, a guarded step ends at the first key that it lacks.
     pub is_awaited: bool,
@@ -61,24 +61,24 @@ pub enum Reach {
     Cluster,
 }
 
-/// Why a step has changed nothing.
+/// Why a step was rolled back.
 #[derive(Debug)]
 pub enum TakenBack {
     /// The step needs keys or answers that it lacks.
     Wants(Wants),
     /// A lender has no memory for the result.
     NoRoom,
-    /// The result is more than may travel.
+    /// The result is too large to be sent back to the lender.
     TooLarge,
     /// The step could not run to its end, and must not stay half done.
     Abandoned,
-    /// The step has passed a limit.
+    /// The step has exceeded a limit.
     Limit(Limit),
     /// The step is too long for the event loop, and has left no trace. It must run again at [`Pace::Long`].
     Long,
 }
 
-/// The running step: no part of the state. In cells, since reads have only a shared reference.
+/// The state of the running step. Not replicated. It uses cells, since reads have only a shared reference.
 #[derive(Default, Debug)]
 pub struct Step {
     reach: Cell<Option<Reach>>,
@@ -88,9 +88,9 @@ pub struct Step {
     is_carried_out: Cell<bool>,
     is_abandoned: bool,
     remote: Option<Box<Remote>>,
-    /// Keys of other shards in the directory, and the version of the slot when each came.
+    /// The borrowed keys copied into the directory for writing, with their slot's version at that time.
     visitors: ByName<u64>,
-    /// The databases that the step has emptied in all shards, as bits.
+    /// The databases that the step has flushed in all shards, as a bit mask.
     flushed: u16,
 }
 
@@ -105,8 +105,9 @@ impl Step {
         self.is_carried_out.set(false);
     }
 
-    /// Decides whether the step counts, given its guard's `stop`. A step that lacks keys may have passed a
-    /// limit only for that reason. A long one runs again all the same, to find the rest of its keys.
+    /// Decides whether the step's result is valid, given its guard's `stop`. Missing keys outrank a limit,
+    /// which they may have caused. A step that is too long runs again regardless, to find the rest of its
+    /// keys.
     pub(crate) fn end_read(&self, stop: Option<TakenBack>) -> Result<(), TakenBack> {
         self.reach.set(None);
         if stop.is_none() && !self.has_wants() {
@@ -120,7 +121,7 @@ impl Step {
         }
     }
 
-    /// As [`Self::end_read`]. Then it stores the changed visitors in their loans, if the lenders have room.
+    /// As [`Self::end_read`], then stores the changed borrowed keys in their loans, if the lenders have room.
     pub(crate) fn end(
         &mut self,
         stop: Option<TakenBack>,
@@ -167,17 +168,17 @@ impl Step {
         self.reach.get()
     }
 
-    /// Rises whenever a step needs a key that it cannot use.
+    /// Returns a counter that rises whenever a step needs a key that it cannot use.
     pub fn lacks(&self) -> u64 {
         self.lacks.get()
     }
 
-    /// Whether the running step will be taken back.
+    /// Returns true if the running step lacks keys or answers, and so will be rolled back.
     pub(crate) fn has_wants(&self) -> bool {
         !self.wants.borrow().is_empty()
     }
 
-    /// Notes that the step carries out a transaction: its watches hold, and no session has run it before.
+    /// Records that the step executes a transaction: its WATCHes hold, and it is not a session's retry.
     pub fn note_carried_out(&self) {
         self.is_carried_out.set(true);
     }
@@ -186,7 +187,7 @@ impl Step {
         self.is_carried_out.get()
     }
 
-    /// Notes a key that the step is about to use, unless it can use the key.
+    /// Checks that the step can use a key, and records the key as missing if not.
     pub(crate) fn need(
         &self,
         name: &[u8],
@@ -210,7 +211,7 @@ impl Step {
         }
     }
 
-    /// Notes a missing key, so the step will be taken back.
+    /// Records a missing key, so that the step will be rolled back.
     fn want(&self, name: &[u8], needs_value: bool, table: &Table, guard: &Guard) {
         if guard.is_on() && self.wants.borrow().keys.is_empty() {
             match self.finds_all.get() {
@@ -227,7 +228,7 @@ impl Step {
         }
     }
 
-    /// Returns the lenders' answers. It counts slots, not shards, or it would miss a slot that moves.
+    /// Returns the lenders' answers to `question`. Coverage is counted in slots, so no moving slot is missed.
     pub(crate) fn ask_others<'a>(
         &self,
         database: u8,
@@ -248,12 +249,12 @@ impl Step {
         answers
     }
 
-    /// Notes that the step empties a database in all other shards, or every database.
+    /// Records that the step flushes one database, or all for `None`, in all other shards.
     pub(crate) fn note_flush(&mut self, database: Option<u8>) {
         self.flushed |= database.map_or(u16::MAX, |database| 1 << database);
     }
 
-    /// Whether the step finds a key in a loan, or nowhere.
+    /// Returns true if the step must look for a key among the borrowed keys, not in this shard's table.
     #[inline]
     pub(crate) fn is_away(&self, at: Located<'_>, served: &SlotSet) -> bool {
         self.reach().is_some() && !served.contains(at.slot()) && !self.visitors.contains_key(at.key)
@@ -266,7 +267,7 @@ impl Step {
         (removal > *came_at).then_some(removal)
     }
 
-    /// Puts a key of another shard into the table, in place of a key that a move may have staged there.
+    /// Copies a borrowed key into the table for writing, displacing any key that a slot move has staged.
     pub(crate) fn visit(
         &mut self,
         at: Located<'_>,
@@ -284,7 +285,7 @@ impl Step {
         table.set_slot_version(at.slot(), version);
         self.visitors.insert(name, version);
         if let Some(entry) = self.lent_entry(at.key, borrows).cloned() {
-            // It is no growth of this shard.
+            // A borrowed key must not count against this shard's memory limit.
             guard.memory.raise_ceiling(entry.weight().bytes);
             guard.note_visitor(entry.weight().bytes);
             table.put_new(at, entry);

@@ -1,6 +1,6 @@
 //! The table: the keys, session rows, ranges and locks in a shard's slots, with their sums and indexes.
 //!
-//! Only the table changes this data, and each write keeps all sums and indexes in step. The table knows no
+//! Only the table changes this data, and each write keeps all sums and indexes in sync. The table knows no
 //! clock, no running step and no borrowed key.
 #![allow(missing_docs, reason = "some names say it all")]
 
@@ -57,7 +57,7 @@ pub struct Table {
     garbage: Garbage,
     meter: Meter,
     prefetched: RefCell<Prefetched>,
-    /// The next bucket that upkeep gives an index of its keys.
+    /// The position of the next bucket for which background upkeep builds a name index.
     unindexed: Cell<Option<Position>>,
     planted: Planted,
 }
@@ -84,7 +84,7 @@ impl Table {
         }
     }
 
-    /// A copy of the counts, slots and ranges. It shares the keys if it `shows_keys`.
+    /// Returns a copy of the counts, slots and ranges. It shares the keys if it `shows_keys`.
     pub(crate) fn for_summary(&self, shows_keys: bool) -> Self {
         let summary = Self {
             locator: self.locator.clone(),
@@ -106,7 +106,7 @@ impl Table {
         summary
     }
 
-    /// An empty table with the same secret, which serves all slots.
+    /// Returns an empty table with the same secret, which serves all slots.
     pub(crate) fn blank(&self) -> Self {
         Self {
             locator: self.locator.clone(),
@@ -115,7 +115,7 @@ impl Table {
         }
     }
 
-    /// Gives this replica a bug, for the simulator.
+    /// Plants bugs in this replica, for the simulator.
     pub fn set_planted(&mut self, planted: Planted) {
         self.planted = planted;
     }
@@ -179,7 +179,7 @@ impl Table {
         &mut self.garbage
     }
 
-    /// The parts that unpack a parcel, and free a refused one.
+    /// Borrows the parts needed to decode a loan's parcel, and to free a refused one.
     pub(crate) fn parcel_tools(&mut self) -> ((&Locator, &Meter), &mut Garbage) {
         ((&self.locator, &self.meter), &mut self.garbage)
     }
@@ -204,13 +204,13 @@ impl Table {
             .find_guessed(at.position, guess, |entry| entry.compare(at.key))
     }
 
-    /// The version of the last removal from a key's part of its range, or else from its slot.
+    /// Returns the version of the last removal from the key's partition of its range, or else from its slot.
     pub(crate) fn last_removal(&self, at: Located<'_>) -> u64 {
         let in_range = self.ranges.last_removal(at, &self.served);
         in_range.unwrap_or_else(|| self.slots.get(at.slot()).last_removal)
     }
 
-    /// How many changes a slot has had.
+    /// Returns how many changes a slot has had.
     pub fn slot_version(&self, slot: Slot) -> u64 {
         self.slots.get(slot).version
     }
@@ -225,7 +225,7 @@ impl Table {
         self.counts.bytes() + self.sessions.bytes()
     }
 
-    /// By how many bytes packed collections are smaller than their logical size.
+    /// Returns the bytes that packed collections save, compared with their logical size.
     #[inline]
     pub(crate) fn saved_bytes(&self) -> u64 {
         self.counts.saved_bytes()
@@ -235,7 +235,7 @@ impl Table {
         self.meter.total() + self.bucket_copies() * BUCKET_COPY_UNITS
     }
 
-    /// How many buckets were copied because a view held them.
+    /// Returns how many buckets were copied because a view held them.
     #[must_use]
     pub fn bucket_copies(&self) -> u64 {
         self.keys.copies() + self.sessions.rows().copies()

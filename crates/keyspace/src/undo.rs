@@ -29,7 +29,7 @@ pub(crate) enum Record {
     All(Box<SavedKeys>),
 }
 
-/// A key before a write.
+/// The saved state of a key before a write: its whole entry, or the overwritten bytes of a long string.
 #[derive(Debug)]
 pub(crate) enum Before {
     Entry(Option<Entry>),
@@ -42,7 +42,7 @@ pub(crate) enum Before {
 }
 
 impl Before {
-    /// The bytes that a write will change, if the entry is a long string.
+    /// Saves only the bytes that a write will change. Returns `None` unless the entry is a long string.
     pub(crate) fn part_of(entry: &Entry, changed: Range<usize>) -> Option<Self> {
         let ValueRef::String(text) = entry.value() else {
             return None;
@@ -66,7 +66,7 @@ impl UndoLog {
         self.is_on
     }
 
-    /// Whether a key must be saved before it is written.
+    /// Returns true if a key must be saved before it is written.
     #[inline]
     pub(crate) fn lacks(&self, name: &[u8]) -> bool {
         self.is_on && !self.saved.contains(name)

@@ -1,4 +1,4 @@
-//! What a key can hold: a string, or a collection.
+//! The values that a key can hold: a string, or a collection.
 #![allow(missing_docs, reason = "some names say it all")]
 
 pub(crate) mod chunks;
@@ -14,7 +14,7 @@ use crate::value::chunks::Chunks;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Value {
     String(Bytes),
-    /// A string that is too long for one piece.
+    /// A string that is too long to be stored contiguously.
     Chunked(Box<Chunks>),
     Collection(Box<Collection>),
 }
@@ -25,8 +25,8 @@ pub enum ValueRef<'a> {
     Collection(CollectionRef<'a>),
 }
 
-/// The bytes of a string: short ones lie beside their key, long ones are counted and can be handed
-/// out without copying.
+/// A borrowed string value. Short ones are inline with their key; long ones are reference-counted, and can be
+/// handed out without copying.
 #[derive(Clone, Copy, Debug)]
 pub enum Text<'a> {
     Inline(&'a [u8]),
@@ -44,7 +44,7 @@ pub enum Fresh<'a> {
 }
 
 impl Fresh<'_> {
-    /// The length of a string in one piece; zero for other values.
+    /// Returns the length of a contiguous string; zero for chunked strings and collections.
     pub(crate) fn string_len(self) -> usize {
         match self {
             Self::Text(text) => text.len(),
@@ -76,7 +76,7 @@ impl<'a> Text<'a> {
         self.len() == 0
     }
 
-    /// The bytes, unless they lie in chunks. Then they are no number, and equal to no argument.
+    /// Returns the bytes, or `None` for a chunked string, which is too long to be a number or an argument.
     #[inline]
     #[must_use]
     pub fn flat(self) -> Option<&'a [u8]> {
@@ -87,7 +87,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// The bytes from here on, as far as they lie in one piece; none behind the end.
+    /// Returns the contiguous bytes from `offset` on; empty past the end.
     #[must_use]
     pub fn piece_at(self, offset: usize) -> &'a [u8] {
         match self {
@@ -99,7 +99,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// The bytes in a range, piece by piece.
+    /// Iterates over the bytes in `range` as contiguous slices.
     pub fn pieces(self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         std::iter::from_fn(move || {
             let piece = self.piece_at(range.start);
@@ -109,7 +109,7 @@ impl<'a> Text<'a> {
         })
     }
 
-    /// The bytes in a range. They are copied if they span several pieces.
+    /// Returns the bytes in `range`. They are copied if they span several chunks.
     #[must_use]
     pub fn part(self, range: Range<usize>) -> Cow<'a, [u8]> {
         let mut pieces = self.pieces(range.clone());
@@ -119,13 +119,13 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// All bytes. Chunks are copied.
+    /// Returns all bytes. Chunks are copied.
     #[must_use]
     pub fn whole(self) -> Cow<'a, [u8]> {
         self.part(0..self.len())
     }
 
-    /// The string to keep: only a short one is copied.
+    /// Returns the string as an owned value. Only a short (inline) string is copied.
     #[must_use]
     pub fn to_value(self) -> Value {
         match self {
@@ -137,7 +137,7 @@ impl<'a> Text<'a> {
 }
 
 impl Value {
-    /// The string that it is; an empty one for a collection.
+    /// Returns the value as a string; empty for a collection.
     #[must_use]
     pub fn text(&self) -> Text<'_> {
         match self {
@@ -160,7 +160,7 @@ impl PartialEq for Text<'_> {
 impl Eq for Text<'_> {}
 
 impl ValueRef<'_> {
-    /// The name of the type, as TYPE says it.
+    /// Returns the type name that TYPE reports.
     #[must_use]
     pub fn type_name(self) -> &'static str {
         match self {
@@ -169,7 +169,7 @@ impl ValueRef<'_> {
         }
     }
 
-    /// A number for the type, for hashes; never changed.
+    /// Returns the type's number in state hashes. It must never change.
     pub fn type_number(self) -> u64 {
         match self {
             ValueRef::String(_) => 1,

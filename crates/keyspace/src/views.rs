@@ -1,14 +1,14 @@
-//! Pinned views: some slots as they were at one entry of the log, kept until somebody lets them go.
+//! Pinned views: named snapshots of some slots at one log entry, kept until they are released or expire.
 //!
-//! A view that one replica takes dies with it. So taking one is a command: every replica takes it when it
-//! applies the entry, and any of them can show it later, whoever leads by then. That costs each of them a
-//! count on the root of the directory, and a copy of every key that is written meanwhile.
+//! A view that only one replica takes dies with that replica. So pinning is a command: every replica takes
+//! the view when it applies the entry, and any of them can serve it later, whoever leads by then. That costs
+//! each replica a reference to the directory's root, and a copy of every key that is written meanwhile.
 //!
-//! What is replicated is *that* there is such a view: its name, its slots, its end. What it shows is not in
-//! snapshots, which would hold the state once more for each view; a replica that begins with a snapshot
-//! knows the view by name, has nothing to show, and says so. Others have it.
+//! Only the view's metadata is replicated: its name, slots and expiry time. Its keys are not in snapshots,
+//! which would otherwise hold another copy of the state per view. A replica that starts from a snapshot knows
+//! the view by name, lacks its keys, and reports that. Other replicas have them.
 //!
-//! A view ends by the logged clock, so that what nobody asks for any more is not kept for ever.
+//! A view expires by the logged clock, so that an abandoned view is not kept for ever.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ pub struct PinnedItem {
 #[derive(Debug)]
 struct Pinned {
     item: PinnedItem,
-    /// `None` at a replica that has the view from a snapshot, or had no memory for it.
+    /// The view's keys; `None` if this replica knows the view from a snapshot, or had no memory for them.
     content: Option<Content>,
 }
 
@@ -80,14 +80,14 @@ impl PinnedItem {
     }
 }
 
-/// Why a view is not taken.
+/// Why a view cannot be pinned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotPinned {
     Exists,
     TooMany,
 }
 
-/// The keys that were stored when a view was pinned, those of other slots too.
+/// The keys that were stored when a view was pinned, including those outside the view's slots.
 #[derive(Clone, Copy, Debug)]
 pub struct PinnedKeys<'a> {
     pub(crate) keys: &'a Directory<Entry>,
@@ -98,7 +98,7 @@ pub struct PinnedKeys<'a> {
 }
 
 impl<'a> PinnedKeys<'a> {
-    /// The number of keys, with expired and hidden ones.
+    /// Returns the number of keys, with expired and hidden ones.
     pub fn stored_len(self) -> u64 {
         self.keys.len()
     }
@@ -107,8 +107,9 @@ impl<'a> PinnedKeys<'a> {
         self.keys.range(from).map(StoredKey)
     }
 
-    /// Shows `each` the old and the new state of the keys that differ from an `earlier` view, from a position
-    /// to the end of a slot. Without such a view all keys are new. Returns how many keys it looked at.
+    /// Calls `each` with the old and new state of every key that differs from an `earlier` view, from
+    /// position `from` to the end of slot `last`. Without `earlier` all keys are new. Returns the number of
+    /// keys examined.
     pub fn changes(
         self,
         earlier: Option<Self>,
@@ -139,23 +140,23 @@ impl<'a> PinnedKeys<'a> {
 #[derive(Default, Debug)]
 pub struct Views {
     pinned: BTreeMap<Bytes, Pinned>,
-    /// The view that the last command pinned for a mark. Not replicated.
+    /// The view that the last applied command pinned for a mark (a cluster-wide snapshot). Not replicated.
     marked: Option<Bytes>,
 }
 
 impl Views {
-    /// The pinned views, by name.
+    /// Returns the pinned views, by name.
     pub fn items(&self) -> impl Iterator<Item = &PinnedItem> {
         self.pinned.values().map(|pinned| &pinned.item)
     }
 
-    /// A view, with its content if this replica has that.
+    /// Returns a view, with its content if this replica has that.
     pub(crate) fn get(&self, name: &[u8]) -> Option<(&PinnedItem, Option<PinnedKeys<'_>>)> {
         let Pinned { item, content } = self.pinned.get(name)?;
         Some((item, content.as_ref().map(Content::borrow)))
     }
 
-    /// A copy without the mark, which shares the contents.
+    /// Returns a copy that shares the views' keys, without the record of the last backup mark.
     pub(crate) fn share(&self) -> Self {
         let mut copy = Self::default();
         for Pinned { item, content } in self.pinned.values() {
@@ -229,7 +230,7 @@ impl Views {
         contents.map(|content| &mut content.keys).collect()
     }
 
-    /// Takes the keys of all views, to be freed. The views stay known by name, as after a snapshot.
+    /// Takes the keys out of all views, to be freed. The views stay known by name, as after a snapshot.
     pub fn take_contents(&mut self) -> impl Send + use<> {
         let contents = self.pinned.values_mut().map(|pinned| pinned.content.take());
         contents.flatten().collect::<Vec<_>>()
@@ -241,7 +242,7 @@ impl Views {
         }
     }
 
-    /// Notes that the command being applied has taken this view for a mark. Only in apply.
+    /// Records that the running command has pinned this view for a mark (a backup point). Only in apply.
     pub fn mark(&mut self, view: &[u8]) {
         self.marked = Some(Bytes::copy_from_slice(view));
     }

@@ -1,7 +1,7 @@
 //! The clocks that commands see, and the removal of expired keys and fields.
 //!
-//! Removal is a change like any other, and happens only in apply. It goes in the order of the deadlines and
-//! in bounded steps, since a million keys may be due at one moment.
+//! Removal is a change like any other, and happens only in apply. It goes in order of expiry time and in
+//! bounded steps, since a million keys may expire at one moment.
 
 use kvorum_base::UnixMillis;
 
@@ -12,14 +12,14 @@ use crate::position::Located;
 use crate::storage::Entry;
 
 impl KeyAccess {
-    /// The largest clock of any applied entry.
+    /// Returns the logged clock: the largest timestamp of any applied entry.
     #[must_use]
     #[inline]
     pub fn clock(&self) -> UnixMillis {
         self.clock.logged()
     }
 
-    /// The clock for TTL. A read in the log uses the logged clock, since a session may keep its reply.
+    /// Returns the clock for TTL replies. Logged reads use the logged clock: a session may store the reply.
     pub fn reading_clock(&self) -> UnixMillis {
         match self.rng.is_logged() {
             true => self.clock(),
@@ -27,7 +27,7 @@ impl KeyAccess {
         }
     }
 
-    /// The clock that decides what is expired.
+    /// Returns the clock that decides whether a key has expired.
     #[inline]
     pub fn expiry_clock(&self) -> UnixMillis {
         let clock = self.deadline_clock();
@@ -38,7 +38,7 @@ impl KeyAccess {
         clock
     }
 
-    /// The clock with which a command compares a new deadline. In a standby no deadline has passed.
+    /// Returns the clock that a new expiry time is checked against. Zero in a standby, so nothing expires.
     #[inline]
     pub fn deadline_clock(&self) -> UnixMillis {
         match self.is_standby() {
@@ -47,7 +47,7 @@ impl KeyAccess {
         }
     }
 
-    /// Removes up to `limit` each of expired keys and fields. Returns the number of keys.
+    /// Removes up to `limit` expired keys, and as many expired fields. Returns the number of keys removed.
     pub(crate) fn remove_expired_keys(&mut self, limit: usize) -> usize {
         let (mut removed, clock) = (0, self.expiry_clock());
         while removed < limit
@@ -97,7 +97,7 @@ impl KeyAccess {
         }
     }
 
-    /// Removes an expired key, and notes its events.
+    /// Removes an expired key, and records its keyspace notifications.
     pub(super) fn expire(&mut self, at: Located<'_>) {
         if self.effects.notes_events() {
             let due = self.entry(at).map(Entry::due).unwrap_or_default();

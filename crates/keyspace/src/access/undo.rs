@@ -1,4 +1,4 @@
-//! Fills the [undo log](crate::undo) before writes, and takes a step back with it.
+//! Fills the [undo log](crate::undo) before each write, and uses it to roll a step back.
 
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ impl KeyAccess {
         self.undo.begin();
     }
 
-    /// Saves a key that is about to be written.
+    /// Saves a key to the undo log before it is written.
     #[inline]
     pub(super) fn save(&mut self, at: Located<'_>) {
         if self.undo.is_on() {
@@ -33,7 +33,7 @@ impl KeyAccess {
         }
     }
 
-    /// Saves the part of a string that is about to be written.
+    /// Saves the byte range `changed` of a string to the undo log before it is overwritten.
     pub(super) fn save_bytes(&mut self, at: Located<'_>, changed: Range<usize>) {
         if self.undo.lacks(at.key) {
             let entry = self
@@ -62,7 +62,7 @@ impl KeyAccess {
         name
     }
 
-    /// Saves a session row that is about to be written.
+    /// Saves a session row to the undo log before it is written.
     pub(crate) fn save_row(&mut self, slot: Slot, session: SessionId) {
         if self.undo.is_on() {
             let row = self.table.sessions().row(slot, session).cloned();
@@ -80,7 +80,7 @@ impl KeyAccess {
         }
     }
 
-    /// Ends the step. Visitors leave the directory in any case.
+    /// Ends the step, rolling it back if `takes_back`. Copies of borrowed keys are removed either way.
     pub(crate) fn end_undo(&mut self, takes_back: bool) {
         self.undo.end();
         let mut garbage = Vec::new();

@@ -1,4 +1,4 @@
-//! The writes of commands. Each saves its key for undo, changes the table, and lists the key for the node.
+//! The write operations of commands. Each saves its key for undo, changes the table, and reports the change.
 
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ impl KeyAccess {
     /// it absent on every replica.
     pub fn settled(&mut self, at: Located<'_>) -> Option<Found<'_>> {
         let any_expired = self.table.deadlines().any_expired(self.expiry_clock());
-        // The index has no borrowed keys.
+        // The expiry index does not cover borrowed keys, so `any_expired` can miss one.
         if (any_expired || self.step.reach().is_some())
             && self.entry(at).is_some_and(|entry| self.is_expired(entry))
         {
@@ -31,16 +31,16 @@ impl KeyAccess {
         self.found(at)
     }
 
-    /// Writes a whole value. With [`Lifetime::AsBefore`] the key must have been settled.
+    /// Replaces a key's whole value. With [`Lifetime::AsBefore`], call [`Self::settled`] first.
     pub fn put(&mut self, at: Located<'_>, fresh: Fresh<'_>, lifetime: Lifetime) {
         self.begin_write(at);
         self.table.put(at, fresh, lifetime);
     }
 
-    /// Copies the value and the deadline of an existing key to another key.
+    /// Copies the value and the expiry time of an existing key to another key.
     pub fn put_copy(&mut self, from: Located<'_>, to: Located<'_>) {
         self.begin_write(to);
-        // A watcher must see one change, and no removal before it.
+        // A client that WATCHes the key must see one change, and no removal before it.
         self.table.take_out(to);
         let version = self.table.slot_version(to.slot()) + 1;
         self.table.set_slot_version(to.slot(), version);
@@ -52,13 +52,13 @@ impl KeyAccess {
         assert!(is_new, "a key at {:?} is put in twice", to.position);
     }
 
-    /// Sets or clears the deadline of an existing key.
+    /// Sets or clears the expiry time of an existing key.
     pub fn set_deadline(&mut self, at: Located<'_>, deadline: Option<UnixMillis>) {
         self.begin_write(at);
         self.table.set_deadline(at, deadline);
     }
 
-    /// Removes a key, and says whether it was there, expired or not.
+    /// Removes a key. Returns true if it was stored, even if it had expired.
     pub fn remove(&mut self, at: Located<'_>) -> bool {
         self.save(at);
         let was_there = self.table.remove(at);
@@ -68,8 +68,9 @@ impl KeyAccess {
         was_there
     }
 
-    /// Edits the collection of a settled key, which holds this kind or is absent. The deadline stays. The
-    /// version rises only if something changes. An emptied collection takes its key with it, as in Redis.
+    /// Edits a key's collection. Call [`Self::settled`] first; the key must be absent or hold `kind`. The TTL
+    /// is kept. The version rises only if something changes. An emptied collection deletes its key, as in
+    /// Redis.
     pub fn edit_collection<R>(
         &mut self,
         at: Located<'_>,
@@ -104,8 +105,8 @@ impl KeyAccess {
         self.table.put_collection(at, collection);
     }
 
-    /// Writes bytes into the string of a key that is settled, and may be absent. A gap before them is filled
-    /// with zeros. The deadline stays.
+    /// Writes `bytes` into a key's string at `offset`, padding any gap with zeros and keeping the TTL. The
+    /// key may be absent. Call [`Self::settled`] first.
     pub fn write(&mut self, at: Located<'_>, offset: usize, bytes: &[u8]) {
         let old_len = self.entry(at).and_then(Entry::string_len);
         let end = offset + bytes.len();
@@ -147,7 +148,7 @@ impl KeyAccess {
             .change(at, |entry| entry.write_chunks(offset, bytes));
     }
 
-    /// Changes a part of a string in one piece.
+    /// Changes the byte range `changed` of a string that is stored contiguously, not in chunks.
     pub(super) fn edit(
         &mut self,
         at: Located<'_>,

@@ -9,18 +9,18 @@ use std::ops::Range;
 use super::tree::shared_len;
 use super::{Element, Row};
 
-/// The states of one thing in an old and a new version.
+/// The states of one item in an old and a new version of a collection.
 #[derive(Clone, Copy, Debug)]
 pub enum Pair<T> {
-    /// Only the old version has it.
+    /// The item exists only in the old version.
     Removed(T),
-    /// Only the new version has it.
+    /// The item exists only in the new version.
     Added(T),
     /// The old and the new state, which may be equal.
     Both(T, T),
 }
 
-/// Two versions of a row that is sorted by rank and name.
+/// Two versions of a sequence of elements that is sorted by rank and name.
 #[derive(Debug)]
 pub struct Comparison<'a> {
     old: Row<'a>,
@@ -29,7 +29,7 @@ pub struct Comparison<'a> {
 }
 
 impl<T> Pair<T> {
-    /// The new state, or the old one of something that was removed.
+    /// Returns the new state, or the old state if the item was removed.
     pub fn latest(self) -> T {
         let (Self::Removed(state) | Self::Added(state) | Self::Both(_, state)) = self;
         state
@@ -53,7 +53,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// A comparison that skips nothing.
+    /// Returns the same comparison, but without skipping the nodes that both versions share.
     #[must_use]
     pub fn exhaustive(&self) -> Self {
         Self {
@@ -62,8 +62,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Shows `each` the elements at these old and new indexes that may differ. `done` counts the elements of
-    /// both ranges that are passed; an error leaves it before the refused pair.
+    /// Calls `each` with every pair of elements in the index ranges `old` and `new` that may differ. `done`
+    /// counts the processed elements of both ranges; after an error it points at the pair that failed.
     pub fn pairs<E>(
         &self,
         (old, new): (Range<u64>, Range<u64>),

@@ -1,6 +1,6 @@
 //! Changing a collection.
 //!
-//! Every change is a splice of the elements. Only this module keeps the index in step with them.
+//! Every change is a splice of the elements. Only this module keeps the index in sync with them.
 //!
 //! The counted work decides where a script is stopped. So it follows from the encoded elements alone, never
 //! from how they are stored.
@@ -15,21 +15,21 @@ use super::{SMALL_ELEMENTS_MAX, fields, members, score};
 use crate::limits::{LISTED_BYTES_MAX, PASSED_UNITS, PLACE_UNITS, SPLICE_UNITS};
 use crate::position::Locator;
 
-/// How many new elements are unpacked at a time: one splice may bring millions.
+/// The number of new elements that are unpacked at a time: one splice may insert millions.
 const ELEMENTS_AT_ONCE: usize = 4096;
 
 /// Removing more than `1 / REBUILD_PART` of a sorted set at once rebuilds its index: inserting a member takes
 /// about as long as removing one.
 const REBUILD_PART: u64 = 2;
 
-/// The deadline of a key or a field after its value is written.
+/// The expiry that a key or a hash field has after a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lifetime {
-    /// No deadline.
+    /// Never expires.
     Endless,
-    /// This deadline.
+    /// Expires at this time.
     Until(UnixMillis),
-    /// The previous deadline.
+    /// Keeps the previous expiry time, like KEEPTTL.
     AsBefore,
 }
 
@@ -49,7 +49,7 @@ impl Lifetime {
 pub struct Edit<'a> {
     collection: Collection,
     tools: Tools<'a>,
-    /// Whether a listed collection keeps insertion order.
+    /// True if a small (listed) hash or set keeps insertion order.
     keeps_order: bool,
     /// Fields that have expired at this time count as absent.
     clock: UnixMillis,
@@ -85,12 +85,12 @@ impl<'a> Edit<'a> {
         self.spent
     }
 
-    /// Counts further work of the command.
+    /// Adds `units` to the command's counted work.
     pub fn count(&mut self, units: u64) {
         self.spent += units;
     }
 
-    /// The keyed hash of the cluster.
+    /// Returns the cluster's keyed hasher.
     #[must_use]
     pub fn locator(&self) -> &'a Locator {
         self.tools.locator
@@ -101,12 +101,12 @@ impl<'a> Edit<'a> {
         self.spent += count * PLACE_UNITS;
     }
 
-    /// The collection, its garbage, and whether anything changed.
+    /// Ends the edit. Returns the collection, the tree nodes to be freed, and whether anything changed.
     pub(crate) fn finish(self) -> (Collection, Vec<Node>, bool) {
         (self.collection, self.tools.garbage, self.is_changed)
     }
 
-    /// The collection with the changes so far.
+    /// Returns the collection with the changes so far.
     #[inline]
     pub fn view(&self) -> CollectionRef<'_> {
         self.collection.view()
@@ -117,8 +117,8 @@ impl<'a> Edit<'a> {
         self.is_changed = true;
     }
 
-    /// Replaces `removed` elements at `place` by [encoded](super::encoding) ones. In an ordered collection
-    /// the caller must keep the order.
+    /// Replaces `removed` elements at index `place` with [encoded](super::encoding) ones. In an ordered
+    /// collection the caller must keep the order.
     pub fn splice(&mut self, place: u64, removed: u64, fresh: &[u8]) {
         let (form, bytes) = (self.collection.elements.form(), fresh.len() as u64);
         if fresh.is_empty() {
@@ -132,7 +132,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Replaces `removed` blocks of a document or a Bloom filter by one.
+    /// Replaces `removed` blocks of a JSON document or a Bloom filter with one new block.
     pub fn put_block(&mut self, place: u64, removed: u64, name: &[u8], bytes: &[u8]) {
         let block = Element::new(Rank::None, Word::Text(name), Word::Text(bytes));
         let encoded_bytes = encoded_len(name.len(), bytes.len());
@@ -174,7 +174,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Begins a splice. Returns the length, and whether an index will count as new.
+    /// Begins a splice. Returns the old length, and whether the work of building a new index may be charged.
     #[inline]
     fn begin(&mut self, removed: u64) -> (u64, bool) {
         self.is_changed = true;
@@ -210,7 +210,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Stores the hashes of members once the collection is not listed, and drops them well below that size.
+    /// Stores member hashes once the collection outgrows the listed form; drops them well below that size.
     fn maybe_repack(&mut self) {
         let (row, form) = (self.view().row(), self.collection.elements.form());
         let is_short = row.len() <= SMALL_ELEMENTS_MAX && row.bytes() <= LISTED_BYTES_MAX / 2;
@@ -227,7 +227,7 @@ impl<'a> Edit<'a> {
             return;
         }
         let (after, is_small) = (self.view().len(), self.view().is_small());
-        // The index is built once the set is not small, and dropped only well below that size.
+        // The index is built when the set stops being small, and dropped only well below that size.
         if !is_small && self.collection.index.is_none() {
             let row = self.collection.elements.row();
             self.collection.index = Some(members::index_of(row, &mut self.tools));
@@ -257,12 +257,12 @@ impl<'a> Edit<'a> {
         self.splice(first, count, &[]);
     }
 
-    /// Adds a set member, or sets a hash field and clears its deadline. Returns whether it is new.
+    /// Adds a set member, or sets a hash field and clears its TTL. Returns true if it is new.
     pub fn put(&mut self, member: &[u8], value: &[u8]) -> bool {
         self.put_field(member, value, Lifetime::Endless)
     }
 
-    /// As [`Self::put`], with a choice of the field's deadline.
+    /// As [`Self::put`], but `lifetime` sets the field's expiry.
     pub fn put_field(&mut self, member: &[u8], value: &[u8], lifetime: Lifetime) -> bool {
         let (hash, name) = (self.tools.locator.member_hash(member), Word::of(member));
         let old = (self.view().has_deadlines()).then(|| self.settled(member, hash));
@@ -286,7 +286,7 @@ impl<'a> Edit<'a> {
             + deadline.map_or(0, |_| DEADLINE_BYTES as u64);
         match place {
             Ok(place) => {
-                // All members stay in their places.
+                // No member changes its index, so the finder's cache stays valid.
                 let finder = std::mem::take(&mut self.finder);
                 self.splice_elements(place, 1, &fresh, bytes);
                 self.finder = finder;
@@ -310,7 +310,7 @@ impl<'a> Edit<'a> {
         true
     }
 
-    /// A field of a hash, unless it is absent or expired.
+    /// Looks up a hash field. Returns `None` if it is absent or expired.
     pub fn field(&mut self, field: &[u8]) -> Option<Element<'_>> {
         self.count_places(1);
         let (hash, clock) = (self.tools.locator.member_hash(field), self.clock);
@@ -318,7 +318,7 @@ impl<'a> Edit<'a> {
         (!found.has_ended(clock)).then_some(found)
     }
 
-    /// Sets or clears the deadline of an existing field.
+    /// Sets or clears the expiry time of an existing field.
     pub fn set_deadline(&mut self, field: &[u8], deadline: Option<UnixMillis>) {
         let Some(found) = self.field(field) else {
             return;
@@ -343,8 +343,8 @@ impl<'a> Edit<'a> {
         ended.len()
     }
 
-    /// The deadline of a field that is about to be written. An expired field is removed first, so that the
-    /// write creates it anew regardless of the progress of background removal.
+    /// Returns the expiry time of a field that is about to be written. An expired field is removed first, so
+    /// that the write creates it anew regardless of the progress of background removal.
     fn settled(&mut self, field: &[u8], hash: u32) -> Option<UnixMillis> {
         let clock = self.clock;
         let (place, found) = self.seek(field, hash)?;
@@ -394,7 +394,7 @@ impl<'a> Edit<'a> {
         self.splice_elements(place, 1, &[item(value)], encoded_len(0, value.len()));
     }
 
-    /// The score of a member of a sorted set.
+    /// Returns the score of a member of a sorted set.
     pub fn score_of(&self, member: &[u8]) -> Option<f64> {
         self.view().score_of(self.tools.locator, member)
     }
@@ -408,7 +408,7 @@ impl<'a> Edit<'a> {
         score.is_some()
     }
 
-    /// Gives a member of a sorted set a new score. `old` is what [`Self::score_of`] has returned.
+    /// Sets the score of a sorted-set member. `old` must be the result of [`Self::score_of`].
     pub fn set_score(&mut self, member: &[u8], old: Option<f64>, new: f64) {
         let rank = Rank::Score(score::rank(new));
         let fresh = [Element::new(rank, Word::of(member), Word::EMPTY)];

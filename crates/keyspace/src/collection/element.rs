@@ -8,7 +8,7 @@ use super::stream::Id;
 use super::word::{Word, WordBytes};
 use crate::position::Locator;
 
-/// The sort key that orders elements before their names do.
+/// The primary sort key of an element. Ties are broken by the element's name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Rank {
     /// The id of a stream's entry. Entries come before the other elements of their stream.
@@ -17,7 +17,7 @@ pub enum Rank {
     Hash(u32),
     /// A score, as [`score::rank`](super::score::rank) maps it.
     Score(u64),
-    /// Only the name orders the element, or nothing does.
+    /// The element is ordered by its name alone, or is unordered.
     None,
 }
 
@@ -45,14 +45,14 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// The bytes of the member or the field.
+    /// Returns the bytes of the member or the field.
     #[must_use]
     #[inline]
     pub fn member(&self) -> WordBytes<'a> {
         self.name.bytes()
     }
 
-    /// The keyed hash of the member or the field.
+    /// Returns the keyed hash of the member or the field.
     #[must_use]
     #[inline]
     pub fn hash(&self, locator: &Locator) -> u32 {
@@ -62,7 +62,7 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// Whether this clock has passed its deadline.
+    /// Returns true if the element has expired at `clock`.
     #[must_use]
     #[inline]
     pub fn has_ended(&self, clock: UnixMillis) -> bool {
@@ -80,7 +80,7 @@ impl<'a> Element<'a> {
 }
 
 impl PartialEq for Element<'_> {
-    /// A hash follows from the name, so it does not matter which of the two has stored it.
+    /// Compares two elements. Member hashes are derived from the name, so they are ignored.
     fn eq(&self, other: &Self) -> bool {
         let is_hash = |rank| matches!(rank, Rank::Hash(_));
         (self.rank == other.rank || is_hash(self.rank) || is_hash(other.rank))

@@ -6,18 +6,18 @@
 //!
 //! An element of a list has no key; one of a set has no value. The [module](super) has the keys of all types.
 //!
-//! A field of a hash that has a deadline has ten bytes in front: `| 0x80 0x00 | deadline, 8 LE |`. No length
-//! is written like that, so elements without a deadline pay nothing for it.
+//! A hash field with a TTL has a ten-byte prefix: `| 0x80 0x00 | deadline, 8 LE |`. No canonical varint
+//! starts with those two bytes, so elements without a TTL pay nothing for it.
 //!
-//! Apply never depends on the packed form in memory, so packing can change without a level.
+//! Apply never depends on the packed form in memory, so packing can change without a new feature level.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::cursor::put_varint;
 use kvorum_base::{Reader, UnixMillis};
 
-/// Stands before a deadline.
+/// The marker that precedes an expiry time.
 const DEADLINE_MARK: [u8; 2] = [0x80, 0x00];
-/// The mark and the deadline.
+/// The size of the marker plus the expiry time.
 pub(super) const DEADLINE_BYTES: usize = 10;
 
 /// An element as it is encoded.
@@ -31,7 +31,7 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// The bytes that [`Self::put`] appends.
+    /// Returns the number of bytes that [`Self::put`] appends.
     #[inline]
     pub(crate) fn encoded_len(self) -> u64 {
         let deadline = self.deadline.map_or(0, |_| DEADLINE_BYTES as u64);
@@ -48,7 +48,7 @@ impl Record<'_> {
     }
 }
 
-/// Appends an element without a deadline.
+/// Appends an element that has no expiry time.
 #[inline]
 pub fn put(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     put_varint(out, key.len() as u64);
@@ -57,7 +57,7 @@ pub fn put(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     out.extend_from_slice(value);
 }
 
-/// The bytes that [`put`] appends for a key and a value of these lengths.
+/// Returns the number of bytes that [`put`] appends for a key and a value of these lengths.
 #[inline]
 pub(crate) fn encoded_len(key_len: usize, value_len: usize) -> u64 {
     let with_length = |len: usize| len as u64 + u64::from((len | 1).ilog2() / 7 + 1);
@@ -96,7 +96,7 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// Where the first element's key and value begin, and where it ends.
+/// Returns three offsets for the first element: start of its key, start of its value, and its end.
 #[inline]
 fn bounds(encoded: &[u8]) -> (usize, usize, usize) {
     if let [key_len @ ..0x80, value_len @ ..0x80, ..] = *encoded {
@@ -109,7 +109,7 @@ fn bounds(encoded: &[u8]) -> (usize, usize, usize) {
     (at, at + key_len, at + key_len + value_len)
 }
 
-/// The deadline among the bytes before a key, if there is one.
+/// Parses the optional expiry time from the bytes that precede an element's key.
 #[inline]
 fn deadline_in(head: &[u8]) -> Option<UnixMillis> {
     let [0x80, 0x00, deadline @ ..] = *head.first_chunk::<DEADLINE_BYTES>()? else {
@@ -132,12 +132,12 @@ fn length(encoded: &[u8], at: &mut usize) -> usize {
     }
 }
 
-/// Whether untrusted bytes are canonically encoded elements without deadlines.
+/// Returns true if untrusted bytes are canonically encoded elements without expiry times.
 pub(crate) fn are_plain(bytes: &[u8]) -> bool {
     are_elements(bytes, false)
 }
 
-/// As [`are_plain`], but the elements may have deadlines.
+/// As [`are_plain`], but the elements may have expiry times if `may_end` is true.
 pub(crate) fn are_elements(bytes: &[u8], may_end: bool) -> bool {
     let mut reader = Reader::new(bytes);
     while !reader.is_empty() {

@@ -1,8 +1,8 @@
-//! Fields of a hash that have deadlines.
+//! Hash fields with a TTL.
 //!
-//! A deadline is a part of its element, so sums, snapshots, moves and loans carry it without knowing of it. A
-//! hash with such fields has a second tree, whose keys are `| deadline, 8 BE | hash 4 | field |`. One
-//! search in it counts the expired fields, so replies omit them long before they are removed.
+//! An expiry time is part of its element, so sums, snapshots, moves and loans carry it without special
+//! handling. A hash with such fields has a second tree, whose keys are `| deadline, 8 BE | hash 4 | field |`.
+//! One search in it counts the expired fields, so replies omit them long before they are removed.
 //!
 //! Apply removes a few expired fields with each entry. The key expires with its last field.
 #![allow(missing_docs, reason = "some names say it all")]
@@ -24,13 +24,13 @@ pub struct Fields<'a> {
 }
 
 impl<'a> CollectionRef<'a> {
-    /// The fields of a hash that have not expired at `clock`.
+    /// Returns the fields of a hash that have not expired at `clock`.
     #[inline]
     pub fn fields(self, clock: UnixMillis) -> Fields<'a> {
         Fields { hash: self, clock }
     }
 
-    /// Whether the collection is a hash in which a field has a deadline.
+    /// Returns true if the collection is a hash in which at least one field has a TTL.
     #[inline]
     pub fn has_deadlines(self) -> bool {
         self.kind == Kind::Hash && self.index().is_some()
@@ -45,14 +45,14 @@ impl<'a> CollectionRef<'a> {
         self.deadlines().get(0).map(deadline_of)
     }
 
-    /// The latest deadline, if all fields have one.
+    /// Returns the latest expiry time of the fields, if every field has one.
     pub(crate) fn last_deadline(self) -> Option<UnixMillis> {
         self.deadlines()
             .get(self.len().checked_sub(1)?)
             .map(deadline_of)
     }
 
-    /// Verifies the second tree; O(n log n), for tests.
+    /// Verifies the expiry index; O(n log n), for tests.
     pub(super) fn check_deadlines(self, locator: &Locator) {
         let keys = self.row().iter().filter_map(|one| indexed(&one, locator));
         let mut wanted: Vec<Vec<u8>> = keys.collect();
@@ -73,7 +73,7 @@ impl<'a> Fields<'a> {
         self.len() == 0
     }
 
-    /// The number of expired fields that are not removed yet.
+    /// Returns the number of expired fields that are not removed yet.
     #[inline]
     pub fn ended_len(self) -> u64 {
         if !self.hash.has_deadlines() {
@@ -82,7 +82,7 @@ impl<'a> Fields<'a> {
         (self.hash.deadlines()).lower_bound(Rank::None, &self.clock.get().to_be_bytes())
     }
 
-    /// The earliest deadline that has not passed.
+    /// Returns the earliest expiry time that has not passed yet.
     pub fn next_deadline(self) -> Option<UnixMillis> {
         let deadlines = self.hash.has_deadlines().then(|| self.hash.deadlines())?;
         deadlines.get(self.ended_len()).map(deadline_of)
@@ -94,7 +94,7 @@ impl<'a> Fields<'a> {
         all.filter(move |field| !field.has_ended(self.clock))
     }
 
-    /// The live fields with these indexes.
+    /// Returns the live fields at the indexes `numbers`, which count live fields only.
     pub fn numbered(self, numbers: &[u64]) -> impl Iterator<Item = Element<'a>> {
         let (row, ended) = (self.hash.row(), self.ended_places());
         // The number of live fields before each expired one.
@@ -104,12 +104,12 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// The work that [`Fields::numbered`] needs to skip expired fields.
+    /// Returns the work that [`Fields::numbered`] needs to skip expired fields.
     pub fn numbering_units(self) -> u64 {
         (self.ended_len() * PLACE_UNITS).min(self.hash.len() * ELEMENT_UNITS)
     }
 
-    /// The hashes and names of the expired fields, the earliest first.
+    /// Returns the hashes and names of the expired fields, the earliest first.
     pub(super) fn ended(self) -> impl Iterator<Item = (u32, &'a [u8])> {
         let ended = self.hash.deadlines().range(0, self.ended_len());
         ended.filter_map(|indexed| {
@@ -132,7 +132,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The key of a field in the second tree, if it has a deadline.
+/// Returns a field's key in the expiry index, if the field has a TTL.
 #[inline]
 fn indexed(field: &Element<'_>, locator: &Locator) -> Option<Vec<u8>> {
     let deadline = field.deadline?.get().to_be_bytes();
@@ -145,7 +145,7 @@ fn deadline_of(indexed: Element<'_>) -> UnixMillis {
     UnixMillis(u64::from_be_bytes(*deadline))
 }
 
-/// Updates the tree of deadlines for a splice of its hash. Returns how many were added or removed.
+/// Updates a hash's expiry index after a splice. Returns the number of index elements added or removed.
 pub(super) fn follow(
     index: &mut Option<Tree>,
     gone: Range<'_>,

@@ -9,18 +9,18 @@ use super::{CollectionRef, HASH_BYTES, score, stream};
 use crate::limits::INLINE_BYTES_MAX;
 use crate::position::Locator;
 
-/// The type of a collection. Its place here gives its number in formats, so new variants go last.
+/// The type of a collection. The variant's position is its number in stored formats, so new variants go last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
-    /// Elements in the order in which they were put.
+    /// Elements in the order that the client gave them.
     List,
-    /// Members, each once.
+    /// Unique members.
     Set,
     /// Members in the order of their scores.
     SortedSet,
     /// Fields with values.
     Hash,
-    /// Entries in the order of their ids, and groups that read them.
+    /// Entries ordered by id, and their consumer groups.
     Stream,
     /// A JSON document, in the blocks that `kvorum_json` lays out.
     Json,
@@ -34,19 +34,19 @@ pub(super) struct Layout {
     name: &'static str,
     /// How the elements of a small collection are packed.
     pub(super) form: Form,
-    /// The most bytes of a key and a leaf that lie side by side.
+    /// The size limit, key included, up to which the collection is stored inline with its key.
     pub(super) inline_bytes_max: usize,
     /// Validates an element from a snapshot or another shard.
     pub(super) is_element: fn(&Locator, Record<'_>) -> bool,
-    /// Whether two elements may be neighbours, unless they are [listed](super::order). `None` allows any.
+    /// Checks that two adjacent elements are in order. Skipped for [listed](super::order) ones, or if `None`.
     pub(super) in_order: Option<fn(Record<'_>, Record<'_>) -> bool>,
-    /// Whether enough has arrived for commands to use the collection.
+    /// Checks that a collection being received has enough elements for commands to use it.
     pub(super) is_whole: fn(CollectionRef<'_>) -> bool,
     /// Asserts further invariants of a whole collection, for tests.
     pub(super) check: fn(CollectionRef<'_>),
 }
 
-/// In the order of the variants.
+/// The layout of each [`Kind`], in the order of its variants.
 const LAYOUTS: &[Layout] = &[
     Layout {
         in_order: None,
@@ -69,7 +69,7 @@ const LAYOUTS: &[Layout] = &[
         })
     },
     Layout {
-        // The runs of an array share one key.
+        // The blocks (runs) of one JSON array share a key, so equal keys are allowed.
         in_order: Some(|one, next| one.key <= next.key),
         inline_bytes_max: 2 * INLINE_BYTES_MAX,
         ..by_key(Kind::Json, "ReJSON-RL", Form::Blocks, |_, _| true)
@@ -77,7 +77,7 @@ const LAYOUTS: &[Layout] = &[
     by_key(Kind::Bloom, "MBbloom--", Form::Blocks, |_, _| true),
 ];
 
-/// The usual layout: at least one element, and rising keys.
+/// Builds the usual layout: at least one element, and strictly ascending keys.
 const fn by_key(
     kind: Kind,
     name: &'static str,
@@ -96,27 +96,27 @@ const fn by_key(
     }
 }
 
-/// Whether the key of an element begins with the hash of its other bytes.
+/// Returns true if the element's key starts with the hash of the member that follows.
 fn is_member(locator: &Locator, element: Record<'_>) -> bool {
     let parts = element.key.split_first_chunk::<HASH_BYTES>();
     parts.is_some_and(|(hash, member)| locator.member_hash(member).to_be_bytes() == *hash)
 }
 
 impl Kind {
-    /// The number in formats and hashes; never changed.
+    /// Returns the kind's number in stored formats and state hashes. It must never change.
     #[must_use]
     pub fn number(self) -> u8 {
         self as u8 + 1
     }
 
-    /// The kind with this number, if there is one.
+    /// Returns the kind with this number, if there is one.
     #[must_use]
     #[inline]
     pub fn of_number(number: u8) -> Option<Self> {
         Some(LAYOUTS.get(usize::from(number).wrapping_sub(1))?.kind)
     }
 
-    /// The name of the type, as TYPE says it.
+    /// Returns the type name that TYPE reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.layout().name

@@ -4,11 +4,11 @@ use super::tree::{Form, Range, Row, Tools, Tree};
 use super::{CollectionRef, Element, Rank, score};
 use crate::position::Locator;
 
-/// How many elements of a new index are made at a time.
+/// The number of elements that are inserted at a time when an index is built.
 const ELEMENTS_AT_ONCE: usize = 4096;
 
 impl CollectionRef<'_> {
-    /// The score of a member of a sorted set.
+    /// Returns the score of a member of a sorted set.
     pub fn score_of(self, locator: &Locator, member: &[u8]) -> Option<f64> {
         let found = match self.members() {
             Some(members) => members.find(Rank::Hash(locator.member_hash(member)), member)?,
@@ -25,7 +25,7 @@ fn rank_of(scored: &Element<'_>) -> u64 {
     }
 }
 
-/// Builds the index of these elements.
+/// Builds the member-to-score index for the elements of a sorted set.
 pub(super) fn index_of(row: Row<'_>, tools: &mut Tools<'_>) -> Tree {
     let keyed = |one: Element<'_>| (one.hash(tools.locator), rank_of(&one));
     let mut all = Vec::from_iter(row.iter().map(|one| (keyed(one), one.name)));
@@ -59,7 +59,7 @@ pub(super) fn follow(
     fresh.iter().for_each(|scored| put(index, scored, tools));
 }
 
-/// Enters the score of an element of the sorted set.
+/// Inserts or updates a member's score in the index.
 pub(super) fn put(index: &mut Tree, scored: &Element<'_>, tools: &mut Tools<'_>) {
     let (hash, buffer) = (Rank::Hash(scored.hash(tools.locator)), &mut [0; 8]);
     let score = score::word(rank_of(scored), buffer);

@@ -1,8 +1,8 @@
-//! The order of the members of a hash or a set, and how one is found.
+//! The order of the members of a hash or a set, and their lookup.
 //!
-//! A small collection is *listed*: its members are in insertion order, as programs expect from Redis, and
+//! A small collection is *listed*: its members are in insertion order, as applications expect from Redis, and
 //! search is linear. A set of integers is sorted by value. A larger collection is sorted by the keyed hash of
-//! its members, and only that stores the hashes.
+//! its members, and only that form stores the hashes.
 //!
 //! The form follows from the number and the bytes of the elements alone, so no flag is stored or sent. A
 //! collection is sorted at the moment it outgrows the listed form. One that shrinks keeps its order, since
@@ -35,7 +35,7 @@ fn encoded_len(records: &[Record<'_>]) -> u64 {
     records.iter().map(|record| record.encoded_len()).sum()
 }
 
-/// Encodes a whole hash or set in the order of its form. With `keeps_order` false all are sorted.
+/// Encodes a whole hash or set in the order that its size requires; always by hash if `keeps_order` is false.
 pub fn arranged(kind: Kind, mut records: Vec<Record<'_>>, keeps_order: bool) -> Vec<u8> {
     let integer_in = |record: &Record<'_>| parse_integer(&record.key[HASH_BYTES..]);
     let bytes = encoded_len(&records);
@@ -50,14 +50,14 @@ pub fn arranged(kind: Kind, mut records: Vec<Record<'_>>, keeps_order: bool) -> 
 }
 
 impl CollectionRef<'_> {
-    /// Whether this is a hash or set small enough to keep its members in any order.
+    /// Returns true if this is a hash or set small enough to keep its members in any order.
     #[inline]
     pub fn is_listed(self) -> bool {
         let row = self.row();
         matches!(self.kind, Kind::Hash | Kind::Set) && are_listed(row.len(), row.bytes())
     }
 
-    /// The index for a new member of a listed collection: by value among sorted integers, else at the end.
+    /// Returns where to insert a member of a listed collection: by value among sorted integers, else last.
     pub(super) fn place_for(self, member: Word<'_>) -> u64 {
         let among_integers = || {
             let new = member.integer().filter(|_| self.kind == Kind::Set)?;
@@ -78,7 +78,7 @@ impl CollectionRef<'_> {
         if row.form().has_hashes() {
             return row.search(Rank::Hash(hash), member);
         }
-        // Only before the rule of order: such a collection is small, and has not stored its hashes.
+        // Only before `Rule::MembersInOrder`: a small collection sorted by hashes that it does not store.
         let (mut low, mut high) = (0u64, row.len());
         while let Some(middle) = row.get(low.midpoint(high)).filter(|_| low < high) {
             match (middle.hash(locator), &*middle.member()).cmp(&(hash, member)) {
@@ -90,8 +90,8 @@ impl CollectionRef<'_> {
         Err(low)
     }
 
-    /// Whether a listed collection is sound after a splice from outside: it has no member twice, and is
-    /// sorted if it has outgrown the form.
+    /// Validates an untrusted splice of a listed collection: the result must have no duplicate member, and
+    /// must be sorted if it has outgrown the listed form.
     pub(super) fn stays_sound(self, locator: &Locator, place: u64, end: u64, fresh: &[u8]) -> bool {
         let (mut before, mut behind) = (Vec::new(), Vec::new());
         self.row().encode(0, place, locator, &mut before);
@@ -114,7 +114,7 @@ pub struct Finder {
 }
 
 impl Finder {
-    /// The element of a member. `hash` gives the member's keyed hash, which a small collection does not need.
+    /// Looks up a member. `hash` computes the member's keyed hash, and is not called for a small collection.
     #[inline]
     pub fn find<'a>(
         &self,
@@ -128,7 +128,7 @@ impl Finder {
         }
     }
 
-    /// As [`Self::find`], with the element's place.
+    /// As [`Self::find`], but also returns the element's index.
     #[inline]
     pub(super) fn seek<'a>(
         &self,

@@ -8,7 +8,7 @@ use super::element::{Element, Rank};
 use super::encoding::Record;
 use super::word::Word;
 
-/// How many bytes of a record's key are its score.
+/// The length of the score prefix in a record's key.
 pub(super) const SCORE_BYTES: usize = 8;
 
 const SIGN: u64 = 1 << 63;
@@ -16,7 +16,7 @@ const SIGN: u64 = 1 << 63;
 /// Maps a score to an integer, preserving order. The score must not be NaN.
 #[inline]
 pub fn rank(score: f64) -> u64 {
-    // Minus zero plus zero is zero.
+    // Adding 0.0 turns -0.0 into 0.0.
     let bits = (score + 0.0).to_bits();
     if bits & SIGN == 0 { bits | SIGN } else { !bits }
 }
@@ -25,12 +25,12 @@ fn of_rank(rank: u64) -> f64 {
     f64::from_bits(if rank & SIGN == 0 { !rank } else { rank ^ SIGN })
 }
 
-/// The key of a record.
+/// Builds a record's key: the encoded score, then the member.
 pub fn key(score: f64, member: &[u8]) -> Vec<u8> {
     [&rank(score).to_be_bytes()[..], member].concat()
 }
 
-/// The score of an element of a sorted set, or of its index.
+/// Returns the score of an element of a sorted set, or of its index.
 #[must_use]
 #[inline]
 pub fn score_of(element: &Element<'_>) -> f64 {
@@ -40,7 +40,7 @@ pub fn score_of(element: &Element<'_>) -> f64 {
     })
 }
 
-/// The word that stores a rank: the score if that is an integer, else the rank's bytes.
+/// Returns the stored form of a rank: the score as an integer if it is one, else the rank's bytes.
 #[inline]
 pub(super) fn word(rank: u64, bytes: &mut [u8; SCORE_BYTES]) -> Word<'_> {
     let integer = of_rank(rank) as i64;
@@ -51,7 +51,7 @@ pub(super) fn word(rank: u64, bytes: &mut [u8; SCORE_BYTES]) -> Word<'_> {
     }
 }
 
-/// The inverse of [`word`].
+/// Decodes a rank that [`word`] has stored.
 #[inline]
 pub(super) fn rank_in(word: Word<'_>) -> u64 {
     match word {
@@ -60,14 +60,14 @@ pub(super) fn rank_in(word: Word<'_>) -> u64 {
     }
 }
 
-/// Divides the key of a record into its score and its member.
+/// Splits the key of a record into its score and its member.
 #[must_use]
 pub fn parts_of(key: &[u8]) -> (f64, &[u8]) {
     let (rank, member) = key.split_first_chunk().expect("a score in front");
     (of_rank(u64::from_be_bytes(*rank)), member)
 }
 
-/// Whether an untrusted record has a canonical score.
+/// Returns true if an untrusted record has a canonical score.
 pub(crate) fn is_scored(record: Record<'_>) -> bool {
     if record.key.len() < SCORE_BYTES || !record.value.is_empty() {
         return false;

@@ -6,13 +6,13 @@
 //! | element | key | value |
 //! |---|---|---|
 //! | entry | 0, id | fields with their values, encoded like keys with theirs |
-//! | head | 1 | last id, largest deleted id, entries ever added, groups ever made |
-//! | group | 2, name | number, last id delivered, entries read and one, or zero |
-//! | consumer | 3, group, 0, name | number, when it was seen, when it was active and one, or zero |
-//! | pending entry | 3, group, 1, id | consumer, when it was delivered, how often |
+//! | head | 1 | last id, largest deleted id, entries ever added, groups ever created |
+//! | group | 2, name | number, last id delivered, entries read + 1 (0 if unknown) |
+//! | consumer | 3, group, 0, name | number, time last seen, time last active + 1 (0 if never) |
+//! | pending entry | 3, group, 1, id | consumer, delivery time, delivery count |
 //! | consumer's name | 3, group, 2, consumer | name |
 //! | pending entry of a consumer | 3, group, 2, consumer, id | - |
-//! | released entry | 3, group, 3, number of the release | id, how often it was delivered |
+//! | released entry | 3, group, 3, number of the release | id, delivery count |
 //! | [idle entry](idle) | 3, group, 4, when it was delivered, release, id | - |
 //!
 //! A released entry (XNACK) is pending with a consumer that does not exist, and has the number of its release
@@ -25,7 +25,7 @@
 //! Each number has a length prefix, and an id is two numbers. The encoding is canonical and preserves order,
 //! and a present-day id takes eight bytes.
 //!
-//! The ids of `*` and all times of consumers come from the logged clock.
+//! Auto-generated ids (`*`) and all consumer timestamps come from the logged clock.
 #![allow(missing_docs, reason = "some names say it all")]
 
 mod assembly;
@@ -61,7 +61,7 @@ const HELD: u8 = 2;
 const RELEASED: u8 = 3;
 const IDLE: u8 = 4;
 
-/// The consumer of a released entry. Real ones stay far below it.
+/// The consumer number of an entry released by XNACK. Real consumer numbers stay far below it.
 const NOBODY: u64 = u64::MAX;
 
 /// An entry's id: milliseconds, and a sequence number.
@@ -69,19 +69,19 @@ const NOBODY: u64 = u64::MAX;
 pub struct Id {
     /// Milliseconds, by the logged clock unless the client chose them.
     pub ms: u64,
-    /// Tells the entries of one millisecond apart.
+    /// Distinguishes the entries of one millisecond.
     pub sequence: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Head {
-    /// No new entry has this id or a smaller one.
+    /// The last generated id. Every new entry must have a larger one.
     pub last: Id,
     /// The largest id that was deleted explicitly; trimming does not count.
     pub deleted: Id,
     /// How many entries were ever added.
     pub added: u64,
-    /// How many groups were ever made: the number of the newest.
+    /// The number of groups ever created, which is also the newest group's number.
     groups: u64,
 }
 
@@ -93,7 +93,7 @@ pub struct Entry<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Group {
-    /// Stands for its name in the elements that refer to it.
+    /// The number that replaces the group's name in the elements that refer to the group.
     pub number: u64,
     /// The last delivered id.
     pub last: Id,
@@ -103,7 +103,7 @@ pub struct Group {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Consumer {
-    /// Stands for its name in the elements that refer to it.
+    /// The number that replaces the consumer's name in the elements that refer to the consumer.
     pub number: u64,
     /// The time of the consumer's last request, in milliseconds of the logged clock.
     pub seen_ms: u64,
@@ -116,7 +116,7 @@ pub struct Consumer {
 pub struct Pending {
     /// The number of the consumer.
     pub consumer: u64,
-    /// When it was delivered last, in milliseconds of the logged clock; 0 if it is released.
+    /// The time of the last delivery, in milliseconds of the logged clock; 0 if XNACK has released the entry.
     pub delivered_ms: u64,
     /// The number of deliveries.
     pub times: u64,
@@ -145,7 +145,7 @@ impl Id {
         }
     }
 
-    /// The length of the encoded key of its entry.
+    /// Returns the encoded key length of the entry with this id.
     fn key_len(self) -> usize {
         let zeros = self.ms.leading_zeros() / 8 + self.sequence.leading_zeros() / 8;
         1 + 2 * 9 - zeros as usize
@@ -195,7 +195,7 @@ impl Group {
 }
 
 impl Consumer {
-    /// Decodes an element at the [`StreamRef::consumer_places`], with the consumer's name.
+    /// Decodes an element from [`StreamRef::consumer_places`] into the consumer's name and state.
     pub fn of(element: Element<'_>) -> (&[u8], Self) {
         let Record { key, value, .. } = record_of(element);
         let consumer = within_group(key).zip(Self::read(value));
@@ -218,14 +218,14 @@ impl Consumer {
 }
 
 impl Pending {
-    /// Decodes an element at the [`StreamRef::pending_places`], with the entry's id.
+    /// Decodes an element from [`StreamRef::pending_places`] into the entry's id and delivery state.
     pub fn of(element: Element<'_>) -> (Id, Self) {
         let Record { key, value, .. } = record_of(element);
         let id = within_group(key).and_then(numbers).map(Id::of);
         (id.zip(Self::read(value))).expect("the element of a pending entry")
     }
 
-    /// Decodes an element at the [`StreamRef::released_places`], with the entry's id.
+    /// Decodes an element from [`StreamRef::released_places`] into the entry's id and delivery state.
     pub fn of_released(element: Element<'_>) -> (Id, Self) {
         let released = numbers(record_of(element).value);
         let [ms, sequence, times] = released.expect("the element of a released entry");
@@ -237,12 +237,12 @@ impl Pending {
         (Id { ms, sequence }, pending)
     }
 
-    /// Whether XNACK has taken the entry from its consumer.
+    /// Returns true if XNACK has taken the entry from its consumer.
     pub fn is_released(self) -> bool {
         self.consumer == NOBODY
     }
 
-    /// Whether the entry has waited this long for its consumer. A released one has, whatever the time is.
+    /// Returns true if the entry has been idle for at least `idle_ms`. A released entry always has.
     pub fn is_idle_for(self, idle_ms: u64, now_ms: u64) -> bool {
         self.is_released() || now_ms.saturating_sub(self.delivered_ms) >= idle_ms
     }
@@ -302,24 +302,24 @@ fn numbers<const N: usize>(bytes: &[u8]) -> Option<[u64; N]> {
     rest.is_empty().then_some(numbers)
 }
 
-/// The key prefix of one kind of a group's elements.
+/// Returns the key prefix of a group's elements with the tag `what`.
 fn of_group(group: u64, what: u8) -> Vec<u8> {
     let mut key = joined(vec![OF_GROUP], [group]);
     key.push(what);
     key
 }
 
-/// A key without its prefix from [`of_group`].
+/// Strips the prefix that [`of_group`] builds from a key.
 fn within_group(key: &[u8]) -> Option<&[u8]> {
     first_numbers::<1>(key.get(1..)?)?.1.get(1..)
 }
 
-/// The key prefix of a consumer's pending entries, which is also the key of its name.
+/// Returns the key prefix of a consumer's pending entries, which is also the key of its name.
 fn of_consumer(group: u64, consumer: u64) -> Vec<u8> {
     joined(of_group(group, HELD), [consumer])
 }
 
-/// The keys and values of the two elements of a released entry.
+/// Returns the keys and values of the two elements that represent an entry released by XNACK.
 fn released_elements(group: u64, release: u64, id: Id, times: u64) -> [(Vec<u8>, Vec<u8>); 2] {
     let pending = joined(Vec::new(), [NOBODY, release, times]);
     let released = joined(Vec::new(), [id.ms, id.sequence, times]);
@@ -333,7 +333,7 @@ fn with_id(key: Vec<u8>, id: Id) -> Vec<u8> {
     joined(key, [id.ms, id.sequence])
 }
 
-/// The key and the value of an element that is no entry.
+/// Returns the key and value of a metadata element, which is any element but a stream entry.
 fn record_of(element: Element<'_>) -> Record<'_> {
     Record {
         key: element.name.text(),
@@ -342,17 +342,17 @@ fn record_of(element: Element<'_>) -> Record<'_> {
     }
 }
 
-/// The place of a key that is no entry's, or where it would be.
+/// Returns the index of a metadata key, or its insertion point.
 fn place_of(row: Row<'_>, key: &[u8]) -> u64 {
     row.lower_bound(Rank::None, key)
 }
 
-/// The indexes of all elements whose keys have `prefix`.
+/// Returns the indexes of all elements whose keys have `prefix`.
 fn places_of(row: Row<'_>, prefix: Vec<u8>) -> Range<u64> {
     place_of(row, &prefix)..place_of(row, &end_of_prefix(prefix))
 }
 
-/// The indexes of the keys made of `prefix` and an id in `from..=to`.
+/// Returns the indexes of the keys made of `prefix` and an id in `from..=to`.
 fn places_between(row: Row<'_>, prefix: &[u8], from: Id, to: Id) -> Range<u64> {
     let search = |id| match prefix {
         [ENTRY] => row.search(Rank::Id(id), &[]),
@@ -363,7 +363,7 @@ fn places_between(row: Row<'_>, prefix: &[u8], from: Id, to: Id) -> Range<u64> {
     start..end.max(start)
 }
 
-/// Whether an untrusted element is valid in a stream.
+/// Returns true if an untrusted element is valid in a stream.
 pub(super) fn is_element(record: Record<'_>) -> bool {
     let Record { key, value, .. } = record;
     let ids = |bytes: &[u8]| numbers::<2>(bytes).is_some();
@@ -392,7 +392,7 @@ pub(super) fn is_element(record: Record<'_>) -> bool {
 }
 
 impl<'a> Entry<'a> {
-    /// The entry that an element of a stream is, if it is one.
+    /// Interprets an element as a stream entry. Returns `None` for a metadata element.
     pub fn read(element: Element<'a>) -> Option<Self> {
         match element.rank {
             Rank::Id(id) => Some(Self { id, element }),
@@ -400,12 +400,12 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Its fields with their values.
+    /// Iterates over the entry's field-value pairs.
     pub fn fields(self) -> impl Iterator<Item = (Word<'a>, Word<'a>)> + Clone {
         packing::fields_of(&self.element)
     }
 
-    /// The encoded size of the fields and values. It takes as long as reading them.
+    /// Returns the encoded size of the fields and values, in time linear in their number.
     pub fn bytes(self) -> u64 {
         let len_of = |(name, value): (Word<'_>, Word<'_>)| {
             encoded_len(name.bytes().len(), value.bytes().len())
@@ -423,19 +423,19 @@ impl<'a> CollectionRef<'a> {
 }
 
 impl<'a> StreamRef<'a> {
-    /// Stands for an absent key.
+    /// The stream that stands in for an absent key.
     pub const EMPTY: StreamRef<'static> = StreamRef { row: Row::EMPTY };
 
     pub fn len(self) -> u64 {
         place_of(self.row, &[HEAD])
     }
 
-    /// Whether the stream has no entries; it may still have groups.
+    /// Returns true if the stream has no entries; it may still have groups.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// Whether the stream exists, unlike [`Self::EMPTY`].
+    /// Returns true if the stream exists, unlike [`Self::EMPTY`].
     pub fn has_head(self) -> bool {
         self.find(&[HEAD]).is_some()
     }
@@ -446,12 +446,12 @@ impl<'a> StreamRef<'a> {
             .unwrap_or_default()
     }
 
-    /// The places of the entries between two ids, both included.
+    /// Returns the indexes of the entries with ids in `from..=to`.
     pub fn places(self, from: Id, to: Id) -> Range<u64> {
         places_between(self.row, &[ENTRY], from, to)
     }
 
-    /// The indexes of the entries after `id`.
+    /// Returns the indexes of the entries after `id`.
     pub fn places_behind(self, id: Id) -> Range<u64> {
         match id.next() {
             Some(next) => self.places(next, Id::MAX),
@@ -459,28 +459,28 @@ impl<'a> StreamRef<'a> {
         }
     }
 
-    /// The place of the entry with this id.
+    /// Returns the index of the entry with this id.
     pub fn place(self, id: Id) -> Option<u64> {
         self.row.search(Rank::Id(id), &[]).ok()
     }
 
-    /// The entry at a place; the oldest is at 0.
+    /// Returns the entry at index `place`; the oldest is at 0.
     pub fn entry(self, place: u64) -> Option<Entry<'a>> {
         self.row.get(place).and_then(Entry::read)
     }
 
-    /// The entries at these places, oldest first.
+    /// Iterates over the entries in a range of indexes, oldest first.
     pub fn entries(self, places: Range<u64>) -> impl Iterator<Item = Entry<'a>> {
         let elements = self.row.range(places.start, places.end);
         elements.filter_map(Entry::read)
     }
 
-    /// The id of its first entry; zero without one.
+    /// Returns the id of the first entry, or 0-0 if the stream is empty.
     pub fn first_id(self) -> Id {
         self.entry(0).map_or(Id::MIN, |entry| entry.id)
     }
 
-    /// The id of its last entry; zero without one.
+    /// Returns the id of the last entry, or 0-0 if the stream is empty.
     pub fn last_id(self) -> Id {
         let last = self.len().checked_sub(1);
         last.and_then(|place| self.entry(place))
@@ -491,7 +491,7 @@ impl<'a> StreamRef<'a> {
         len_of(&places_of(self.row, vec![GROUP]))
     }
 
-    /// Its groups in the order of their names.
+    /// Iterates over the consumer groups, sorted by name.
     pub fn groups(self) -> impl Iterator<Item = (&'a [u8], Group)> {
         self.elements(places_of(self.row, vec![GROUP]))
             .filter_map(|element| Some((&element.key[1..], Group::read(element.value)?)))
@@ -510,7 +510,7 @@ impl<'a> StreamRef<'a> {
         len_of(&self.consumer_places(group))
     }
 
-    /// The consumers of a group in the order of their names.
+    /// Returns the consumers of a group in the order of their names.
     pub fn consumers(self, group: u64) -> impl Iterator<Item = (&'a [u8], Consumer)> {
         let Range { start, end } = self.consumer_places(group);
         self.row.range(start, end).map(Consumer::of)
@@ -534,7 +534,7 @@ impl<'a> StreamRef<'a> {
         len_of(&self.pending_places(group))
     }
 
-    /// The pending entries of a group between two ids, both included.
+    /// Returns the pending entries of a group between two ids, both included.
     pub fn pending(self, group: u64, from: Id, to: Id) -> impl Iterator<Item = (Id, Pending)> {
         let Range { start, end } = places_between(self.row, &of_group(group, PENDING), from, to);
         self.row.range(start, end).map(Pending::of)
@@ -547,19 +547,19 @@ impl<'a> StreamRef<'a> {
         Some(Id::of(numbers(last.key.strip_prefix(&prefix[..])?)?))
     }
 
-    /// The delivery of an entry in a group, unless it was acknowledged.
+    /// Returns the delivery state of an entry, if it is in the group's pending entries list.
     pub fn pending_at(self, group: u64, id: Id) -> Option<Pending> {
         let found = self.find(&with_id(of_group(group, PENDING), id))?;
         Pending::read(found.value)
     }
 
-    /// How many entries are pending with a consumer.
+    /// Returns the number of a consumer's pending entries.
     pub fn held_len(self, group: u64, consumer: u64) -> u64 {
         // The first element is the consumer's name.
         len_of(&places_of(self.row, of_consumer(group, consumer))).saturating_sub(1)
     }
 
-    /// The ids in `from..=to` that are pending with a consumer.
+    /// Iterates over the ids of a consumer's pending entries in `from..=to`.
     pub fn held(self, group: u64, consumer: u64, from: Id, to: Id) -> impl Iterator<Item = Id> {
         let prefix = of_consumer(group, consumer);
         self.elements(places_between(self.row, &prefix, from, to))
@@ -574,7 +574,7 @@ impl<'a> StreamRef<'a> {
         len_of(&self.released_places(group))
     }
 
-    /// The released entries of a group in the order of their release, without the first `skipped`.
+    /// Returns the released entries of a group in the order of their release, without the first `skipped`.
     pub fn released(self, group: u64, skipped: u64) -> impl Iterator<Item = (Id, Pending)> {
         let Range { start, end } = self.released_places(group);
         let start = start.saturating_add(skipped).min(end);
@@ -598,13 +598,13 @@ impl<'a> StreamRef<'a> {
         self.row.range(places.start, places.end).map(record_of)
     }
 
-    /// Verifies that its parts agree; O(n log n), for tests.
+    /// Panics unless the stream is consistent; O(n log n), for tests.
     pub(crate) fn check(self) {
         let head = self.head();
         assert!(self.is_sound(), "parts of a stream do not agree: {head:?}");
     }
 
-    /// Whether the stream is consistent; only imported data can fail this. O(n log n).
+    /// Returns true if the stream is consistent; only imported data can fail this. O(n log n).
     pub(crate) fn is_sound(self) -> bool {
         let head = self.head();
         let mut numbers: Vec<u64> = self.groups().map(|(_, group)| group.number).collect();
@@ -653,7 +653,7 @@ impl<'a> StreamRef<'a> {
         (do_agree && held == owned).then(|| 2 * (names.len() + pending.len()) as u64)
     }
 
-    /// The number of a group's released entries; `None` unless each is pending as such.
+    /// Counts a group's released entries. Returns `None` if one lacks its matching pending element.
     fn count_of_released(self, group: u64) -> Option<usize> {
         let is_stored = |(key, value): &(Vec<u8>, Vec<u8>)| {
             self.find(key).is_some_and(|found| found.value == value)

@@ -61,7 +61,7 @@ pub(crate) struct Child {
     sums: Sums,
     /// The prefix of the subtree's first key: see [`beginning_of`].
     beginning: u64,
-    /// The memory of the subtree and this summary. It depends on the history.
+    /// The memory of the subtree and this summary. It depends on the order of past edits.
     memory_bytes: u64,
 }
 
@@ -83,7 +83,7 @@ impl Tree {
         Self { root, form }
     }
 
-    /// A tree with the elements of a row. Only the root is copied.
+    /// Creates a tree with the elements of a row. Only the root is copied.
     pub(crate) fn of_row(row: Row<'_>) -> Self {
         let (form, root) = match row.root {
             Part::Leaf(packed) => (row.form, Child::of_leaf(row.form, packed, row.sums)),
@@ -106,7 +106,7 @@ impl Tree {
         }
     }
 
-    /// The packed elements, if they are one leaf.
+    /// Returns the packed elements if the tree is a single leaf.
     #[inline]
     pub(crate) fn as_leaf(&self) -> Option<&[u8]> {
         match &self.root.node {
@@ -124,26 +124,26 @@ impl Tree {
         self.root.check(self.form, &mut Tools::new(locator));
     }
 
-    /// The number of inner nodes, which is the number of steps needed to free the tree.
+    /// Returns the number of inner nodes, which is the number of steps needed to free the tree.
     pub(crate) fn inner_nodes(&self) -> usize {
         self.root.inner_nodes()
     }
 
-    /// Moves the next nodes to new allocations. Returns whether it has finished. In the pass's count of
-    /// elements, the first one of this tree has the number `first`.
+    /// Defragments by moving the next nodes to new allocations. Returns true when finished. `first` is the
+    /// number of this tree's first element in the pass's running count.
     pub(crate) fn compact(&mut self, first: u64, pass: &mut Compaction) -> bool {
         self.root.compact(first, pass)
     }
 
-    /// Leaves the inner nodes for [`free`].
+    /// Pushes the root onto `garbage` if it is an inner node, so that [`free`] can release it in steps.
     pub(crate) fn into_garbage(self, garbage: &mut Vec<Node>) {
         let node = self.root.node;
         garbage.extend(Some(node).filter(Node::is_inner));
     }
 }
 
-/// Frees garbage, one inner node at a step. A node that another tree shares takes no step: a copied path has
-/// dozens of them for each of its own. Returns the steps that are left.
+/// Frees up to `steps` inner nodes, and returns the unused steps. A node that another tree shares costs no
+/// step: a copied path has dozens of those for each node of its own.
 pub(crate) fn free(garbage: &mut Vec<Node>, mut steps: usize) -> usize {
     while steps > 0
         && let Some(node) = garbage.pop()
@@ -214,7 +214,7 @@ impl Child {
         (size_of::<Self>() + leaf.memory_bytes()) as u64
     }
 
-    /// The elements of the subtree's first leaf.
+    /// Returns the elements of the subtree's first leaf.
     fn elements(&self, form: Form) -> Elements<'_> {
         match &self.node {
             Node::Leaf(leaf) => Elements::new(form, leaf.packed()),
@@ -297,8 +297,8 @@ fn sums_of(children: &[Child]) -> Sums {
     sums.fold(Sums::NONE, Sums::then)
 }
 
-/// The index of the child that has a place, and the number of elements before that child. The children have
-/// `len` elements, and are counted from the nearer end.
+/// Finds the child that contains element `place`. Returns its index and the number of elements before it.
+/// `len` is the children's total, which lets the search start from the nearer end.
 #[inline]
 fn child_at(children: &[Child], len: u64, place: u64) -> (usize, u64) {
     if place < len / 2 {
@@ -323,11 +323,11 @@ fn beginning_of_leaf(form: Form, packed: &[u8]) -> u64 {
     Elements::new(form, packed).next().map_or(0, beginning)
 }
 
-/// Eight bytes of a sort key, as an integer that does not fall when the key rises.
+/// Returns an eight-byte prefix of a sort key, as an integer that preserves the order of keys.
 #[inline]
 fn beginning_of(rank: Rank, name: &[u8]) -> u64 {
     match rank {
-        // The other keys of a stream do not begin with a zero.
+        // The top byte stays zero, so entries sort before the stream's metadata keys.
         Rank::Id(id) => id.ms.min(u64::MAX >> 8),
         Rank::Hash(hash) => hash.into(),
         Rank::Score(rank) => rank,

@@ -1,4 +1,4 @@
-//! A string inside a collection, and its packed form.
+//! A *word* is a string inside a collection: a member, field or value. This module packs words in memory.
 //!
 //! A string that is an integer is stored as a number. The first byte of a packed word says what follows:
 //!
@@ -7,8 +7,8 @@
 //! | `0LLLLLLL` | text of L bytes |
 //! | `1NNNHHHH`, N below 7 | an integer from 0 to 2^52: its four high bits, then N bytes |
 //! | `11110NNN` | any other integer in N + 1 bytes, without its leading ones |
-//! | `0xfe` | a deadline in 8 bytes, then the word that it belongs to |
-//! | `0xff` | text, behind its length in 4 bytes |
+//! | `0xfe` | an expiry time in 8 bytes, then the word that it belongs to |
+//! | `0xff` | a length in 4 bytes, then the text |
 //!
 //! Packed words exist only in memory, so this form may change with any version.
 
@@ -24,7 +24,7 @@ const WIDE_INTEGER: u8 = 0xf0;
 const DEADLINE: u8 = 0xfe;
 const LONG_TEXT: u8 = 0xff;
 
-/// The length of the lowest integer, with its sign.
+/// The length of `i64::MIN` in decimal, with its sign.
 const DIGITS_MAX: usize = 20;
 
 /// A member, a field or a value. Two words from [`Word::of`] are equal exactly if their bytes are.
@@ -39,17 +39,16 @@ pub enum Word<'a> {
 /// The bytes of a word, as clients see them.
 #[derive(Clone, Copy)]
 pub enum WordBytes<'a> {
-    /// Bytes that lie elsewhere.
+    /// Text borrowed from a leaf or a request.
     Borrowed(&'a [u8]),
-    /// The end of a buffer, from this offset on.
+    /// A formatted integer: a buffer, and the offset at which its digits start.
     Digits([u8; DIGITS_MAX], u8),
 }
 
 impl<'a> Word<'a> {
-    /// The empty string.
     pub const EMPTY: Word<'static> = Word::Text(&[]);
 
-    /// The word with these bytes.
+    /// Wraps a string, as an integer if it is the canonical decimal form of one.
     #[must_use]
     #[inline]
     pub fn of(bytes: &'a [u8]) -> Self {
@@ -61,7 +60,7 @@ impl<'a> Word<'a> {
         }
     }
 
-    /// Spells the word.
+    /// Returns the word's bytes, formatting an integer in decimal.
     #[must_use]
     #[inline]
     pub fn bytes(self) -> WordBytes<'a> {
@@ -71,7 +70,6 @@ impl<'a> Word<'a> {
         }
     }
 
-    /// The number, if the word is one.
     #[must_use]
     #[inline]
     pub fn integer(self) -> Option<i64> {
@@ -81,7 +79,7 @@ impl<'a> Word<'a> {
         }
     }
 
-    /// The bytes of a word that was made as [`Word::Text`].
+    /// Returns the bytes of a [`Word::Text`]. Panics for an integer.
     #[must_use]
     #[inline]
     pub fn text(self) -> &'a [u8] {
@@ -117,7 +115,7 @@ impl<'a> Word<'a> {
         }
     }
 
-    /// Takes the first word off packed bytes.
+    /// Reads the first word and advances `packed` past it.
     #[inline(always)]
     pub(super) fn unpack(packed: &mut &'a [u8]) -> Self {
         let first = packed[0];
@@ -137,7 +135,7 @@ fn is_narrow(number: i64) -> bool {
     (0..1 << 52).contains(&number)
 }
 
-/// The bytes of an integer behind its first.
+/// Returns the number of bytes that a packed integer takes after its first byte.
 #[inline]
 fn width_of(number: i64) -> usize {
     match is_narrow(number) {
@@ -164,7 +162,7 @@ pub(super) fn packed_len_of_text(len: usize) -> usize {
     len + if len < INTEGER.into() { 1 } else { 5 }
 }
 
-/// Appends what stands before a text of `len` bytes.
+/// Appends the length prefix for a text of `len` bytes.
 #[inline]
 pub(super) fn begin_text(len: usize, out: &mut Vec<u8>) {
     if len < INTEGER.into() {
@@ -175,7 +173,7 @@ pub(super) fn begin_text(len: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&len.to_le_bytes());
 }
 
-/// The packed length of the first word, with its deadline.
+/// Returns the packed length of the first word, including any expiry time.
 #[inline(always)]
 pub(super) fn len_of_first(packed: &[u8]) -> usize {
     match packed[0] {
@@ -200,7 +198,7 @@ pub(super) fn pack_deadline(deadline: UnixMillis, out: &mut Vec<u8>) {
     out.extend_from_slice(&deadline.get().to_le_bytes());
 }
 
-/// Takes the deadline off the first word, if it has one.
+/// Reads the first word's expiry time, if it has one, and advances `packed` past it.
 #[inline(always)]
 pub(super) fn unpack_deadline(packed: &mut &[u8]) -> Option<UnixMillis> {
     let (deadline, rest) = packed.strip_prefix(&[DEADLINE])?.split_first_chunk()?;

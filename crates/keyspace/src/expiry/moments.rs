@@ -1,7 +1,7 @@
-//! A sorted multiset of deadlines with the positions of their keys.
+//! A sorted multiset of *moments*: expiry times with the positions of their keys.
 //!
-//! It is a tree of sorted vectors that have hardly any spare room. The standard tree alone would take twice
-//! the memory for each key with a deadline.
+//! It is a B-tree of sorted vectors (*runs*) with hardly any spare capacity. A standard B-tree alone would
+//! take twice the memory for each key with a TTL.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,16 +10,16 @@ use kvorum_base::UnixMillis;
 
 use crate::position::Position;
 
-/// Two keys have the same moment only if their hashes collide.
+/// An expiry time and a key's position. Two keys have the same moment only if their hashes collide.
 pub(super) type Moment = (UnixMillis, Position);
 
 const RUN_MOMENTS_MAX: usize = 128;
 
-/// By how many moments a run grows at a time.
+/// The number of items by which a run's capacity grows at a time.
 const GROWTH_MOMENTS: usize = 8;
 
-/// Each run is under an upper bound of its moments, which is below all moments of the next run.
-/// Invariant: no run is empty.
+/// Sorted runs of expiry times. Each run's map key is an upper bound of its items, and is below all items of
+/// the next run. Invariant: no run is empty.
 #[derive(Default, Debug)]
 pub(super) struct Moments(BTreeMap<Moment, Vec<Moment>>);
 
@@ -29,7 +29,7 @@ impl Moments {
         self.0.first_key_value().map(|(_, run)| run[0])
     }
 
-    /// The first moment that is not below this one.
+    /// Returns the first item that is at least `from`.
     pub(super) fn first_from(&self, from: Moment) -> Option<Moment> {
         let within = |run: &Vec<Moment>| run.get(run.partition_point(|one| *one < from)).copied();
         self.0.range(from..).find_map(|(_, run)| within(run))
@@ -62,7 +62,7 @@ impl Moments {
         }
     }
 
-    /// Removes a moment once. Returns whether it was there.
+    /// Removes one occurrence of `moment`. Returns true if there was one.
     pub(super) fn remove(&mut self, moment: Moment) -> bool {
         let Some((&bound, run)) = self.0.range_mut(moment..).next() else {
             return false;
@@ -81,7 +81,7 @@ impl Moments {
         true
     }
 
-    /// Moves the short run under a bound into the next one, if that is short too.
+    /// Merges the short run with the map key `bound` into the next run, if that is short too.
     fn maybe_join(&mut self, bound: Moment, len: usize) {
         let later = (Bound::Excluded(bound), Bound::Unbounded);
         let next = self.0.range(later).next();
@@ -93,7 +93,7 @@ impl Moments {
         }
     }
 
-    /// Frees about `limit` moments.
+    /// Frees about `limit` items.
     pub(super) fn discard(&mut self, limit: usize) {
         for _ in 0..limit.div_ceil(RUN_MOMENTS_MAX / 4) {
             self.0.pop_first();

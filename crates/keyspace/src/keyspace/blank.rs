@@ -1,4 +1,4 @@
-//! Keyspaces without keys of their own, in which a read over several shards runs. They are not replicated.
+//! Scratch keyspaces, into which a multi-shard read copies its keys before it runs. They are not replicated.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::fences::FenceTable;
 use crate::views::Views;
 
 impl<D: Default> Keyspace<D> {
-    /// An empty keyspace with the secret and the rules of this one. It serves all slots.
+    /// Creates an empty keyspace with this one's secret, level and catalog. It serves all slots.
     #[must_use]
     pub fn blank(&self) -> Self {
         let access = KeyAccess::new(self.table().blank());
@@ -17,14 +17,14 @@ impl<D: Default> Keyspace<D> {
         blank
     }
 
-    /// Gives a [blank](Self::blank) keyspace the level, the catalog and the working memory of a shard.
+    /// Copies a shard's level, catalog and memory limits into this [blank](Self::blank) keyspace.
     pub fn take_rules_of(&mut self, shard: &Self) {
         (self.access.level, self.access.catalog) = (shard.level(), Arc::clone(shard.catalog()));
         self.set_ceiling(shard.guard().blank_ceiling(shard.table()));
         self.set_own_headroom(shard.own_headroom());
     }
 
-    /// Gives a [blank](Self::blank) keyspace a shard's key, unless that has expired. A large value is shared.
+    /// Copies an unexpired key of a shard into this [blank](Self::blank) keyspace. A large value is shared.
     pub fn copy_key_of(&mut self, shard: &Self, name: &[u8]) {
         let entry = shard
             .get(name)

@@ -14,7 +14,7 @@ use crate::ranges::{Founding, NotOrdered};
 use crate::storage::StoredKey;
 
 impl<D> Keyspace<D> {
-    /// How many keys there are in served slots, expired ones not counted.
+    /// Returns the number of unexpired keys in served slots.
     pub fn len(&self) -> u64 {
         self.table().live_len(self.expiry_clock())
     }
@@ -23,7 +23,7 @@ impl<D> Keyspace<D> {
         self.len() == 0
     }
 
-    /// The number of live keys of a database in these slots. O(slots + expired keys).
+    /// Returns the number of live keys of a database in these slots. O(slots + expired keys).
     pub fn len_of(&self, database: u8, slots: &SlotSet) -> u64 {
         self.table().len_of(database, slots, self.expiry_clock())
     }
@@ -45,7 +45,7 @@ impl<D> Keyspace<D> {
 
     /// Removes all keys of served slots in O(slots). Their memory is freed later.
     pub fn clear(&mut self) {
-        // One entry may hold a hundred thousand flushes: each frees the garbage of the one before it.
+        // One log entry may hold a hundred thousand flushes, so each frees the garbage of the previous one.
         self.meter().add(KEYLESS_UNITS);
         self.table_mut().free_garbage();
         self.access.save_all();
@@ -53,7 +53,7 @@ impl<D> Keyspace<D> {
         self.table_mut().clear();
     }
 
-    /// Removes all keys of these slots. At once if no other slot holds any, else key by key.
+    /// Removes all keys in `slots`: in one operation if no other slot holds keys, else key by key.
     pub fn clear_in(&mut self, slots: &SlotSet) {
         if self.table().holds_only(slots) {
             return self.clear();
@@ -64,7 +64,7 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Removes a database's keys in these slots: at once if there are no others, else key by key.
+    /// Removes a database's keys in `slots`: in one operation if there are no other keys, else key by key.
     pub fn clear_database(&mut self, database: u8, slots: &SlotSet) {
         if self.table().is_only(database) {
             return self.clear_in(slots);
@@ -87,8 +87,8 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Orders a database. Only in a step that may reach all shards; the other shards are asked `question`. A
-    /// step that lacks their answers is taken back, whatever this returns.
+    /// Makes a database ordered. The step must be allowed to reach all shards, since `question` is sent to
+    /// the others. A step that lacks their answers is rolled back, whatever this returns.
     pub fn order_database(&mut self, database: u8, question: &[u8]) -> Result<(), NotOrdered> {
         if self.ranges().is_ordered(database) {
             return Ok(());
@@ -126,7 +126,7 @@ impl<D> Keyspace<D> {
         let served = Arc::clone(self.served());
         self.remove_database(founding.database(), &served);
         self.table_mut().found_ranges(founding);
-        // Clients that wait for its keys are to go to their ranges.
+        // Wake the clients blocked on this database's keys, so that they are rerouted to the new ranges.
         self.effects_mut().side_effects.removed_unnamed = true;
     }
 }

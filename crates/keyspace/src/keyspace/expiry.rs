@@ -1,11 +1,11 @@
-//! Moves the clock, and removes the keys, session rows, views and fences that it has passed.
+//! Advances the clock, and removes the keys, session rows, views and fences that have expired.
 
 use kvorum_base::UnixMillis;
 
 use super::Keyspace;
 
 impl<D> Keyspace<D> {
-    /// Takes the clock of an entry, before its commands. A clock never steps back.
+    /// Advances the clock to a log entry's timestamp, before its commands run. The clock never steps back.
     pub fn advance_clock(&mut self, clock: UnixMillis) {
         self.access.clock.advance(clock);
     }
@@ -27,13 +27,13 @@ impl<D> Keyspace<D> {
         self.access.clock.wall = clock;
     }
 
-    /// The logged clock, also in a step that runs at its fixed time. Sessions and fences end by this clock,
-    /// since their records may be gone already.
+    /// Returns the logged clock, even in a step that runs at a pinned time. Sessions and fences expire by
+    /// this clock, since their records may have been removed already.
     pub fn logged_clock(&self) -> UnixMillis {
         self.access.step.logged_clock().unwrap_or(self.clock())
     }
 
-    /// The earliest end of any key, field, session row, pinned view or fence.
+    /// Returns the earliest expiry time of any key, field, session row, pinned view or fence.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
         let table = self.table();
         let key = table.deadlines().next().filter(|_| !self.is_standby());
@@ -42,21 +42,22 @@ impl<D> Keyspace<D> {
         view.chain(key).chain(row).chain(fence).min()
     }
 
-    /// The first moment at which this key or one of its fields ends, if the clock has not passed it.
+    /// Returns the next time at which the key or one of its fields expires, unless that has already passed.
     #[must_use]
     pub fn next_deadline_of(&self, name: &[u8]) -> Option<UnixMillis> {
         self.next_deadline_of_entry(self.entry(self.locate(name))?)
     }
 
-    /// Whether anything that the clock has passed is still stored.
+    /// Returns true if anything has expired but is not removed yet.
     #[must_use]
     pub fn has_expired(&self) -> bool {
         self.next_deadline()
             .is_some_and(|first| first < self.clock().min(self.expiry_clock()))
     }
 
-    /// Removes ended views, and up to `limit` each of expired keys, fields, session rows and fences. Returns
-    /// the number of keys and rows. Only in apply, between two entries, and at least once for each entry.
+    /// Removes expired views, and up to `limit` each of expired keys, fields, session rows and fences.
+    /// Returns the number of keys and rows. Only in apply, between two log entries, and at least once for
+    /// each entry.
     pub fn remove_expired(&mut self, limit: usize) -> usize {
         let keys = self.access.remove_expired_keys(limit);
         let (clock, table) = (self.clock(), &mut self.access.table);

@@ -1,5 +1,5 @@
-//! Builds a keyspace from the items of a view. Items come from a file or from another node, so each is
-//! checked, and every slot's counts and hash must equal those of its slot item.
+//! Loads a snapshot: builds a keyspace from the items of a view. Items come from a file or from another node,
+//! so each is checked, and every slot's counts and hash must equal those of its slot item.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +19,7 @@ use crate::snapshot::view::{Item, KeyItem, MetaItem, SlotItem};
 use crate::storage::{Entry, directory};
 use crate::value::ValueRef;
 
-/// The items are not those of a view.
+/// The error for items that do not form a valid snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LoadError {
     what: String,
@@ -42,14 +42,14 @@ fn refuse<T>(what: impl Into<String>) -> Result<T, LoadError> {
 pub struct Loader {
     keyspace: Keyspace,
     has_meta: bool,
-    /// The slot that items belong to, as announced.
+    /// The header of the slot that is being loaded.
     slot: Option<SlotItem>,
     /// The last key, if it holds a collection: elements follow.
     collection: Option<Vec<u8>>,
     /// The last key, if it began as an empty string: chunks may follow.
     string: Option<Vec<u8>>,
-    /// The last keys, which the directory and the slot's sums do not have yet: they take many keys at the
-    /// cost of one. Invariant: their positions rise, in the open slot.
+    /// The latest keys, buffered so that the directory and the slot's sums are updated once for many keys.
+    /// Invariant: they are in the slot being loaded, in ascending positions.
     run: Vec<directory::Item<Entry>>,
     run_weight: Weight,
     highest: Option<Position>,
@@ -58,7 +58,7 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Nothing loaded yet. The secret is the cluster's.
+    /// Creates an empty loader. `secret` is the cluster's hash secret.
     #[must_use]
     pub fn new(secret: [u8; 16]) -> Self {
         Self {
@@ -74,14 +74,14 @@ impl Loader {
         }
     }
 
-    /// The memory of the keyspace so far.
+    /// Returns the memory of the keyspace so far.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.keyspace.memory_bytes() + self.run_weight.bytes
             - self.keyspace.counted_savings(self.run_weight.saved_bytes)
     }
 
-    /// Loads the next item. Fails if no view has such an item here; the loader is then unusable.
+    /// Loads the next item. Fails if the item is invalid or out of place; the loader is then unusable.
     pub fn load(&mut self, item: Item<'_>) -> Result<(), LoadError> {
         if !matches!(item, Item::Elements(_)) {
             self.close_collection()?;
@@ -254,7 +254,7 @@ impl Loader {
         Ok(())
     }
 
-    /// A key of a served slot has a whole collection; in a hidden one it may be on its way.
+    /// Ends the open collection. It must be complete, unless its slot is hidden and still migrating.
     fn close_collection(&mut self) -> Result<(), LoadError> {
         let Some(key) = self.collection.take() else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The five steps of a [loan](crate::loans), with their effects on keys, deadlines and the clock.
+//! The five steps of a [loan](crate::loans), with their effects on keys, expiry times and the clock.
 
 use bytes::Bytes;
 use kvorum_base::name::DATABASES;
@@ -14,12 +14,12 @@ use crate::position::Name;
 use crate::storage::Entry;
 
 impl<D> Keyspace<D> {
-    /// About how much work a step of a loan may take here, or the packing of its parcel.
+    /// Estimates the work of one step of a loan on this shard, or of encoding its keys.
     pub fn loan_units(&self, id: LoanId) -> u64 {
         self.loans().units(id, self.table().stored_len())
     }
 
-    /// Locks keys, if all are served and free. Only in apply.
+    /// Locks the keys for a loan, if all of them are served here and unlocked. Only in apply.
     pub fn lend(&mut self, id: LoanId, since: LockedAt, wants: Wants, run: RunTrial<D>) {
         if !self.table().locks().is_free(id, &wants) || !self.table().can_lend(&wants) {
             return;
@@ -39,14 +39,14 @@ impl<D> Keyspace<D> {
         self.access.table.lock(id, lock, &mut self.access.effects);
     }
 
-    /// The keys whose values would travel from here, with their logical bytes.
+    /// Iterates over the keys whose values this shard would send for `wants`, with their logical sizes.
     pub fn values_wanted<'a>(&'a self, wants: &'a Wants) -> impl Iterator<Item = (&'a Name, u64)> {
         let keys = wants.keys.iter();
         let valued = keys.filter(|(name, needs_value)| **needs_value && self.serves(name));
         valued.filter_map(|(name, _)| Some((name, self.bytes_of(name)?)))
     }
 
-    /// The parcel that brings the keys of a lock to their home, with the answers to its questions.
+    /// Encodes the parcel that sends a lock's keys to the home shard, with the answers to the home's queries.
     pub fn pack_lent(&self, lock: &Lock, answer: impl Fn(&[u8]) -> Vec<u8>) -> Bytes {
         let find = |name: &[u8]| {
             let entry = self.entry(self.locate(name));
@@ -56,7 +56,7 @@ impl<D> Keyspace<D> {
         lock.pack(self.clock(), self.served(), self.locator(), answer, find)
     }
 
-    /// Takes in a piece of a lender's parcel; the last one opens the loan. Only in apply, in the loan's term.
+    /// Receives a chunk of a lender's parcel; the last opens the loan. Only in apply, in the loan's term.
     ///
     /// A shard without slots borrows nothing: it may be retired at any moment, and changes would be lost.
     pub fn borrow(&mut self, id: LoanId, lock: (GroupId, LockedAt), piece: &ParcelPiece) {
@@ -75,20 +75,20 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// Ends the use of borrowed keys. Only in apply.
+    /// Closes a loan: its borrowed keys can no longer be used. Only in apply.
     pub fn close_loan(&mut self, id: LoanId) {
         let garbage = self.access.table.garbage_mut();
         self.access.borrows.close(id, garbage);
     }
 
-    /// A new term begins: its primary knows no loan, so all are closed. Only in apply.
+    /// Closes all loans at the start of a Raft term, since the new primary knows none of them. Only in apply.
     pub fn close_loans(&mut self) {
         for id in self.loans().borrowed().keys().copied().collect::<Vec<_>>() {
             self.close_loan(id);
         }
     }
 
-    /// The parcel that returns the changes of a closed loan. Without a loan it changes nothing.
+    /// Encodes the parcel that returns a closed loan's changes to the lender. For `None` it has no changes.
     pub fn pack_returned(&self, loan: Option<&Borrowed>) -> Bytes {
         let nothing = Parcel::default();
         let parcel = loan.map_or(&nothing, |loan| &loan.parcel);
@@ -97,7 +97,7 @@ impl<D> Keyspace<D> {
             .into()
     }
 
-    /// Takes in a piece of a home's parcel; the last one shows all changes and unlocks. Only in apply.
+    /// Receives a chunk of the home's return parcel; the last applies all changes and unlocks. Only in apply.
     pub fn take_back(
         &mut self,
         id: LoanId,
@@ -149,7 +149,7 @@ impl<D> Keyspace<D> {
         }
     }
 
-    /// The lender has taken a closed loan back. Only in apply.
+    /// Drops a closed loan once the lender has applied its return. Only in apply.
     pub fn forget_loan(&mut self, id: LoanId) {
         let garbage = self.access.table.garbage_mut();
         self.access.borrows.forget(id, garbage);

@@ -1,11 +1,11 @@
-//! Admission by memory, eviction, and the count of work.
+//! Memory limits for commands, eviction, and work accounting.
 //!
 //! The proposer writes into each entry how many logical bytes the keyspace may have. Replicas have the same
-//! count at the same place in the log, so they refuse the same commands. A command, a transaction or a script
-//! is admitted below that ceiling, and may then exceed it.
+//! count at the same log index, so they refuse the same commands. A command, a transaction or a script is
+//! admitted below that ceiling, and may then exceed it.
 //!
-//! Collections take less memory than their logical size. The proposer's limit goes by that smaller count: it
-//! adds the free memory to the logical bytes. So the count need not be the same on all replicas.
+//! Collections take less memory than their logical size. The proposer's limit is based on that smaller count:
+//! it adds the free memory to the logical bytes. So the count need not be the same on all replicas.
 
 use kvorum_base::{Slot, SlotSet};
 
@@ -16,23 +16,23 @@ use crate::step::Headroom;
 use crate::table::Resident;
 
 impl<D> Keyspace<D> {
-    /// All work of this replica so far, in units of about a nanosecond. It only grows.
+    /// Returns this replica's total counted work, in units of about a nanosecond. It only grows.
     #[must_use]
     pub fn spent(&self) -> u64 {
         self.table().spent()
     }
 
-    /// Sets the limit of logical bytes that an entry carries, before its first command.
+    /// Sets the limit on logical bytes that a log entry carries, before the entry's first command.
     pub fn set_ceiling(&mut self, bytes: Option<u64>) {
         self.access.guard.memory.ceiling = bytes;
     }
 
-    /// Sets the headroom that an entry carries, before its first command.
+    /// Sets the free memory (headroom) that a log entry carries, before the entry's first command.
     pub fn set_logged_headroom(&mut self, headroom: Headroom) {
         self.access.guard.logged_headroom = headroom;
     }
 
-    /// Sets the free memory of this process. Reads outside the log go by it, and it never affects the state.
+    /// Sets the free memory of this process. It limits reads outside the log, and never affects the state.
     pub fn set_own_headroom(&mut self, headroom: Headroom) {
         self.access.guard.own_headroom = headroom;
         self.access.effects.event_bytes_max = Some(headroom.step_bytes / EVENT_COPIES);
@@ -43,24 +43,24 @@ impl<D> Keyspace<D> {
         self.guard().own_headroom
     }
 
-    /// By how many logical bytes the keys may grow in this entry.
+    /// Returns how many logical bytes the keys may still grow by under the current log entry's limit.
     pub fn room_below_ceiling(&self) -> u64 {
         (self.guard().memory.ceiling()).saturating_sub(self.logical_bytes())
     }
 
-    /// Whether a command that needs memory is to be refused.
+    /// Returns true if the memory limit is reached, so that a command that needs memory must be refused.
     #[inline]
     pub fn is_full(&self) -> bool {
         let memory = self.guard().memory;
         self.logical_bytes() >= memory.ceiling() && !memory.is_admitted
     }
 
-    /// From here to the end of [`Self::as_one`] no command is refused for memory, if the level says so.
+    /// Suspends out-of-memory refusals until [`Self::as_one`] ends, if the level has [`Rule::WholeSteps`].
     pub fn admit(&mut self) {
         self.access.guard.memory.is_admitted = self.follows(Rule::WholeSteps);
     }
 
-    /// Runs a command, which may consist of others.
+    /// Runs a command, which may contain others, as one unit for the memory limit: see [`Self::admit`].
     #[inline]
     pub fn as_one(&mut self, run: impl FnOnce(&mut Self)) {
         let was_admitted = self.access.guard.memory.is_admitted;
@@ -68,35 +68,35 @@ impl<D> Keyspace<D> {
         self.access.guard.memory.is_admitted = was_admitted;
     }
 
-    /// The longest reply that a session may keep while memory is full: a short one, plus the bytes that the
-    /// command has freed.
+    /// Returns the size limit for a reply that a session stores while memory is full: a short reply, plus the
+    /// bytes that the command has freed.
     pub fn room_since(&self, bytes_before: u64) -> usize {
         let room = (bytes_before + SHORT_REPLY_BYTES).saturating_sub(self.logical_bytes());
         usize::try_from(room).unwrap_or(usize::MAX)
     }
 
-    /// The size by which apply judges ceilings: a function of the state, never of how it is stored. It is
-    /// also about the size of a snapshot.
+    /// Returns the size that apply checks against the memory limit. It depends only on the replicated state,
+    /// never on how that is stored. It is also about the size of a snapshot.
     #[must_use]
     #[inline]
     pub fn logical_bytes(&self) -> u64 {
         self.table().logical_bytes()
     }
 
-    /// The bytes that count against a node's memory limit. Replicas may differ in this.
+    /// Returns the bytes that count against a node's memory limit. Replicas may differ in this.
     #[must_use]
     #[inline]
     pub fn memory_bytes(&self) -> u64 {
         self.data_bytes() + self.table().indexing().load().memory_bytes
     }
 
-    /// A key's share in [`Self::memory_bytes`].
+    /// Returns a key's share in [`Self::memory_bytes`].
     pub fn memory_of(&self, key: Resident<'_>) -> u64 {
         let weight = key.weight();
         self.with_indexes(weight.bytes - self.counted_savings(weight.saved_bytes))
     }
 
-    /// The share in [`Self::memory_bytes`] of each of these slots that holds something.
+    /// Iterates over the non-empty slots among `slots`, with each one's share of [`Self::memory_bytes`].
     pub fn memory_by_slot(&self, slots: &SlotSet) -> impl Iterator<Item = (Slot, u64)> {
         self.table().slots().touched_in(slots).map(|(slot, state)| {
             let bytes = state.bytes + state.row_bytes - self.counted_savings(state.saved_bytes);
@@ -109,7 +109,7 @@ impl<D> Keyspace<D> {
         self.logical_bytes() - self.counted_savings(self.table().saved_bytes())
     }
 
-    /// The memory of some data together with an even share of the search indexes.
+    /// Returns `bytes` plus a proportional share of the search indexes' memory.
     fn with_indexes(&self, bytes: u64) -> u64 {
         let share = match self.table().indexing().load().memory_bytes {
             0 => 0,
@@ -118,7 +118,7 @@ impl<D> Keyspace<D> {
         bytes + share as u64
     }
 
-    /// Packing saves nothing while an older program may have a replica.
+    /// Returns the bytes saved by packing, or 0 while a replica may run an older version without packing.
     #[inline]
     pub(super) fn counted_savings(&self, saved_bytes: u64) -> u64 {
         saved_bytes * u64::from(self.follows(Rule::PackedSizes))

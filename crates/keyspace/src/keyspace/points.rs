@@ -1,4 +1,4 @@
-//! Follows the applied entries for the [stamps](crate::stamps), and compares keys with a point.
+//! Tracks applied log entries for the [stamps](crate::stamps), and finds keys changed since a log position.
 
 use kvorum_base::Index;
 
@@ -7,17 +7,17 @@ use crate::bugs;
 use crate::stamps::{Point, Since};
 
 impl<D> Keyspace<D> {
-    /// The following changes belong to this entry. Only in apply.
+    /// Attributes the following changes to the log entry at `index`. Only in apply.
     pub fn begin_entry(&mut self, index: Index) {
         self.access.table.stamps.begin_entry(index);
     }
 
-    /// The keyspace is exactly at this entry: it was applied, or loaded from a snapshot.
+    /// Records that the state is exactly at the log entry `applied`, after applying it or loading a snapshot.
     pub fn end_entry(&mut self, applied: Point) {
         self.access.table.stamps.end_entry(applied);
     }
 
-    /// The last entry that is applied whole.
+    /// Returns the log position of the last fully applied entry.
     pub fn point(&self) -> Point {
         self.table().stamps.applied()
     }

@@ -16,18 +16,18 @@ use crate::sessions::{NotRun, Once, Token};
 use crate::views::{NotPinned, PinnedItem, PinnedKeys};
 
 impl<D> Keyspace<D> {
-    /// The catalog, or this shard's copy.
+    /// Returns the catalog, or this shard's copy.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.access.catalog
     }
 
-    /// Whether the shard refuses its clients.
+    /// Returns true if the shard is closed to clients, by a row of the catalog.
     #[inline]
     pub fn is_closed(&self) -> bool {
         self.catalog().is_closed() && self.follows(Rule::Standby)
     }
 
-    /// Makes the next version of the original. Returns false if the rows are too large. Only in apply.
+    /// Installs `rows` as the next version of the original catalog; false if too large. Only in apply.
     pub fn revise_catalog(&mut self, rows: &Rows) -> bool {
         self.take_catalog(&self.catalog().encode_next(rows, self.clock()))
     }
@@ -40,20 +40,20 @@ impl<D> Keyspace<D> {
         };
         if catalog.version() > self.catalog().version() {
             self.access.catalog = Arc::new(catalog);
-            // The promotion of a standby lets keys expire.
+            // Promoting a standby lets keys expire.
             let planted = self.table().planted();
             self.access.table.stamps.raise_floor(planted);
         }
         true
     }
 
-    /// Opens a session, if not too many are open.
+    /// Opens a session. Returns `None` if too many are open.
     pub fn open_session(&mut self, life_ms: u64) -> Option<Token> {
         let (clock, access) = (self.clock(), &mut self.access);
         access.table.open_session(clock, life_ms, &access.catalog)
     }
 
-    /// Whether a command is to be run; if so, [`Keyspace::record`] follows.
+    /// Decides whether a session's command is new, not a retry. If so, [`Keyspace::record`] must follow.
     pub fn judge(&self, once: Once) -> Result<(), NotRun> {
         let sessions = self.table().sessions();
         sessions.judge(once, self.clock(), self.logged_clock(), self.catalog())
@@ -69,7 +69,7 @@ impl<D> Keyspace<D> {
         self.fences.rows()
     }
 
-    /// Whether a write with this number passes the fence. Only in apply.
+    /// Checks a write's fencing token `number` against the fence. Only in apply.
     pub fn passes(&self, end: UnixMillis, name: &[u8], number: u64) -> Result<(), Fenced> {
         let stands = self.fences.number(end, name).ok_or(Fenced::Absent)?;
         let verdict = match end >= self.logged_clock() {
@@ -83,20 +83,20 @@ impl<D> Keyspace<D> {
         verdict
     }
 
-    /// Raises a fence, or makes it. One that is as high already stays. Only in apply.
+    /// Creates a fence, or raises it to `number`. A fence is never lowered. Only in apply.
     pub fn raise_fence(&mut self, end: UnixMillis, name: &[u8], number: u64) -> Result<(), Fenced> {
         let (clock, logged_clock) = (self.clock(), self.logged_clock());
         self.fences.raise(end, name, number, clock, logged_clock)
     }
 
-    /// Whether there is a pinned view of this name: `Some(false)` if this replica cannot show it.
+    /// Returns `None` if no such view is pinned, else whether this replica has the view's keys.
     #[must_use]
     pub fn shows(&self, view: &[u8]) -> Option<bool> {
         self.views.get(view)?;
         Some(self.content_of(view).is_some())
     }
 
-    /// A pinned view with its keys, if this replica has them.
+    /// Returns a pinned view with its keys, if this replica has them.
     pub fn content_of(&self, view: &[u8]) -> Option<(&PinnedItem, PinnedKeys<'_>)> {
         let (item, mut content) = self.views.get(view)?;
         if self.has_planted(bugs::VIEW_TAKEN_ANEW) {
@@ -105,13 +105,13 @@ impl<D> Keyspace<D> {
         Some((item, content?))
     }
 
-    /// Takes a view of these slots as they are now. Only in apply.
+    /// Pins a named view of the current state of `slots`. Only in apply.
     pub fn pin(&mut self, name: &[u8], slots: SlotSet, life_ms: u64) -> Result<(), NotPinned> {
         let (keys, clock) = (current_keys(&self.access), self.clock());
         self.views.pin(name, slots, keys, clock, life_ms)
     }
 
-    /// Another command or a step of a move is about to be applied.
+    /// Records that the shard has left its backup mark. Called before a command or a move step is applied.
     #[inline]
     pub fn leave_mark(&mut self) {
         if !self.has_planted(bugs::MARK_SURVIVES_WRITES) {

@@ -1,15 +1,15 @@
 //! Copies of the state: for snapshots, slot moves and summaries. Also the hash by which replicas compare it.
 //!
-//! A move puts each change into a hidden slot exactly as it is. So a slot that took in all changes is bit by
-//! bit the source's, which [`Table::slots_hash`](crate::Table::slots_hash) proves; until it is shown, no
-//! command and no clock gets at it. To begin anew, the slot is dropped first.
+//! A slot move stages each change verbatim in a hidden (not yet served) slot. So a slot that received all
+//! changes is bit for bit the source's, which [`Table::slots_hash`](crate::Table::slots_hash) proves. Until
+//! the slot is served, neither commands nor expiry touch it. To restart a move, the slot is dropped first.
 //!
 //! Staging is a part of apply: it cannot fail and is the same on every replica. A change that is invalid, or
-//! is not for a hidden slot, changes nothing. A change that was lost, repeated out of turn or wrong leaves a
-//! keyspace that is sound (a snapshot of it can be loaded), and a hash that is not the source's.
+//! is not for a hidden slot, changes nothing. A change that was lost, repeated out of order or wrong leaves a
+//! keyspace that is sound (a snapshot of it can be loaded), and a hash that differs from the source's.
 //!
-//! Fences, the catalog and the order of a database are the exception: they are the group's at once, and count
-//! for all of its slots. That is no harm, since they were decided for all slots of all groups.
+//! Fences, the catalog and the ordering of a database are the exception: they take effect immediately, for
+//! all of the group's slots. That does no harm, since they were decided for all slots of all groups.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::snapshot::frozen::Frozen;
 use crate::snapshot::view::{MetaItem, View};
 
 impl<D: Default> Keyspace<D> {
-    /// Takes a view of everything as it is now. Microseconds, and a copy of the borrowed keys.
+    /// Takes a point-in-time view of the whole state. Costs microseconds, plus a copy of the borrowed keys.
     ///
     /// The patterns name every field, so that a new one cannot be left out of snapshots by accident.
     #[must_use]
@@ -127,17 +127,17 @@ impl<D: Default> Keyspace<D> {
         }
     }
 
-    /// Whether the keyspace holds pinned views, or views that it has yet to free.
+    /// Returns true if the keyspace holds pinned views, or views that it has yet to free.
     pub fn has_views(&self) -> bool {
         self.views.items().next().is_some() || self.table().has_garbage()
     }
 
-    /// The data of a `Summary` of the crate `shard`, which a node keeps while another thread has the
-    /// keyspace. Only a speculation runs commands on it, and only reads.
+    /// Builds the data of a `Summary` (crate `shard`): a stand-in that the node keeps while another thread
+    /// has the keyspace. Only speculative reads run on it.
     ///
-    /// It has the same counts, slots, ranges and pinned views, an outline of the loans, and no index of
-    /// deadlines. Unless it `shows_keys`, it finds no key. Otherwise it is a view: each write to the true
-    /// keyspace then copies what it changes.
+    /// The stand-in has the same counts, slots, ranges and pinned views, an outline of the loans, and no
+    /// expiry index. It has keys only if `shows_keys`; then it is a view, and each write to the real keyspace
+    /// copies what it changes.
     #[must_use]
     pub fn for_summary(&self, shows_keys: bool) -> Self {
         let mut access = KeyAccess {
@@ -153,7 +153,7 @@ impl<D: Default> Keyspace<D> {
         Self::of(access, self.views.share(), FenceTable::default())
     }
 
-    /// The hash of the whole replicated state. O(slots).
+    /// Returns the hash of the whole replicated state. O(slots).
     #[must_use]
     pub fn state_hash(&self) -> u64 {
         let (next_session, _) = self.table().sessions().meta();

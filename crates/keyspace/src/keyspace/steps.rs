@@ -14,7 +14,7 @@ use crate::step::{Limit, Pace, Reach, TakenBack, Terms};
 use crate::storage::Entry;
 
 impl<D> Keyspace<D> {
-    /// Runs commands as one step. An error means that it was taken back, and its reply is void. Only in
+    /// Runs commands as one atomic step. On an error it was rolled back, and its reply is void. Only in
     /// apply.
     pub fn step(
         &mut self,
@@ -42,7 +42,7 @@ impl<D> Keyspace<D> {
         access.rng.fix(None);
         let result = (access.step).end(stop, overdraft, &mut access.table, &mut access.borrows);
         access.end_undo(result.is_err());
-        // Replicas stop at different points, and one where nobody waits leaves a read out.
+        // Undo random draws: replicas stop at different points, and skip reads that no client waits for.
         let forgets_draws = result.is_err() && pace.is_some();
         if forgets_draws && !access.has_planted(bugs::HAND_OVER_LEAVES_TRACE) {
             access.rng.rewind(draws);
@@ -57,8 +57,8 @@ impl<D> Keyspace<D> {
     /// is handed to another thread. Only in apply.
     ///
     /// # Errors
-    /// If the step was taken back. Its wants have the next round trip's trial, and ask for the values that
-    /// must travel.
+    /// If the step was rolled back. Its wants then hold the commands to try in the next round trip, and the
+    /// keys whose values must be sent.
     pub fn step_with_remote(
         &mut self,
         terms: impl Into<Terms>,
@@ -115,13 +115,13 @@ impl<D> Keyspace<D> {
         self.guard().end(self.table())
     }
 
-    /// How many bytes a reply may have that is held `copies` times, if the step is guarded.
+    /// Returns the size limit for a reply that is held in memory `copies` times, or `None` if unguarded.
     pub fn reply_room(&self, copies: u64) -> Option<usize> {
         let setting = self.catalog().limits().reply_bytes;
         (self.guard()).reply_room(setting.min(self.reply_headroom() / copies))
     }
 
-    /// Stops the step, since a reply has more than [`Self::reply_room`].
+    /// Stops the step because a reply exceeds [`Self::reply_room`].
     pub fn lacks_reply_room(&self, copies: u64) {
         let is_memory = self.reply_headroom() / copies < self.catalog().limits().reply_bytes;
         let limit = if is_memory {
@@ -139,7 +139,7 @@ impl<D> Keyspace<D> {
         let Some(room) = guard.reply_room(setting) else {
             return;
         };
-        // Memory comes first, so that no other thread builds a reply that is known not to fit.
+        // Check memory first, so that no other thread is given a reply that is known not to fit.
         let headroom = self.reply_headroom();
         if replies.memory_bytes() as u64 > headroom
             && (headroom < setting || replies.size() as u64 <= setting)
@@ -154,42 +154,42 @@ impl<D> Keyspace<D> {
         self.guard().reply_headroom(self.catalog(), self.table())
     }
 
-    /// Whether the running step can be taken back.
+    /// Returns true if the running step can be rolled back.
     pub fn is_undoable(&self) -> bool {
         self.access.undo.is_on()
     }
 
-    /// Marks the running step to be taken back.
+    /// Marks the running step for rollback.
     ///
     /// # Panics
-    /// If it cannot be: only a shard with loans, or without all slots, prepares for that.
+    /// If the step has no undo log: only a shard with loans, or without all slots, keeps one.
     pub fn abandon_step(&mut self) {
         assert!(self.is_undoable(), "an abandoned step without undo");
         self.access.step.abandon();
     }
 
-    /// The running step is about to use a key.
+    /// Declares that the running step is about to use a key, so that a missing or locked key is detected.
     pub fn need(&self, name: &[u8], needs_value: bool) {
         let (step, borrows) = (self.current_step(), &self.access.borrows);
         step.need(name, needs_value, self.table(), borrows, self.guard());
     }
 
-    /// The running step is about to use all keys of this shard.
+    /// Declares that the running step is about to use all keys of this shard.
     pub fn need_all_here(&self) {
         self.current_step().need_all_here(self.table());
     }
 
-    /// The stored reply to a logged command on a remote key. After a miss it is a guess, or `None`.
+    /// Returns the lender's trial reply to a command on a remote key. After a miss it is a guess, or `None`.
     pub fn remote_reply(&self, name: &[u8], command: Vec<u8>, is_write: bool) -> Option<Vec<u8>> {
         (self.current_step()).remote_reply(name, command, is_write, self.table(), self.guard())
     }
 
-    /// Whether "all keys" are more than this shard has, for the running command.
+    /// Returns true if a command on all keys must also reach other shards.
     pub fn reaches_others(&self) -> bool {
         self.access.step.reach() == Some(Reach::Cluster) && !self.served().covers(0, SLOT_COUNT - 1)
     }
 
-    /// The other shards' answers about the keys of a database that they have not lent by name.
+    /// Returns the other shards' answers to `question`, about a database's keys that are not lent by name.
     pub fn ask_others(&self, database: u8, question: &[u8]) -> Vec<&[u8]> {
         (self.current_step()).ask_others(database, question, self.served(), &self.access.borrows)
     }
@@ -212,13 +212,13 @@ impl<D> Keyspace<D> {
         found
     }
 
-    /// Empties a database in all other shards, or every database. [`Keyspace::ask_others`] comes first.
+    /// Flushes one database, or all for `None`, in all other shards. Call [`Keyspace::ask_others`] first.
     pub fn flush_others(&mut self, database: Option<u8>) {
         self.access.step.note_flush(database);
         let is_meant = |name: &&Name| database.is_none_or(|database| database_of(name) == database);
         let names = self.access.borrows.names().keys();
         let mut names: Vec<Name> = names.filter(is_meant).cloned().collect();
-        // Replicas have them in different orders, and each removal gets a version.
+        // Sort, since replicas hold the names in different orders, and each removal assigns a version.
         names.sort();
         for name in names {
             self.access.remove(self.access.locate(&name));

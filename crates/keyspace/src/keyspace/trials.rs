@@ -1,11 +1,11 @@
-//! Commands that go to their keys, so that no value need travel: those of a burst, or those of a transaction
-//! on a large value.
+//! Trials: commands that are sent to their keys' shard, so that no value has to be transferred. They are used
+//! for a burst of pipelined commands, or for a transaction on a large value.
 //!
-//! 1. The lender runs them as it locks the key, keeps their replies, and takes the step back.
-//! 2. The home runs the rest of the transaction with those replies in their places. If the transaction is
-//!    carried out, the same step *confirms* the trial and closes the loan.
-//! 3. The lender runs the commands of a confirmed trial for good as it unlocks the key. The key stood still,
-//!    and clock and seed are those of the trial, so the result is the same.
+//! 1. The lender runs them as it locks the key, keeps their replies, and rolls the step back.
+//! 2. The home runs the rest of the transaction with those replies in their places. If the transaction
+//!    commits, the same step *confirms* the trial and closes the loan.
+//! 3. The lender runs the commands of a confirmed trial permanently as it unlocks the key. The key has not
+//!    changed, and clock and seed are those of the trial, so the result is the same.
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{Reader, UnixMillis};
@@ -20,11 +20,11 @@ use crate::position::Name;
 use crate::step::Pace;
 use crate::storage::Entry;
 
-/// Runs the commands of a trial and returns their replies; nothing if they are too much for a trial.
+/// A callback that runs a trial's commands and returns their replies; empty if they exceed a trial's limits.
 pub(super) type RunTrial<D> = fn(&mut Keyspace<D>, &[u8]) -> Vec<u8>;
 
 impl<D> Keyspace<D> {
-    /// Runs a trial as of a clock, with the seed of its loan.
+    /// Runs a trial's commands at the given clock, with a random seed derived from the loan's id.
     pub(super) fn run_trial(
         &mut self,
         (id, clock): (LoanId, UnixMillis),
@@ -35,7 +35,7 @@ impl<D> Keyspace<D> {
         self.run_as_of((clock, Fixed { clock, seed }), trial, run)
     }
 
-    /// Runs commands of a trial. They must end alike both times, so no limit on memory stops them.
+    /// Runs commands of a trial. Both runs must have the same result, so no memory limit applies.
     fn run_as_of(
         &mut self,
         (clock, fixed): (UnixMillis, Fixed),
@@ -45,7 +45,7 @@ impl<D> Keyspace<D> {
         let logged_clock = self.access.clock.replace(clock);
         let memory = std::mem::take(&mut self.access.guard.memory);
         self.access.rng.fix(Some(fixed));
-        // A burst counts its uses when it runs for good. Any other lock has counted one use of each key.
+        // A burst records key accesses in its final run. Any other lock has already recorded one per key.
         let counts_uses = trial_of_burst(trial).is_some() && !self.is_undoable();
         let uses = (!counts_uses).then(|| self.effects_mut().replace_uses(None));
         let replies = run(self, trial);
@@ -58,7 +58,7 @@ impl<D> Keyspace<D> {
         replies
     }
 
-    /// The replies of a trial that is taken back; nothing if it is stopped, or if the result has no room.
+    /// Runs a trial, rolls it back, and returns its replies; empty if it was stopped or grew too much.
     pub(super) fn try_out(&mut self, id: LoanId, trial: &[u8], run: RunTrial<D>) -> Vec<u8> {
         if trial.is_empty() {
             return Vec::new();
@@ -73,7 +73,7 @@ impl<D> Keyspace<D> {
         if counts { replies } else { Vec::new() }
     }
 
-    /// Closes a loan whose trial the last step has rested on. Only in apply.
+    /// Closes a loan whose trial the last step used; confirms the trial if it committed. Only in apply.
     pub fn end_trial(&mut self, id: LoanId) {
         let confirmation = self.access.step.is_carried_out().then(Vec::new);
         self.access.borrows.confirm(id, confirmation);
@@ -86,7 +86,7 @@ impl<D> Keyspace<D> {
         self.close_loan(id);
     }
 
-    /// Tries the commands and takes them back. Returns their clock and the encoded
+    /// Runs commands on remote keys and rolls them back. Returns their clock and encoded
     /// [results](crate::loans::Results).
     pub(super) fn try_remote(
         &mut self,
@@ -130,7 +130,7 @@ impl<D> Keyspace<D> {
         (clock, out)
     }
 
-    /// Runs the commands for good that the home has confirmed.
+    /// Permanently runs the tried commands that the home shard has confirmed.
     pub(super) fn run_confirmed(
         &mut self,
         trial: &RemoteTrial,

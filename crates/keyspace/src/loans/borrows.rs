@@ -12,23 +12,23 @@ use crate::position::Locator;
 use crate::ranges::Founding;
 use crate::storage::Entry;
 
-/// How far a loan is at its home.
+/// The state of a loan at the borrowing (home) shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// Some pieces have come.
+    /// Only some chunks of the keys have arrived.
     Arriving,
-    /// Commands use the keys.
+    /// Commands may use the keys.
     Open,
-    /// No command will use them again. The changes stay until the lender has them.
+    /// No command will use the keys again. Their changes are kept until the lender has applied them.
     Closed,
 }
 
-/// A loan at its home.
+/// A loan as the borrowing (home) shard stores it.
 #[derive(Debug)]
 pub struct Borrowed {
     /// The shard that owns the keys.
     pub lender: GroupId,
-    /// The entry that locked them there.
+    /// The lender's log entry that locked the keys.
     pub since: LockedAt,
     /// Whether commands may use the keys.
     pub phase: Phase,
@@ -38,7 +38,7 @@ pub struct Borrowed {
 /// A borrowed key's loan, and its index in the loan's parcel.
 type KeyIndex = (LoanId, usize);
 
-/// Invariant: a key is in one open loan at most.
+/// All loans that a shard has borrowed. Invariant: a key is in at most one open loan.
 #[derive(Default, Debug)]
 pub(crate) struct Borrows {
     by_id: BTreeMap<LoanId, Borrowed>,
@@ -46,8 +46,8 @@ pub(crate) struct Borrows {
     by_name: ByName<KeyIndex>,
 }
 
-/// Why borrowed keys may not grow: the lender lacks memory, or the result is too large to travel, on any
-/// nodes or on these.
+/// Why borrowed keys may not grow: the lender lacks memory, the result exceeds the size limit of a loan, or
+/// the nodes lack the free memory to send it back.
 pub(crate) enum Overgrown {
     NoRoom,
     TooLarge,
@@ -57,19 +57,19 @@ pub(crate) enum Overgrown {
 /// How far a step may let borrowed keys grow.
 #[derive(Clone, Copy)]
 pub(crate) struct Overdraft {
-    /// Whether they may pass their lender's room.
+    /// True if the keys may grow beyond the free memory that their lender has reported.
     pub(crate) is_allowed: bool,
-    /// The most bytes for all its loans together, which travel back at once.
+    /// The size limit for all of the step's loans together, since they are sent back concurrently.
     pub(crate) bytes_max: u64,
 }
 
 impl Borrowed {
-    /// The stream that brings the keys, and how many of its bytes have come.
+    /// Returns the progress of the incoming keys: the sender's term, and the number of bytes received.
     pub fn received(&self) -> (Term, u64) {
         self.parcel.received
     }
 
-    /// The memory of what has come.
+    /// Returns the approximate memory of the keys received so far.
     pub fn bytes(&self) -> u64 {
         self.parcel.bytes()
     }
@@ -81,7 +81,7 @@ impl Borrows {
         &self.by_id
     }
 
-    /// The keys that commands may use. Their order differs between replicas.
+    /// Returns the keys that commands may use. Their order differs between replicas.
     pub(crate) fn names(&self) -> &ByName<KeyIndex> {
         &self.by_name
     }
@@ -95,21 +95,21 @@ impl Borrows {
         self.by_id.values().map(Borrowed::bytes).sum()
     }
 
-    /// The open loans whose lenders have answered a question, with their answers.
+    /// Returns the open loans whose lenders have answered a question, with their answers.
     pub(crate) fn answers(&self, question: &[u8]) -> Vec<(LoanId, &Borrowed, &[u8])> {
         let open = (self.by_id.iter()).filter(|(_, loan)| loan.phase == Phase::Open);
         open.filter_map(|(id, loan)| Some((*id, loan, &loan.parcel.answers.get(question)?[..])))
             .collect()
     }
 
-    /// An answer in an open loan whose keys no step has changed.
+    /// Returns the lender's answer to `question`, if the loan is open and no step has changed its keys.
     pub(crate) fn trial_answer(&self, id: LoanId, question: &[u8]) -> Option<&[u8]> {
         let loan = (self.by_id.get(&id)).filter(|loan| loan.phase == Phase::Open)?;
         let is_untouched = loan.parcel.keys.values().all(|key| !key.is_changed);
         Some(loan.parcel.answers.get(question).filter(|_| is_untouched)?)
     }
 
-    /// Adds a piece of a lender's parcel. If that opens the loan, returns the lender's clock.
+    /// Adds a chunk of a lender's parcel. If that opens the loan, returns the lender's clock.
     pub(crate) fn receive(
         &mut self,
         id: LoanId,
@@ -143,8 +143,8 @@ impl Borrows {
             && self.by_id.insert(id, loan).is_none()
     }
 
-    /// Stores the entries and versions that a step has written, if the lenders have room. `growths` has the
-    /// bytes that the step adds to remote keys.
+    /// Commits a step's writes to borrowed keys, if their lenders have enough memory. `growths` has the bytes
+    /// that the step adds to remote keys.
     pub(crate) fn commit(
         &mut self,
         changes: Vec<(KeyIndex, Option<Entry>, u64)>,
@@ -165,7 +165,7 @@ impl Borrows {
         for ((id, place), entry, version) in changes {
             let key = &mut self.parcel_mut(id).keys[place];
             match std::mem::replace(&mut key.entry, entry) {
-                // The lender does not have a hollow value, so no difference may rest on one.
+                // A placeholder (hollow) value is unknown to the lender, so it cannot be a diff's base.
                 Some(before) if !key.is_changed && !key.is_hollow => key.as_lent = Some(before),
                 before => garbage.add_entries(before),
             }
@@ -174,8 +174,8 @@ impl Borrows {
         Ok(())
     }
 
-    /// Whether a step may make the keys of its loans grow by these bytes. A lender's room is for all of its
-    /// loans together: the return cannot be refused.
+    /// Checks that a step may grow the keys of its loans by `growths`. A lender's free memory is shared by
+    /// all of its loans, since the lender cannot refuse a return.
     fn check_growth(
         &self,
         growths: &BTreeMap<LoanId, i64>,
@@ -211,7 +211,7 @@ impl Borrows {
         Ok(())
     }
 
-    /// Has the lenders of all open loans empty these databases, given as bits.
+    /// Tells the lenders of all open loans to flush `databases` (a bit mask) when the loans return.
     pub(crate) fn flush(&mut self, databases: u16) {
         let open = (self.by_id.values_mut()).filter(|loan| loan.phase == Phase::Open);
         open.for_each(|loan| loan.parcel.flushed |= databases);
@@ -221,7 +221,7 @@ impl Borrows {
         self.parcel_mut(id).foundings.push(founding);
     }
 
-    /// Sets whether the lender runs its trial for good, and how much of it.
+    /// Sets whether the lender permanently runs the commands that it has tried, and how many of them.
     pub(crate) fn confirm(&mut self, id: LoanId, confirmation: Option<Vec<u8>>) {
         if let Some(loan) = self.by_id.get_mut(&id) {
             loan.parcel.confirmation = confirmation;
@@ -248,7 +248,7 @@ impl Borrows {
         }
     }
 
-    /// A copy with the lenders and phases, but without parcels.
+    /// Returns a copy with each loan's lender and phase, but without keys.
     pub(crate) fn outline(&self) -> Self {
         let mut outline = Self::default();
         for (id, loan) in &self.by_id {
@@ -269,7 +269,7 @@ impl Borrows {
     }
 }
 
-/// Adds the keys of a loan to the index, unless it has one of them already.
+/// Adds a loan's keys to the index. Returns false, and adds none, if one of them is there already.
 fn index_keys(index: &mut ByName<KeyIndex>, id: LoanId, parcel: &Parcel) -> bool {
     let are_new = !parcel.keys.keys().any(|name| index.contains_key(name));
     if are_new {

@@ -14,18 +14,18 @@ use crate::limits::{LENT_UNASKED_BYTES_MAX, PARCEL_UNASKED_BYTES_MAX};
 use crate::position::Locator;
 use crate::storage::{Entry, own};
 
-/// A loan at its lender.
+/// A loan as the lending shard stores it: a lock on the lent keys.
 #[derive(Debug)]
 pub struct Lock {
-    /// The entry that made the lock.
+    /// The log entry that created the lock.
     pub since: LockedAt,
-    /// The locked keys. With a question all keys of the shard are locked.
+    /// The locked keys. If it has a question (a query about all keys), the whole shard is locked.
     pub wants: Wants,
-    /// By how many bytes the keys may grow.
+    /// The number of bytes by which the keys may grow while they are lent.
     pub(super) room: u64,
-    /// The clock of its trial, and the replies.
+    /// The clock at which the loan's trial commands ran, and their replies.
     pub(crate) tried: (UnixMillis, Vec<u8>),
-    /// The part of the home's parcel that has arrived.
+    /// The part of the returned changes that has arrived from the home shard.
     pub(crate) returning: Parcel,
     /// Whether any of the keys has an expiry time. Derived.
     pub(crate) has_deadlines: bool,
@@ -35,7 +35,7 @@ pub struct Lock {
 #[derive(Default, Debug)]
 pub(crate) struct Locks {
     by_id: BTreeMap<LoanId, Lock>,
-    /// Derived. Copied on write, since an outline shares it.
+    /// The loan that locks each key. Derived. Copied on write, since an outline shares it.
     by_name: Arc<ByName<LoanId>>,
 }
 
@@ -56,12 +56,12 @@ impl Lock {
         }
     }
 
-    /// The stream that brings the keys back, and how many of its bytes have come.
+    /// Returns the progress of the returning keys: the sender's term, and the number of bytes received.
     pub fn received(&self) -> (Term, u64) {
         self.returning.received
     }
 
-    /// The parcel for the home. `find` returns a key's entry and version.
+    /// Encodes the locked keys as a parcel for the home shard. `find` returns a key's entry and version.
     pub(crate) fn pack<'a>(
         &self,
         clock: UnixMillis,
@@ -114,7 +114,7 @@ impl Locks {
         &self.by_id
     }
 
-    /// The keys that are locked by name.
+    /// Returns the keys that are locked by name.
     #[inline]
     pub(crate) fn names(&self) -> &ByName<LoanId> {
         &self.by_name
@@ -132,7 +132,7 @@ impl Locks {
         (self.by_id.values().next()).is_some_and(|lock| lock.wants.is_all())
     }
 
-    /// Whether a loan is new, and conflicts with no lock.
+    /// Returns true if a loan is new, and conflicts with no lock.
     pub(crate) fn is_free(&self, id: LoanId, wants: &Wants) -> bool {
         let is_free = match wants.is_all() {
             true => self.by_id.is_empty(),
@@ -147,7 +147,7 @@ impl Locks {
         self.by_id.insert(id, lock);
     }
 
-    /// Gives a lock that was made again from a snapshot its stored state. False if there is no such lock.
+    /// Copies the stored state into a lock recreated from a snapshot. Returns false if there is no lock.
     pub(crate) fn restore(&mut self, id: LoanId, stored: Lock) -> bool {
         let Some(lock) = self.by_id.get_mut(&id) else {
             return false;
@@ -156,8 +156,7 @@ impl Locks {
         true
     }
 
-    /// Passes a lock's returning parcel to `receive`, and unlocks if that reports it complete. Then returns
-    /// the lock.
+    /// Passes a lock's return parcel to `receive`. If that reports it complete, removes and returns the lock.
     pub(crate) fn take_back(
         &mut self,
         id: LoanId,
@@ -173,7 +172,7 @@ impl Locks {
         Some(lock)
     }
 
-    /// A copy with the partners of the loans and the locked names, but without parcels.
+    /// Returns a copy with the loans' ids and the locked names, but without parcels.
     pub(crate) fn outline(&self) -> Self {
         let locks = self.by_id.iter().map(|(id, lock)| {
             let wants = Wants {

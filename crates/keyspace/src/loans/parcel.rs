@@ -1,7 +1,7 @@
-//! The keys of a loan on their way, in either direction.
+//! Parcels: the keys of a loan in transit, in either direction.
 //!
-//! A parcel is a stream of records, cut into pieces wherever the cut falls. The receiver builds the values
-//! piece by piece, so no step is long. A record is its length (4 bytes), its kind (1 byte) and its fields;
+//! A parcel is a stream of records, split into chunks at arbitrary offsets. The receiver builds the values
+//! chunk by chunk, so no step is long. A record is its length (4 bytes), its kind (1 byte) and its fields;
 //! numbers are varints.
 //!
 //! | kind | | fields |
@@ -17,8 +17,8 @@
 //! The form is 0 for a string, a collection's type, 254 for the collection as it was lent, or 255 for no key.
 //! So one push to a long list comes back as one element.
 //!
-//! Two replicas cut their trees differently and pack different bytes. A stream is therefore named by the term
-//! of the primary that packed it, and a later one begins anew.
+//! Two replicas split their trees differently, and so encode different bytes. A stream is therefore
+//! identified by the term of the primary that encoded it, and a stream of a later term starts over.
 
 use std::collections::BTreeMap;
 
@@ -46,33 +46,31 @@ const SPLICE: u8 = 5;
 const CONFIRMED: u8 = 6;
 const FOUNDING: u8 = 7;
 
-/// The replies of a trial travel as the answer to this question.
+/// The reserved question whose answer in a parcel holds the replies of a trial.
 pub(crate) const REPLIES: &[u8] = b"";
 
 const STRING: u8 = 0;
 const AS_LENT: u8 = 254;
 const ABSENT: u8 = 255;
 
-/// Some bytes of a parcel.
+/// One chunk of a parcel, which carries the keys of a loan.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ParcelPiece {
     /// The term of the primary that packed the parcel.
     pub stream: Term,
-    /// The number of the parcel's bytes before this piece.
+    /// The offset of this chunk in the parcel.
     pub offset: u64,
-    /// Whether this piece ends the parcel.
     pub is_last: bool,
-    /// The bytes.
     pub bytes: Bytes,
 }
 
-/// A key away from its slot.
+/// A key that is on loan, stored apart from its slot.
 #[derive(Default, Debug)]
 pub(crate) struct LentKey {
     pub(crate) entry: Option<Entry>,
     /// The version of the entry, or of the key's absence.
     pub(crate) version: u64,
-    /// The value stayed at the lender, and [`hollow`] stands for it.
+    /// True if the value stayed at the lender, and the entry is a placeholder from [`hollow`].
     pub(crate) is_hollow: bool,
     pub(super) is_changed: bool,
     /// The original entry of a changed key, if this replica has it. Not replicated.
@@ -82,38 +80,38 @@ pub(crate) struct LentKey {
 /// The received part of a parcel.
 #[derive(Default, Debug)]
 pub(crate) struct Parcel {
-    /// The sender's clock. It moves the receiver's, or a key that has ended for one would live for the other.
+    /// The sender's clock. It advances the receiver's, or a key could be expired at only one of them.
     pub(crate) clock: UnixMillis,
     /// How many bytes the lender had free.
     pub(super) room: u64,
-    /// By how many the keys have grown at the home.
+    /// The number of bytes by which the keys have grown at the home shard.
     pub(super) growth: u64,
-    /// The databases that a command has emptied, as bits.
+    /// The databases that a command has flushed, as a bit mask.
     pub(crate) flushed: u16,
-    /// The lender's parts of the databases that a command has ordered.
+    /// The lender's initial ranges for each database that a command has made ordered.
     pub(crate) foundings: Vec<Founding>,
-    /// The lender is to run its trial for good. For remote keys the bytes say how much of it.
+    /// Set if the lender must commit its tried commands. For remote keys the bytes say how many.
     pub(crate) confirmation: Option<Vec<u8>>,
     /// The lender's slots, if all of their keys are locked.
     pub(crate) slots: Option<Box<SlotSet>>,
     pub(super) answers: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// In the order of their names, as senders pack them.
+    /// The keys, sorted by name, which is the order in which senders encode them.
     pub(crate) keys: ByName<LentKey>,
-    /// The stream, and how many of its bytes have come.
+    /// The term of the primary that sends the parcel, and the number of bytes received.
     pub(super) received: (Term, u64),
-    /// The beginning of a record.
+    /// The bytes of an incomplete record, waiting for the next chunk.
     partial: Vec<u8>,
 }
 
 impl ParcelPiece {
-    /// Whether this is the next piece for a receiver with this progress.
+    /// Returns true if this is the next chunk for a receiver whose progress is `received`.
     pub fn follows(&self, received: (Term, u64)) -> bool {
         (self.stream, self.offset) == received || self.offset == 0 && self.stream > received.0
     }
 }
 
 impl LentKey {
-    /// The logical bytes of the key with its value.
+    /// Returns the logical bytes of the key with its value.
     pub(crate) fn bytes(&self) -> u64 {
         let Some(entry) = &self.entry else { return 0 };
         let size = match entry.value() {
@@ -137,8 +135,8 @@ impl LentKey {
     }
 }
 
-/// The placeholder for a value that stays at its lender: its logical size, as a string of 8 bytes. A hash
-/// with expiring fields becomes two fields with its first and last deadlines, so that it expires alike.
+/// Returns the placeholder for a value that stays at its lender: its logical size, as a string of 8 bytes. A
+/// hash with expiring fields becomes two fields with its first and last expiry times, to expire alike.
 pub(super) fn hollow(entry: &Entry, locator: &Locator) -> Entry {
     let (size, due) = (entry.weight().bytes.to_le_bytes(), entry.due());
     if due.first_field.is_none() {
@@ -188,7 +186,7 @@ pub(super) fn put_answer(out: &mut Vec<u8>, question: &[u8], answer: &[u8]) {
     });
 }
 
-/// Appends a key; of a collection only what differs from one that the receiver has.
+/// Appends a key's records. A collection is sent as a diff against `known`, which the receiver has.
 pub(super) fn put_key(
     out: &mut Vec<u8>,
     (name, key): (&[u8], &LentKey),
@@ -244,8 +242,8 @@ impl Parcel {
         self.keys.len() as u64 * LENT_KEY_UNITS + self.bytes()
     }
 
-    /// Takes in a piece if it is the next one; says whether the parcel is complete. One that cannot be read
-    /// begins anew.
+    /// Adds a chunk if it is the next one. Returns true if the parcel is complete. A malformed parcel is
+    /// reset.
     pub(crate) fn receive(
         &mut self,
         piece: &ParcelPiece,
@@ -267,7 +265,7 @@ impl Parcel {
         piece.is_last
     }
 
-    /// Whether commands may meet all of its keys.
+    /// Returns true if no record or collection is incomplete, so that commands may use all keys.
     pub(super) fn is_whole(&self) -> bool {
         let entries = self.keys.values().flat_map(|key| &key.entry);
         let mut collections = entries.filter_map(Entry::collection);
@@ -396,7 +394,7 @@ impl Parcel {
         out
     }
 
-    /// Slots and answers never change once they have come, so `received` stands for them.
+    /// Hashes the parcel. Slots and answers never change after they arrive, so `received` covers them.
     pub(super) fn hash(&self) -> u64 {
         let (stream, bytes) = self.received;
         let head = hash::numbers([

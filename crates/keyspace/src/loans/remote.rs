@@ -1,17 +1,17 @@
-//! Remote keys: a large value stays at its lender, and the commands of any request go there.
+//! Remote keys: a large value stays at its lender, and a request's commands on it are sent there.
 //!
-//! A script shows its commands only while it runs, so a request goes in *round trips*. Each round trip is an
-//! ordinary loan with a trial:
+//! A script reveals its commands only while it runs, so a request proceeds in *round trips*. Each round trip
+//! is an ordinary loan with a trial:
 //!
 //! 1. The lender locks the keys, and tries the commands that the last run wanted. At first there may be none.
-//! 2. The home runs the request with those replies in a step. If a command was not tried, the run is
-//!    taken back, and gives the commands for the next round trip.
+//! 2. The home runs the request with those replies in a step. If a command was not tried, the run is rolled
+//!    back, and yields the commands for the next round trip.
 //! 3. Otherwise the run confirms, for each key, the commands up to the last write that it used. The lender
-//!    runs these for good at the return.
+//!    runs these permanently at the return.
 //!
-//! The run that counts rests only on the locks of its own round trip. Earlier round trips are hints, so
-//! nothing is lost if another request gets a key in between. Time and seed are the same in all round trips;
-//! otherwise the id from an XADD or the member from a SPOP would change the next command each time.
+//! The final run depends only on the locks of its own round trip. Earlier round trips are hints, so nothing
+//! is lost if another request gets a key in between. Time and seed are the same in all round trips; otherwise
+//! the id from an XADD or the member from a SPOP would change the next command each time.
 //!
 //! | bytes | fields (numbers are varints) |
 //! |---|---|
@@ -20,7 +20,7 @@
 //! | confirmation | for each key: the number of commands |
 //!
 //! Commands match the tried ones byte for byte and in order, and the home confirms only those that it used.
-//! So a run may go on with guessed replies, and find many commands at once.
+//! So a run may continue with guessed replies, and find many commands at once.
 
 use std::collections::BTreeMap;
 
@@ -30,23 +30,22 @@ use kvorum_base::{Malformed, Reader, UnixMillis};
 use super::Wants;
 use crate::position::Name;
 
-/// The first byte of such a trial. Other trials begin with the length of a command, or with zero.
+/// The first byte of a [`RemoteTrial`]. Other trials begin with the length of a command, or with zero.
 const MARK: u8 = 1;
 
-/// In a parcel the results stand as the answer to this question.
+/// The reserved question whose answer in a parcel holds the results of a [`RemoteTrial`].
 pub(crate) const RESULTS: &[u8] = &[255];
 
-/// The time and the seed for all further runs of one request. Otherwise a script that builds key names from
-/// them would want other keys in each run.
+/// The timestamp and random seed that are pinned for all reruns of one request. Otherwise a script that
+/// builds key names from them would need different keys in each run.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Fixed {
-    /// The time.
     pub clock: UnixMillis,
     /// The seed of random draws.
     pub seed: u64,
 }
 
-/// The commands that a request wants to have tried on its remote keys.
+/// The commands that lenders should run tentatively on a request's remote keys, to get their replies.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct RemoteTrial {
     /// The request's time and seed. The time is zero until its first run.
@@ -73,14 +72,14 @@ pub(crate) struct Results {
 }
 
 impl Wants {
-    /// Whether its trial is a [`RemoteTrial`].
+    /// Returns true if the trial is a [`RemoteTrial`].
     pub fn has_remote_trial(&self) -> bool {
         self.trial.first() == Some(&MARK)
     }
 }
 
 impl RemoteTrial {
-    /// The trial in a lender's part of a request, or in the wants of a run that was taken back.
+    /// Decodes the remote trial in `wants`, which is a request to a lender or comes from a rolled-back run.
     pub fn of(wants: &Wants) -> Option<Self> {
         Self::read(&mut Reader::new(wants.trial.strip_prefix(&[MARK])?)).ok()
     }
@@ -109,7 +108,7 @@ impl RemoteTrial {
         out
     }
 
-    /// The request to a lender: the keys without their values, and this trial.
+    /// Returns the request to a lender: the keys without their values, and this trial.
     pub fn wants(&self) -> Wants {
         let keys = self.commands.keys().map(|name| (name.clone(), false));
         Wants {

@@ -1,9 +1,9 @@
 //! Loans in snapshots and in the state's hash. Without loans they add nothing to either.
 //!
-//! One loan follows the other. Each has varints: home, term, number, the lock's term and index, the stream
-//! and how many of its bytes have come, and a kind. A lock (0) goes on with its room, its keys, and its
-//! trial's clock and replies (a block), a borrowed loan (arriving 1, open 2, closed 3) with its lender. Last
-//! comes what has arrived of the parcel, as a block.
+//! The loans are concatenated. Each starts with varints: home, term, number, the lock's term and index, the
+//! stream's term and received bytes, and a kind. A lock (0) continues with its room, its keys, and its
+//! trial's clock and replies (a block); a borrowed loan (arriving 1, open 2, closed 3) with its lender. Last
+//! comes the received part of the parcel, as a block.
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
@@ -29,7 +29,7 @@ fn head(id: LoanId, since: LockedAt, parcel: &Parcel, rest: [u64; 2]) -> Vec<u8>
 }
 
 impl<'a> Loans<'a> {
-    /// Of each loan the bytes before its parcel, and the parcel.
+    /// Yields each loan's encoded header and its parcel.
     fn parts(self) -> impl Iterator<Item = (Vec<u8>, &'a Parcel)> {
         let locks = self.locks().iter().map(|(id, lock)| {
             let Lock {

@@ -1,7 +1,7 @@
-//! What a request needs before it can run.
+//! The keys and answers that a request needs from other shards before it can run.
 //!
-//! As bytes: the number of keys (varint), each as a block and a byte (1: with its value); the number of
-//! questions, each as a block. Both are in rising order. Then the trial, as a block.
+//! Encoding: the number of keys (varint), each as a block and a byte (1: with its value); the number of
+//! questions, each as a block. Both are in ascending order. Then the trial, as a block.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,18 +11,18 @@ use kvorum_base::{Malformed, Reader};
 
 use crate::position::Name;
 
-/// A hash table by names: a loan may have a million. It goes over them in the order in which they came, so
-/// its random hasher decides nothing.
+/// A hash map by key name: a loan may have a million keys. It iterates in insertion order, so its random
+/// hasher cannot affect determinism.
 pub type ByName<T> = indexmap::IndexMap<Name, T, foldhash::fast::RandomState>;
 
-/// Keys, and questions about all keys.
+/// The keys that a request must borrow or lock, and its queries (questions) about other shards' keys.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Wants {
     /// The keys, and for each whether its value is read.
     pub keys: BTreeMap<Name, bool>,
-    /// The questions to every other shard about all of its keys. Commands know what the bytes mean.
+    /// Queries about all keys, sent to every other shard. Only the commands interpret the bytes.
     pub questions: BTreeSet<Vec<u8>>,
-    /// Commands on these keys that the lender is to try in place of sending the values; empty for none.
+    /// Commands that the lender should run tentatively instead of sending the values; empty if none.
     pub trial: Vec<u8>,
     /// Whether the request needs all keys of the shard where it runs. Not sent to lenders.
     pub all_here: bool,
@@ -31,16 +31,16 @@ pub struct Wants {
 /// The trial of a burst begins with an empty block.
 const OF_BURST: &[u8] = &[0];
 
-/// In place of a trial, the ask of an epoch has this byte and the lender's parts. It names no key.
+/// The first byte of `trial` in an epoch's request to a lender, whose commands follow. It names no key.
 const OF_PARTS: &[u8] = &[2];
 
-/// The commands of a trial, if it is that of a burst. Then the home gets only the replies, and no key.
+/// Returns the commands if `trial` belongs to a burst. The home shard then gets only replies, and no keys.
 pub fn trial_of_burst(trial: &[u8]) -> Option<&[u8]> {
     trial.strip_prefix(OF_BURST)
 }
 
 impl Wants {
-    /// The beginning of a lender's part of a burst.
+    /// Starts a request to a lender for its part of a burst.
     pub fn for_burst() -> Self {
         Self {
             trial: OF_BURST.to_vec(),
@@ -48,7 +48,7 @@ impl Wants {
         }
     }
 
-    /// The beginning of an epoch's ask.
+    /// Starts a request to a lender for its part of an epoch (the joined bursts of all front ends).
     pub fn for_parts() -> Self {
         Self {
             trial: OF_PARTS.to_vec(),
@@ -56,7 +56,7 @@ impl Wants {
         }
     }
 
-    /// The pieces that an epoch's ask has for its lender to resolve.
+    /// Returns the parts of an epoch that the lender has to resolve, if this request belongs to an epoch.
     pub fn parts(&self) -> Option<&[u8]> {
         self.trial.strip_prefix(OF_PARTS)
     }
@@ -65,7 +65,7 @@ impl Wants {
         self.keys.is_empty() && !self.is_all()
     }
 
-    /// Whether the request needs all keys of a shard.
+    /// Returns true if the request needs all keys of a shard.
     pub fn is_all(&self) -> bool {
         self.all_here || !self.questions.is_empty()
     }
@@ -74,12 +74,12 @@ impl Wants {
         *self.keys.entry(name.into()).or_default() |= needs_value;
     }
 
-    /// Adds others; says whether a key or a question is new.
+    /// Merges `more` into these wants. Returns true if that added a key or a question.
     pub fn merge(&mut self, more: Self) -> bool {
         let before = self.keys.len() + self.questions.len();
         let mut keys: Vec<_> = std::mem::take(&mut self.keys).into_iter().collect();
         keys.extend(more.keys);
-        // Of two with one name the later one stays.
+        // For a duplicate name the later pair wins, so "needs the value" (true) must sort last.
         keys.sort();
         self.keys = keys.into_iter().collect();
         self.questions.extend(more.questions);
@@ -87,7 +87,7 @@ impl Wants {
         self.keys.len() + self.questions.len() > before
     }
 
-    /// At least as many as [`Wants::put`] appends.
+    /// Returns an upper bound on the number of bytes that [`Wants::put`] appends.
     pub fn bytes(&self) -> usize {
         let names = self.keys.keys().map(|name| name.len());
         let lens = names.chain(self.questions.iter().map(Vec::len));
@@ -107,7 +107,7 @@ impl Wants {
         put_block(out, &self.trial);
     }
 
-    /// Decodes the bytes of [`Wants::put`], and refuses all others.
+    /// Decodes the output of [`Wants::put`], and refuses any non-canonical encoding.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let (mut wants, mut keys) = (Self::default(), Vec::<(Name, bool)>::new());
         for _ in 0..reader.varint("wanted keys")? {

@@ -1,18 +1,19 @@
-//! A boundary walks: each step takes the last keys of a range into the range above it, in the same shard.
+//! Splits and joins of ranges. A boundary *walks*: each step moves the last keys of a range into the range
+//! above it, in the same shard.
 //!
-//! A split makes that upper range in a free slot first. A join walks until nothing is left of the lower one.
-//! The goal is in the state, so the next primary goes on where the last one was.
+//! A split first creates that upper range in a free slot. A join walks until the lower range is empty. The
+//! target key is in the replicated state, so a new primary continues where the last one stopped.
 //!
-//! What a key had in its old slot goes along, or is made good:
+//! The state that a key had in its old slot moves with it, or is compensated for:
 //!
-//! - It keeps its version, and the new slot's version rises above both. Each part of the removals takes the
-//!   higher number of both. Otherwise a key that was written or removed could have a watched version again.
-//! - The new slot gets the replies that sessions have in the old one. Otherwise a request that is repeated
+//! - The key keeps its version, and the new slot's version rises above those of both slots. Each partition's
+//!   last removal takes the higher of both. Otherwise a changed key could return to a WATCHed version.
+//! - The new slot gets the replies that sessions have in the old one. Otherwise a request that is retried
 //!   after the walk would run twice.
-//! - Locks and wait queues go by names, and need nothing.
+//! - Locks and wait queues are keyed by name, and need no change.
 //!
-//! A slot that is on its way to another shard keeps its bounds: the target finds the slot of each key that
-//! it is sent by them.
+//! A slot that is migrating keeps its bounds, since the target uses them to find the slot of each arriving
+//! key.
 //!
 //! Versions, removals and replies stay with slots, so moves, snapshots and hashes need no other state.
 
@@ -27,7 +28,7 @@ use crate::bugs;
 use crate::garbage::Garbage;
 use crate::storage::{Directory, Entry};
 
-/// Why a boundary stays where it is.
+/// Why a split or join of ranges is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unchanged {
     /// No served range has the key.
@@ -36,13 +37,13 @@ pub enum Unchanged {
     NoBoundary,
     /// The two ranges are in two shards.
     Apart,
-    /// One of the ranges moves or walks, or all keys are lent.
+    /// One of the ranges is migrating, splitting or joining, or all keys of the shard are lent.
     Busy,
-    /// Each slot of the shard has a range.
+    /// No slot is free: each slot of the shard already has a range.
     NoSlot,
 }
 
-/// The slots of two neighbouring ranges: keys walk from the first, lower one to the second.
+/// The slots of two adjacent ranges. A split or join moves keys from the first, lower one to the second.
 type Pair = (Slot, Slot);
 
 impl Ranges {
@@ -50,7 +51,8 @@ impl Ranges {
         self.leaving = slots;
     }
 
-    /// Whether keys may walk out of a slot or into it. A lock on all keys has told its home of the slots.
+    /// Returns true if a split or join may change `slot`: it is not migrating, and no loan locks all keys
+    /// (such a loan has reported the slots to its home shard).
     pub(crate) fn is_still(&self, slot: Slot, all_locked: bool) -> bool {
         !self.leaving.contains(slot) && !all_locked
     }
@@ -60,7 +62,7 @@ impl Ranges {
     }
 
     /// Begins a split into the slot that `choose` returns, given the stray slot. `None` if no key has to
-    /// walk.
+    /// move.
     pub(crate) fn split(
         &mut self,
         at: Place<'_>,
@@ -103,8 +105,8 @@ impl Ranges {
         Ok((lower, upper))
     }
 
-    /// The slots for the next step of a served range, if it can take one now. Ends the walk if the range
-    /// above has left the shard.
+    /// Returns the slots for the next step of a split or join, if it can proceed now. Abandons it if the
+    /// range above has left the shard.
     pub(crate) fn resume(&mut self, lower: Slot, all_locked: bool) -> Option<Pair> {
         let walks = |range: &&Range| range.goal.is_some() && self.is_still(lower, all_locked);
         let bounds = &self.table.by_slot.get(&lower).filter(walks)?.bounds;
@@ -116,14 +118,14 @@ impl Ranges {
         self.is_still(upper, all_locked).then_some((lower, upper))
     }
 
-    /// The keys that still have to leave a range.
+    /// Returns the interval of keys that a split or join still has to move out of a range.
     fn walking(&self, lower: Slot) -> Bounds {
         let Range { bounds, goal, .. } = self.table.by_slot[&lower].clone();
         let from = goal.unwrap_or_default().max(bounds.from);
         Bounds { from, ..bounds }
     }
 
-    /// Up to `most` keys for the next step, and the boundary after it.
+    /// Returns up to `most` keys for the next step of a split or join, and the boundary after that step.
     pub(crate) fn plan_step(&self, lower: Slot, most: usize) -> (Vec<Vec<u8>>, Bytes) {
         let walking = self.walking(lower);
         let mut last = self.keys(lower, &walking).rev().map(<[u8]>::to_vec);
@@ -167,7 +169,7 @@ impl Ranges {
         self.served = ServedRanges::of(&self.table, served);
     }
 
-    /// A key that halves the keys of a slot's range, if it has two.
+    /// Returns a split point at the median of a slot's range, if the range has at least two keys.
     pub fn middle(&self, slot: Slot) -> Option<&[u8]> {
         let bounds = &self.table.by_slot.get(&slot)?.bounds;
         let below = (self.size(slot).0 as usize / 2).checked_sub(1)?;
@@ -176,7 +178,7 @@ impl Ranges {
     }
 }
 
-/// The shortest key that is above the first one and not above the second. All nodes hear of every bound.
+/// Returns the shortest key in `(lower, higher]`. Bounds are kept short because every node receives them.
 fn between<'a>(lower: &[u8], higher: &'a [u8]) -> &'a [u8] {
     let common = lower.iter().zip(higher).take_while(|(a, b)| a == b).count();
     &higher[..=common]

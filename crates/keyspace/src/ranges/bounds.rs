@@ -1,6 +1,6 @@
-//! The keys of one database from one key to another, in the order of their bytes.
+//! An interval of the keys of one database, in byte order.
 //!
-//! As bytes: the database (1), then both ends as blocks.
+//! Encoding: the database (1), then both ends as blocks.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use bytes::Bytes;
@@ -10,17 +10,17 @@ use kvorum_base::{Malformed, Reader};
 
 use crate::position::end_of_prefix;
 
-/// Invariant: `from` is below `to`, so there is such a key.
+/// A half-open interval of keys. Invariant: `from` is below `to`, so the interval is not empty.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Bounds {
     pub database: u8,
     /// The first key.
     pub from: Bytes,
-    /// The first key behind them; empty if there is none.
+    /// The exclusive upper bound; empty if there is none.
     pub to: Bytes,
 }
 
-/// A key, or the place just below one. Below the empty key means below the end.
+/// A position in key order: at a key, or just below it. Below the empty key means at the very end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place<'a> {
     pub database: u8,
@@ -56,7 +56,7 @@ impl<'a> Place<'a> {
 }
 
 impl Bounds {
-    /// The keys between these two, if there can be any.
+    /// Creates the interval `from..to`. Returns `None` if it would be empty.
     #[must_use]
     pub fn new(database: u8, from: &[u8], to: &[u8]) -> Option<Self> {
         (to.is_empty() || from < to).then(|| Self {
@@ -75,7 +75,7 @@ impl Bounds {
         }
     }
 
-    /// Whether all of its keys come behind a place.
+    /// Returns true if the whole interval sorts after `place`.
     #[inline]
     #[must_use]
     pub(super) fn begins_above(&self, place: Place<'_>) -> bool {
@@ -102,7 +102,7 @@ impl Bounds {
         self.database == place.database && !self.begins_above(place) && reaches
     }
 
-    /// Whether both have a key in common.
+    /// Returns true if the two intervals overlap.
     #[must_use]
     pub fn meets(&self, other: &Self) -> bool {
         self.database == other.database
@@ -110,7 +110,7 @@ impl Bounds {
             && other.ends_above(&self.from)
     }
 
-    /// Whether the other one begins where this one ends.
+    /// Returns true if `other` begins exactly where this interval ends.
     #[must_use]
     pub fn adjoins(&self, other: &Self) -> bool {
         self.database == other.database && !self.to.is_empty() && self.to == other.from
@@ -122,7 +122,7 @@ impl Bounds {
         put_block(out, &self.to);
     }
 
-    /// Decodes the bytes of [`Bounds::put`], and refuses all others.
+    /// Decodes the output of [`Bounds::put`], and refuses invalid bounds.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let database = reader.u8("database")?;
         let bounds = Self::new(database, reader.block("from")?, reader.block("to")?);

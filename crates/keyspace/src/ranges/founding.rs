@@ -1,4 +1,4 @@
-//! An empty database becomes ordered, in one step over all shards.
+//! Makes an empty database ordered, in one atomic step over all shards.
 //!
 //! The step locks all keys of every shard and asks whether the database has any. If none has, it gives each
 //! shard its first ranges, which come with the return of the loan. So no shard writes a key between its
@@ -7,7 +7,7 @@
 //! An answer has three varints: the database's keys, the slots without a range, and the highest version of a
 //! slot. A founding has the database (1), the first version (varint), and then bounds to the end.
 //!
-//! Replies of sessions stay where they are, since nothing says which database a reply was for.
+//! Sessions' stored replies stay in their slots, since a reply does not record its database.
 
 use std::sync::Arc;
 
@@ -20,19 +20,19 @@ use crate::limits::REMOVAL_PARTS;
 use crate::position::Locator;
 use crate::storage::{Directory, Entry, Slots, VERSION_MAX};
 
-/// How many ranges a shard begins with at most: one of capital letters and one of small ones.
+/// The most ranges that a shard starts with: one of uppercase letters and one of lowercase letters.
 pub(crate) const RANGES_EACH: u64 = 2;
 
-/// One shard's part of a database that becomes ordered.
+/// One shard's initial ranges for a database that becomes ordered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Founding {
     database: u8,
-    /// Above every version that a key of the database had, in any shard: a client may still watch one.
+    /// The initial version, above any that a key of the database had in any shard: a client may WATCH one.
     version: u64,
     ranges: Vec<Bounds>,
 }
 
-/// Why a database is not ordered.
+/// Why a database cannot be made ordered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotOrdered {
     /// The database has this many keys.
@@ -64,7 +64,7 @@ impl Founding {
         self.database
     }
 
-    /// One founding for each shard, from the shards' answers. Only the keys of shards that `is_heard` count.
+    /// Plans each shard's initial ranges from their answers. Only keys of shards that `is_heard` count.
     pub(crate) fn plan(
         database: u8,
         answers: &[&[u8]],
@@ -108,7 +108,7 @@ impl Ranges {
         Arc::make_mut(&mut self.table).ordered |= 1 << founding.database;
         for bounds in founding.ranges {
             let seed = [&[founding.database], &bounds.from[..]].concat();
-            // The shard had the slots when it answered, and no slot of a locked shard is taken.
+            // The shard had free slots when it answered, and has been locked since, so it still has them.
             let Some(slot) = self.free_slots(locator.draw(&seed), served).next() else {
                 break;
             };
@@ -126,8 +126,8 @@ impl Ranges {
     }
 }
 
-/// The first ranges of a database, each with the index of its shard among `shards`. Every shard gets a part
-/// of the alphabet, in both cases; three get `a-h`, `i-p` and `q-z`.
+/// Returns the first ranges of a database, each with the index of its shard among `shards`. Every shard gets
+/// a part of the alphabet, in both cases; three get `a-h`, `i-p` and `q-z`.
 fn first_ranges(database: u8, shards: usize) -> impl Iterator<Item = (usize, Bounds)> {
     let shards = shards.min(26);
     let cases: &[u8] = if shards == 1 { b"A" } else { b"Aa" };
@@ -141,7 +141,7 @@ fn first_ranges(database: u8, shards: usize) -> impl Iterator<Item = (usize, Bou
     })
 }
 
-/// A malformed answer counts as one that reports a key.
+/// Decodes a shard's answer. A malformed answer counts as reporting a key, which prevents the ordering.
 fn numbers_of(answer: &[u8]) -> [u64; 3] {
     let mut reader = Reader::new(answer);
     [(); 3].map(|()| reader.varint("answer").unwrap_or(1))

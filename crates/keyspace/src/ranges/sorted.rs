@@ -1,7 +1,8 @@
-//! The keys of each range in order, and their bytes: derived.
+//! A derived index of each range: its keys in sorted order, and their total size.
 //!
 //! The index of a bucket orders only its 256 keys. A full range has some thousand buckets, and each read of a
-//! few keys would have to bisect all of them. So a range has a tree of its keys, for a second copy of each.
+//! few keys would have to bisect all of them. So a range has a B-tree of its keys, at the cost of a second
+//! copy of each.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -15,7 +16,7 @@ use crate::garbage::Garbage;
 use crate::position::Located;
 use crate::storage::{Directory, Entry};
 
-/// All keys that the database of a slot's range has in the slot.
+/// The sorted keys of one slot's range, and their logical size.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Sorted {
     database: u8,
@@ -73,7 +74,7 @@ impl Ranges {
         }
     }
 
-    /// How many keys the range of a slot has, expired ones too, and their logical bytes.
+    /// Returns the number of keys in a slot's range, including expired ones, and their logical bytes.
     pub fn size(&self, slot: Slot) -> (u64, u64) {
         let sorted = self.sorted.get(&slot);
         sorted.map_or((0, 0), |sorted| (sorted.keys.len() as u64, sorted.bytes))
@@ -94,7 +95,7 @@ impl Ranges {
         keys.map(|key| &key[..])
     }
 
-    /// The database of a slot's range.
+    /// Returns the database of a slot's range.
     pub(crate) fn database_in(&self, slot: Slot) -> u8 {
         self.sorted[&slot].database
     }

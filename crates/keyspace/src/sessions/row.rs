@@ -1,20 +1,20 @@
-//! Rows that make a repeated command happen once.
+//! Session rows, which store replies so that a retried command runs only once.
 //!
-//! A session is a number and an end time, both in its token, so that every shard can judge it
-//! without asking anyone. A row belongs to (slot, session): it lives, moves, is hashed and ends with
-//! its slot. It holds the largest sequence number seen there and the replies of the last
-//! [`SESSION_WINDOW`] of them, each with a hash of the command that it answered.
+//! A session is an id and an expiry time, both in its token, so every shard can validate it locally. A row
+//! belongs to (slot, session): it is stored, migrated and hashed with its slot. It holds the largest sequence
+//! number seen there and the replies of the last [`SESSION_WINDOW`] numbers, each with a hash of the command
+//! that it answered.
 //!
-//! Why nothing but the end time may drop a row:
+//! Why only expiry may drop a row:
 //! 1. a client sends command 7, it is executed, the reply is lost;
-//! 2. the row is evicted to save room;
-//! 3. the client repeats command 7, no row is found, and it is executed again.
+//! 2. the row is evicted to save memory;
+//! 3. the client retries command 7, no row is found, and it is executed again.
 //!
 //! Why the window bounds a row: a session has at most [`SESSION_WINDOW`] requests outstanding over
 //! all slots, so sequence number q says that q - 32 and all below were answered. A number at or
 //! below that edge is refused, never executed: its answer is forgotten, but it was given.
 //!
-//! Reads are not recorded: to repeat one is harmless.
+//! Reads are not recorded, since repeating one is harmless.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::cmp::Ordering;
@@ -33,7 +33,7 @@ use crate::storage::Compared;
 pub struct Recorded {
     /// The sequence number, from 1.
     pub sequence: u64,
-    /// The hash of the command that had it, so that another one under the same number is noticed.
+    /// The hash of the command, to detect a different command that reuses the sequence number.
     pub command_hash: u64,
     /// The reply in its stored form.
     pub reply: Bytes,
@@ -47,15 +47,15 @@ pub struct SessionRow {
     pub end: UnixMillis,
     /// The largest sequence number seen in this slot.
     pub last_sequence: u64,
-    /// The replies that may be asked for again.
+    /// The replies that a retry may still need.
     pub replies: Vec<Recorded>,
 }
 
-/// A session as its token says it: `<id>-<end in ms>`.
+/// A session token: `<id>-<end in ms>`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Token {
     pub session: SessionId,
-    /// When the session ends, by the logged clock of the shard that is asked.
+    /// The session's expiry time, by the logged clock of the shard that receives the request.
     pub end: UnixMillis,
 }
 
@@ -114,7 +114,7 @@ impl SessionRow {
         self.replies.drain(..kept_from).collect()
     }
 
-    /// This row merged with another row of its session; `None` if that adds no reply.
+    /// Returns this row merged with another row of its session; `None` if that adds no reply.
     pub(crate) fn with_replies_of(&self, other: &Self) -> Option<Self> {
         let mut merged: Option<Self> = None;
         for reply in other.replies.iter().filter(|_| other.end == self.end) {
@@ -135,7 +135,7 @@ impl SessionRow {
             .fold(self.head_weight(slot), Weight::plus)
     }
 
-    /// The weight without that of the replies, which may be long.
+    /// Returns the row's hash and size without its replies, which may be long.
     pub(crate) fn head_weight(&self, slot: Slot) -> Weight {
         Weight::of(
             hash::numbers([
@@ -148,7 +148,7 @@ impl SessionRow {
         )
     }
 
-    /// The weight of one reply of this session, held now or not.
+    /// Returns the hash and size that one reply contributes to this row, whether or not the row holds it.
     pub(crate) fn reply_weight(&self, slot: Slot, recorded: &Recorded) -> Weight {
         let Recorded {
             sequence,
@@ -174,7 +174,7 @@ impl SessionRow {
         sorted && last == self.last_sequence && last > 0 && first > self.edge()
     }
 
-    /// Whether a keyspace can hold it: its invariants hold, and its replies are replies.
+    /// Validates an untrusted row: its invariants hold, and its stored replies are well-formed.
     pub(crate) fn is_holdable(&self) -> bool {
         let is_reply = |one: &Recorded| kvorum_resp::check_stored(&one.reply).is_ok();
         self.is_valid() && self.replies.iter().all(is_reply)

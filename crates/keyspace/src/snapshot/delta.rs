@@ -1,26 +1,24 @@
-//! What changed in some slots between two moments: what a slot move sends, pass after pass.
+//! The changes to some slots between two views. A slot move sends one such delta in each pass.
 //!
-//! A pass takes a [`Frozen`] view and sends what differs from that of the pass before; the first has
-//! nothing to differ from and sends all. Nobody notes what was written: [`Difference`] finds it by
-//! what the two views do not share. A change is the state of one thing (key, session row, counters of
-//! a slot) and never a command, so that it means the same wherever and however late it is taken.
+//! A pass takes a [`Frozen`] view and sends its diff against the previous pass's view; the first pass sends
+//! everything. Writes are not tracked: [`Difference`] finds them as the parts that the two views do not
+//! share. A change is the state of one item (key, session row, counters of a slot) and never a command, so it
+//! means the same wherever and however late it is applied.
 //!
-//! The catalog, ranges and fences come first: no write may pass a slot without them. The changes of a run of
+//! The catalog, ranges and fences come first: no write may reach a slot without them. The changes of a run of
 //! slots follow in this order: the counters of its slots, then its session rows, then its keys; rows and keys
 //! in the order of positions. Counters first, since no key may be newer than its slot.
 //!
-//! A large collection is never one change. A key says what kind it holds, and its elements follow in splices:
-//! at this place so many go, and these come. Where the pass before had the collection already, only what is
-//! not shared with it is sent ([`tree`](crate::collection::tree)); so a million members that stay cost
-//! nothing while others come and go.
+//! A large collection is never one change. The key's change gives its kind, and its elements follow as
+//! splices (index, number removed, new elements). If the previous pass had the collection, only the unshared
+//! parts are sent ([`tree`](crate::collection::tree)), so a million unchanged members cost nothing.
 //!
-//! What has expired is no case of its own. A key whose deadline the source's clock has passed is
-//! either removed there already, in apply, and then gone in the next difference with its slot's
-//! counters; or it is still held, and is sent as it is, with its deadline. So the source's hash is
-//! that of what was sent, whatever moment the view was taken at, and the two sides can be compared
-//! exactly. It stays expired: the target takes over the source's clock before it shows the slots, and
-//! from then on its own comparison of deadline and clock says so. Until then the slots are hidden
-//! there, where no clock removes anything; and no command sees a key in between.
+//! Expiry needs no special case. A key that has expired by the source's clock is either removed there
+//! already, and then the next delta removes it and updates its slot's counters; or it is still stored, and is
+//! sent as it is, with its expiry time. So the source's hash matches what was sent, whenever the view was
+//! taken, and the two sides can be compared exactly. The key stays expired: the target adopts the source's
+//! clock before it serves the slots. Until then the slots are hidden there, so nothing expires and no command
+//! sees the key.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::borrow::Cow;
@@ -45,16 +43,16 @@ use crate::value::{Text, ValueRef};
 pub enum Change<'a> {
     /// The new versions of a slot. The receiver computes counts and hash itself.
     Slot(SlotItem),
-    /// A session's row in a slot that is new or changed, as it is now.
+    /// The current state of a new or changed session row.
     Session(Slot, Cow<'a, SessionRow>),
     SessionGone {
         slot: Slot,
         session: SessionId,
     },
-    /// A key that is new or changed, as it is now. Its name or its range says in which slot. A collection
-    /// is empty at first: its elements follow.
+    /// The current state of a new or changed key. Its name or its range determines the slot. A collection
+    /// starts empty, and its elements follow.
     Key(KeyItem<'a>),
-    /// A key whose collection or long string is there already and changes by what follows.
+    /// A key whose collection or long string the target already has. The following changes modify it.
     Kept {
         key: &'a [u8],
         deadline: Option<UnixMillis>,
@@ -76,25 +74,25 @@ pub enum Change<'a> {
     KeyGone {
         key: &'a [u8],
     },
-    /// A fence that is new or was raised. It counts for all slots of a group, so it belongs to each.
+    /// A new or raised fence. It applies to all slots of a group, so every move carries it.
     Fence {
         end: UnixMillis,
         name: &'a [u8],
         number: u64,
     },
-    /// A newer catalog, encoded. It belongs to each slot, too.
+    /// A newer catalog, encoded. Every move carries it.
     Catalog(&'a [u8]),
     /// The ordered databases, and the ranges that are new or changed, encoded.
     Ranges(&'a [u8]),
 }
 
-/// The changes from one view of some slots to a later one. It can be sent to another thread, and is
-/// best dropped there: it lets go of the old view as it passes it.
+/// The changes from one view of some slots to a later one. It can be sent to another thread, and is best
+/// dropped there, since it frees the old view as it iterates.
 #[derive(Debug)]
 pub struct Delta {
     old_slots: Slots,
     new: Frozen,
-    /// Fences that are still to be told, the next one last.
+    /// The fences that are still to be returned, in reverse order.
     fences: Vec<(UnixMillis, Bytes, u64)>,
     /// The name of the last fence that was returned.
     fence: Bytes,
@@ -102,7 +100,7 @@ pub struct Delta {
     /// The changed ranges, encoded.
     ranges: Vec<u8>,
     ranges_are_due: bool,
-    /// The runs of slots that are still to be passed, the present one first.
+    /// The runs of slots that are still to be compared, the current one first.
     passages: VecDeque<Passage>,
     /// The remaining splices of the last key's collection.
     splices: VecDeque<Splice>,
@@ -110,20 +108,20 @@ pub struct Delta {
     encoded: Vec<u8>,
     /// The offsets of the remaining chunks of the last key's string.
     chunks: VecDeque<usize>,
-    /// Items looked at in runs that were passed.
+    /// The number of items examined in the runs of slots that are finished.
     looked_at: u64,
 }
 
 #[derive(Debug)]
 struct Passage {
-    /// The next slot to look at, and the last one of the run.
+    /// The next slot to examine, and the last slot of the run.
     next_slot: u16,
     last_slot: u16,
     rows: Difference<Arc<SessionRow>>,
     keys: Difference<Entry>,
 }
 
-/// A change, before it is borrowed from where it lies.
+/// The kind and side of the next change, before its data is borrowed.
 #[derive(Clone, Copy)]
 enum Found {
     Slot(SlotItem),
@@ -132,10 +130,10 @@ enum Found {
 }
 
 impl Delta {
-    /// What changed from `old` to `new`; without an `old`, everything in `new` did.
+    /// Creates the delta from `old` to `new`. Without `old`, everything in `new` counts as changed.
     ///
     /// # Panics
-    /// If the two are not of the same slots.
+    /// If the two views cover different slots.
     #[must_use]
     pub fn new(old: Option<Frozen>, new: Frozen) -> Self {
         let known = old.as_ref().map(|old| Arc::clone(&old.fences));
@@ -191,9 +189,8 @@ impl Delta {
         }
     }
 
-    /// The next change, borrowed until the next call; `None` once there are no more. Between two
-    /// changes it looks at what was written and, for each of the few levels above, at one node's places:
-    /// never at what is shared.
+    /// Returns the next change, borrowed until the next call, or `None` at the end. It examines only written
+    /// data, and one node's children at each of the few levels above; never shared data.
     pub fn next_change(&mut self) -> Option<Change<'_>> {
         if !self.splices.is_empty() {
             return self.next_splice();
@@ -268,7 +265,7 @@ impl Delta {
         })
     }
 
-    /// The next piece of what changed in the last key's collection.
+    /// Returns the next splice of the last key's collection.
     fn next_splice(&mut self) -> Option<Change<'_>> {
         let entry = &self.passages.front()?.keys.item(Side::New).value;
         let (key, row) = (entry.key(), entry.collection()?.row());
@@ -292,21 +289,21 @@ impl Delta {
         })
     }
 
-    /// How many keys and session rows were looked at so far, in either view.
+    /// Returns the number of keys and session rows examined so far, in either view.
     #[must_use]
     pub fn looked_at(&self) -> u64 {
         let ahead = self.passages.iter().map(Passage::looked_at);
         self.looked_at + ahead.sum::<u64>()
     }
 
-    /// The later view, for the next pass to differ from.
+    /// Returns the later view, as the base of the next pass.
     #[must_use]
     pub fn into_new(self) -> Frozen {
         self.new
     }
 }
 
-/// The fences that are not as they were, the first one last.
+/// Returns the fences that are new or raised since `old`, in reverse order.
 fn raised(old: &Arc<Fences>, new: &Arc<Fences>) -> Vec<(UnixMillis, Bytes, u64)> {
     if Arc::ptr_eq(old, new) {
         return Vec::new();
@@ -323,7 +320,7 @@ impl Passage {
             let slot = Slot(self.next_slot);
             self.next_slot += 1;
             let (old, new) = (old_slots.get(slot), new_slots.get(slot));
-            // What else is kept of a slot are sums over what is in it.
+            // A slot's other counters are sums over its contents, which the receiver recomputes.
             if (new.version, new.last_removal) != (old.version, old.last_removal) {
                 return Some(Found::Slot(slot_item(slot, new)));
             }

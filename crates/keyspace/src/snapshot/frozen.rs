@@ -18,7 +18,7 @@ use crate::sessions::SessionRow;
 use crate::storage::{Entry, Slots, Span};
 use crate::table::Table;
 
-/// Cloning it costs a few counts for each run of slots. It can be sent to another thread.
+/// A point-in-time view of some slots. A clone costs a few reference counts per run of slots. It is `Send`.
 #[derive(Clone, Debug)]
 pub struct Frozen {
     pub(super) slots: Slots,

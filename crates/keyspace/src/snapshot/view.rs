@@ -1,14 +1,13 @@
 //! A consistent view of a keyspace, as it is at one applied index.
 //!
-//! Taking one costs a few counts, whatever the size; while it lives, the first write to a key
-//! copies that key. It is handed out item by item in the order of slots: what belongs to the whole,
-//! then each slot with its session rows and its keys. Buckets are let go as they are passed, so a view
-//! is best consumed (or dropped) on another thread: dropping many buckets that nobody else holds any
-//! more costs milliseconds.
+//! Taking one costs a few reference counts, whatever the size; while it lives, the first write to a key
+//! copies that key. It yields its items in slot order: first the shard-wide state, then each slot with its
+//! session rows and keys. Buckets are released as they are passed, so a view is best consumed (or dropped) on
+//! another thread: freeing many buckets costs milliseconds.
 //!
-//! Everything that apply can see is among the items; whatever is not (deadline index, order of
-//! removal, sums) is derived again by [`Loader`](crate::Loader). What pinned views show is not: it would be
-//! the state once more for each.
+//! The items hold everything that apply can see. The rest (expiry index, order of removal, sums) is rebuilt
+//! by [`Loader`](crate::Loader). The contents of pinned views are left out: each would be another copy of the
+//! state.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
@@ -32,9 +31,9 @@ use crate::value::chunks::Chunks;
 use crate::value::{Fresh, Text, ValueRef};
 use crate::views::PinnedItem;
 
-/// One piece of the state. The order is: the meta item; the catalog and the ranges, if there are any; then
-/// for each slot that ever changed, in order, its slot item, its sessions, its keys; behind a key that holds
-/// a collection, its elements.
+/// One item of a snapshot. The order is: the meta item; the catalog and the ranges, if there are any; then
+/// for each slot that ever changed, in order, its slot item, its sessions, its keys; after a key that holds a
+/// collection, its elements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
     Meta(&'a MetaItem),
@@ -59,7 +58,7 @@ pub struct MetaItem {
     pub clock: UnixMillis,
     pub level: u32,
     pub next_session: SessionId,
-    /// How many sessions end when, in order.
+    /// The number of open sessions per expiry time, in ascending order.
     pub open_sessions: Vec<(UnixMillis, u64)>,
     /// The slots whose keys commands see. Other slots are hidden.
     pub served: Arc<SlotSet>,
@@ -96,7 +95,7 @@ pub struct KeyItem<'a> {
 }
 
 impl SlotItem {
-    /// Whether there is such a slot and it can have such versions.
+    /// Validates an untrusted item: the slot exists, and its versions are consistent and in range.
     pub(crate) fn is_holdable(&self) -> bool {
         self.slot.get() < SLOT_COUNT
             && self.last_removal <= self.version
@@ -105,7 +104,7 @@ impl SlotItem {
 }
 
 impl KeyItem<'_> {
-    /// The entry without the elements or chunks that follow.
+    /// Returns the entry without the elements or chunks that follow.
     pub(crate) fn to_entry(self) -> Entry {
         let Self {
             key,
@@ -124,7 +123,7 @@ impl KeyItem<'_> {
         }
     }
 
-    /// Whether the key's name, value and version are within the limits.
+    /// Returns true if the key's name, value and version are within the limits.
     pub(crate) fn is_holdable(&self) -> bool {
         let is_too_long = match self.value {
             ValueRef::String(text) => text.flat().is_some_and(|flat| flat.len() > VALUE_BYTES_MAX),
@@ -141,14 +140,14 @@ pub struct View {
     meta_is_due: bool,
     catalog: Arc<Catalog>,
     catalog_is_due: bool,
-    /// `None` once the ranges are handed out.
+    /// `None` once the ranges have been returned.
     ranges: Option<Arc<RangeTable>>,
     slots: Slots,
     next_slot: u32,
-    /// The items of the current slot that are still to come.
+    /// The number of the current slot's session rows that are still to be returned.
     sessions_due: u64,
     keys_due: u64,
-    /// Of the last key's collection: the places of the elements that are still to come.
+    /// The indexes of the last key's elements that are still to be returned.
     elements: std::ops::Range<u64>,
     /// The elements or ranges that were handed out last, encoded.
     encoded: Vec<u8>,
@@ -160,7 +159,7 @@ pub struct View {
     planted: Planted,
 }
 
-/// A walk with a place in its current bucket.
+/// An iterator over the directory, with an index into its current bucket.
 #[derive(Debug)]
 struct Passage<T> {
     walk: Walk<T>,
@@ -222,7 +221,7 @@ impl View {
         &self.meta
     }
 
-    /// The next item. Each is borrowed until the next call.
+    /// Returns the next item. Each is borrowed until the next call.
     pub fn next_item(&mut self) -> Option<Item<'_>> {
         if std::mem::take(&mut self.meta_is_due) {
             return Some(Item::Meta(&self.meta));

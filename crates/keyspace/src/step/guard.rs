@@ -1,13 +1,13 @@
-//! Limits on a step. A *guarded* step that passes one is taken back whole.
+//! Limits on a step. A *guarded* step that exceeds one is rolled back entirely.
 //!
-//! Commands ask [`crate::KeyAccess::affords`] before costly work, and transactions and scripts between two
+//! Commands call [`crate::KeyAccess::affords`] before costly work, and transactions and scripts between two
 //! commands. The first "no" stops the step: every later answer is "no" too, and its reply is void.
 //!
 //! A step on the event loop also stops when it turns out long, and runs again on another thread. Each replica
-//! may do that at another point, so its *patience* must decide nothing else.
+//! may do that at a different point, so this time budget (`patience`) must decide nothing else.
 //!
 //! That hand-over leaves no trace in the state, so it can change without a level. The limits are rows of the
-//! shard's catalog: they reach all replicas at one place in the log, and entries need no field for them.
+//! shard's catalog: they reach all replicas at the same log index, and entries need no field for them.
 
 use std::cell::{Cell, RefCell};
 
@@ -24,13 +24,13 @@ use crate::table::Table;
 /// How long a guarded step may take.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pace {
-    /// A moment, the same on every replica: a burst, whose commands can run one by one.
+    /// A short limit, the same on every replica: for a burst, whose commands can run one by one instead.
     Brief,
-    /// Somewhat more: the trial of a transaction on a large value, which must travel otherwise.
+    /// A somewhat longer limit: for a transaction's trial on a large value, which is transferred otherwise.
     Trial,
     /// On the event loop, for at most this many units of work.
     Inline(u64),
-    /// Up to the limits.
+    /// Off the event loop, up to the configured request limits.
     Long,
 }
 
@@ -43,7 +43,7 @@ pub enum Limit {
     Reply,
     /// [`RequestLimits::script_bytes`].
     ScriptMemory,
-    /// The ceiling of memory, by more than an admitted step may.
+    /// The shard's memory limit, by more than an admitted step may exceed it.
     Memory,
     /// [`crate::KeyAccess::scratch_room`].
     Scratch,
@@ -54,7 +54,7 @@ pub enum Limit {
 }
 
 impl Limit {
-    /// The error for the client.
+    /// Returns the error text for the client.
     #[must_use]
     pub fn text(&self, limits: &RequestLimits) -> String {
         let (excess, setting) = match self {
@@ -93,9 +93,9 @@ impl Limit {
 /// How much memory the running command may take.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Memory {
-    /// The logical bytes from which on commands are refused that need memory.
+    /// The logical size at which commands that need memory are refused.
     pub(crate) ceiling: Option<u64>,
-    /// A transaction or script has passed that check as a whole.
+    /// True if a transaction or script has passed the memory check as a whole.
     pub(crate) is_admitted: bool,
 }
 
@@ -110,18 +110,18 @@ impl Memory {
     }
 }
 
-/// The limits of the running command: the memory of its entry, and the guard of its step if it has one.
+/// The limits of the running command: its log entry's memory limit, and its step's guard if there is one.
 #[derive(Default, Debug)]
 pub struct Guard {
     pub(crate) memory: Memory,
-    /// The headroom of the entry that is being applied.
+    /// The free memory (headroom) carried by the log entry that is being applied.
     pub(crate) logged_headroom: Headroom,
-    /// The headroom of this process, for reads outside the log.
+    /// The free memory of this process, for reads outside the log.
     pub(crate) own_headroom: Headroom,
     footprint: Footprint,
     room_for_trial: u64,
     pace: Cell<Option<Pace>>,
-    /// Readings of the meter: at the beginning, at the limit, and at the end of patience.
+    /// Readings of the work meter: at the step's start, at its limit, and where it must leave the event loop.
     begun: Cell<u64>,
     limit: Cell<u64>,
     patience: Cell<u64>,
@@ -154,7 +154,7 @@ impl Guard {
         self.bytes_before.set(table.logical_bytes());
     }
 
-    /// Says why the step was stopped, if it was.
+    /// Ends the guard. Returns why the step was stopped, if it was.
     pub(crate) fn end(&self, table: &Table) -> Option<TakenBack> {
         self.pace.get()?;
         self.check_memory(table);
@@ -162,21 +162,19 @@ impl Guard {
         self.stop.take()
     }
 
-    /// The step lacks a key, and goes on only to find more. Without the key it may never end.
+    /// Lowers the work limit of a step that lacks a key and runs on only to find more. It might never end.
     pub(super) fn shorten(&self, meter: &Meter) {
         let now = meter.certain();
         let units = FINDING_UNITS_MIN.max((now - self.begun.get()).saturating_mul(8));
         self.limit.update(|old| old.min(now.saturating_add(units)));
     }
 
-    /// Whether the running step has a guard.
     #[inline]
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.pace.get().is_some()
     }
 
-    /// Whether the guard has stopped the running step.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.stop.borrow().is_some()
@@ -203,7 +201,7 @@ impl Guard {
         }
     }
 
-    /// The headroom that the running step has left. Without a guard there is no limit.
+    /// Returns the free memory that the running step has left; unlimited without a guard.
     pub(crate) fn room(&self, table: &Table) -> u64 {
         match self.is_on() {
             true => self.footprint.room(table.logical_bytes()).unwrap_or(0),
@@ -225,7 +223,7 @@ impl Guard {
         (self.footprint.written).update(|written| written.wrapping_add(bytes));
     }
 
-    /// Notes the present memory of the running script's variables.
+    /// Records the current memory of the running script's variables.
     #[inline]
     pub fn note_script(&self, bytes: usize) {
         self.footprint.script.set(bytes as u64);
@@ -236,7 +234,7 @@ impl Guard {
         (self.footprint.saved).update(|saved| saved.wrapping_add(bytes));
     }
 
-    /// A borrowed key enters the table. It was in memory before.
+    /// Counts a borrowed key that enters the table as existing data, since it was in memory before the step.
     pub(super) fn note_visitor(&self, bytes: u64) {
         (self.footprint.data).update(|data| data.wrapping_add(bytes));
     }
@@ -280,7 +278,7 @@ impl Guard {
         let ceiling = self.memory.ceiling();
         match self.pace.get() {
             None => u64::MAX,
-            // A trial knows no ceiling. A command that it refuses is run again in another way.
+            // A trial has no memory limit of its own. A command that it refuses is retried another way.
             Some(Pace::Trial | Pace::Brief) => scratch_min_of(0),
             Some(Pace::Inline(_) | Pace::Long) => ceiling
                 .saturating_sub(table.logical_bytes())
@@ -288,19 +286,19 @@ impl Guard {
         }
     }
 
-    /// The ceiling under which an empty table has the same [`Self::scratch_room`] as this one.
+    /// Returns the memory limit under which an empty table has the same [`Self::scratch_room`].
     pub(crate) fn blank_ceiling(&self, table: &Table) -> Option<u64> {
         let ceiling = self.memory.ceiling?;
         let room = ceiling.saturating_sub(table.logical_bytes());
         Some(room.max(scratch_min_of(ceiling)))
     }
 
-    /// The working memory that the headroom allows. Buffers and tables grow by doubling, so it is half.
+    /// Returns the scratch memory that the headroom allows: half, since buffers and tables grow by doubling.
     pub(crate) fn scratch_headroom(&self, table: &Table) -> u64 {
         (self.room(table) / 2).max(HEADROOM_BYTES_MIN)
     }
 
-    /// The memory for the running step's reply, unless an operator has set a limit instead.
+    /// Returns the memory for the running step's reply, unless an operator has set a limit instead.
     pub(crate) fn reply_headroom(&self, catalog: &Catalog, table: &Table) -> u64 {
         match catalog.limits().is_reply_set {
             true => u64::MAX,
@@ -315,7 +313,7 @@ impl Guard {
         })
     }
 
-    /// Stops the step, since a reply passes this limit or is too long for the event loop.
+    /// Stops a step whose reply exceeds `limit`. On the event loop, moves it to another thread instead.
     pub(crate) fn stop_reply(&self, limit: Limit) {
         match self.pace.get() {
             Some(Pace::Inline(_)) => self.stop(TakenBack::Long),
@@ -323,14 +321,14 @@ impl Guard {
         }
     }
 
-    /// Notes the room for a trial. Returns the most logical bytes that the table may have after it.
+    /// Records how far a trial may grow the keys. Returns the table's limit of logical bytes after it.
     pub(crate) fn allow_trial(&mut self, table: &Table) -> u64 {
         let bytes_max = self.memory.ceiling().max(table.logical_bytes());
         self.room_for_trial = bytes_max - table.logical_bytes();
         bytes_max
     }
 
-    /// By how many logical bytes the first run of a trial may let the keys grow.
+    /// Returns how many logical bytes the first run of a trial may add to the keys.
     pub fn room_for_trial(&self) -> u64 {
         self.room_for_trial
     }

@@ -4,19 +4,19 @@
 //! a moment: a result before it is stored, the values that undo keeps, a script's messages, the reply. The
 //! *headroom* of a process is the memory that it has free for all that.
 //!
-//! Replicas must stop the same steps, so a step in the log goes by the least headroom among its shard's
-//! nodes, which the primary writes into each entry. And it counts only what is the same on every replica:
-//! sizes that follow from lengths, never a buffer's capacity. A read outside the log goes by the headroom of
-//! its own process.
+//! Replicas must stop the same steps, so a step in the log uses the least headroom among its shard's nodes,
+//! which the primary writes into each entry. And it counts only what is the same on every replica: sizes that
+//! follow from lengths, never a buffer's capacity. A read outside the log uses the headroom of its own
+//! process.
 
 use std::cell::Cell;
 
 /// The free memory for one step, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Headroom {
-    /// For all that the step holds, on every replica.
+    /// The limit for everything that the step holds, on every replica.
     pub step_bytes: u64,
-    /// For its reply, in each process on the way to the client.
+    /// The limit for the step's reply, in each process on the way to the client.
     pub reply_bytes: u64,
 }
 
@@ -24,7 +24,7 @@ impl Headroom {
     /// No limit, as in entries before [`crate::Rule::Headroom`].
     pub const UNLIMITED: Self = Self::of(u64::MAX);
 
-    /// The headroom of a step whose reply stays in its process.
+    /// Creates the headroom for a step whose reply stays in its process.
     #[must_use]
     pub const fn of(bytes: u64) -> Self {
         Self {
@@ -46,9 +46,9 @@ pub(super) struct Footprint {
     pub(super) headroom: Cell<Headroom>,
     /// The logical bytes of the keys that were in memory before the step, borrowed ones included.
     pub(super) data: Cell<u64>,
-    /// Messages and the records of undo, which stay until the step ends.
+    /// The bytes of messages and undo records, which are held until the step ends.
     pub(super) kept: Cell<u64>,
-    /// The variables of the running script.
+    /// The bytes of the running script's variables.
     pub(super) script: Cell<u64>,
     /// The logical bytes of the values that undo has saved.
     pub(super) saved: Cell<u64>,
@@ -65,7 +65,7 @@ impl Footprint {
         }
     }
 
-    /// The headroom that is left; `None` if the step holds more.
+    /// Returns the headroom that is left; `None` if the step holds more.
     #[inline]
     pub(super) fn room(&self, logical_bytes: u64) -> Option<u64> {
         let data = self.data.get();

@@ -1,11 +1,11 @@
-//! A step at the home that uses [remote keys](crate::loans::RemoteTrial).
+//! Runs a step at the home shard that uses [remote keys](crate::loans::RemoteTrial).
 //!
 //! A command on a remote key gets the lender's reply if it is that key's next tried command, byte for byte.
-//! Any other command is a *miss*: the step will be taken back, and goes on with guessed replies only to find
-//! the commands for the next round trip. A wrong guess costs a round trip, and never a wrong result.
+//! Any other command is a *miss*: the step will be rolled back, and continues with guessed replies only to
+//! find the commands for the next round trip. A wrong guess costs a round trip, and never a wrong result.
 //!
-//! Code that looks at a remote key directly finds its state from before the step. So a value has to travel if
-//! such code reads it, or comes after a remote write.
+//! Code that accesses a remote key directly sees its state from before the step. So the value has to be
+//! transferred if such code reads it, or runs after a remote write.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -27,12 +27,12 @@ pub(crate) struct Remote {
     keys: BTreeMap<Name, RefCell<RemoteKey>>,
     /// The logged clock, while the step runs at an earlier one.
     logged_clock: UnixMillis,
-    /// The microseconds that TIME tells the next script, modulo a thousand.
+    /// The microseconds, modulo a thousand, that TIME returns to the next script.
     script_us: Cell<u64>,
     misses_left: Cell<u64>,
-    /// A reply was guessed, so a true run may not reach the commands that follow.
+    /// True once a reply was guessed, so a run with real replies may not reach the commands that follow.
     has_guessed: Cell<bool>,
-    /// The running command sees its key as absent, for a guessed reply.
+    /// True while a command runs against an absent key, to produce a guessed reply.
     is_guessing: Cell<bool>,
 }
 
@@ -42,16 +42,16 @@ struct RemoteKey {
     tried: Vec<TriedCommand>,
     /// The number of tried commands that the step has used.
     used: usize,
-    /// The number of used commands up to the last write.
+    /// The number of used commands up to and including the last write.
     written: usize,
-    /// The commands from the first miss on.
+    /// The commands from the first miss (a command that the lender had not tried) on.
     missed: Vec<Vec<u8>>,
-    /// After a miss: the replies of the unused commands, by command. Most of them still hold.
+    /// After a miss: the unused trial replies by command, as guesses. Most of them are still right.
     guesses: BTreeMap<Vec<u8>, VecDeque<Vec<u8>>>,
 }
 
 impl RemoteKey {
-    /// Notes a miss, and returns the best guess for its reply.
+    /// Records a command that the lender has not tried, and returns the best guess for its reply.
     fn miss(&mut self, command: Vec<u8>) -> Option<Vec<u8>> {
         for TriedCommand { command, reply, .. } in self.tried.drain(self.used..) {
             self.guesses.entry(command).or_default().push_back(reply);
@@ -68,7 +68,7 @@ impl RemoteKey {
 }
 
 impl Remote {
-    /// By how many logical bytes the used commands grow the keys of each loan.
+    /// Returns, for each loan, the logical bytes that the used commands add to its keys.
     pub(super) fn growths(&self) -> BTreeMap<LoanId, i64> {
         let mut growths = BTreeMap::new();
         for key in self.keys.values().map(RefCell::borrow) {
@@ -78,8 +78,8 @@ impl Remote {
         growths
     }
 
-    /// Confirms the writes among the used commands of a loan. A step without writes confirms nothing, since
-    /// replicas where nobody waits leave a read out.
+    /// Confirms the tried writes that the step has used, so that the lender commits them. A step without
+    /// writes confirms nothing, since replicas skip a read that no client waits for.
     pub(crate) fn confirm(&self, id: LoanId, table: &Table, borrows: &mut Borrows) {
         let keys = self.keys.values().map(RefCell::borrow);
         let mut counts = Vec::new();
@@ -92,7 +92,7 @@ impl Remote {
         }
     }
 
-    /// The trial for the next round trip.
+    /// Returns the commands that the lenders should try in the next round trip.
     pub(crate) fn into_trial(self, fixed: Fixed) -> RemoteTrial {
         let commands = (self.keys.into_iter())
             .map(|(name, key)| (name, key.into_inner().into_commands()))
@@ -104,7 +104,7 @@ impl Remote {
 impl Step {
     /// Gives the next step the remote keys of these loans. Returns whether a key has expired since its trial.
     /// The replies of such a key are dropped: the step would see it beside absent keys that had the same
-    /// deadline.
+    /// expiry time.
     pub(crate) fn begin_remote(
         &mut self,
         loans: &[LoanId],
@@ -153,13 +153,13 @@ impl Step {
         *self.remote.take().expect("set for this step")
     }
 
-    /// Whether the running command has to check its keys with [`Self::is_remote`].
+    /// Returns true if the running command has to check its keys with [`Self::is_remote`].
     #[inline]
     pub fn has_remote_keys(&self) -> bool {
         (self.remote.as_ref()).is_some_and(|remote| !remote.is_guessing.get())
     }
 
-    /// Whether the commands on a key go to its lender. They do not after the step has replaced the key here.
+    /// Returns true if commands on this key go to its lender. False once the step has replaced the key here.
     pub fn is_remote(&self, name: &[u8]) -> bool {
         let key = (self.remote.as_ref()).and_then(|remote| remote.keys.get(name));
         key.is_some_and(|key| !key.borrow().missed.is_empty() || !self.visitors.contains_key(name))
@@ -202,14 +202,14 @@ impl Step {
         guess
     }
 
-    /// Begins or ends a command that has missed, and guesses its reply from an absent key.
+    /// Turns guessing on or off. While it is on, a command sees its remote key as absent, to guess a reply.
     pub fn set_guessing(&self, is_guessing: bool) {
         if let Some(remote) = &self.remote {
             remote.is_guessing.set(is_guessing);
         }
     }
 
-    /// The entry of a borrowed key, as the running command sees it.
+    /// Returns the entry of a borrowed key, as the running command sees it.
     pub(crate) fn lent_entry<'a>(&self, name: &[u8], borrows: &'a Borrows) -> Option<&'a Entry> {
         let is_guessing = (self.remote.as_ref()).is_some_and(|remote| remote.is_guessing.get());
         let key = borrows.key(name).filter(|_| !is_guessing)?;
@@ -240,7 +240,7 @@ impl Step {
         true
     }
 
-    /// The logged clock, if the step runs at its fixed time.
+    /// Returns the real logged clock, if the step runs at a pinned time.
     pub(crate) fn logged_clock(&self) -> Option<UnixMillis> {
         self.remote.as_ref().map(|remote| remote.logged_clock)
     }

@@ -21,7 +21,7 @@ pub(crate) struct KeyCounts {
     hidden: u64,
     /// The logical bytes of all keys.
     bytes: u64,
-    /// By how much they are smaller in memory.
+    /// The bytes that packing saves in memory, compared with `bytes`.
     saved_bytes: u64,
 }
 
@@ -44,20 +44,20 @@ impl KeyCounts {
         self.by_slot.is_empty()
     }
 
-    /// Whether a database other than 0 has a key in any slot.
+    /// Returns true if a database other than 0 has a key in any slot.
     pub(crate) fn has_keys(&self, database: u8) -> bool {
         let slots = (database, Slot(0))..=(database, Slot(u16::MAX));
         self.by_slot.range(slots).next().is_some()
     }
 
-    /// The keys of each database in served slots, given the number of all stored keys.
+    /// Returns each database's number of keys in served slots, given the number of all stored keys.
     pub(crate) fn served(&self, stored: u64) -> [u64; DATABASES as usize] {
         let mut served = self.served;
         served[0] = stored - self.hidden - served.iter().sum::<u64>();
         served
     }
 
-    /// The keys of one database in a slot.
+    /// Returns the number of one database's keys in a slot.
     pub(crate) fn in_slot(&self, database: u8, slot: Slot, state: &SlotState) -> u64 {
         let in_other = |other: u8| self.by_slot.get(&(other, slot)).copied().unwrap_or(0);
         match database {

@@ -2,7 +2,7 @@
 
 use triomphe::Arc;
 
-/// Unshares a value. The rare copy is out of line, or each caller would reserve stack for it.
+/// Returns a mutable reference, copying a shared value first. The rare copy is out of line to save stack.
 #[inline(always)]
 pub(crate) fn own<T: Clone>(counted: &mut Arc<T>) -> &mut T {
     #[cold]

@@ -12,12 +12,12 @@
 //! So a bucket may cover many small slots, and a big slot has many buckets.
 //!
 //! Nodes and buckets are reference-counted and copied on write. A consistent view is one more reference to
-//! the root; the first write under it copies the nodes on its path and one item ([`bucket`]). A map per slot
-//! would copy a million keys at once where they share a tag.
+//! the root; the first write while it lives copies the nodes on its path and one item ([`bucket`]). A map per
+//! slot would copy a million keys at once where they share a tag.
 //!
-//! Items of a bucket are sorted by position, and by the caller's order where two hashes collide, so
-//! that neither the history of splits nor a reload changes the order in which anything comes out. A
-//! lookup guesses its place by interpolation (hashes are uniform) and steps from there.
+//! Items of a bucket are sorted by position, and by the caller's order where two hashes collide, so that
+//! neither the history of splits nor a reload changes the order of iteration. A lookup guesses its index by
+//! interpolation (hashes are uniform) and steps from there.
 //!
 //! The directory knows nothing of keys, time or sessions, and does not shrink eagerly.
 
@@ -43,7 +43,7 @@ use crate::limits::BUCKET_ITEMS_MAX;
 use crate::position::Position;
 use crate::storage::cow;
 
-/// How many bits of a position one node decides.
+/// The number of position bits that one trie node consumes.
 const NODE_BITS: u32 = 8;
 const NODE_PLACES: usize = 1 << NODE_BITS;
 
@@ -53,15 +53,15 @@ pub(crate) struct Item<T> {
     pub(crate) value: T,
 }
 
-/// A bucket comes with its depth: the number of leading bits that all positions of its range share.
+/// A child of a trie node. A bucket has a depth: the number of leading bits that all its positions share.
 #[derive(Clone, Debug)]
 enum Child<T> {
     Bucket(u8, Arc<Bucket<T>>),
     Node(Arc<Node<T>>),
 }
 
-/// Invariants: `index` leads from the next eight bits of a position to a child; the places of one
-/// child are one aligned run of a power of two; children stand in the order of their runs.
+/// A trie node. Invariants: `index` maps the next eight bits of a position to a child; the index entries of
+/// one child form an aligned run whose length is a power of two; children are in the order of their runs.
 #[derive(Clone, Debug)]
 struct Node<T> {
     index: [u8; NODE_PLACES],
@@ -98,8 +98,8 @@ impl<T: Clone> Directory<T> {
         self.copies.count
     }
 
-    /// Checks up to `buckets` layered buckets, flattens those whose bases no view holds, and counts them. A
-    /// layer that one of the `views` shares is flattened for that view too.
+    /// Checks up to `buckets` layered buckets, merges those whose base no view holds, and returns their
+    /// number. A layer that one of the `views` shares is merged for that view too.
     pub(crate) fn flatten_some(&mut self, buckets: usize, views: &mut [&mut Self]) -> usize {
         let mut flattened = 0;
         for _ in 0..buckets.min(self.copies.layered.len()) {
@@ -141,8 +141,8 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// Changes how a bucket is stored, for these views too, unless something else shares it. Returns whether
-    /// it did.
+    /// Changes a bucket's storage in place, for `views` too. Returns false if something else shares the
+    /// bucket.
     fn edit_in_place(
         &mut self,
         at: Position,
@@ -165,23 +165,23 @@ impl<T: Clone> Directory<T> {
         true
     }
 
-    /// The values that writes under views have replaced, and that no view holds any more.
+    /// Takes the values that were overwritten while a view existed, and that no view holds any more.
     pub(crate) fn take_replaced(&mut self) -> Vec<T> {
         std::mem::take(&mut self.copies.replaced)
     }
 
-    /// The bucket of a position, and where the next one begins.
+    /// Returns the bucket that contains a position, and the first position of the next bucket.
     pub(crate) fn bucket_at(&self, at: Position) -> (&Bucket<T>, Option<Position>) {
         let (bucket, depth) = self.bucket(at);
         (bucket, last_in_bucket(at, depth).next())
     }
 
-    /// The item at a position that `order` calls equal to the wanted one.
+    /// Returns the item at position `at` for which `order` returns `Equal`.
     pub(crate) fn find(&self, at: Position, order: impl Fn(&T) -> Ordering) -> Option<&T> {
         self.find_guessed(at, None, order)
     }
 
-    /// As [`Self::find`], with a guess of the item's place in its bucket.
+    /// As [`Self::find`], with a guess of the item's index in its bucket.
     pub(crate) fn find_guessed(
         &self,
         at: Position,
@@ -193,7 +193,7 @@ impl<T: Clone> Directory<T> {
         Some(&bucket.item(place).value)
     }
 
-    /// Copies a bucket that a view holds, so a caller that may not write asks [`Self::find`] first.
+    /// Looks up an item for writing. This copies a shared bucket, so try [`Self::find`] first if unsure.
     pub(crate) fn find_mut(
         &mut self,
         at: Position,
@@ -267,7 +267,7 @@ impl<T: Clone> Directory<T> {
         Some(removed)
     }
 
-    /// Everything from a position on, in order.
+    /// Iterates over all items from position `from` on, in order.
     pub(crate) fn range(&self, from: Position) -> Range<'_, T> {
         let mut stack = Vec::new();
         let mut node = &*self.root;
@@ -290,7 +290,7 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// The items from one position to another, both included.
+    /// Returns the items from one position to another, both included.
     pub(crate) fn between(&self, from: Position, to: Position) -> impl Iterator<Item = &Item<T>> {
         self.range(from).take_while(move |item| item.position <= to)
     }
@@ -300,7 +300,7 @@ impl<T: Clone> Directory<T> {
         self.between(first, last)
     }
 
-    /// A copy-on-write clone, in O(1).
+    /// Returns a copy-on-write clone, in O(1).
     pub(crate) fn share(&self) -> Self {
         Self {
             root: Arc::clone(&self.root),
@@ -309,7 +309,7 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// A directory with the same [`Self::len`] and no items.
+    /// Returns a directory with the same [`Self::len`] and no items.
     pub(crate) fn count_only(&self) -> Self {
         Self {
             len: self.len,
@@ -322,7 +322,7 @@ impl<T: Clone> Directory<T> {
         (self.root, self.len) = (earlier.root, earlier.len);
     }
 
-    /// All items, to be freed elsewhere or later.
+    /// Converts the directory into an iterator over its items, so that they can be freed elsewhere or later.
     pub(crate) fn into_walk(self) -> Walk<T> {
         Walk {
             root: Some(self.root),
@@ -330,7 +330,7 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// A consistent view of everything as it is now.
+    /// Returns an iterator over a point-in-time view of the directory.
     pub(crate) fn walk(&self) -> Walk<T> {
         self.share().into_walk()
     }
@@ -378,12 +378,12 @@ impl<T: Clone> Directory<T> {
     }
 }
 
-/// The last position of the bucket that contains `at`.
+/// Returns the last position of the bucket that contains `at`.
 fn last_in_bucket(at: Position, depth: u8) -> Position {
     Position(at.0 | u64::MAX.checked_shr(depth.into()).unwrap_or(0))
 }
 
-/// The bucket of a position, to be changed, and its depth. A full one is split until that part has room.
+/// Returns a position's bucket for writing, and its depth. Splits a full bucket until there is room.
 fn with_room<'a, T: Clone>(
     root: &'a mut Arc<Node<T>>,
     at: Position,
@@ -410,7 +410,7 @@ fn with_room<'a, T: Clone>(
     }
 }
 
-/// The reference to the bucket of a position. Shared nodes above it are copied.
+/// Returns the reference to the bucket of a position. Shared nodes above it are copied.
 fn bucket_mut<T: Clone>(root: &mut Arc<Node<T>>, at: Position) -> &mut Arc<Bucket<T>> {
     let (mut node, mut shift) = (cow::own(root), u64::BITS - NODE_BITS);
     loop {
@@ -465,7 +465,7 @@ pub(crate) struct Walk<T> {
 }
 
 impl<T: Clone> Walk<T> {
-    /// The next bucket; it may be empty.
+    /// Returns the next bucket; it may be empty.
     pub(crate) fn next_bucket(&mut self) -> Option<Arc<Bucket<T>>> {
         if let Some(root) = self.root.take() {
             self.stack.push(children_of(root));
@@ -479,8 +479,8 @@ impl<T: Clone> Walk<T> {
         }
     }
 
-    /// The next bucket that only this walk holds. It skips shared subtrees, so the time to free a view
-    /// depends only on the writes made under it.
+    /// Returns the next bucket that only this walk holds. It skips shared subtrees, so the time to free a
+    /// view depends only on the writes made under it.
     pub(crate) fn next_unshared(&mut self) -> Option<Arc<Bucket<T>>> {
         let unshared = |node: Arc<Node<T>>| node.is_unique().then(|| children_of(node));
         self.stack.extend(self.root.take().and_then(unshared));

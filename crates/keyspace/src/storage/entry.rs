@@ -111,7 +111,7 @@ impl Entry {
         Self::large(key, value, deadline, version)
     }
 
-    /// Takes a collection out, to change it; it comes back by [`Entry::put_collection`].
+    /// Takes the collection out of the entry for editing. Put it back with [`Entry::put_collection`].
     ///
     /// # Panics
     /// If the key holds a string.
@@ -223,7 +223,7 @@ impl Entry {
         true
     }
 
-    /// A copy under another key. A long value is shared, and not hashed again.
+    /// Returns a copy of the entry under another key name. A long value is shared, and not hashed again.
     pub(crate) fn under(&self, key: &[u8], version: u64) -> Self {
         let deadline = self.deadline();
         match self {
@@ -267,7 +267,7 @@ impl Entry {
         }
     }
 
-    /// A reference to an inline entry's first byte, without reading it.
+    /// Returns a reference to an inline entry's first byte, without reading it.
     #[inline]
     pub(crate) fn first_byte(&self) -> Option<&u8> {
         match self {
@@ -314,7 +314,7 @@ impl Entry {
         }
     }
 
-    /// The deadlines of the key and its fields. A hash with field deadlines is never inline.
+    /// Returns the expiry times of the key and its fields. A hash with field TTLs is never inline.
     #[inline(always)]
     pub(crate) fn due(&self) -> Due {
         let mut due = Due {
@@ -330,7 +330,7 @@ impl Entry {
         due
     }
 
-    /// Whether this clock has passed its deadline, or those of all its fields.
+    /// Returns true if the key, or every one of its fields, has expired at `clock`.
     #[inline]
     pub(crate) fn is_expired_at(&self, clock: UnixMillis) -> bool {
         self.due().end().is_some_and(|end| end < clock)
@@ -350,7 +350,7 @@ impl Entry {
         }
     }
 
-    /// Everything that a snapshot must carry. A new field is named here or this does not compile.
+    /// Returns everything that a snapshot must carry. The pattern names all fields, so none can be forgotten.
     pub(crate) fn parts(&self) -> (&[u8], ValueRef<'_>, Option<UnixMillis>, u64) {
         match self {
             Self::Inline(_) => (self.key(), self.value(), self.deadline(), self.version()),
@@ -367,7 +367,7 @@ impl Entry {
         }
     }
 
-    /// Whether another entry of the same key is the same in everything that is replicated.
+    /// Returns true if another entry of the same key has the same replicated state.
     pub(crate) fn is_same_state(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Inline(one), Self::Inline(other)) if one == other => true,
@@ -403,8 +403,8 @@ impl Entry {
         }
     }
 
-    /// Overwrites an inline string of the same length that has no deadline. No size and no index changes
-    /// then, only the hash; returns its delta.
+    /// Overwrites an inline string of the same length that has no TTL. No size and no index changes then,
+    /// only the hash; returns its delta.
     #[inline]
     pub(crate) fn maybe_overwrite(
         &mut self,
@@ -443,7 +443,7 @@ impl Entry {
         std::mem::replace(self, new).into_garbage(garbage);
     }
 
-    /// The old string, if the new one can take its bytes and leave the rest of the entry where it is.
+    /// Returns the stored string's bytes if `text` can overwrite them in place, without moving anything else.
     #[inline(always)]
     fn room_for(&mut self, text: &[u8], has_deadline: bool) -> Option<&mut [u8]> {
         let Self::Inline(bytes) = self else {
@@ -589,7 +589,7 @@ fn inline(
     bytes.into_boxed_slice()
 }
 
-/// The collection kind of an inline entry; `None` for a string.
+/// Returns the collection kind of an inline entry; `None` for a string.
 fn kind_of(bytes: &[u8]) -> Option<Kind> {
     Kind::of_number(bytes[FLAGS] >> KIND_SHIFT)
 }
@@ -620,19 +620,19 @@ impl Large {
     }
 }
 
-/// The deadlines of one key.
+/// The expiry times of one key and its hash fields.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Due {
-    /// The key's own deadline.
+    /// The key's own expiry time.
     pub(crate) key: Option<UnixMillis>,
-    /// The earliest deadline among the fields of a hash.
+    /// The earliest expiry time among the fields of a hash.
     pub(crate) first_field: Option<UnixMillis>,
-    /// The latest deadline among the fields, if all have one.
+    /// The latest expiry time among the fields, if all have one.
     pub(crate) last_field: Option<UnixMillis>,
 }
 
 impl Due {
-    /// When the key is gone: at its deadline, or with its last field.
+    /// Returns when the key expires: at its own expiry time or with its last field, whichever is first.
     #[inline]
     pub(crate) fn end(self) -> Option<UnixMillis> {
         match (self.key, self.last_field) {
@@ -641,7 +641,7 @@ impl Due {
         }
     }
 
-    /// Whether the key or any of its fields may have its deadline in this span.
+    /// Returns true if the key or any of its fields may expire within `span`.
     pub(crate) fn may_end_in(self, span: Range<UnixMillis>) -> bool {
         self.key.is_some_and(|key| span.contains(&key))
             || self.first_field.is_some_and(|first| first < span.end)

@@ -27,12 +27,12 @@ pub(crate) struct SlotState {
     pub(crate) keys: u64,
     /// Logical bytes of the keys.
     pub(crate) bytes: u64,
-    /// By how much the keys are smaller in memory. Not replicated.
+    /// The bytes that packing saves in memory, compared with `bytes`. Not replicated.
     pub(crate) saved_bytes: u64,
     /// The version at the last removal of a key, which is the version of every absent key. Without it, a key
     /// that was set and deleted between two reads would seem untouched.
     pub(crate) last_removal: u64,
-    /// Session rows.
+    /// The number of session rows.
     pub(crate) rows: u64,
     /// Logical bytes of the session rows.
     pub(crate) row_bytes: u64,
@@ -53,7 +53,7 @@ const UNTOUCHED: SlotState = SlotState {
 };
 
 impl SlotState {
-    /// Follows a change of keys in the sums.
+    /// Updates the slot's hash and size totals for a key whose weight changes from `before` to `after`.
     #[inline]
     pub(crate) fn weigh(&mut self, before: Weight, after: Weight) {
         self.keys_hash = (self.keys_hash).wrapping_add(after.hash.wrapping_sub(before.hash));
@@ -61,7 +61,7 @@ impl SlotState {
         self.saved_bytes = self.saved_bytes - before.saved_bytes + after.saved_bytes;
     }
 
-    /// The hash of the slot: its counters, keys and session rows.
+    /// Returns the hash of the slot: its counters, keys and session rows.
     pub(crate) fn hash(&self, slot: Slot) -> u64 {
         hash::numbers([
             3,
@@ -91,7 +91,7 @@ impl Page {
         }
     }
 
-    /// The slots that may have changed, with their places, in order.
+    /// Iterates over the slots that may have changed, with their indexes in the page.
     fn touched(&self) -> impl Iterator<Item = (usize, &SlotState)> {
         let mut left = self.touched;
         std::iter::from_fn(move || {
@@ -149,26 +149,26 @@ impl Slots {
         state.version
     }
 
-    /// The slots of a set that hold keys, in order.
+    /// Returns the slots of a set that hold keys, in order.
     pub(crate) fn with_keys(&self, among: &SlotSet) -> impl Iterator<Item = (Slot, &SlotState)> {
         (self.touched_from(0)).filter(|(slot, state)| state.keys > 0 && among.contains(*slot))
     }
 
-    /// Forgets a slot: as if it had never changed.
+    /// Resets a slot's counters, as if it had never changed.
     pub(crate) fn reset(&mut self, slot: Slot) {
         if self.get(slot) != &UNTOUCHED {
             *self.get_mut(slot) = UNTOUCHED;
         }
     }
 
-    /// The slots of a set that ever changed, in order.
+    /// Returns the slots of a set that ever changed, in order.
     pub(crate) fn touched_in(&self, slots: &SlotSet) -> impl Iterator<Item = (Slot, &SlotState)> {
         slots.runs().flat_map(|(first, last)| {
             (self.touched_from(first)).take_while(move |(slot, _)| slot.get() <= last)
         })
     }
 
-    /// The slots that ever changed, from one on, in order.
+    /// Iterates over the slots from `from` on that have ever changed, in order.
     pub(crate) fn touched_from(&self, from: u16) -> impl Iterator<Item = (Slot, &SlotState)> {
         let first_page = usize::from(from) / PAGE_SLOTS;
         self.pages

@@ -12,7 +12,7 @@ use crate::value::ValueRef;
 #[derive(Clone, Copy, Debug)]
 pub struct StoredKey<'a>(pub(crate) &'a Item<Entry>);
 
-/// The keys of one moment, bucket by bucket. Writes may go on meanwhile.
+/// An iterator over a point-in-time view of the keys, bucket by bucket. Writes may continue meanwhile.
 #[derive(Debug)]
 pub struct KeyWalk(pub(crate) Walk<Entry>);
 
@@ -26,7 +26,7 @@ impl<'a> StoredKey<'a> {
         self.0.position
     }
 
-    /// Its name: database and key.
+    /// Returns the key's full name: database and key.
     #[inline]
     pub fn name(self) -> &'a [u8] {
         self.0.value.key()
@@ -41,17 +41,17 @@ impl<'a> StoredKey<'a> {
         self.0.value.deadline()
     }
 
-    /// The logical bytes of its name and its value.
+    /// Returns the logical size of the key's name and value.
     pub fn logical_bytes(self) -> u64 {
         self.0.value.weight().bytes
     }
 
-    /// A hash of its name, value, deadline and version. A move keeps it.
+    /// Returns a hash of the key's name, value, expiry time and version. A slot move preserves it.
     pub fn digest(self) -> u64 {
         self.0.value.weight().hash
     }
 
-    /// Whether this clock has passed its deadline, or those of all its fields.
+    /// Returns true if the key, or every one of its fields, has expired at `clock`.
     #[inline]
     pub fn is_expired_at(self, clock: UnixMillis) -> bool {
         self.0.value.is_expired_at(clock)
@@ -59,7 +59,7 @@ impl<'a> StoredKey<'a> {
 }
 
 impl KeyWalk {
-    /// The next bucket, which the walk no longer holds.
+    /// Returns the next bucket, and releases the iterator's reference to it.
     pub fn next_bucket(&mut self) -> Option<KeyBucket> {
         self.0.next_bucket().map(KeyBucket)
     }
@@ -71,7 +71,7 @@ impl KeyBucket {
         self.0.len()
     }
 
-    /// The indexes of the names with this prefix, in rising order.
+    /// Returns the indexes of the names with this prefix, in rising order.
     pub fn with_prefix(&self, prefix: &[u8]) -> Vec<usize> {
         match prefix {
             [] => (0..self.0.len()).collect(),
@@ -79,12 +79,12 @@ impl KeyBucket {
         }
     }
 
-    /// Whether [`Self::with_prefix`] has to look at all names.
+    /// Returns true if [`Self::with_prefix`] has to check all names.
     pub fn lacks_index(&self) -> bool {
         self.0.lacks_index()
     }
 
-    /// The key at an index.
+    /// Returns the key at an index.
     ///
     /// # Panics
     /// If `at` is out of bounds.

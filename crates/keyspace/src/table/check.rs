@@ -9,15 +9,15 @@ use crate::position::Position;
 use crate::storage::{Due, KeyCounts, Slots};
 
 impl Table {
-    /// The hash of one slot's keys and session rows.
+    /// Returns the hash of one slot's keys and session rows.
     #[must_use]
     pub fn slot_hash(&self, slot: Slot) -> u64 {
         let state = self.slots.get(slot);
         state.keys_hash.wrapping_add(state.rows_hash)
     }
 
-    /// The hash of the keys, session rows, ranges and counters of these slots, whichever group holds them.
-    /// The hashes of disjoint sets add up. O(slots).
+    /// Returns the hash of the keys, session rows, ranges and counters of these slots, whichever group holds
+    /// them. The hashes of disjoint sets add up. O(slots).
     #[must_use]
     pub fn slots_hash(&self, slots: &SlotSet) -> u64 {
         self.slots
@@ -26,7 +26,7 @@ impl Table {
             .fold(self.ranges.table().hash_of(slots), u64::wrapping_add)
     }
 
-    /// The hash of all slots and open sessions. O(slots).
+    /// Returns the hash of all slots and open sessions. O(slots).
     ///
     /// The pattern names every field, so that a new one cannot be left out of hash and snapshots by accident.
     pub(crate) fn hash(&self) -> u64 {

@@ -24,29 +24,29 @@ pub(crate) struct SavedKeys {
 }
 
 impl Table {
-    /// The number of keys in served slots that have not expired by this clock.
+    /// Returns the number of keys in served slots that have not expired by this clock.
     pub(crate) fn live_len(&self, clock: UnixMillis) -> u64 {
         self.keys.len() - self.counts.hidden() - self.expired_len(clock)
     }
 
-    /// How many keys of served slots are expired and not removed yet.
+    /// Returns how many keys of served slots are expired and not removed yet.
     pub fn expired_len(&self, clock: UnixMillis) -> u64 {
         self.deadlines.passed_where(clock, |_| true)
     }
 
-    /// How many keys have a deadline, those included that are expired and not removed yet.
+    /// Returns the number of keys with a TTL, including expired keys that are not removed yet.
     #[must_use]
     pub fn expiring_len(&self) -> u64 {
         self.deadlines.by_database().iter().sum()
     }
 
-    /// How many keys of a slot are held, those included that are expired and not removed yet.
+    /// Returns the number of keys in a slot, including expired keys that are not removed yet.
     #[must_use]
     pub fn slot_len(&self, slot: Slot) -> u64 {
         self.slots.get(slot).keys
     }
 
-    /// The number of live keys in these slots. O(slots + expired keys).
+    /// Returns the number of live keys in these slots. O(slots + expired keys).
     #[must_use]
     pub fn len_in(&self, slots: &SlotSet, clock: UnixMillis) -> u64 {
         if self.holds_only(slots) {
@@ -79,7 +79,7 @@ impl Table {
         keys - self.deadlines.passed_where(clock, is_in)
     }
 
-    /// The non-empty databases other than 0, with their numbers of served keys, expired or not.
+    /// Returns the non-empty databases other than 0, with their numbers of served keys, expired or not.
     #[must_use]
     pub fn other_databases(&self) -> Vec<(u8, u64)> {
         let numbered = (0..DATABASES).zip(self.counts.served(self.keys.len()));
@@ -95,20 +95,20 @@ impl Table {
             .collect()
     }
 
-    /// The number of a database's keys, expired or not, in each of these slots that has any.
+    /// Returns the number of a database's keys, expired or not, in each of these slots that has any.
     pub(crate) fn held_of(&self, database: u8, slots: &SlotSet) -> Vec<(Slot, u64)> {
         let count = |(slot, state)| (slot, self.counts.in_slot(database, slot, state));
         let counted = self.slots.with_keys(slots).map(count);
         counted.filter(|(_, keys)| *keys > 0).collect()
     }
 
-    /// The first of these slots that one step can flush, including at least one with keys.
+    /// Returns as many leading `slots` as one step can flush, including at least one with keys.
     #[must_use]
     pub fn removed_at_once(&self, database: Option<u8>, slots: &SlotSet) -> SlotSet {
         self.removed_within(database, slots, REMOVED_AT_ONCE)
     }
 
-    /// As [`Table::removed_at_once`], for a step that looks at no more than `keys_max` keys.
+    /// As [`Table::removed_at_once`], for a step that examines no more than `keys_max` keys.
     #[must_use]
     pub fn removed_within(&self, database: Option<u8>, slots: &SlotSet, keys_max: u64) -> SlotSet {
         let is_all = database.is_none_or(|database| self.is_only(database));
@@ -120,7 +120,7 @@ impl Table {
             if database.is_some_and(|database| self.counts.in_slot(database, slot, state) == 0) {
                 continue;
             }
-            // A flush looks at all keys of a slot.
+            // A flush examines all keys of a slot.
             if keys > 0 && keys + state.keys > keys_max {
                 for behind in slots.iter().filter(|other| *other >= slot) {
                     fitting.remove(behind);
@@ -132,17 +132,17 @@ impl Table {
         fitting
     }
 
-    /// Whether no other database has any key.
+    /// Returns true if no other database has any key.
     pub(crate) fn is_only(&self, database: u8) -> bool {
         database == 0 && self.counts.has_only_database_0()
     }
 
-    /// Whether no other served slot than these holds a key.
+    /// Returns true if all served keys are in `slots`.
     pub(crate) fn holds_only(&self, slots: &SlotSet) -> bool {
         (self.slots.with_keys(&self.served)).all(|(slot, _)| slots.contains(slot))
     }
 
-    /// The names of a slot's keys in one database, or in all.
+    /// Returns the names of a slot's keys in one database, or in all.
     pub(crate) fn names_in(&self, slot: Slot, database: Option<u8>) -> Vec<Vec<u8>> {
         self.meter.on_places(self.slots.get(slot).keys);
         (self.keys.in_slot(slot))
@@ -177,8 +177,8 @@ impl Table {
         }
     }
 
-    /// Saves the served keys, if there are any, before [`Self::clear`]. Takes their deadlines out of the
-    /// index.
+    /// Saves the served keys, if any, for undo before [`Self::clear`]. Moves the expiry index into the
+    /// result.
     pub(crate) fn save_all(&mut self) -> Option<SavedKeys> {
         (self.keys.len() > self.counts.hidden()).then(|| SavedKeys {
             keys: self.keys.share(),
@@ -195,7 +195,7 @@ impl Table {
         (self.slots, self.counts, self.deadlines) = (saved.slots, saved.counts, saved.deadlines);
     }
 
-    /// Frees the keys of a final flush in bounded steps.
+    /// Frees the keys that a flush had saved for undo, in bounded steps, once the flush is final.
     pub(crate) fn discard_all(&mut self, saved: SavedKeys) {
         saved.ranges.into_garbage(&mut self.garbage);
         (self.garbage).add_keys(vec![saved.keys.into_walk()], saved.deadlines);

@@ -1,6 +1,6 @@
 //! Locks the keys that a shard lends, and stores them when they return.
 //!
-//! A locked key must not expire, so its deadline leaves the index until the key is unlocked.
+//! A locked key must not expire, so it is removed from the expiry index until it is unlocked.
 
 use kvorum_base::SlotSet;
 
@@ -13,7 +13,7 @@ use crate::storage::directory::WARM_KEYS_MAX;
 use crate::storage::{Due, Entry};
 
 impl Table {
-    /// Whether a request needs a key of these served slots.
+    /// Returns true if a request needs a key of these served slots.
     pub fn wants_any_of(&self, wants: &Wants, slots: &SlotSet) -> bool {
         let slot_of = |name: &Name| {
             let slot = self.ranges.slot_of(name);
@@ -25,19 +25,19 @@ impl Table {
         wants.is_all() || wants.keys.keys().any(|name| slots.contains(slot_of(name)))
     }
 
-    /// Whether a key of these slots is locked.
+    /// Returns true if a key of these slots is locked.
     pub fn locks_any_of(&self, slots: &SlotSet) -> bool {
         let mut locks = self.locks.all().values();
         locks.any(|lock| self.wants_any_of(&lock.wants, slots))
     }
 
-    /// Whether this shard serves all of these keys.
+    /// Returns true if this shard serves all of these keys.
     pub fn can_lend(&self, wants: &Wants) -> bool {
         let is_served = |name: &Name| self.serves(name);
         wants.keys.keys().all(is_served) && !(wants.is_all() && self.served.is_empty())
     }
 
-    /// Locks keys that are served and free. That counts as one use of each, except for a burst.
+    /// Locks served, unlocked keys. That counts as one access to each for eviction, except for a burst.
     pub(crate) fn lock(&mut self, id: LoanId, mut lock: Lock, effects: &mut Effects) {
         let counts_uses = effects.lists_uses() && trial_of_burst(&lock.wants.trial).is_none();
         if counts_uses || self.deadlines.next().is_some() {
@@ -57,7 +57,7 @@ impl Table {
         self.locks.restore(id, stored)
     }
 
-    /// Receives a piece of a home's parcel. The last piece unlocks the keys, and returns the lock.
+    /// Receives a chunk of a loan's return parcel. The last chunk unlocks the keys, and returns the lock.
     pub(crate) fn unlock(
         &mut self,
         id: LoanId,
@@ -80,7 +80,7 @@ impl Table {
         Some(lock)
     }
 
-    /// Stores a returned key with a version above all that it had, so that no watcher sees an old one.
+    /// Stores a key that returns from a loan, with a version above all earlier ones, so that WATCH notices.
     pub(crate) fn put_returned(&mut self, name: &[u8], key: LentKey) {
         let at = self.locate(name);
         let lent = self.take_entry(at);
@@ -104,7 +104,7 @@ impl Table {
         }
     }
 
-    /// Calls `each` for the keys of a lock, with their deadlines.
+    /// Calls `each` for the keys of a lock, with their expiry times.
     fn each_due(&mut self, wants: &Wants, mut each: impl FnMut(&mut Self, Located<'_>, Due)) {
         let mut ahead = wants.keys.keys();
         for (number, name) in wants.keys.keys().enumerate() {

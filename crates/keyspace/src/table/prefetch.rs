@@ -2,7 +2,7 @@
 //!
 //! A command on a large keyspace has half a dozen cache misses in a row: the bucket, its items, both ends of
 //! the entry, the slot's counters. The misses of different commands are independent. So each of these stages
-//! is read for a whole batch first, and the processor waits for many cache lines at a time.
+//! is read for a whole batch first, and the CPU waits for many cache lines at a time.
 //!
 //! The positions are remembered, so that the commands need not hash or search for their keys again.
 
@@ -13,23 +13,23 @@ use super::Table;
 use crate::position::Position;
 use crate::storage::directory::{WARM_KEYS_MAX, fetch};
 
-/// With fewer keys everything is in the processor's caches anyhow.
+/// Prefetching is skipped below this many keys, since everything is in the CPU's caches anyway.
 const WORTHWHILE_KEYS: u64 = 4096;
 
-/// A longer key is hashed again.
+/// The longest key whose position is cached. A longer key is hashed again.
 const REMEMBERED_KEY_BYTES_MAX: usize = 256;
 
-/// The keys that were fetched last, in order. Invariant: the position of a remembered key follows from its
-/// name alone, so it holds for as long as the key's database is not ordered.
+/// The keys that were prefetched last, in order, with their cached positions. Invariant: a cached position
+/// depends only on the key's name, so it stays valid as long as the key's database is not ordered.
 #[derive(Default, Debug)]
 pub(super) struct Prefetched {
     names: Vec<u8>,
-    /// Where each name is, unless it is not remembered.
+    /// Each key's byte range in `names`; `None` if its position is not cached.
     keys: Vec<Option<Range<usize>>>,
     positions: Vec<Position>,
     /// Each key's index in its bucket: only a guess after the first write.
     places: [usize; WARM_KEYS_MAX],
-    /// The key that is likely to be asked for next.
+    /// The index of the key that is likely to be looked up next.
     next: usize,
 }
 
@@ -48,7 +48,7 @@ impl Prefetched {
         self.positions.push(position);
     }
 
-    /// Commands ask in order, but one may ask twice, or not at all.
+    /// Returns a prefetched key's position. Commands look keys up in order, but may repeat or skip one.
     #[inline]
     fn position_of(&mut self, name: &[u8]) -> Option<Position> {
         let is_it = |number: usize| {
@@ -74,7 +74,7 @@ impl Table {
         if self.keys.len() < WORTHWHILE_KEYS {
             return;
         }
-        // Two loops: a flattened iterator would copy that of each command.
+        // Two nested loops, since a flattened iterator would copy each command's key iterator.
         let (mut keys, mut len) = ([&[][..]; WARM_KEYS_MAX], 0);
         'all: for command in commands {
             for key in keys_of(command) {
@@ -111,7 +111,7 @@ impl Table {
         black_box(slots.fold(0, |seen, slot| seen ^ self.slots.look(slot)));
     }
 
-    /// A guess of the place in its bucket, for the key that was located last.
+    /// Returns a guess of the index in its bucket of the key that was located last.
     #[inline]
     pub(super) fn prefetched_place(&self, at: Position) -> Option<usize> {
         let warmed = self.prefetched.borrow();
@@ -119,10 +119,10 @@ impl Table {
         (warmed.positions[last] == at).then_some(warmed.places[last])
     }
 
-    /// The position of a key, if it was prefetched and is among the next expected keys.
+    /// Returns the position of a key, if it was prefetched and is among the next expected keys.
     #[inline(always)]
     pub(super) fn prefetched_position(&self, name: &[u8]) -> Option<Position> {
-        // Its database may have become an ordered one since.
+        // The key's database may have become ordered since the prefetch.
         let position = self.prefetched.borrow_mut().position_of(name);
         position.filter(|_| self.ranges.is_hashed(name))
     }
@@ -197,7 +197,7 @@ mod tests {
         let (mut fetched, mut plain) = (large_keyspace(), large_keyspace());
         let (mut prng, mut views) = (kvorum_base::Prng::new(1), Vec::new());
         for pass in 0..400 {
-            // One tag, so each write moves the other keys in their buckets.
+            // All keys share one hash tag, so each write shifts the other keys in their buckets.
             let names = [(); WARM_KEYS_MAX].map(|()| format!("{{t}}{}", prng.below(600)));
             views.extend((pass % 50 == 0).then(|| fetched.view()));
             fetched
@@ -225,7 +225,7 @@ mod tests {
     fn any_keys_can_be_asked_for() {
         let keyspace = large_keyspace();
         let hash = keyspace.state_hash();
-        // Of one group: keys that are there and that are not, and more of them than count.
+        // Each batch mixes present and absent keys, and has more keys than are prefetched.
         for first in (0..3 * WORTHWHILE_KEYS).step_by(100) {
             let keys: Vec<_> = (first..first + 40)
                 .map(|number| number.to_string())

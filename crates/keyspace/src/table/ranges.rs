@@ -12,16 +12,16 @@ use crate::ranges::{Founding, Place, RANGES_EACH, Ranges, Unchanged};
 use crate::storage::StoredKey;
 
 impl Table {
-    /// The checksum of these slots in a sweep over one database or all; `None` if none of those is ordered.
-    /// The checksums add up to zero if the sweep has covered every key once.
+    /// Returns the checksum of these slots in a sweep over one database or all; `None` if none of those is
+    /// ordered. The checksums add up to zero if the sweep has covered every key once.
     pub fn seam(&self, database: Option<u8>, slots: &SlotSet) -> Option<u64> {
         self.ranges.seam(database, slots, &self.locator)
     }
 
-    /// A key of a slot's range, with its value.
+    /// Returns a key of a slot's range, with its value.
     ///
     /// # Panics
-    /// If [`Ranges::keys`] does not show it.
+    /// If the key is not among [`Ranges::keys`].
     pub fn stored_in(&self, slot: Slot, key: &[u8]) -> StoredKey<'_> {
         let name = name_of(self.ranges.database_in(slot), key);
         let found = find_stored(&self.keys, self.locator.locate(slot, &name));
@@ -95,7 +95,7 @@ impl Table {
             .finish_step((lower, upper), boundary, &self.served, &mut self.garbage);
     }
 
-    /// This shard's answer to a step that wants to order a database.
+    /// Answers a request to order a database with this shard's keys, free slots and highest version.
     #[must_use]
     pub fn answer_for_order(&self, database: u8, clock: UnixMillis) -> Vec<u8> {
         let free = self.ranges.free_slots(self.locator.draw(&[]), &self.served);

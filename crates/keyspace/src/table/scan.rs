@@ -1,7 +1,7 @@
 //! Keys in the order of their positions: for SCAN, KEYS and RANDOMKEY, for eviction and for search indexes.
 //!
-//! A walk shows every stored key, hidden and expired ones too: passing over them is work that the command
-//! has to count and bound.
+//! An iteration yields every stored key, including hidden and expired ones. Skipping those is work that the
+//! command has to count and bound.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -56,17 +56,17 @@ impl<'a> Resident<'a> {
 }
 
 impl Table {
-    /// How many keys a whole walk meets.
+    /// Returns the number of stored keys, including hidden and expired ones.
     pub fn stored_len(&self) -> u64 {
         self.keys.len()
     }
 
-    /// The logical bytes of all stored keys and their values.
+    /// Returns the logical bytes of all stored keys and their values.
     pub fn stored_bytes(&self) -> u64 {
         self.counts.bytes()
     }
 
-    /// The stored keys from a position on.
+    /// Returns the stored keys from a position on.
     pub fn keys_from(&self, from: Position) -> impl Iterator<Item = StoredKey<'_>> {
         self.keys.range(from).map(StoredKey)
     }
@@ -87,7 +87,7 @@ impl Table {
             .map(StoredKey)
     }
 
-    /// The stored keys from one position to another, both included, whose names have a prefix.
+    /// Returns the stored keys from one position to another, both included, whose names have a prefix.
     pub fn keys_with<'a>(
         &'a self,
         prefix: &[u8],
@@ -108,14 +108,14 @@ impl Table {
             .map(StoredKey)
     }
 
-    /// Has upkeep complete the index of keys.
+    /// Requests that background upkeep builds the missing name indexes of all buckets.
     pub fn want_index(&self) {
         let next = &self.unindexed;
         next.set(next.get().or(Some(Position(0))));
     }
 
-    /// The end of a stretch of about `keys` keys, up to `last_slot`, and its estimated number of keys. It
-    /// ends with a cursor. Only the counts of slots decide, so all replicas agree.
+    /// Returns the end of a range of about `keys` keys from `from`, up to `last_slot`, and its estimated key
+    /// count. The end is at a cursor boundary. It depends only on per-slot counts, so all replicas agree.
     pub fn stretch_of(&self, keys: u64, from: Position, last_slot: Slot) -> (Position, u64) {
         let mut counted = 0;
         let slots = self.slots.touched_from(from.slot().get());
@@ -133,13 +133,13 @@ impl Table {
         (Position::range_of(last_slot).1, counted)
     }
 
-    /// Begins a walk over the keys as they are now.
+    /// Returns an iterator over a point-in-time view of the keys.
     pub fn walk(&self) -> KeyWalk {
         KeyWalk(self.keys.walk())
     }
 
-    /// A random key of a database in these slots: a slot weighted by its keys, then the first key from a
-    /// random position. O(slots), plus the keys of other databases in one slot.
+    /// Returns a random key of a database in these slots: a slot weighted by its keys, then the first key
+    /// from a random position. O(slots), plus the keys of other databases in one slot.
     pub fn some_key(
         &self,
         database: u8,
@@ -175,7 +175,7 @@ impl Table {
         found.map(|item| key_of(item.value.key()))
     }
 
-    /// Up to `limit` live keys of database 0 in a slot, in the order of SCAN.
+    /// Returns up to `limit` live keys of database 0 in a slot, in the order of SCAN.
     #[must_use]
     pub fn keys_in_slot(&self, slot: Slot, limit: usize, clock: UnixMillis) -> Vec<&[u8]> {
         self.keys
@@ -188,8 +188,8 @@ impl Table {
             .collect()
     }
 
-    /// SCAN's cursor for a key of this database. For an ordered one it is the hash alone: with the
-    /// slot in it, a key that walks could get behind the cursor, or before it again.
+    /// Returns SCAN's cursor for a position. In an ordered database it is the hash alone: with the slot in
+    /// it, a key that a split or join moves could be skipped or returned twice.
     #[inline]
     pub fn cursor_at(&self, database: u8, position: Position) -> u64 {
         let omits_slot = self.ranges.is_ordered(database);
@@ -199,7 +199,7 @@ impl Table {
         }
     }
 
-    /// The keys of these slots from a cursor of an ordered database on, each with its cursor and in
+    /// Returns the keys of these slots from a cursor of an ordered database on, each with its cursor and in
     /// their order. The keys of other databases are among them.
     pub fn keys_by_cursor(
         &self,
@@ -231,13 +231,13 @@ impl Table {
         })
     }
 
-    /// For each database: how many keys of served slots it has, and how many of them have a deadline.
+    /// Returns, for each database, its number of keys in served slots and how many of those have a TTL.
     pub fn residents(&self) -> [(u64, u64); DATABASES as usize] {
         let all = self.counts.served(self.keys.len());
         std::array::from_fn(|database| (all[database], self.deadlines.by_database()[database]))
     }
 
-    /// All keys once, from a position on and around the end. Those of hidden slots are among them.
+    /// Iterates over all keys once, starting at `from` and wrapping around. Includes keys of hidden slots.
     pub fn residents_from(&self, from: Position) -> impl Iterator<Item = Resident<'_>> {
         let all = self.keys.range(Position(0));
         let before = all.take_while(move |item| item.position < from);
@@ -252,7 +252,7 @@ impl Table {
             if passed < spacing {
                 continue;
             }
-            // Within a slot the order is that of a hash, so neighbours are as good as separate draws.
+            // Keys within a slot are in hash order, so adjacent keys are as random as separate draws.
             let (first, last) = Position::range_of(slot);
             let from = |at| self.keys.between(at, last);
             let around = from(Position(first.0 | prng.below(1 << HASH_BITS))).chain(from(first));
@@ -263,19 +263,19 @@ impl Table {
         sample
     }
 
-    /// A key of a served slot, expired or not.
+    /// Returns a key of a served slot, expired or not.
     pub fn served_key(&self, name: &[u8]) -> Option<StoredKey<'_>> {
         let at = self.locator.locate(self.ranges.slot_of(name), name);
         find_stored(&self.keys, at).filter(|_| self.served.contains(at.slot()))
     }
 
-    /// The keys as they are now, to look up the keys of one database. It copies none.
+    /// Returns a point-in-time handle for looking up the keys of one database. It copies no key.
     pub fn keys_at(&self, database: u8) -> KeysAt {
         KeysAt::new(&self.keys, &self.locator, &self.ranges, database)
     }
 }
 
-/// The first live key among the first few items.
+/// Returns the first live key among the first few items.
 fn first_live<'a>(
     items: impl Iterator<Item = &'a Item<Entry>>,
     clock: UnixMillis,

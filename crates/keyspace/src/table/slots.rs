@@ -1,8 +1,8 @@
-//! Work on whole slots: showing and hiding them, their session rows, their age, and upkeep.
+//! Operations on whole slots: serving and hiding them, their session rows, their age, and background upkeep.
 //!
 //! A slot is served or hidden. A hidden slot is arriving, or has left and is not freed yet. It is in
 //! snapshots and in the hash, but scans, counts, flushes and expiry skip it. So a slot can be filled entry by
-//! entry and then shown at once, and a sealed one keeps its hash. The node decides when a slot is shown.
+//! entry and then served atomically, and a sealed one keeps its hash. The node decides when a slot is served.
 //!
 //! Upkeep changes no state and can wait: it frees garbage, flattens layers and makes the index of keys.
 
@@ -25,21 +25,21 @@ use crate::views::Views;
 /// The work to free, flatten or sort one bucket, in units of about a nanosecond.
 const BUCKET_UNITS: u64 = BUCKET_COPY_UNITS / 2;
 
-/// Buckets that one step looks at to find those without an index.
+/// The number of buckets that one upkeep step examines to find those without a name index.
 const LOOKS_AT_ONCE: usize = 256;
 
 /// How many session rows [`bugs::SESSION_EVICTED`] leaves.
 const EVICTING_ROWS: u64 = 4;
 
-/// The keys that an estimate looks at: it is off by two percent or so.
+/// The number of keys that an estimate samples, for an error of about two percent.
 const SAMPLES: u64 = 512;
 
-/// The versions of all slots at one moment. A key with a higher one was written later.
+/// The versions of all slots at one moment. A key with a higher version was written later.
 #[derive(Clone, Debug)]
 pub struct Versions(Slots);
 
 impl Versions {
-    /// The version of one slot.
+    /// Returns the version of one slot.
     #[must_use]
     pub fn of(&self, slot: Slot) -> u64 {
         self.0.get(slot).version
@@ -47,7 +47,7 @@ impl Versions {
 }
 
 impl Table {
-    /// Shows a slot to commands, or hides it. O(rows and keys of the slot) at most.
+    /// Starts or stops serving a slot. At most O(rows and keys of the slot).
     pub fn set_served(&mut self, slot: Slot, served: bool) {
         if self.served.contains(slot) == served {
             return;
@@ -85,7 +85,7 @@ impl Table {
         self.slots.reset(slot);
     }
 
-    /// The logical bytes of the keys and session rows of these slots. O(slots).
+    /// Returns the logical bytes of the keys and session rows of these slots. O(slots).
     #[must_use]
     pub fn slots_bytes(&self, slots: &SlotSet) -> u64 {
         let touched = self.slots.touched_in(slots);
@@ -94,13 +94,13 @@ impl Table {
             .sum()
     }
 
-    /// The current versions. O(1).
+    /// Returns the current versions. O(1).
     #[must_use]
     pub fn versions(&self) -> Versions {
         Versions(self.slots.clone())
     }
 
-    /// About how many percent of the bytes of keys were not written since `then`. O(slots).
+    /// Estimates the percentage of key bytes that were not written since `then`. O(slots).
     #[must_use]
     pub fn percent_older_than(&self, then: &Versions) -> u64 {
         let (mut bytes, mut samples, mut old) = (0, 0, 0);
@@ -180,7 +180,7 @@ impl Table {
         made + 1
     }
 
-    /// Whether dropped data waits to be freed.
+    /// Returns true if dropped data waits to be freed.
     #[must_use]
     pub fn has_garbage(&self) -> bool {
         !self.garbage.is_empty()

@@ -1,7 +1,7 @@
 //! Stores the data of a snapshot or a move exactly as it arrives.
 //!
-//! Versions, deadlines and counters are the source's, and nothing here counts as a change of a slot. A method
-//! that returns false has changed nothing.
+//! Versions, expiry times and counters are the source's, and nothing here counts as a change of a slot. A
+//! method that returns false has changed nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl Table {
         fits
     }
 
-    /// Counts the changes of a slot by those of its keys that are left: a bug, for the simulator.
+    /// Recomputes a slot's version from its remaining keys. This is a planted bug, for the simulator.
     #[cfg(any(debug_assertions, feature = "planted"))]
     pub fn recount_versions(&mut self, slot: Slot) {
         let keys = self.keys.in_slot(slot);
@@ -68,7 +68,7 @@ impl Table {
 
     /// Inserts or replaces a key of a hidden slot.
     pub(crate) fn stage_key(&mut self, at: Located<'_>, entry: Entry) {
-        // The first pass brings keys in order, and a search guesses badly in a bucket that is half filled.
+        // A move's first pass sends keys in order, and interpolation guesses badly in a half-filled bucket.
         let is_last = self.keys.bucket_at(at.position).0.ends_before(at.position);
         if !is_last && let Some(old) = self.keys.get_mut(at) {
             let (before, after) = (old.weight(), entry.weight());
@@ -79,7 +79,7 @@ impl Table {
         }
     }
 
-    /// Appends new keys of one slot, of this total weight. [`Self::index_new`] has seen each of them.
+    /// Appends new keys of one slot, with total `weight`. Call [`Self::index_new`] for each of them first.
     pub(crate) fn append_run(&mut self, slot: Slot, run: &mut Vec<Item<Entry>>, weight: Weight) {
         self.count_new(slot, run.len() as u64, weight);
         self.keys.append(run);
@@ -118,7 +118,7 @@ impl Table {
         fits
     }
 
-    /// Writes a chunk of a long string, if it fits. The last chunk comes first, and makes the string long.
+    /// Writes a chunk of a long string, if it is valid. The last chunk arrives first, and sets the length.
     pub(crate) fn put_chunk(&mut self, at: Located<'_>, offset: u64, bytes: &[u8]) -> bool {
         let end = (offset as usize).saturating_add(bytes.len());
         let fits = (self.find(at).and_then(Entry::string_len))

@@ -15,7 +15,7 @@ use crate::value::Fresh;
 pub(crate) enum Edited {
     Unchanged,
     Changed,
-    /// The caller must remove the key.
+    /// The collection is now empty, and the caller must remove the key.
     Emptied,
 }
 
@@ -66,8 +66,8 @@ impl Table {
         self.index_deadline(at, old, Due { key, ..old });
     }
 
-    /// Edits a collection, or a new one of this kind. It leaves its entry meanwhile, so that only the nodes
-    /// that a view holds are copied.
+    /// Edits a key's collection, or a new one of `kind`. The collection is taken out of its entry meanwhile,
+    /// so that only the nodes that a view holds are copied.
     #[inline]
     pub(crate) fn edit_collection<R>(
         &mut self,
@@ -193,7 +193,7 @@ impl Table {
         }
         self.index_new(at, due, weight);
         self.count_new(at.slot(), 1, weight);
-        // New keys take the memory of old ones, however little time the background gets.
+        // Free garbage as keys are added, so that memory is reused even if background work is starved.
         if self.has_garbage() && self.keys.len().is_multiple_of(KEYS_PER_FREED_BUCKET) {
             self.free_buckets(1);
         }
@@ -220,7 +220,7 @@ impl Table {
         state.weigh(Weight::default(), weight);
     }
 
-    /// Keeps the index of deadlines in step with a key.
+    /// Updates the expiry index when a key's expiry times change from `old` to `new`.
     #[inline]
     pub(super) fn index_deadline(&mut self, at: Located<'_>, old: Due, new: Due) {
         if old != new && self.served.contains(at.slot()) && !self.locks.names().contains_key(at.key)

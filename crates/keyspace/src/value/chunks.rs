@@ -1,6 +1,6 @@
-//! A string that is longer than one request can bring: mostly a bitmap.
+//! A string that is too long to be stored contiguously: usually a bitmap.
 //!
-//! It lies in chunks that views share, so a write copies one chunk and a move sends only those that have
+//! It is stored in chunks that views share, so a write copies one chunk and a move sends only those that have
 //! changed. Chunks of zeros take no memory and are never sent.
 
 use bytes::{Bytes, BytesMut};
@@ -10,19 +10,18 @@ use crate::limits::CHUNK_BYTES;
 
 static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 
-/// Invariant: all chunks have [`CHUNK_BYTES`], with zeros behind `len`, and the last one has a byte before
-/// it.
+/// A chunked string. Invariant: all chunks have [`CHUNK_BYTES`], zero-padded past `len`; none is all padding.
 #[derive(Clone, Default, Debug)]
 pub struct Chunks {
     /// `None` stands for zeros.
     chunks: Vec<Option<Bytes>>,
     len: usize,
-    /// As [`hash::value`] of the whole.
+    /// The [`hash::value`] of the whole string.
     hash: u64,
 }
 
 impl Chunks {
-    /// A string of `offset` zeros and then these bytes.
+    /// Creates a string of `offset` zeros followed by `bytes`.
     #[must_use]
     pub fn of(offset: usize, bytes: &[u8]) -> Self {
         let mut chunks = Self::default();
@@ -38,7 +37,7 @@ impl Chunks {
         self.hash
     }
 
-    /// The bytes from here to the end of their chunk.
+    /// Returns the bytes from `offset` to the end of their chunk.
     pub(crate) fn piece_at(&self, offset: usize) -> &[u8] {
         if offset >= self.len {
             return &[];
@@ -49,7 +48,7 @@ impl Chunks {
         &rest[..rest.len().min(self.len - offset)]
     }
 
-    /// The whole string in pieces, without a copy.
+    /// Iterates over the whole string in chunks, without copying.
     pub fn pieces(&self) -> impl Iterator<Item = Bytes> {
         self.chunks.iter().enumerate().map(|(number, chunk)| {
             let len = CHUNK_BYTES.min(self.len - number * CHUNK_BYTES);
@@ -61,8 +60,8 @@ impl Chunks {
         })
     }
 
-    /// The offsets of the chunks that make this string of one that is no longer, the last one first. That one
-    /// is always among them, since it tells the length.
+    /// Returns the offsets of the chunks that differ from `old`, which must not be longer, in descending
+    /// order. The last chunk is always included, since it gives the length.
     pub(crate) fn changed_since(&self, old: &Self) -> Vec<usize> {
         let address = |of: &Self, number: usize| Some(of.chunks.get(number)?.as_ref()?.as_ptr());
         let differs = |number: &usize| {
@@ -100,7 +99,7 @@ impl Chunks {
             .wrapping_add(self.hash_between(from, end));
     }
 
-    /// The share in the hash of the blocks that these bytes lie in.
+    /// Returns the contribution to the string's hash of the blocks that overlap `from..end`.
     fn hash_between(&self, from: usize, end: usize) -> u64 {
         let mut of_zeros = None;
         let shares = (from / BLOCK_BYTES..end.min(self.len).div_ceil(BLOCK_BYTES)).map(|number| {

@@ -1,4 +1,4 @@
-//! Makes a whole stream of parts that come from outside, in one sort instead of a splice for each.
+//! Builds a whole stream from imported parts, with one sort instead of a splice per part.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +12,22 @@ use crate::collection::encoding::put;
 /// A stream builder. Each step returns `None` if its part contradicts the earlier ones.
 #[derive(Default, Debug)]
 pub struct Assembly {
-    /// The entries.
+    /// The encoded entries.
     encoded: Vec<u8>,
     len: u64,
     last_entry: Option<Id>,
     head: Head,
-    /// The keys and values behind the head.
+    /// The keys and values of the metadata elements that follow the head.
     of_groups: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The numbers of the newest group's consumers.
+    /// The consumer numbers of the most recently added group, by consumer name.
     consumers: BTreeMap<Vec<u8>, u64>,
     extension: Extension,
-    /// The newest request of each producer, and how many it has.
+    /// For each producer of idempotent XADDs: the id of its newest request, and its number of requests.
     producers: BTreeMap<Vec<u8>, (Id, u64)>,
 }
 
 impl Assembly {
-    /// Appends an entry. `words` are its fields and values in turn.
+    /// Appends an entry. `words` alternates between fields and values.
     pub fn entry(&mut self, id: Id, words: &[&[u8]]) -> Option<()> {
         let mut fields = Vec::new();
         for pair in words.chunks_exact(2) {
@@ -53,7 +53,7 @@ impl Assembly {
             .push(([&[GROUP], name].concat(), group.value()));
     }
 
-    /// Adds a consumer, which also counts as active when it was seen.
+    /// Adds a consumer. `seen_ms` is used as both its last-seen and its last-active time.
     pub fn consumer(&mut self, name: &[u8], seen_ms: u64) -> Option<()> {
         let (group, number) = (self.head.groups, self.consumers.len() as u64 + 1);
         let consumer = Consumer {
@@ -71,7 +71,7 @@ impl Assembly {
         (self.consumers.insert(name.to_vec(), number).is_none() && group > 0).then_some(())
     }
 
-    /// Makes an entry pending with a consumer that was added.
+    /// Adds a pending entry for a consumer that was added earlier.
     pub fn pending(
         &mut self,
         id: Id,
@@ -92,7 +92,7 @@ impl Assembly {
         Some(())
     }
 
-    /// Makes an entry pending without a consumer, behind the other released ones of its group.
+    /// Adds a pending entry without a consumer (XNACK), after the group's other released entries.
     pub fn released(&mut self, id: Id, times: u64) -> Option<()> {
         self.extension.releases += 1;
         let (group, release) = (self.head.groups, self.extension.releases);
@@ -105,7 +105,7 @@ impl Assembly {
         retention.is_valid().then_some(())
     }
 
-    /// Adds a request of a producer.
+    /// Adds a remembered idempotent XADD of a producer.
     pub fn request(&mut self, request: Request<'_>) -> Option<()> {
         let (newest, count) = self.producers.entry(request.producer.to_vec()).or_default();
         (*newest, *count) = (request.id.max(*newest), *count + 1);
@@ -119,7 +119,7 @@ impl Assembly {
         (self.extension.added, self.extension.duplicates) = (added, duplicates);
     }
 
-    /// The encoded elements of the stream.
+    /// Returns the stream's encoded elements, or `None` if the parts are inconsistent.
     #[must_use]
     pub fn finish(mut self) -> Option<Vec<u8>> {
         let head = self.head;
@@ -130,8 +130,7 @@ impl Assembly {
             (self.of_groups).push((producer_key(producer, *newest), Vec::new()));
         }
         self.of_groups.sort_unstable();
-        // Two groups of one name have one key, and so have two deliveries of one entry, or two equal
-        // requests.
+        // Duplicate group names, deliveries or requests all show up as duplicate keys.
         let is_sound = self.of_groups.is_sorted_by(|one, next| one.0 < next.0)
             && self.last_entry <= Some(head.last)
             && head.deleted <= head.last

@@ -1,4 +1,4 @@
-//! Changing a stream: few splices for each change, however long it is.
+//! Changes to a stream. Each takes only a few splices, however long the stream is.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use super::packing::PackedFields;
@@ -86,7 +86,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         let fields = fields.inspect(|(name, value)| {
             fields_len += encoded_len(name.len(), value.len()) as usize;
         });
-        // The head is right behind the entries: one splice changes both.
+        // The head directly follows the entries, so one splice changes both.
         let fresh = [packed.entry(id, fields), element_of(&[HEAD], &head)];
         let bytes = encoded_len(id.key_len(), fields_len) + encoded_len(1, head.len());
         self.edit.splice_elements(place, removed, &fresh, bytes);
@@ -121,7 +121,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.take(&[&[GROUP], name].concat());
     }
 
-    /// A consumer of a group, which is made if there is none of this name.
+    /// Returns the group's consumer with this name, and creates it if it does not exist.
     pub fn consumer(&mut self, group: u64, name: &[u8], now_ms: u64) -> Consumer {
         if let Some(consumer) = self.view().consumer(group, name) {
             return consumer;
@@ -149,7 +149,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.put(&key, &consumer.value());
     }
 
-    /// Takes out a consumer with its pending entries.
+    /// Deletes a consumer and its pending entries.
     pub fn drop_consumer(&mut self, group: u64, name: &[u8], consumer: u64) {
         let held: Vec<Id> = self
             .view()
@@ -167,7 +167,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.take(&[&of_group(group, CONSUMER)[..], name].concat());
     }
 
-    /// Notes entries as delivered to a consumer for the first time. Their ids rise.
+    /// Records the first delivery of entries to a consumer. `ids` must be ascending.
     pub fn deliver(&mut self, group: u64, ids: &[Id], pending: Pending) {
         let (Some(first), Some(last)) = (ids.first(), ids.last()) else {
             return;
@@ -175,7 +175,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         let of_all = of_group(group, PENDING);
         let of_one = of_consumer(group, pending.consumer);
         if !places_between(self.view().row, &of_all, *first, *last).is_empty() {
-            // The group was set back, and some are pending already.
+            // The group's last delivered id was rewound, so some of these entries may be pending already.
             for id in ids {
                 self.put_pending(group, *id, pending);
             }
@@ -213,7 +213,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.unlist(group, id) && self.reindexing(group, &[id], |stream| stream.take(&key))
     }
 
-    /// Makes an entry pending without a consumer, behind the other released ones.
+    /// Releases an entry (XNACK): makes it pending without a consumer, after the other released entries.
     pub fn release(&mut self, group: u64, id: Id, times: u64) {
         self.unlist(group, id);
         let release = self.change_extension(|all| all.releases += 1).releases;
@@ -224,7 +224,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         });
     }
 
-    /// Takes an entry from its consumer, or from the released ones. Returns whether it is pending.
+    /// Removes an entry from its consumer's list, or from the released list. Returns true if it is pending.
     fn unlist(&mut self, group: u64, id: Id) -> bool {
         let listing = self.view().listing_of(group, id);
         listing.is_some_and(|key| self.take(&key))

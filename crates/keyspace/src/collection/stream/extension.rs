@@ -1,6 +1,6 @@
 //! The elements that a stream has only once a client has used XNACK or idempotent XADD on it.
 //!
-//! A stream remembers the last *requests* of each producer, so that a repeated XADD adds nothing.
+//! A stream remembers the last *requests* (idempotent XADDs) of each producer, so that a retry adds nothing.
 //!
 //! | element | key | value |
 //! |---|---|---|
@@ -9,9 +9,9 @@
 //! | request | 6, length and name of the producer, id, name | - |
 //! | request by name | 7, length and name of the producer, name | id |
 //!
-//! The time of a request is that of its entry's id. An expired request counts as absent. It stays until
-//! newer ones of its producer replace it, or until the producer's newest has expired too: the producers are
-//! in that order, and each leaves in three splices.
+//! The time of a request is that of its entry's id. An expired request counts as absent. It stays stored
+//! until newer requests of its producer replace it, or until the producer's newest has expired too. Producers
+//! are sorted by their newest request, and three splices remove one.
 
 use std::ops::Range;
 
@@ -31,7 +31,7 @@ const PRODUCER: u8 = 5;
 const REQUEST: u8 = 6;
 const BY_NAME: u8 = 7;
 
-/// How long a stream remembers a request, and how many it remembers of one producer.
+/// How long a stream remembers an idempotent XADD, and how many it remembers per producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention {
     pub seconds: u64,
@@ -44,24 +44,24 @@ pub struct Extension {
     pub retention: Retention,
     /// How many requests were ever remembered.
     pub added: u64,
-    /// How many requests were recognized as repeated.
+    /// The number of XADDs that were recognized as duplicates.
     pub duplicates: u64,
-    /// How often an entry was released: the number of the newest release.
+    /// The number of releases by XNACK so far, which is also the newest release's number.
     pub(super) releases: u64,
 }
 
-/// A remembered XADD.
+/// An idempotent XADD that the stream remembers, to detect retries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Request<'a> {
     pub producer: &'a [u8],
     /// The idempotent id, which the producer has chosen.
     pub name: &'a [u8],
-    /// The entry that it has added, which may be gone.
+    /// The id of the entry that the XADD added. That entry may have been deleted since.
     pub id: Id,
 }
 
 impl Default for Retention {
-    /// The defaults of Redis.
+    /// Returns the defaults of Redis.
     fn default() -> Self {
         Self {
             seconds: 100,
@@ -71,7 +71,7 @@ impl Default for Retention {
 }
 
 impl Retention {
-    /// The smallest id of a request that has not expired.
+    /// Returns the smallest entry id whose idempotent XADD has not expired yet.
     #[must_use]
     pub fn first_kept(self, now_ms: u64) -> Id {
         Id::of([(now_ms + 1).saturating_sub(self.seconds * 1000), 0])
@@ -103,7 +103,7 @@ impl Extension {
 }
 
 impl<'a> Request<'a> {
-    /// Decodes an element at the [`StreamRef::request_places`].
+    /// Decodes an element from [`StreamRef::request_places`].
     pub fn of(element: Element<'a>) -> Self {
         Self::read(&record_of(element).key[1..]).expect("the element of a request")
     }
@@ -120,7 +120,7 @@ impl<'a> Request<'a> {
         [&prefix[..], self.name].concat()
     }
 
-    /// The keys and values of its two elements.
+    /// Returns the keys and values of the two elements that store the request.
     pub(super) fn elements(self) -> [(Vec<u8>, Vec<u8>); 2] {
         let id = with_id(Vec::new(), self.id);
         let by_name = key_by_name(self.producer, self.name);
@@ -128,7 +128,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The key prefix of one kind of a producer's elements.
+/// Returns the key prefix of a producer's elements with the tag `what`.
 fn of_producer(what: u8, producer: &[u8]) -> Vec<u8> {
     [&joined(vec![what], [producer.len() as u64])[..], producer].concat()
 }
@@ -147,7 +147,7 @@ pub(super) fn producer_key(producer: &[u8], newest: Id) -> Vec<u8> {
     [&with_id(vec![PRODUCER], newest)[..], producer].concat()
 }
 
-/// Whether an untrusted element is one of this module.
+/// Returns true if an untrusted element is a valid extension, producer or request element.
 pub(super) fn is_element(Record { key, value, .. }: Record<'_>) -> bool {
     match key.split_first() {
         Some((&EXTENSION, [])) => Extension::read(value).is_some(),
@@ -167,7 +167,7 @@ impl<'a> StreamRef<'a> {
         self.extension().unwrap_or_default().retention
     }
 
-    /// Whether the stream behaves differently without its extension. It may take a search for each group.
+    /// Returns true if dropping the extension would change the stream's behaviour. May search once per group.
     pub fn needs_extension(self, now_ms: u64) -> bool {
         let has_released = |(_, group): (_, super::Group)| self.released_len(group.number) > 0;
         self.extension().is_some_and(|extension| {
@@ -177,18 +177,18 @@ impl<'a> StreamRef<'a> {
         })
     }
 
-    /// The entry that a request has added, unless the request has expired.
+    /// Returns the id of the entry that an idempotent XADD added, unless that request has expired.
     pub fn added_by(self, producer: &[u8], name: &[u8], now_ms: u64) -> Option<Id> {
         let id = self.stored_request(producer, name)?;
         (id >= self.retention().first_kept(now_ms)).then_some(id)
     }
 
-    /// The places of all stored requests: by producer, and then by id.
+    /// Returns the indexes of all stored requests, which are sorted by producer and then by id.
     pub fn request_places(self) -> Range<u64> {
         places_of(self.row, vec![REQUEST])
     }
 
-    /// The stored requests of one producer, expired ones too.
+    /// Returns the indexes of one producer's stored requests, including expired ones.
     pub fn places_of_producer(self, producer: &[u8]) -> Range<u64> {
         places_of(self.row, of_producer(REQUEST, producer))
     }
@@ -197,13 +197,13 @@ impl<'a> StreamRef<'a> {
         self.row.range(places.start, places.end).map(Request::of)
     }
 
-    /// The number of producers with a request that has not expired.
+    /// Returns the number of producers with a request that has not expired.
     pub fn producers_len(self, now_ms: u64) -> u64 {
         len_of(&self.producer_places(now_ms).1)
     }
 
-    /// The number of requests, without the expired ones of the [`PRODUCERS_INSPECTED_MAX`] idlest producers.
-    /// Also returns the number of searches.
+    /// Returns the number of requests, without the expired ones of the [`PRODUCERS_INSPECTED_MAX`] idlest
+    /// producers. Also returns the number of searches.
     pub fn requests_len(self, now_ms: u64) -> (u64, u64) {
         let first_kept = self.retention().first_kept(now_ms);
         let (mut len, mut searches) = (len_of(&self.request_places()), 0);
@@ -227,7 +227,7 @@ impl<'a> StreamRef<'a> {
         last.map(|request| request.id)
     }
 
-    /// The places of the producers whose requests have all expired, and those of the others.
+    /// Returns two index ranges: the producers whose requests have all expired, and the other producers.
     fn producer_places(self, now_ms: u64) -> (Range<u64>, Range<u64>) {
         let Range { start, end } = places_of(self.row, vec![PRODUCER]);
         let first_kept = self.retention().first_kept(now_ms);
@@ -243,7 +243,7 @@ impl<'a> StreamRef<'a> {
         })
     }
 
-    /// The number of this module's elements; `None` if they are inconsistent.
+    /// Counts the extension, producer and request elements. Returns `None` if they are inconsistent.
     pub(super) fn count_of_extension(self) -> Option<u64> {
         let Some(extension) = self.extension() else {
             return Some(0);
@@ -263,7 +263,7 @@ impl<'a> StreamRef<'a> {
 }
 
 impl StreamEdit<'_, '_> {
-    /// Changes the extension, and makes one if there is none.
+    /// Changes the stream's [`Extension`], and creates it if there is none.
     pub(super) fn change_extension(&mut self, change: impl FnOnce(&mut Extension)) -> Extension {
         let mut extension = self.view().extension().unwrap_or_default();
         change(&mut extension);
@@ -271,7 +271,7 @@ impl StreamEdit<'_, '_> {
         extension
     }
 
-    /// Sets a valid retention. A different one forgets all requests, as in Redis.
+    /// Sets the retention, which must be valid. As in Redis, a change forgets all remembered XADDs.
     pub fn set_retention(&mut self, retention: Retention) {
         if retention != self.view().retention() {
             for what in [PRODUCER, REQUEST, BY_NAME] {
@@ -285,8 +285,8 @@ impl StreamEdit<'_, '_> {
         self.change_extension(|all| all.duplicates = all.duplicates.wrapping_add(1));
     }
 
-    /// Remembers a request in place of one with the same name. If its producer then has too many, the one
-    /// with the smallest id is forgotten.
+    /// Remembers an idempotent XADD, replacing any with the same name. If its producer then has too many, the
+    /// one with the smallest id is forgotten.
     pub fn remember(&mut self, request: Request<'_>) {
         let producer = request.producer;
         let extension = self.change_extension(|all| all.added = all.added.wrapping_add(1));

@@ -1,12 +1,12 @@
 //! The index of a group's pending entries by idle time, from which `XREADGROUP ... CLAIM` takes them.
 //!
-//! Few programs claim that way, so a group gets the index at its first such request. An element with the
-//! bare prefix marks that it exists. The others have these numbers in their key:
+//! Few applications claim that way, so a group's index is built at its first such request. An element with
+//! the bare prefix marks that the index exists. The other elements have these numbers in their key:
 //!
 //! | pending entry | key |
 //! |---|---|
 //! | released | 0, number of the release, id |
-//! | held by a consumer | time of delivery and one, 0, id |
+//! | held by a consumer | delivery time + 1, 0, id |
 //!
 //! An entry that was trimmed or deleted stays pending, and cannot be claimed. It leaves the index when a
 //! request comes across it, so it slows down only that request.
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::collection::encoding::put;
 
-/// The numbers in the key of an entry's element, from the stored value of its pending element.
+/// Computes an entry's key in the idle index from the stored value of its pending element.
 fn rank_of(id: Id, pending: &[u8]) -> Option<[u64; 4]> {
     Some(match numbers(pending)? {
         [NOBODY, release, _] => [0, release, id.ms, id.sequence],
@@ -26,7 +26,6 @@ fn rank_of(id: Id, pending: &[u8]) -> Option<[u64; 4]> {
 }
 
 impl StreamRef<'_> {
-    /// Whether a group has the index.
     pub fn has_idle_index(self, group: u64) -> bool {
         self.find(&of_group(group, IDLE)).is_some()
     }
@@ -49,7 +48,7 @@ impl StreamRef<'_> {
         rank_of(id, self.find(&with_id(of_group(group, PENDING), id))?.value)
     }
 
-    /// The number of the index's elements; `None` unless each agrees with a pending entry.
+    /// Counts the idle index's elements. Returns `None` if one does not match a pending entry.
     pub(super) fn count_of_idle_index(self, group: u64) -> Option<u64> {
         let mut count = u64::from(self.has_idle_index(group));
         for rank @ [.., ms, sequence] in self.idle_ranks(group) {
@@ -61,7 +60,7 @@ impl StreamRef<'_> {
 }
 
 impl StreamEdit<'_, '_> {
-    /// Gives a group the index, unless it has it.
+    /// Builds the group's idle index, unless it exists.
     pub fn make_idle_index(&mut self, group: u64) {
         let (stream, prefix) = (self.view(), of_group(group, IDLE));
         if stream.has_idle_index(group) {
@@ -81,13 +80,13 @@ impl StreamEdit<'_, '_> {
         self.edit.splice(place, 0, &fresh);
     }
 
-    /// Takes entries out of the index, by their rising positions in [`StreamRef::idle`].
+    /// Removes entries from the idle index. `positions` are ascending indexes into [`StreamRef::idle`].
     pub fn forget_idle(&mut self, group: u64, positions: &[u64]) {
         let first = place_of(self.view().row, &of_group(group, IDLE)) + 1;
         (self.edit).take_places(positions.iter().rev().map(|position| first + position));
     }
 
-    /// Changes the deliveries of some entries, and keeps the index right.
+    /// Runs `change`, which alters the delivery state of `ids`, and updates the idle index to match.
     pub(super) fn reindexing<R>(
         &mut self,
         group: u64,

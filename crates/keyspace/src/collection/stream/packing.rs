@@ -1,8 +1,8 @@
-//! How the elements of a stream lie in a leaf.
+//! The layout of a stream's elements within a leaf.
 //!
-//! A leaf begins with the milliseconds and the field names of the entry that was its first. Most entries then
-//! need only the distance to that time, their sequence number and their values. Each element is one text, so
-//! that a walk skips it in one step:
+//! A leaf begins with the timestamp and the field names of its original first entry. Most entries then need
+//! only the offset from that timestamp, their sequence number and their values. Each element is one text, so
+//! that an iterator skips it in one step:
 //!
 //! | element | packed words in the text |
 //! |---|---|
@@ -20,7 +20,7 @@ use crate::collection::word::{Word, begin_text};
 const OTHER: u8 = 0;
 const OWN_NAMES: u8 = 1;
 
-/// The most bytes that an element, and the beginning of its leaf, take beyond its name and its value.
+/// The maximum overhead of an element beyond its name and value, including the header of its leaf.
 pub(crate) const AROUND_BYTES_MAX: usize = 5 + 1 + 3 * 9 + 1;
 
 /// The data that the entries of a leaf share.
@@ -35,7 +35,7 @@ fn number_in(packed: &mut &[u8]) -> u64 {
 }
 
 impl<'a> Shared<'a> {
-    /// For a leaf that begins with this element.
+    /// Returns the shared data for a leaf that begins with `first`.
     pub(crate) fn of(first: &Element<'a>) -> Self {
         match first.rank {
             Rank::Id(id) => Self {
@@ -98,7 +98,7 @@ impl<'a> Shared<'a> {
     }
 }
 
-/// The packed names and values of an entry that is being made.
+/// The packed field names and values of an entry under construction.
 #[derive(Default, Debug)]
 pub(super) struct PackedFields {
     names: Vec<u8>,
@@ -124,7 +124,7 @@ impl PackedFields {
     }
 }
 
-/// The fields of an entry with their values.
+/// Returns the fields of an entry with their values.
 pub(super) fn fields_of<'a>(
     entry: &Element<'a>,
 ) -> impl Iterator<Item = (Word<'a>, Word<'a>)> + Clone + use<'a> {
@@ -134,7 +134,7 @@ pub(super) fn fields_of<'a>(
     })
 }
 
-/// Encodes an entry in an empty buffer.
+/// Encodes an entry into `scratch`, which must be empty.
 pub(crate) fn record_of<'s>(id: Id, entry: &Element<'_>, scratch: &'s mut Vec<u8>) -> Record<'s> {
     scratch.push(ENTRY);
     put_numbers(scratch, [id.ms, id.sequence]);

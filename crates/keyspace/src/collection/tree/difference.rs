@@ -20,10 +20,10 @@ pub struct Splice {
     pub added: u64,
 }
 
-/// Longer stretches are not compared from their end.
+/// The length limit for comparing an unshared range backwards, to find its common suffix.
 const COMPARED_BACKWARDS_MAX: u64 = 4096;
 
-/// A node, and the place of its first element.
+/// A node, with the index of its first element and its number of elements.
 #[derive(Clone, Copy)]
 struct Placed<'a> {
     part: Part<'a>,
@@ -31,7 +31,7 @@ struct Placed<'a> {
     len: u64,
 }
 
-/// Elements that both states have.
+/// A range of elements that both versions share: its old index, new index and length.
 #[derive(Clone, Copy)]
 struct Shared {
     old: u64,
@@ -39,12 +39,12 @@ struct Shared {
     len: u64,
 }
 
-/// The splices that turn `old` into `new`, in order.
+/// Returns the splices that turn `old` into `new`, in order.
 pub(crate) fn splices(old: Row<'_>, new: Row<'_>) -> VecDeque<Splice> {
     splices_within(old, new, usize::MAX)
 }
 
-/// As [`splices`], but compares a limited number of elements from the front of each unshared stretch.
+/// As [`splices`], but compares at most `compared_max` elements at the start of each unshared range.
 pub fn splices_within(old: Row<'_>, new: Row<'_>, compared_max: usize) -> VecDeque<Splice> {
     let (old_len, new_len) = (old.len(), new.len());
     if old_len == 0 && new_len > 0 {
@@ -73,7 +73,7 @@ pub fn splices_within(old: Row<'_>, new: Row<'_>, compared_max: usize) -> VecDeq
     splices
 }
 
-/// The shared ranges, in the order of the new version.
+/// Returns the shared ranges, in the order of the new version.
 fn shared(old: Row<'_>, new: Row<'_>) -> Vec<Shared> {
     let mut found = Vec::new();
     let mut olds = vec![Placed::root(old)];
@@ -119,7 +119,7 @@ fn shared(old: Row<'_>, new: Row<'_>) -> Vec<Shared> {
     found
 }
 
-/// The number of elements from these places on that lie in shared nodes under one parent.
+/// Returns how many elements from `old_at` and `new_at` on are in shared nodes under one parent.
 pub(crate) fn shared_len((old, old_at): (Row<'_>, u64), (new, new_at): (Row<'_>, u64)) -> u64 {
     let run = |olds: &[Child], news: &[Child]| {
         let pairs = olds.iter().zip(news);
@@ -132,7 +132,7 @@ pub(crate) fn shared_len((old, old_at): (Row<'_>, u64), (new, new_at): (Row<'_>,
     runs.max().unwrap_or(0)
 }
 
-/// For each level at which a node begins with this place, that node and its later siblings.
+/// For each tree level at which a node starts at index `place`, yields that node and its later siblings.
 fn nodes_from(row: Row<'_>, mut place: u64) -> impl Iterator<Item = &[Child]> {
     let (mut part, mut len) = (row.root, row.len());
     std::iter::from_fn(move || {
@@ -201,7 +201,7 @@ fn address(part: Part<'_>) -> usize {
     }
 }
 
-/// A gap without its common prefix and suffix; `None` if nothing is left.
+/// Returns the splice for a gap, without the common prefix and suffix; `None` if nothing differs.
 fn trimmed(
     (old, old_gap): (Row<'_>, std::ops::Range<u64>),
     (new, new_gap): (Row<'_>, std::ops::Range<u64>),

@@ -1,7 +1,7 @@
-//! What the elements of a tree consist of: how they are packed in its leaves, and how they are encoded.
+//! The forms of elements: which parts they have, how they are packed in leaves, and how they are encoded.
 //!
-//! A packed element has only the parts of its form, one behind the other. A hash takes four bytes, and each
-//! other part is a [word](crate::collection::word).
+//! A packed element has only the parts of its form, concatenated. A hash takes four bytes, and each other
+//! part is a [word](crate::collection::word).
 
 use crate::collection::element::{Element, Rank};
 use crate::collection::encoding::Record;
@@ -12,11 +12,11 @@ use crate::position::{HASH_BYTES, Locator};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Form {
-    /// A value.
+    /// Only a value, as in a list.
     Values,
-    /// A name. The encoding has its hash too.
+    /// Only a name, as in a small set. The encoding adds the name's hash.
     Members,
-    /// A name and a value, perhaps with a deadline. The encoding has the name's hash too.
+    /// A name, a value and an optional expiry time, as in a small hash. The encoding adds the name's hash.
     Fields,
     /// The hash, then as `Members`.
     HashedMembers,
@@ -24,7 +24,7 @@ pub(crate) enum Form {
     HashedFields,
     /// A score and a name.
     Scored,
-    /// One word, which [`packing`] divides.
+    /// One packed string, which [`packing`] splits into its parts.
     Stream,
     /// The index of a sorted set: a hash, a name, and the score as its value. It is never encoded.
     Scores,
@@ -35,7 +35,7 @@ pub(crate) enum Form {
 }
 
 impl Form {
-    /// The form with or without stored hashes, if there are both.
+    /// Returns the variant of this form with or without stored hashes, or `self` if there is no such variant.
     pub(crate) fn with_hashes(self, has_hashes: bool) -> Self {
         match (self, has_hashes) {
             (Self::Members, true) => Self::HashedMembers,
@@ -62,14 +62,14 @@ impl Form {
         )
     }
 
-    /// Whether a tree keeps the bytes and the hash of its elements.
+    /// Returns true if a tree of this form tracks the total size and hash of its elements.
     #[inline(always)]
     pub(super) fn is_summed(self) -> bool {
         self != Self::Scores
     }
 
-    /// The most elements that a leaf below an inner node takes. A change in the middle of a leaf hashes up
-    /// to half of them, so leaves are short where changes fall anywhere.
+    /// Returns the element limit of a non-root leaf. A change in the middle of a leaf rehashes up to half of
+    /// its elements, so forms that are changed at random positions get short leaves.
     #[inline]
     pub(super) fn leaf_elements_max(self) -> u64 {
         match self {
@@ -80,7 +80,7 @@ impl Form {
         }
     }
 
-    /// The packed length of the first element.
+    /// Returns the packed length of the first element.
     #[inline(always)]
     pub(super) fn len_of_first(self, packed: &[u8]) -> usize {
         let mut len = if self.has_hashes() { HASH_BYTES } else { 0 };
@@ -91,7 +91,7 @@ impl Form {
         len
     }
 
-    /// The packed length of an element; in a stream, an upper bound.
+    /// Returns the packed length of an element; in a stream, an upper bound.
     #[inline]
     pub(super) fn packed_len(self, element: &Element<'_>) -> usize {
         let (name, value) = (element.name.packed_len(), element.value.packed_len());
@@ -128,7 +128,7 @@ impl Form {
         }
     }
 
-    /// Takes the rank off the first element. Not for streams.
+    /// Reads the first element's rank and advances `packed` past it. Not for streams.
     #[inline(always)]
     pub(super) fn unpack_rank(self, packed: &mut &[u8]) -> Rank {
         if self == Self::Scored {
@@ -143,7 +143,7 @@ impl Form {
         }
     }
 
-    /// Takes the first element off packed bytes.
+    /// Reads the first element and advances `packed` past it.
     #[inline(always)]
     pub(super) fn unpack<'a>(self, shared: Shared<'a>, packed: &mut &'a [u8]) -> Element<'a> {
         let (rank, word) = (self.unpack_rank(packed), Word::unpack(packed));
@@ -160,7 +160,7 @@ impl Form {
         }
     }
 
-    /// The element that a valid record stands for. Not for streams: see [`packing::packed`].
+    /// Converts a valid record to an element. Not for streams: see [`packing::packed`].
     #[inline]
     pub(crate) fn decode(self, record: Record<'_>) -> Element<'_> {
         let (rank, name) = match self {
@@ -185,7 +185,7 @@ impl Form {
         }
     }
 
-    /// Shows the record of an element to `look`. `scratch` holds the bytes that no leaf has.
+    /// Calls `look` with the element's encoded record. `scratch` is the buffer for bytes that no leaf stores.
     #[inline]
     pub(crate) fn with_record<R>(
         self,

@@ -24,13 +24,13 @@ const LEN_BYTES: usize = 4;
 const REFERENCE_COUNT_BYTES: usize = size_of::<usize>();
 const ALLOCATION_BYTES_MAX: usize = 2048;
 
-/// How many packed bytes a leaf has at most, unless it is one long element.
+/// The size limit of a leaf's packed bytes. Only a leaf with a single long element exceeds it.
 pub(super) const LEAF_BYTES_MAX: usize = ALLOCATION_BYTES_MAX - REFERENCE_COUNT_BYTES - LEN_BYTES;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Leaf(Arc<[u8]>);
 
-/// The size of the allocation for `len` packed bytes.
+/// Returns the size of the allocation for `len` packed bytes.
 fn allocation_for(len: usize) -> usize {
     let bytes = REFERENCE_COUNT_BYTES + LEN_BYTES + len;
     match bytes {
@@ -40,7 +40,7 @@ fn allocation_for(len: usize) -> usize {
 }
 
 impl Leaf {
-    /// A leaf with these packed bytes, one part behind the other.
+    /// Creates a leaf whose packed bytes are the concatenation of `parts`.
     pub(super) fn of(parts: [&[u8]; 3]) -> Self {
         static ZEROS: [u8; ALLOCATION_BYTES_MAX] = [0; ALLOCATION_BYTES_MAX];
         let len: usize = parts.iter().map(|part| part.len()).sum();
@@ -83,7 +83,7 @@ impl Leaf {
     pub(super) fn replace(&mut self, gone: Range<usize>, fresh: &[u8]) {
         let old_len = self.packed().len();
         let len = old_len - gone.len() + fresh.len();
-        // A leaf that loses a little keeps its allocation, or a queue would change it with each element.
+        // A leaf that shrinks a little keeps its allocation, or a queue would reallocate at every pop.
         let wanted = allocation_for(len);
         let suits = (wanted..wanted + wanted / 2).contains(&self.memory_bytes());
         match Arc::get_mut(&mut self.0).filter(|_| suits) {
@@ -108,11 +108,11 @@ impl Leaf {
 pub(crate) struct Elements<'a> {
     form: Form,
     pub(super) shared: Shared<'a>,
-    /// The packed elements that are still to come.
+    /// The packed elements that the iterator has not yielded yet.
     pub(super) rest: &'a [u8],
 }
 
-/// Runs a loop over packed elements in a copy of its own for each frequent form.
+/// Compiles a separate copy of a loop over packed elements for each frequent form.
 macro_rules! by_form {
     ($form:expr, $name:ident => $body:expr) => {
         by_form!($form, $name => $body; Values, Members, Fields, HashedMembers, HashedFields, Scored,
@@ -155,7 +155,7 @@ impl<'a> Elements<'a> {
         self
     }
 
-    /// The index and the element of a sort key, or its insertion point. The elements must be sorted.
+    /// Searches sorted elements for a sort key. Returns its index and element, or else its insertion point.
     pub(super) fn search(mut self, rank: Rank, name: &[u8]) -> Result<(u64, Element<'a>), u64> {
         let mut place = match self.form {
             Form::Stream => self.leap(rank, name),
@@ -186,8 +186,8 @@ impl<'a> Elements<'a> {
         passed
     }
 
-    /// Skips lower elements eight at a time, and returns their number. Those of a stream are cheap to skip,
-    /// and costly to compare.
+    /// Skips elements below the sort key eight at a time, and returns their number. Stream elements are cheap
+    /// to skip, and costly to compare.
     fn leap(&mut self, rank: Rank, name: &[u8]) -> u64 {
         let mut passed = 0;
         loop {
@@ -199,7 +199,7 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// The index and the element of a member or field; without one, the number of elements.
+    /// Searches linearly for a member or field. Returns its index and element, or else the leaf's length.
     pub(super) fn find_name(mut self, name: Word<'_>) -> Result<(u64, Element<'a>), u64> {
         let (form, mut place) = (self.form, 0);
         while !self.rest.is_empty() {

@@ -1,4 +1,4 @@
-//! Reading a tree: by place, by sort key, by name, and as encoded pieces.
+//! Reading a tree: by index, by sort key, by name, and as encoded chunks.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use super::{Child, Elements, Form, Part, Sums, beginning_of, child_at};
@@ -6,10 +6,10 @@ use crate::collection::element::{Element, Rank};
 use crate::collection::word::Word;
 use crate::position::Locator;
 
-/// The most elements in a piece of a snapshot, a move or a loan.
+/// The most elements in one chunk of a snapshot, a slot move or a loan.
 pub const PIECE_ELEMENTS_MAX: usize = 64;
 
-/// The most encoded bytes in such a piece, unless it is one long element.
+/// The most encoded bytes in one chunk of elements, unless the chunk is a single long element.
 const PIECE_BYTES_MAX: u64 = 2048;
 
 /// A borrowed sequence of elements: a tree, or a leaf stored elsewhere.
@@ -23,7 +23,7 @@ pub struct Row<'a> {
 impl<'a> Row<'a> {
     pub(crate) const EMPTY: Row<'static> = Row::of_leaf(Form::Values, &[], Sums::NONE);
 
-    /// The elements of a leaf that lies elsewhere.
+    /// Wraps a leaf that is stored outside a tree, such as an inline collection.
     pub(crate) const fn of_leaf(form: Form, packed: &'a [u8], sums: Sums) -> Self {
         let root = Part::Leaf(packed);
         Self { form, root, sums }
@@ -44,7 +44,7 @@ impl<'a> Row<'a> {
         self.sums.count
     }
 
-    /// The size of the encoded elements.
+    /// Returns the size of the encoded elements.
     #[inline]
     pub fn bytes(self) -> u64 {
         self.sums.bytes
@@ -55,7 +55,7 @@ impl<'a> Row<'a> {
         self.len() == 0
     }
 
-    /// The elements from `place` to the end of their leaf; none past the last element.
+    /// Returns the elements from `place` to the end of their leaf; none past the last element.
     fn leaf_from(self, mut place: u64) -> Elements<'a> {
         let (mut part, mut len) = (self.root, self.len());
         if place >= len {
@@ -77,7 +77,7 @@ impl<'a> Row<'a> {
         self.leaf_from(place).next()
     }
 
-    /// The elements at the indexes `from..to`.
+    /// Returns the elements at the indexes `from..to`.
     #[inline]
     pub fn range(self, from: u64, to: u64) -> Range<'a> {
         Range {
@@ -93,19 +93,19 @@ impl<'a> Row<'a> {
         self.range(0, u64::MAX)
     }
 
-    /// The index of a sort key, or its insertion point. The row must be sorted.
+    /// Returns the index of a sort key, or its insertion point. The row must be sorted.
     #[inline]
     pub fn search(self, rank: Rank, name: &[u8]) -> Result<u64, u64> {
         self.seek(rank, name).map(|(place, _)| place)
     }
 
-    /// The index of the first element that is not below a sort key. The row must be sorted.
+    /// Returns the index of the first element that is not below a sort key. The row must be sorted.
     #[inline]
     pub fn lower_bound(self, rank: Rank, name: &[u8]) -> u64 {
         self.search(rank, name).unwrap_or_else(|place| place)
     }
 
-    /// As [`Self::search`], with the element that it finds.
+    /// As [`Self::search`], but also returns the element.
     pub fn seek(self, rank: Rank, name: &[u8]) -> Result<(u64, Element<'a>), u64> {
         let (mut part, mut len, mut before) = (self.root, self.len(), 0);
         loop {
@@ -129,7 +129,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// The element with a sort key. The row must be sorted.
+    /// Returns the element with a sort key. The row must be sorted.
     pub(crate) fn find(self, rank: Rank, name: &[u8]) -> Option<Element<'a>> {
         let mut part = self.root;
         loop {
@@ -145,12 +145,11 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// The index of the last child that begins by a sort key, or of the first.
+    /// Returns the index of the last child whose first key is at most the sort key, or 0 if there is none.
     #[inline]
     fn child_with(self, children: &[Child], rank: Rank, name: &[u8]) -> usize {
         let beginning = beginning_of(rank, name);
-        // This search needs no branch and no call. Only children that begin alike need a look at their
-        // leaves.
+        // This search needs no branch and no call. Leaves are read only if children have equal key prefixes.
         let at = children[1..].partition_point(|child| child.beginning <= beginning);
         if children[at].beginning != beginning {
             return at;
@@ -162,7 +161,7 @@ impl<'a> Row<'a> {
         })
     }
 
-    /// The index and the element of a member or field, by a search from the front.
+    /// Searches linearly for a member or field, and returns its index and element.
     pub(crate) fn find_name(self, name: &[u8]) -> Option<(u64, Element<'a>)> {
         let (name, mut before) = (Word::of(name), 0);
         while before < self.len() {
@@ -182,8 +181,8 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Appends up to `most` encoded elements from `place` on, as many as fit in a piece, and returns their
-    /// number. The boundary depends on the elements alone.
+    /// Appends up to `most` encoded elements from index `place` on, as many as fit in one chunk, and returns
+    /// their number. The chunk boundary depends only on the elements, not on the tree's shape.
     pub(crate) fn encode_piece(
         self,
         (place, most): (u64, u64),
@@ -227,7 +226,7 @@ pub struct Range<'a> {
 }
 
 impl Range<'_> {
-    /// Whether the next element is the first of a leaf, or of the range.
+    /// Returns true if the next element is the first of a leaf, or of the range.
     pub(crate) fn is_between_leaves(&self) -> bool {
         self.leaf.rest.is_empty()
     }

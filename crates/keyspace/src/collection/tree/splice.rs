@@ -1,12 +1,13 @@
 //! The only mutation of a tree: replacing a range of elements.
 //!
-//! Most splices stay within one leaf. They move its bytes, and correct the sums on its path. Any other
+//! Most splices stay within one leaf. They move its bytes, and correct the sums on its path. Any other splice
 //! descends to the leaves at both ends of the removed range, and drops the subtrees between them whole. On
 //! the way back up it splits overfull nodes, merges underfull neighbours, and computes the sums anew.
 //!
-//! A leaf that is full stays as it is when something comes before its first or behind its last element:
-//! the newcomers get a leaf of their own. So a list that grows at its ends has full leaves, and one long
-//! element is not copied because of its neighbours. A stream grows in front of its head, and is cut there.
+//! A full leaf is left untouched by an insertion before its first or after its last element: the new elements
+//! get a leaf of their own. So a list that grows at its ends has full leaves, and one long element is not
+//! copied because of its neighbours. A stream grows just before its head element, so its leaves are split
+//! there.
 
 use std::mem::{replace, take};
 
@@ -20,7 +21,7 @@ use crate::collection::element::{Element, Rank};
 use crate::collection::stream::packing::Shared;
 use crate::position::Locator;
 
-/// Enough for most elements, so that a buffer is allocated once.
+/// The initial capacity of a buffer: enough for most elements, so that it is allocated only once.
 const BUFFER_BYTES: usize = 256;
 
 /// The context that splices need besides their tree.
@@ -33,7 +34,7 @@ pub(crate) struct Tools<'a> {
     scratch: Vec<u8>,
 }
 
-/// One splice on its way down a tree.
+/// The state of one splice while it descends a tree.
 struct Splicing<'t, 'a> {
     tools: &'t mut Tools<'a>,
     form: Form,
@@ -108,7 +109,7 @@ impl Tree {
         }
     }
 
-    /// Packs all elements anew, in another form with the same encoding.
+    /// Repacks all elements in another in-memory form that has the same encoding.
     pub(crate) fn repack(&mut self, form: Form, tools: &mut Tools<'_>) {
         let old = replace(self, Self::new(form));
         self.splice(0, 0, &Vec::from_iter(old.row().iter()), tools);
@@ -175,8 +176,8 @@ impl Splicing<'_, '_> {
         Vec::new()
     }
 
-    /// Splices a leaf without unpacking the elements that stay. Returns `false`, and changes nothing, if the
-    /// result is not one leaf that begins as before.
+    /// Splices a leaf in place, without unpacking the other elements. Returns `false`, and changes nothing,
+    /// unless the result is a single leaf that begins as before.
     fn splice_within(
         &mut self,
         child: &mut Child,
@@ -226,7 +227,7 @@ impl Splicing<'_, '_> {
         true
     }
 
-    /// Splices a leaf by making new ones. Returns all but the first.
+    /// Splices a leaf by building new leaves. The first replaces `child`; the others are returned.
     fn rebuild(
         &mut self,
         child: &mut Child,
@@ -259,7 +260,7 @@ impl Splicing<'_, '_> {
         leaves
     }
 
-    /// Leaves of about equal size with these elements; in a stream, full ones.
+    /// Packs elements into leaves of about equal size; for a stream, into full leaves.
     fn leaves(&mut self, mut elements: &[Element<'_>]) -> Vec<Child> {
         let (form, count) = (self.form, elements.len());
         let count_max = match count as u64 <= self.leaf_elements_max {
@@ -318,7 +319,7 @@ impl Splicing<'_, '_> {
             self.tools.garbage.extend(between.filter(Node::is_inner));
             touched.end += 1;
         }
-        // Spare room in a node would cost as much as the summaries of its leaves.
+        // Spare capacity in a node would cost as much memory as the summaries of its leaves.
         children.reserve_exact(more.len());
         children.splice(first + 1..first + 1, more);
         for at in touched.clone().rev() {
@@ -345,7 +346,7 @@ impl Splicing<'_, '_> {
         nodes
     }
 
-    /// Whether a child and the one before it together fill at most half a node.
+    /// Returns true if a child and the one before it together fill at most half a node.
     #[inline]
     fn can_join(&self, children: &[Child], at: usize) -> bool {
         let Some([one, next]) = children.get(at.wrapping_sub(1)..=at) else {
@@ -363,7 +364,7 @@ impl Splicing<'_, '_> {
         }
     }
 
-    /// `None` for leaves of a stream that need more room together, since they share other names.
+    /// Merges two siblings. Returns `None` for stream leaves whose differing field names do not fit in one.
     fn joined(&mut self, one: &Child, next: &Child) -> Option<Child> {
         if let (Node::Inner(one), Node::Inner(next)) = (&one.node, &next.node) {
             return Some(Child::of_children([&one[..], &next[..]].concat()));

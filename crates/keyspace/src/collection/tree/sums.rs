@@ -1,19 +1,19 @@
 //! Aggregates over a run of elements: their count, their encoded bytes, and an order-sensitive hash.
 //!
 //! The hash of a run is a polynomial: the elements' hashes are its coefficients, the last one that of the
-//! zeroth power (Karp and Rabin, 1987). Two runs are put together by one multiplication with a power of the
-//! base. So the hash is a matter of the elements alone: however a tree cuts and packs them, it comes out the
-//! same, and a change costs some of the sums on its path.
+//! zeroth power (Karp and Rabin, 1987). Two runs are concatenated by one multiplication with a power of the
+//! base. So the hash depends only on the elements: however a tree splits and packs them, it comes out the
+//! same, and a change updates only the sums on its path.
 
 use kvorum_base::UnixMillis;
 
 use crate::collection::encoding::Record;
 use crate::hash;
 
-/// A prime, so that every power of the base can be told from every other, and has an inverse.
+/// The modulus of the hash. It is prime, so that the powers of the base are distinct and have inverses.
 const MODULUS: u64 = (1 << 61) - 1;
 
-/// Any number that is not small.
+/// The base of the polynomial hash: an arbitrary large number.
 const BASE: u64 = 0x0bd3_9e1f_4a27_c685;
 
 /// The powers of a number, for each value of each byte of an exponent below 2^48.
@@ -22,13 +22,13 @@ type Powers = [[u64; 256]; 6];
 static POWERS: Powers = powers_of(BASE);
 static INVERSE_POWERS: Powers = powers_of(inverse_of(BASE));
 
-/// The sums over some elements in their order.
+/// The count, encoded size and order-sensitive hash of a sequence of elements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Sums {
     pub(crate) count: u64,
     /// The size of the elements' [encoding](crate::collection::encoding).
     pub(crate) bytes: u64,
-    /// Below [`MODULUS`].
+    /// The polynomial hash of the elements, below [`MODULUS`].
     pub(crate) hash: u64,
 }
 
@@ -42,7 +42,7 @@ pub(super) enum Side {
 impl Sums {
     pub(crate) const NONE: Self = Self::counting(0);
 
-    /// For elements whose bytes and hashes do not matter.
+    /// Creates sums with only a count, for elements whose size and hash are not tracked.
     pub(super) const fn counting(count: u64) -> Self {
         Self {
             count,
@@ -62,7 +62,7 @@ impl Sums {
         }
     }
 
-    /// The sums of these elements followed by the next ones.
+    /// Returns the sums of this sequence concatenated with `next`.
     #[inline]
     pub(super) fn then(self, next: Self) -> Self {
         Self {
@@ -72,8 +72,8 @@ impl Sums {
         }
     }
 
-    /// The sums after `new` has replaced `old`, which had `before` elements in front of it. If that moves
-    /// elements, it asks for the sums of the shorter side, and solves for the other.
+    /// Returns the sums after `new` has replaced `old`, which had `before` elements in front of it. If that
+    /// shifts elements, calls `sums_of` for the shorter side, and solves for the other.
     #[inline]
     pub(super) fn replaced(
         self,
@@ -128,7 +128,7 @@ const fn powers_of(mut base: u64) -> Powers {
     powers
 }
 
-/// By Fermat's little theorem.
+/// Returns the multiplicative inverse modulo [`MODULUS`], by Fermat's little theorem.
 const fn inverse_of(mut square: u64) -> u64 {
     let (mut product, mut exponent) = (1, MODULUS - 2);
     while exponent > 0 {
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn the_hash_is_fixed_for_ever() {
-        // Replicas of different builds compare it.
+        // Replicas that run different builds compare this hash, so it must never change.
         assert_eq!(sums_of(&["one", "two", "three"]).hash, GOLDEN);
     }
 

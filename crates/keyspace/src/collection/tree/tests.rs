@@ -1,4 +1,4 @@
-//! The tree against a vector of encoded elements, which is too simple to be wrong.
+//! Tests the tree against a model, a vector of encoded elements, which is too simple to be wrong.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::collection::encoding::{Record, Records, put};
 use crate::collection::score;
 use crate::collection::stream::packing;
 
-/// Each element in its encoding.
+/// The model of a tree: a vector of its encoded elements.
 type Twin = Vec<Vec<u8>>;
 
 const FORMS: [Form; 8] = [
@@ -109,7 +109,7 @@ fn element(form: Form, prng: &mut Prng) -> Vec<u8> {
     encoded
 }
 
-/// Splices at random places, biased towards growing or shrinking.
+/// Applies one random splice to the tree and its model, biased towards growing or shrinking.
 fn change(tree: &mut Tree, twin: &mut Twin, prng: &mut Prng, is_growing: bool) {
     let len = twin.len() as u64;
     let place = match prng.below(5) {

@@ -1,12 +1,13 @@
 //! A bucket: some hundred items in the order of their positions.
 //!
-//! A write to a bucket that a view holds must not copy it: that is two hundred allocations and as many cache
-//! misses, for nearly every write while a snapshot is young. So the bucket becomes a *layer* over the one
-//! that the view holds, and owns only the items that were written. Once the view is gone the two are merged,
-//! by the next write or in the background.
+//! A write to a bucket that a view holds must not copy it: that would cost two hundred allocations and as
+//! many cache misses, for nearly every write just after a snapshot. So the bucket becomes a *layer* (an
+//! overlay) on the one that the view holds, and owns only the written items. Once the view is gone the two
+//! are merged, by the next write or in the background.
 //!
-//! A journal pins a new view before it drops the last one, so some view always holds each layer. A write then
-//! copies only the layer. In the background, the keyspace merges it for itself and its pinned views at once.
+//! The change journal pins a new view before it drops the last one, so some view always holds each layer. A
+//! write then copies only the layer. In the background, the keyspace merges it for itself and its pinned
+//! views at once.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -21,15 +22,15 @@ use crate::limits::{BUCKET_ITEMS_MAX, allocation_size};
 use crate::position::Position;
 use crate::storage::cow;
 
-/// How far a lookup steps from its guess before it turns to bisection.
+/// The most linear steps that a lookup takes from its guess before it switches to binary search.
 const STEPS_MAX: usize = 16;
 
-/// A bucket with fewer items is copied, which costs no more than a layer.
+/// A shared bucket with fewer items than this is copied, which costs no more than adding a layer.
 const LAYERED_ITEMS_MIN: usize = 4;
 
-/// A layer that was copied so often, or up to three times as often, is merged into a copy of its base. A
-/// bucket that is written under every view would otherwise keep its replaced items for ever. The number
-/// varies, or all buckets would be in memory twice at the same time.
+/// After this many copies, or up to three times as many, a layer is merged into a copy of its base. A bucket
+/// that is written under every view would otherwise keep its replaced items for ever. The number varies, or
+/// all buckets would be in memory twice at the same time.
 const LAYER_COPIES_MIN: u8 = 16;
 
 /// At most [`BUCKET_ITEMS_MAX`] items (more only if they all share one position), sorted.
@@ -41,12 +42,12 @@ pub(crate) struct Bucket<T> {
     pub(super) index: OnceLock<Index>,
 }
 
-/// Invariants: the base has no layer; each own item has one place.
+/// An overlay on a shared bucket. Invariants: the base has no layer; each own item appears once in `places`.
 #[derive(Clone, Debug)]
 struct Layer<T> {
     base: Arc<Bucket<T>>,
     places: Vec<Source>,
-    /// Shared by all copies of this layer. If the base has no more references, no view holds it directly.
+    /// Counts this layer's copies. If the base has no more references, no view holds it directly.
     family: Arc<()>,
     /// How often the layer may still be copied while only layers hold its base.
     copies_left: u8,
@@ -64,13 +65,13 @@ const _: () = assert!(BUCKET_ITEMS_MAX <= 256, "a place is one byte");
 /// A directory's copy-on-write bookkeeping.
 #[derive(Debug)]
 pub(super) struct Copies<T> {
-    /// How many buckets were copied, or got a layer.
+    /// The number of buckets that were copied or overlaid with a layer.
     pub(super) count: u64,
     /// A position in each bucket with a layer, and in some that had one.
     pub(super) layered: BTreeSet<Position>,
     /// The position in `layered` that was checked last.
     pub(super) looked_at: Position,
-    /// Replaced items out of bases. They may be large, so the owner frees them in steps.
+    /// Items of base buckets that were overwritten. They may be large, so the owner frees them in steps.
     pub(super) replaced: Vec<T>,
 }
 
@@ -85,7 +86,7 @@ impl<T> Default for Copies<T> {
     }
 }
 
-/// The bucket to change: a layer or a copy, if a view holds it.
+/// Returns the bucket for writing. If a view shares it, that is a new layer or a copy.
 #[inline(always)]
 pub(super) fn own<'a, T: Clone>(
     bucket: &'a mut Arc<Bucket<T>>,
@@ -137,7 +138,7 @@ impl<T> Bucket<T> {
         }
     }
 
-    /// The values that no other bucket or view holds.
+    /// Returns the values that no other bucket or view holds.
     pub(crate) fn into_values(bucket: Arc<Self>) -> impl Iterator<Item = T> {
         let if_last = |bucket| Arc::into_unique(bucket).map(UniqueArc::into_inner);
         let mut own = if_last(bucket);
@@ -175,7 +176,7 @@ impl<T> Bucket<T> {
         (0..self.len()).map(|place| self.item(place))
     }
 
-    /// The number of leading items whose position satisfies `holds`.
+    /// Returns the number of leading items whose position satisfies `holds`.
     pub(super) fn count_while(&self, holds: impl Fn(Position) -> bool) -> usize {
         let (mut low, mut high) = (0, self.len());
         while low < high {
@@ -188,7 +189,7 @@ impl<T> Bucket<T> {
         low
     }
 
-    /// The number of items from these places on that this bucket and a later one hold in one base.
+    /// Returns how many items from `place` and `later_place` on the two buckets share through one base.
     pub(super) fn shared_run(&self, place: usize, later: &Self, later_place: usize) -> usize {
         let Some(layer) = &later.layer else {
             return 0;
@@ -209,14 +210,14 @@ impl<T> Bucket<T> {
         self.layer.is_some()
     }
 
-    /// Whether it is a layer over a bucket that nothing else holds.
+    /// Returns true if the bucket is a layer over a base that nothing else holds.
     pub(super) fn has_free_base(&self) -> bool {
         self.layer
             .as_ref()
             .is_some_and(|layer| Arc::strong_count(&layer.base) == 1)
     }
 
-    /// The item's index, or its insertion point.
+    /// Returns the item's index, or its insertion point.
     pub(super) fn search(
         &self,
         depth: u8,
@@ -236,7 +237,7 @@ impl<T> Bucket<T> {
         Err(place)
     }
 
-    /// The item's index. A correct guess saves the search.
+    /// Returns the item's index. A correct guess saves the search.
     #[inline]
     pub(super) fn place_of(
         &self,
@@ -249,19 +250,19 @@ impl<T> Bucket<T> {
         guess.or_else(|| self.search(depth, at, order).ok())
     }
 
-    /// Whether all its items lie before a position.
+    /// Returns true if all of the bucket's items are before position `at`.
     pub(crate) fn ends_before(&self, at: Position) -> bool {
         let last = self.len().checked_sub(1);
         last.is_none_or(|last| self.item(last).position < at)
     }
 
-    /// The index of a position, assuming a uniform distribution.
+    /// Estimates the index of a position, assuming a uniform distribution.
     pub(super) fn interpolated(&self, depth: u8, at: Position) -> usize {
         let fraction = at.0.checked_shl(u32::from(depth)).unwrap_or(0);
         ((u128::from(fraction) * self.len() as u128) >> u64::BITS) as usize
     }
 
-    /// A better guess than this place, by how far the position there is from the wanted one.
+    /// Refines the guessed index `place`, by the distance between the position there and the wanted one.
     #[inline]
     pub(super) fn corrected(&self, depth: u8, at: Position, place: usize) -> usize {
         let Some(there) = self.get(place) else {
@@ -272,9 +273,8 @@ impl<T> Bucket<T> {
             .min(self.len() - 1)
     }
 
-    /// The first place whose position is not below this one. Positions within the bucket's range
-    /// are about uniform, so the guess is off by half the root of the length, and the corrected one by the
-    /// root of that.
+    /// Returns the index of the first item at or after `at`. Positions are about uniform, so the interpolated
+    /// guess is off by half the square root of the length, and the corrected one by the square root of that.
     pub(super) fn first_at_least(&self, depth: u8, at: Position) -> usize {
         self.step_to(at, self.corrected(depth, at, self.interpolated(depth, at)))
     }
@@ -328,7 +328,7 @@ impl<T: Clone> Bucket<T> {
         copies: &mut Copies<T>,
     ) -> bool {
         let len = self.len();
-        // Moves bring their items in order.
+        // Slot moves insert their items in order, so appending is common.
         let is_last = len > 0 && self.ends_before(item.position);
         let found = if is_last {
             Err(len)
@@ -410,14 +410,14 @@ impl<T: Clone> Bucket<T> {
         true
     }
 
-    /// All items, for a split or merge. Drops the index.
+    /// Returns all items for a split or merge. Merges any layer, and drops the name index.
     pub(super) fn rearrange(&mut self, copies: &mut Copies<T>) -> &mut Vec<Item<T>> {
         self.flatten(copies);
         self.index.take();
         &mut self.items
     }
 
-    /// Makes one bucket of layer and base. A base that a view holds is copied.
+    /// Merges the layer and its base into one bucket. A base that a view holds is copied.
     pub(super) fn flatten(&mut self, copies: &mut Copies<T>) {
         let Some(layer) = self.layer.take() else {
             return;

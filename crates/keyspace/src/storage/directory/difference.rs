@@ -12,7 +12,7 @@
 //! 1. If both are at the same position, a shared bucket or subtree is skipped. Differing children are opened
 //!    on both sides, but a bucket waits until the other side has descended to a bucket.
 //! 2. Otherwise the walk that is behind opens its next bucket, and the items are merged one by one. Even if
-//!    the bucket boundaries differ (a split, a join), the walks are in step again after the wider bucket.
+//!    the bucket boundaries differ (a split, a join), the walks are aligned again after the wider bucket.
 //!
 //! So the work is proportional to the written buckets, whatever the size of the rest. Both states must stay
 //! referenced, so that their memory is neither changed in place nor reused.
@@ -33,7 +33,7 @@ const END: u128 = 1 << u64::BITS;
 pub(crate) struct Span<T> {
     /// The children that overlap the range, in order, from the deepest node that covers all of it.
     pub(super) children: Vec<Child<T>>,
-    /// The first position of the first child, and how many bits the node's children leave open.
+    /// The first position of the first child, and the number of position bits below the children's level.
     low: u64,
     shift: u32,
     first: Position,
@@ -59,10 +59,9 @@ pub(crate) struct Difference<T> {
     is_changed: bool,
 }
 
-/// One of the two walks.
+/// The iterator over one side of a diff.
 ///
-/// Invariant: all before `low` is passed or in `bucket`; the first child of the last level that has
-/// one begins at `low`.
+/// Invariant: everything before `low` is consumed or in `bucket`; the next unopened child begins at `low`.
 #[derive(Debug)]
 struct Passage<T> {
     levels: Vec<(u32, std::vec::IntoIter<Child<T>>)>,
@@ -77,9 +76,9 @@ struct Passage<T> {
 
 /// The comparisons that a diff needs.
 pub(crate) trait Compared: Clone {
-    /// The order of two values at one position; equal ones are two states of the same thing.
+    /// Orders two values at the same position. `Equal` means two states of the same item.
     fn order(&self, other: &Self) -> Ordering;
-    /// Whether two states of the same thing differ in nothing.
+    /// Returns true if two states of the same item are identical.
     fn is_same(&self, other: &Self) -> bool;
 
     /// Prefetches the values of a bucket that is about to be read whole.
@@ -87,7 +86,7 @@ pub(crate) trait Compared: Clone {
 }
 
 impl<T: Clone> Directory<T> {
-    /// A view of the items in `first..=last`. O(1) in the number of items.
+    /// Returns a view of the items in `first..=last`. O(1) in the number of items.
     pub(crate) fn span(&self, first: Position, last: Position) -> Span<T> {
         let mut node = &*self.root;
         let mut shift = u64::BITS - NODE_BITS;
@@ -194,7 +193,7 @@ impl<T: Compared> Difference<T> {
         }
     }
 
-    /// Skips a shared item and those behind it. A layer and its base have most items in common.
+    /// Skips a run of items that both sides share. A layer and its base have most items in common.
     fn skip_shared_items(&mut self) {
         let Self { old, new, .. } = self;
         let buckets = old.bucket.as_ref().zip(new.bucket.as_ref());
@@ -204,10 +203,10 @@ impl<T: Compared> Difference<T> {
         self.looked_at += run as u64;
     }
 
-    /// The item that the last difference is about.
+    /// Returns the item that the last difference is about.
     ///
     /// # Panics
-    /// If there was none.
+    /// If no difference was found yet.
     pub(crate) fn item(&self, side: Side) -> &Item<T> {
         let passage = match side {
             Side::Old => &self.old,
@@ -216,12 +215,12 @@ impl<T: Compared> Difference<T> {
         passage.passed().expect("an item was passed")
     }
 
-    /// The old state of the last difference's new item, if it had one.
+    /// Returns the old state of the last difference's new item, if it had one.
     pub(crate) fn replaced(&self) -> Option<&Item<T>> {
         self.old.passed().filter(|_| self.is_changed)
     }
 
-    /// How many items were looked at so far.
+    /// Returns the number of items examined so far.
     pub(crate) fn looked_at(&self) -> u64 {
         self.looked_at
     }
@@ -294,7 +293,7 @@ impl<T: Clone> Passage<T> {
         self.bucket.as_ref()?.get(place)
     }
 
-    /// The next child, and the shift of the node that it is in.
+    /// Returns the next child, and the shift of the node that it is in.
     fn first_child(&self) -> Option<(u32, &Child<T>)> {
         let (shift, children) = self.levels.last()?;
         Some((*shift, children.as_slice().first()?))
@@ -360,7 +359,7 @@ fn bucket_width(depth: u8) -> u128 {
     END >> depth
 }
 
-/// How many positions a child of a node covers.
+/// Returns how many positions a child of a node covers.
 fn width<T>(shift: u32, child: &Child<T>) -> u128 {
     match child {
         Child::Node(_) => 1 << shift,
@@ -377,7 +376,7 @@ mod tests {
     use super::*;
     use crate::limits::BUCKET_ITEMS_MAX;
 
-    /// Something with a name and a state.
+    /// A test item: a name and a state.
     type Named = (u64, u64);
 
     impl Compared for Named {
@@ -390,7 +389,7 @@ mod tests {
         }
     }
 
-    /// By position and name: the state.
+    /// The model of a directory: maps (position, name) to the state.
     type Twin = BTreeMap<(u64, u64), u64>;
 
     fn draw(prng: &mut Prng) -> u64 {
@@ -425,7 +424,7 @@ mod tests {
         }
     }
 
-    /// The expected differences according to the models: side, position, name, state.
+    /// Returns the expected differences according to the models: side, position, name, state.
     fn expected(old: &Twin, new: &Twin, range: (u64, u64)) -> Vec<(Side, u64, Named)> {
         let mut all: Vec<_> = (old.keys().chain(new.keys()).copied())
             .filter(|(position, _)| (range.0..=range.1).contains(position))
@@ -492,7 +491,7 @@ mod tests {
         }
     }
 
-    /// Sets up many items everywhere.
+    /// Builds a directory and its model with 100,000 random writes.
     fn filled() -> (Directory<Named>, Twin) {
         let mut prng = Prng::new(1);
         let (mut directory, mut twin) = (Directory::<Named>::default(), Twin::new());
@@ -533,7 +532,7 @@ mod tests {
         }
     }
 
-    /// The walks get back in step after splits, added levels and joins.
+    /// The two sides of a diff realign after splits, added levels and joins.
     #[test]
     fn other_cuts_are_looked_at_where_they_are() {
         let (mut directory, _) = filled();

@@ -1,15 +1,15 @@
 //! Batched lookups, whose cache misses overlap ([`crate::keyspace::prefetch`]).
 //!
-//! The processor runs only a few hundred instructions ahead, and discards them at a mispredicted branch. So
-//! one loop computes where each lookup reads next, and another one does nothing but read there.
+//! The CPU runs only a few hundred instructions ahead, and discards them at a mispredicted branch. So one
+//! loop computes where each lookup reads next, and another one does nothing but read there.
 
 use std::hint::black_box;
 
 use super::{Child, Directory, NODE_BITS};
 use crate::position::Position;
 
-/// How many keys are prefetched together: more than a processor fetches at a time, and few enough to stay in
-/// its caches until they are used.
+/// How many keys are prefetched together: more than a CPU fetches at a time, and few enough to stay in its
+/// caches until they are used.
 pub const WARM_KEYS_MAX: usize = 32;
 
 const CACHE_LINE_BYTES: usize = 64;
@@ -24,7 +24,7 @@ pub(crate) fn fetch<T>(all: &[Option<T>], read: impl Fn(&T) -> u64) {
 }
 
 impl<T: Clone> Directory<T> {
-    /// The first item at each of at most [`WARM_KEYS_MAX`] positions. Notes their places in their buckets.
+    /// Finds the first item at each of at most [`WARM_KEYS_MAX`] positions. Writes their indexes to `places`.
     pub(crate) fn find_all(
         &self,
         positions: &[Position],

@@ -1,4 +1,4 @@
-//! The index of keys: the places of each bucket in the order of their names.
+//! The name index of a bucket: the indexes of its items, sorted by key name.
 //!
 //! Buckets are in slot order, so a slot's names with a given prefix are found by binary search in its few
 //! buckets. The index holds no name and costs one byte for each item. It is derived: a bucket gets one in the
@@ -14,7 +14,7 @@ use crate::storage::entry::Entry;
 
 #[derive(Clone, Debug)]
 pub(super) struct Index {
-    /// Only as many are valid as the bucket has items.
+    /// The item indexes. Only the first `len` are valid, where `len` is the bucket's number of items.
     places: Box<[u8; BUCKET_ITEMS_MAX]>,
     /// The length of the prefix of `places` that is sorted by name.
     sorted: usize,
@@ -50,7 +50,7 @@ impl Bucket<Entry> {
         self.index.get().is_none() && self.len() <= BUCKET_ITEMS_MAX
     }
 
-    /// Call only if [`Self::lacks_index`].
+    /// Builds the bucket's name index. Call only if [`Self::lacks_index`].
     pub(crate) fn make_index(&self) {
         let mut named: Vec<_> = self.named(0..self.len()).collect();
         named.sort_unstable();
@@ -65,7 +65,7 @@ impl Bucket<Entry> {
         });
     }
 
-    /// The indexes of the names with `prefix`, in ascending order.
+    /// Returns the indexes of the names with `prefix`, in ascending order.
     pub(crate) fn places_with(&self, prefix: &[u8]) -> Vec<usize> {
         let if_found = |(name, place): (&[u8], usize)| name.starts_with(prefix).then_some(place);
         let Some(index) = self.index.get() else {
@@ -86,7 +86,7 @@ impl Bucket<Entry> {
         self.item(place).value.key()
     }
 
-    /// Prefetches the names, so that their cache misses overlap.
+    /// Yields the names at `places` with their indexes. Prefetches them first, so that cache misses overlap.
     fn named(
         &self,
         places: impl Iterator<Item = usize> + Clone,

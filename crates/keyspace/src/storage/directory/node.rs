@@ -14,7 +14,7 @@ impl<T: Clone> Node<T> {
         usize::from(self.index[(at.0 >> shift) as usize % NODE_PLACES])
     }
 
-    /// Puts a node in the place of a bucket that has only one place left in this one.
+    /// Inserts a new trie level above a bucket that has only one index entry left, so that it can be split.
     pub(super) fn deepen(&mut self, child: usize) {
         let bucket = self.children[child].clone();
         assert!(matches!(bucket, Child::Bucket(..)), "a node is deepened");
@@ -48,7 +48,7 @@ impl<T: Clone> Node<T> {
         }
     }
 
-    /// The places that lead to a child.
+    /// Returns the range of `index` entries that point to a child.
     pub(super) fn run(&self, child: usize) -> std::ops::Range<usize> {
         let start = self.index.partition_point(|&at| usize::from(at) < child);
         let end = self.index.partition_point(|&at| usize::from(at) <= child);
@@ -141,8 +141,8 @@ impl<T: Clone> Node<T> {
         removed
     }
 
-    /// Joins a bucket with the other half of its range, again and again, while both are small and
-    /// no view holds them.
+    /// Repeatedly merges a bucket with its buddy (the other half of its range) while both are small and
+    /// unshared.
     fn maybe_join(&mut self, mut child: usize, copies: &mut Copies<T>) {
         loop {
             let run = self.run(child);
