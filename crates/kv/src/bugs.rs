@@ -5,33 +5,33 @@ pub use kvorum_keyspace::bugs::*;
 kvorum_base::bugs! {
     /// The bugs of this crate.
     OF_KV:
-    /// A transaction looks only at the watched keys of its home.
+    /// A transaction checks only the watched keys that are on its home shard.
     WATCHED_KEY_NOT_LENT = "watched-key-not-lent",
-    /// A part of KVORUM.RANGE says that it went to the end, whatever its shard has.
+    /// A shard's part of KVORUM.RANGE claims to cover the rest of the range, whichever keys the shard owns.
     PART_CLAIMS_THE_REST = "part-claims-the-rest",
-    /// A search believes the index about fields that have expired, and are not removed yet.
+    /// A search trusts the index about fields that have expired but are not removed yet.
     EXPIRED_FIELD_SEARCHED = "expired-field-searched",
-    /// A speculation reads a key that is lent.
+    /// A speculative (unlogged) run reads a key that is lent to another shard.
     SPECULATION_PASSES_LOCK = "speculation-passes-lock",
-    /// A speculation is confirmed by a shard that has given its keys away.
+    /// A speculative run is validated by a shard that no longer owns the keys.
     SPECULATION_IGNORES_OWNER = "speculation-ignores-owner",
-    /// A speculation sees a key whose deadline has passed in another shard that it reads.
+    /// A speculative run sees a key that has expired by the clock of another shard that it reads.
     SPECULATION_IGNORES_DEADLINES = "speculation-ignores-deadlines",
-    /// A speculation does not confirm that a missing key is still missing.
+    /// A speculative run does not validate that a missing key is still missing.
     MISSING_KEY_UNNOTED = "missing-key-unnoted",
-    /// A speculation does not confirm the versions of watched keys.
+    /// A speculative run does not validate the versions of watched keys.
     WATCH_UNCONFIRMED = "watch-unconfirmed",
-    /// A speculation does not confirm the slots whose keys it has listed or counted.
+    /// A speculative run does not validate the slots whose keys it has listed or counted.
     LISTED_SLOTS_UNCHECKED = "listed-slots-unchecked",
-    /// A speculation does not confirm that the source of a poll is still missing.
+    /// A speculative run does not validate that the key of an empty pop (a poll) is still missing.
     POLLED_KEY_UNNOTED = "polled-key-unnoted",
-    /// A primary takes the source of a poll for missing although its slot has left.
+    /// A primary treats the key of a pop (a poll) as missing although its slot has migrated away.
     POLL_IGNORES_OWNER = "poll-ignores-owner",
-    /// A shared read uses a key that is lent.
+    /// A read that is batched with those of other clients uses a key that is lent.
     SHARED_READ_PASSES_LOCK = "shared-read-passes-lock",
     /// The home of an epoch runs its own parts although it does not serve their keys, or has lent them.
     EPOCH_TRUSTS_SPLIT = "epoch-trusts-split",
-    /// A transaction with watched keys is a member of an epoch.
+    /// A transaction with watched keys is included in an epoch (the joined bursts of all front ends).
     EPOCH_TRIES_WATCH = "epoch-tries-watch",
 }
 
@@ -42,11 +42,11 @@ kvorum_base::bugs! {
     INDEX_PANICS = "index-panics",
     /// A search of an index whose name ends in `poison` panics in its first step.
     SEARCH_PANICS = "search-panics",
-    /// A read with a word that ends in `poison` panics after it has written its reply.
+    /// A read with an argument that ends in `poison` panics after it has written its reply.
     READ_PANICS = "read-panics",
     /// A write panics if its first argument ends in `poison`.
     APPLY_PANICS = "apply-panics",
-    /// Such a write takes 2 GiB of memory for a moment.
+    /// A write whose first argument ends in `poison` briefly allocates 2 GiB.
     APPLY_EXHAUSTS_MEMORY = "apply-exhausts-memory",
 }
 

@@ -1,30 +1,29 @@
 //! Decimal numbers for INCRBYFLOAT and INCREX, the same on every machine.
 //!
-//! Redis computes with the 80-bit floating point of one processor family. Replicas must agree to the
-//! last digit, whatever they run on, so here numbers are decimal digits, and a sum is exact.
+//! Redis computes with the 80-bit floating point of one CPU family. Replicas must agree to the last digit,
+//! whatever they run on, so here numbers are decimal digits, and a sum is exact.
 //!
-//! What is promised: the sum of the two numbers as written, rounded to 17 digits after the point
-//! (half to even), without trailing zeros and without an exponent. That is the text Redis gives
-//! wherever 18 significant digits hold the operands and the sum; beyond that Redis's text shows the
-//! error of its format (1e20 plus 10.6 gives 100000000000000000008 there) and this one does not.
-//! Magnitudes are those of Redis: up to 10^4932, and nothing below 10^-4951 but zero. Hexadecimal
-//! notation is not taken.
+//! The result is the sum of the two numbers as written, rounded to 17 digits after the point (half to even),
+//! without trailing zeros and without an exponent. That is the text Redis gives wherever 18 significant
+//! digits hold the operands and the sum; beyond that Redis's text shows the error of its format (1e20 plus
+//! 10.6 gives 100000000000000000008 there) and this one does not. Magnitudes are those of Redis: up to
+//! 10^4932, and nothing below 10^-4951 but zero. Hexadecimal notation is not accepted.
 
 use std::cmp::Ordering;
 
 /// Digits after the point in a result.
 const FRACTION_DIGITS: i32 = 17;
-/// The largest power of ten of a leading digit.
+/// The largest decimal exponent of a leading digit.
 const POWER_MAX: i32 = 4931;
 /// The smallest decimal exponent.
 const POWER_MIN: i32 = -4951;
-/// Longer texts are no numbers.
+/// The longest text that is parsed as a number.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
 
 /// A decimal number, or an infinity.
 ///
-/// Invariants: `digits` are values 0 to 9, the most significant first, without leading zeros (zero
-/// has none); the last one counts 10^`exponent`.
+/// Invariants: `digits` are values 0 to 9, the most significant first, without leading zeros (zero has none);
+/// the last digit has the weight 10^`exponent`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Decimal {
     negative: bool,
@@ -41,7 +40,7 @@ impl Decimal {
         exponent: 0,
     };
 
-    /// Reads what `strtold` reads of decimal numbers, without spaces around it.
+    /// Parses a decimal number as `strtold` does, but without surrounding spaces.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > TEXT_BYTES_MAX {
             return None;
@@ -93,7 +92,7 @@ impl Decimal {
         in_range.then_some(number)
     }
 
-    /// The largest number of as many digits as Redis's format holds.
+    /// Returns the largest number with as many significant digits as Redis's format holds.
     pub(crate) fn largest() -> Self {
         Self {
             digits: vec![9; 18],
@@ -111,7 +110,7 @@ impl Decimal {
         self.infinite
     }
 
-    /// The sum; `None` if it is no number, or too large for one.
+    /// Returns the sum, or `None` if an operand is infinite or the sum is too large.
     pub(crate) fn plus(&self, other: &Self) -> Option<Self> {
         if self.infinite || other.infinite {
             return None;
@@ -137,7 +136,7 @@ impl Decimal {
         (sum.digits.is_empty() || sum.leading_power() <= POWER_MAX).then_some(sum)
     }
 
-    /// The text, rounded to 17 digits after the point.
+    /// Formats the number, rounded to 17 digits after the point.
     pub(crate) fn to_text(&self) -> Vec<u8> {
         let rounded = self.rounded();
         let mut text = Vec::new();
@@ -184,7 +183,7 @@ impl Decimal {
         .trimmed()
     }
 
-    /// Without zeros on either side, so that equal numbers are equal.
+    /// Strips leading and trailing zeros, so that equal numbers have equal representations.
     fn trimmed(mut self) -> Self {
         let leading = self.digits.iter().take_while(|&&digit| digit == 0).count();
         self.digits.drain(..leading);
@@ -203,7 +202,7 @@ impl Decimal {
         self.exponent + self.digits.len() as i32 - 1
     }
 
-    /// The digits down to a power of ten that is not above the last one's.
+    /// Returns the digits, zero-padded down to 10^`exponent`, which must not exceed `self.exponent`.
     fn aligned(&self, exponent: i32) -> Vec<u8> {
         let mut digits = self.digits.clone();
         if !digits.is_empty() {
@@ -231,7 +230,7 @@ impl PartialOrd for Decimal {
     }
 }
 
-/// The digits of an exponent, limited where it is out of range anyway.
+/// Parses an exponent, clamping values that are out of range anyway.
 fn parse_power(text: &[u8]) -> Option<i32> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -253,7 +252,7 @@ fn padded(digits: &[u8], len: usize) -> Vec<u8> {
     padded
 }
 
-/// Both of one length; the first digit of each is zero.
+/// Adds two digit strings of equal length. The first digit of each must be zero, to take the carry.
 fn add(left: &[u8], right: &[u8]) -> Vec<u8> {
     let mut sum = left.to_vec();
     let mut carry = 0;
@@ -265,7 +264,7 @@ fn add(left: &[u8], right: &[u8]) -> Vec<u8> {
     sum
 }
 
-/// Both of one length; the left is not the smaller one.
+/// Subtracts two digit strings of equal length. `left` must not be smaller than `right`.
 fn subtract(left: &[u8], right: &[u8]) -> Vec<u8> {
     let mut difference = left.to_vec();
     let mut borrow = 0;

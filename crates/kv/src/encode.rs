@@ -1,12 +1,13 @@
-//! Commands as they lie in the log.
+//! The encoding of commands in the log.
 //!
 //! ```text
 //! | operation, u16 LE | argument count, varint | count times: length, varint | bytes |
 //! ```
 //!
-//! Facts only: whatever could be checked or parsed from the request alone was. Keys stand where they
-//! stand in the request, less one for the name, so that the table finds them here too. An encoded
-//! read (inside a session's command) has all its arguments, the name as an empty one.
+//! The encoding holds only facts: whatever can be checked or parsed from the request alone is done before
+//! logging. Keys keep their request positions, minus one for the name, so that the command table finds them
+//! here too. An encoded read (inside a session's command) keeps all its arguments, with an empty one for the
+//! name.
 
 use std::ops::Range;
 
@@ -17,14 +18,14 @@ use kvorum_resp::Args;
 
 use crate::refusal::Refusal;
 
-/// How many arguments are found without allocating.
+/// The number of arguments that can be decoded without allocating.
 const FEW: usize = 8;
 
 /// Appends one encoded command, argument by argument.
 #[derive(Debug)]
 pub struct Encoder<'a> {
     out: &'a mut Vec<u8>,
-    /// The wrapper of the command: an operation and the head of its first argument.
+    /// The wrapping command, if any: its operation number, and the prefix of its first argument.
     wrapping: Option<(u16, &'a [u8])>,
     level: u32,
 }
@@ -38,19 +39,19 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// For a command of a script. A client's command is checked once, by the primary, and is a fact for all
-    /// replicas; that of a script is checked by each replica, so by the level of the keyspace.
+    /// Sets the level for encoding a script's command. A client's command is validated once, by the primary.
+    /// A script's command is validated by each replica, so it must follow the keyspace's level.
     pub(crate) fn at_level(self, level: u32) -> Self {
         Self { level, ..self }
     }
 
-    /// Whether a rule holds for the arguments.
+    /// Returns true if `rule` applies at the level for which the arguments are validated.
     pub(crate) fn follows(&self, rule: Rule) -> bool {
         rule.holds_at(self.level)
     }
 
-    /// An encoder whose command becomes the arguments of another operation, behind one that holds
-    /// this head and the wrapped operation.
+    /// Returns an encoder that wraps its command in `operation`. The wrapper's first argument holds `head`
+    /// and the wrapped operation number, and the wrapped arguments follow.
     pub(crate) fn wrapped_in<'b>(&'b mut self, operation: u16, head: &'b [u8]) -> Encoder<'b> {
         Encoder {
             out: self.out,
@@ -80,7 +81,7 @@ impl<'a> Encoder<'a> {
         self
     }
 
-    /// The request's arguments from one position on, as they are.
+    /// Appends the request's arguments from index `from` on, unchanged.
     pub(crate) fn arguments(&mut self, args: Args<'_>, from: usize) {
         for argument in args.iter().skip(from) {
             self.argument(argument);
@@ -88,7 +89,7 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// The bytes of one encoded command, with its arguments found.
+/// One command from the log: its bytes, and the ranges of its arguments.
 #[derive(Debug)]
 pub(crate) struct Decoded<'a> {
     pub(crate) operation: u16,
@@ -99,7 +100,7 @@ pub(crate) struct Decoded<'a> {
 }
 
 impl<'a> Decoded<'a> {
-    /// No command yet.
+    /// An empty placeholder, to be filled by [`Self::read`].
     pub(crate) const BLANK: Self = Self {
         operation: 0,
         bytes: &[],
@@ -108,7 +109,7 @@ impl<'a> Decoded<'a> {
         count: 0,
     };
 
-    /// Finds the arguments; nothing may follow them.
+    /// Decodes a command by locating its arguments. Fails if bytes follow the last one.
     #[inline]
     pub(crate) fn new(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut decoded = Self::BLANK;
@@ -142,7 +143,7 @@ impl<'a> Decoded<'a> {
         Args::new(self.bytes, self.ranges())
     }
 
-    /// One of the arguments, for as long as the bytes live.
+    /// Returns `argument`, a slice of this command, with the lifetime of the underlying bytes.
     pub(crate) fn lasting(&self, argument: &[u8]) -> &'a [u8] {
         &self.bytes[argument.as_ptr().addr() - self.bytes.as_ptr().addr()..][..argument.len()]
     }
@@ -161,8 +162,7 @@ impl<'a> Decoded<'a> {
     }
 }
 
-/// Any bytes either are refused or are the one encoding of what they decode to. For fuzzing; panics on
-/// a find.
+/// Fuzz target: panics unless the input is refused, or is the only encoding of what it decodes to.
 pub fn fuzz(data: &[u8]) {
     if let Ok(decoded) = Decoded::new(data) {
         let args = decoded.args();
@@ -179,28 +179,28 @@ pub fn fuzz(data: &[u8]) {
     }
 }
 
-/// When a key ends, as the log says it: relative times stay relative, and begin at the clock of their
-/// entry, which no proposer knows.
+/// A key's expiry as the log encodes it. A relative time stays relative, and starts at the clock of its log
+/// entry, which is not known yet when the command is encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ends {
     /// The key does not expire.
     Never,
-    /// The key keeps its deadline.
+    /// The key keeps its current expiry time (KEEPTTL).
     AsBefore,
-    /// Milliseconds after the entry's clock; negative: before it.
+    /// This many milliseconds after the log entry's clock; before it if negative.
     After(i64),
-    /// At this time in milliseconds; below zero: long ago.
+    /// At this Unix time in milliseconds. A negative time is in the past.
     At(i64),
-    /// The request said nonsense, which only matters if the key is there.
+    /// The request's expiry is invalid, which is an error only if the key exists.
     Invalid,
 }
 
-/// How much a relative time may be at most: a clock of the next hundred years added to it still is an
-/// `i64`, which is what Redis checks with the clock in hand.
+/// The largest relative expiry in milliseconds. Adding any clock of the next hundred years still fits an
+/// `i64`, which is what Redis checks against the actual clock.
 pub(crate) const RELATIVE_MS_MAX: i64 = i64::MAX - (1 << 42);
 
 impl Ends {
-    /// Nine bytes at most; `Never` is none at all.
+    /// Appends the encoded expiry: at most nine bytes, and none for `Never`.
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         let (kind, number) = match self {
             Ends::Never => return,
@@ -228,7 +228,7 @@ impl Ends {
         })
     }
 
-    /// Reads a deadline from a logged argument.
+    /// Reads an expiry from a logged argument.
     ///
     /// # Panics
     /// If it is malformed: the argument was encoded here.
@@ -239,8 +239,8 @@ impl Ends {
         }
     }
 
-    /// The time it means in an entry of this clock; `None` if it means none. Times before the epoch
-    /// are the epoch.
+    /// Returns the absolute expiry time in a log entry with this `clock`, if there is one. Times before 1970
+    /// give 0.
     pub(crate) fn deadline(self, clock: UnixMillis) -> Option<UnixMillis> {
         let clock = i64::try_from(clock.get()).unwrap_or(i64::MAX);
         let ms = match self {
@@ -252,15 +252,15 @@ impl Ends {
     }
 }
 
-/// A number as an encoded argument.
+/// Decodes a logged argument that holds a little-endian `u64`.
 pub(crate) fn number(bytes: &[u8]) -> u64 {
     let mut number = [0; 8];
     number.copy_from_slice(bytes);
     u64::from_le_bytes(number)
 }
 
-/// Encodes a write as it was requested: its arguments are facts already, or Redis looks at the key before
-/// it looks at them.
+/// Logs a write with its arguments unchanged: they need no parsing, or Redis checks the key before it checks
+/// them.
 pub(crate) fn as_it_is<const OPERATION: u16>(
     args: Args<'_>,
     out: &mut Encoder<'_>,

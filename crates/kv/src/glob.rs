@@ -1,16 +1,15 @@
-//! Patterns as KEYS, SCAN and CONFIG GET take them: `*`, `?`, `[a-z]`, `[^a]`, and `\` before a
-//! character that means itself.
+//! Glob patterns for KEYS, SCAN and CONFIG GET: `*`, `?`, `[a-z]`, `[^a]`, and `\` to escape a character.
 //!
-//! A star remembers where it stands and takes one byte more whenever what follows does not match:
-//! no recursion, and no more than the product of the lengths, whatever the pattern. For a key of 64 KiB that
-//! can be seconds, so a [`Trial`] can stop in the midst of a text and go on.
+//! On a mismatch, the matcher backtracks to the last star and lets it consume one more byte. That needs no
+//! recursion, and takes at most the product of the lengths, whatever the pattern. For a key of 64 KiB that
+//! can be seconds, so a [`Trial`] can pause in the middle of a text and resume.
 
 use crate::limits::VALUE_BYTES_MAX;
 
-/// How long a pattern for names may be; they are short. A longer one matches none.
+/// The longest pattern for names (of settings or commands, which are short). A longer one matches nothing.
 const NAME_PATTERN_BYTES_MAX: usize = 1024;
 
-/// Whether a pattern matches a whole name, such as that of a setting, byte by byte.
+/// Returns true if a pattern matches a whole name, such as that of a setting, byte by byte.
 #[must_use]
 pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
     let found = || Trial::default().go_on(pattern, name, &mut { u64::MAX });
@@ -24,14 +23,14 @@ pub fn matches_ignoring_case(pattern: &[u8], name: &[u8]) -> bool {
         && matches(&pattern.to_ascii_lowercase(), &name.to_ascii_lowercase())
 }
 
-/// How many bytes of its pattern a request of one step looks at, for all texts together: a fraction of a
-/// second. A pattern that is no trap takes one or two for each byte of a text. More is refused.
+/// The pattern bytes that a request may examine in one step, over all texts: a fraction of a second. A benign
+/// pattern takes one or two per byte of text. More is refused.
 pub(crate) const STEPS_AT_ONCE: u64 = 4 * VALUE_BYTES_MAX as u64;
 
-/// A text that is tried on a pattern: how far both are.
+/// The resumable state of matching one text against a glob pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Trial {
-    /// In the pattern, and in the text.
+    /// The current offset in the pattern; `read` is the offset in the text.
     at: usize,
     read: usize,
     /// The position in the pattern after the last star, and the end of the text that the star has matched.
@@ -49,7 +48,7 @@ impl Trial {
                     self.star = Some((self.at + 1, self.read));
                     (true, 0)
                 }
-                // Every element takes a byte: with more taken by the star there are even fewer.
+                // The text is exhausted. Backtracking cannot help, since it leaves even fewer bytes.
                 (_, None) => return Some(false),
                 (rest, Some(byte)) => one(rest, *byte),
             };
@@ -57,7 +56,7 @@ impl Trial {
                 self.at += len.max(1);
                 self.read += usize::from(len > 0);
             } else if let Some((after, taken)) = &mut self.star {
-                // The last star takes one byte more; earlier ones need not move, since it can take over.
+                // Backtrack: the last star consumes one more byte. Earlier stars never need to.
                 *taken += 1;
                 (self.at, self.read) = (*after, *taken);
             } else {
@@ -71,13 +70,13 @@ impl Trial {
     }
 }
 
-/// Whether a pattern matches a text, where nothing can go on later: `None` if that takes more than what is
-/// left of `steps`, which all texts of a request share.
+/// Matches a text without pausing. Returns `None` if that exhausts `steps`, a budget that all texts of a
+/// request share.
 pub fn matches_within(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bool> {
     Trial::default().go_on(pattern, text, steps)
 }
 
-/// The prefix of all texts that a pattern matches.
+/// Returns the literal prefix that all texts matching the pattern share.
 pub(crate) fn prefix_of(mut pattern: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::new();
     while prefix.len() < NAME_PATTERN_BYTES_MAX {
@@ -92,8 +91,8 @@ pub(crate) fn prefix_of(mut pattern: &[u8]) -> Vec<u8> {
     prefix
 }
 
-/// The runs of literal bytes that each matching name contains in this order. The name begins with the first
-/// run, which alone may be empty. `None` if the pattern is too long to match any name.
+/// Returns the runs of literal bytes that each matching name contains in this order. The name begins with the
+/// first run, which alone may be empty. `None` if the pattern is too long to match any name.
 #[must_use]
 pub fn literals_of(mut pattern: &[u8]) -> Option<Vec<Vec<u8>>> {
     if pattern.len() > NAME_PATTERN_BYTES_MAX {
@@ -116,7 +115,7 @@ pub fn literals_of(mut pattern: &[u8]) -> Option<Vec<Vec<u8>>> {
     }
 }
 
-/// Whether the pattern's first element matches this byte, and how long it is.
+/// Matches the pattern's first element against a byte. Returns the result and the element's length.
 fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
     match pattern {
         [] => (false, 1),
@@ -127,7 +126,7 @@ fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
     }
 }
 
-/// The same for a class; one that is not closed ends with the pattern.
+/// As [`one`], for a class such as `[a-z]`. An unclosed class extends to the end of the pattern.
 fn class(pattern: &[u8], byte: u8) -> (bool, usize) {
     let negated = pattern.get(1) == Some(&b'^');
     let mut at = if negated { 2 } else { 1 };
@@ -195,7 +194,7 @@ mod tests {
         ] {
             let given = matches(pattern.as_bytes(), text.as_bytes());
             assert_eq!(given, expected, "{pattern:?} on {text:?}");
-            // One step at a time it comes to the same.
+            // Pausing after every step must give the same result.
             let mut trial = Trial::default();
             let step = || trial.go_on(pattern.as_bytes(), text.as_bytes(), &mut 1);
             let given = std::iter::repeat_with(step).flatten().next();

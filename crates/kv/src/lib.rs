@@ -1,8 +1,8 @@
-//! What commands mean.
+//! The semantics of commands.
 //!
 //! The replicated state of one shard is a [`Keyspace`], of the crate [`kvorum_keyspace`]. Encoded commands
 //! change it, in the order and with the clocks of the log, so two replicas that applied the same entries hold
-//! the same state. This crate exports again those types of the state that a node needs.
+//! the same state. This crate re-exports the keyspace types that a node needs.
 //!
 //! ```text
 //! request ── find ──► Spec ── read ────────────────────────────► reply
@@ -17,7 +17,7 @@
 //!
 //! | modules | job |
 //! |---|---|
-//! | `command` | the command table, dispatch, and all that needs them: transactions, scripts, rights |
+//! | `command` | the command table, dispatch, and all that needs them: transactions, scripts, ACLs |
 //! | `types` | one folder for each value type, with its commands |
 //! | `spec` | the description of a command |
 //! | `state` | the keyspace with its search indexes and its script interpreter |
@@ -25,14 +25,14 @@
 //! | `refusal`, `glob`, `decimal`, `trigonometry` | error replies, patterns, deterministic arithmetic |
 //! | `limits`, `bugs` | every limit with its reason; planted bugs |
 //!
-//! What makes apply deterministic: no clock but the entry's, no chance but what is drawn from the state,
-//! no order of a hash table, no allocator, and a level instead of a version of the binary. What apply
-//! refuses it refuses by a reply, everywhere alike; it cannot fail.
+//! Apply is deterministic because it uses only the log entry's clock and random numbers derived from the
+//! state, never depends on hash-table order or the allocator, and follows a feature level instead of the
+//! binary's version. It cannot fail: it refuses a command with an error reply, the same on every replica.
 //!
-//! What it deliberately does not do: it does not know which slots are owned here, who is leader, or how
-//! much memory a machine has; whoever applies asks or tells that first. It holds everything in memory, and
-//! chooses no key to evict. A database is a part of a key's name. A command that waits finds nothing here,
-//! and is run again.
+//! This crate deliberately does not know which slots are owned here, who is leader, or how much memory a
+//! machine has; the caller checks or supplies that first. It holds everything in memory, and chooses no key
+//! to evict. A database is part of a key's name. A blocking command just finds nothing here, and is run again
+//! later.
 
 pub mod bugs;
 pub mod command;

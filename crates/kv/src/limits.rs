@@ -1,8 +1,8 @@
-//! Every limit of commands, with its reason and who is told "no", and how. Those of the state are defined
+//! Every limit of commands, with its reason and what happens when it is exceeded. The limits of the state are
 //! in [`kvorum_keyspace::limits`].
 //!
-//! The bounds on what one command or script does at once hold without a guard: at levels 1 and 2, and in
-//! trials. A guarded step goes by the settings instead ([`kvorum_keyspace::KeyAccess::permits`]).
+//! The bounds on the work of one command or script apply only without a guard: at levels 1 and 2, and in
+//! trials. A guarded step follows the settings instead ([`kvorum_keyspace::KeyAccess::permits`]).
 
 pub use kvorum_keyspace::limits::{
     BORROWED_BYTES_MAX, FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, HEADROOM_BYTES_MIN,
@@ -15,82 +15,82 @@ pub(crate) use kvorum_keyspace::limits::{
 };
 
 /// The most bytes of a client's request, of a script's command, and of a payload of DUMP, whatever
-/// `proto-max-bulk-len` says. Any element then fits a reply and a page of a backup, with what surrounds it.
+/// `proto-max-bulk-len` says. Any element then fits a reply and a page of a backup, with its framing.
 pub const WRITE_BYTES_MAX: usize = 500 << 20;
 
 /// The default of `proto-max-bulk-len`, where memory allows it.
 pub const BULK_BYTES_DEFAULT: usize = 128 << 20;
 
-/// The keys that one step of FLUSHDB looks at, beside other databases: about a millisecond, for which the
-/// other writers of each node wait. A slot is never divided.
+/// The keys that one step of FLUSHDB examines if other databases have keys: about a millisecond, during which
+/// each node's other writers wait. A slot is never divided.
 pub(crate) const FLUSH_STEP_KEYS: u64 = 2_000;
 
-/// How many commands one transaction has at most. Refused with an error reply before anything is proposed.
+/// The most commands in one transaction. More are refused with an error reply before anything is proposed.
 pub const TRANSACTION_COMMANDS_MAX: usize = 1 << 20;
 
-/// The most commands of a transaction at levels 1 and 2, where a longer one would be cut.
+/// The most commands of a transaction at levels 1 and 2, where a longer one would be cut short.
 pub(crate) const CUT_COMMANDS_MAX: usize = 64 * 1024;
 
-/// How much a transaction may do at those levels, in units of about a nanosecond. The commands behind that
-/// are not run, and answered with an error that says so.
+/// The work limit of a transaction at levels 1 and 2, in units of about a nanosecond. Commands beyond it are
+/// not run, and get an error that says so.
 pub const TRANSACTION_UNITS_MAX: u64 = 200_000_000;
 
-/// A request that goes through more bytes of values gets a guard. Less take some milliseconds at most.
+/// A request that processes more bytes of values than this runs under a guard. Less takes a few ms at most.
 pub(crate) const UNGUARDED_BYTES_MAX: u64 = 1 << 20;
 
-/// A request with more words, or more commands, gets a guard.
+/// A request with more arguments or commands than this runs under a guard.
 pub(crate) const UNGUARDED_WORDS_MAX: usize = 8192;
 
-/// The memory of an element in the lists that a command makes while it sorts, combines or stores them.
+/// The memory of one element in the temporary lists with which a command sorts, combines or stores elements.
 pub(crate) const LISTED_ELEMENT_BYTES: u64 = 48;
 
-/// The least memory of a random member: its index, and its place in the reply.
+/// The least memory per randomly drawn member: its index, and its share of the reply.
 pub(crate) const DRAW_BYTES: u64 = 16;
 
-/// A speculation's reply may take the free memory divided by this, since it is copied on its way. A longer
-/// one comes from the log.
+/// A speculative run's reply may use the free memory divided by this, since it is copied on its way. With a
+/// longer reply the request goes through the log.
 pub(crate) const SPECULATED_REPLY_COPIES: usize = 4;
 
-/// The work after which a burst runs no further member: the time of one turn. The front end sends the rest
-/// again. Replicas must agree on it, so another number needs a level.
+/// The work after which a burst runs no further member: one event-loop turn. The front end resends the rest.
+/// Replicas must agree on it, so changing it needs a new feature level.
 pub(crate) const BURST_UNITS: u64 = 20_000_000;
 
 /// The bytes of replies after which a burst runs no further member.
 pub(crate) const BURST_REPLY_BYTES: usize = 4 << 20;
 
-/// The memory for the keys that a speculation has read: some millions. With more it goes through the log.
+/// The memory limit for a speculative run's read set: millions of keys. Beyond it the request is logged.
 pub(crate) const READ_SET_BYTES_MAX: usize = 128 << 20;
 
-/// The same for the commands that it sends to other nodes in one round: some ten thousand.
+/// The memory limit for the reads that a speculative run fetches from other nodes in a round: some 10,000.
 pub(crate) const FETCHED_BYTES_MAX: usize = 2 << 20;
 
-/// The memory of the keys that one run of a speculation copies from other nodes, to combine them. A request
+/// The memory limit for the keys that one speculative run copies from other nodes, to combine them. A request
 /// that needs more goes through the log.
 pub(crate) const COPIED_BYTES_MAX: u64 = 2 << 20;
 
-/// The work of restoring a byte of such a copy.
+/// The work of restoring one byte of a key that was copied from another node, in units.
 pub(crate) const COPIED_BYTE_UNITS: u64 = 20;
 
-/// The work with which a speculation goes on after it has lacked a reply, only to find further commands.
+/// The work for which a speculative run continues after a missing reply, only to find further reads to fetch.
 pub(crate) const UNITS_AFTER_MISS_MAX: u64 = 100_000_000;
 
-/// The bytes of the keys that a speculation hands to the log, to be borrowed at once. The shard finds further
-/// keys by trying the script.
+/// The byte limit for the key names that a speculative run passes to the logged request, to be borrowed up
+/// front. The shard finds further keys by running the script.
 pub(crate) const LEARNT_BYTES_MAX: usize = 256 << 10;
 
 /// The most work of a script, including its commands, in units of about a nanosecond.
 pub(crate) const SCRIPT_UNITS_MAX: u64 = TRANSACTION_UNITS_MAX;
 
-/// How many bytes a script may ask for, those included that it has let go of again. All of it is freed when
-/// the script ends. Beyond that it is ended with an error.
+/// The bytes that a script may allocate in total, including those that it no longer uses. All are freed when
+/// the script ends. Beyond that it is stopped with an error.
 pub(crate) const SCRIPT_BYTES_MAX: usize = 512 << 20;
 
-/// How deep a script's calls may lie, as `Limits::levels` counts. A level takes up to 800 bytes of the stack,
-/// of which a thread has 2 MiB. Beyond that a call fails with "stack overflow", as in Lua.
+/// The deepest nesting of a script's calls, as `Limits::levels` counts it. A level takes up to 800 bytes of a
+/// thread's 2 MiB stack. Beyond that a call fails with "stack overflow", as in Lua.
 pub(crate) const SCRIPT_LEVELS_MAX: u32 = 1500;
 
-/// How many arguments and results one call of `unpack` or `string.byte` has together, as in Redis. Programs
-/// try it out and go by what they find. Beyond it the call fails in Lua's words.
+/// The most arguments plus results of one call of `unpack` or `string.byte`, as in Redis. Applications probe
+/// this limit and rely on it. Beyond it the call fails with Lua's error text.
 pub(crate) const SCRIPT_CALL_VALUES_MAX: usize = 8000;
 
 /// The longest reply of a script: as long as the longest value. An error replaces a longer one.
@@ -101,132 +101,131 @@ pub(crate) const SCRIPT_REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + 1024;
 pub(crate) const SCRIPT_REPLY_ELEMENTS_MAX: usize = 1_000_000;
 
 /// The most bytes of a status or an error in the reply of a script: routers look no further for the end of a
-/// line. A longer error is cut, a longer status refused.
+/// line. A longer error is truncated, a longer status refused.
 pub(crate) const SCRIPT_LINE_BYTES_MAX: usize = 32 * 1024;
 
 /// How deep lists may nest in the reply of a script. Refused with the error text of Redis.
 pub(crate) const SCRIPT_REPLY_DEPTH_MAX: usize = 100;
 
-/// How long a script is, in bytes: those of programs have up to some ten thousand, and each replica reads it
-/// in one step. Refused with an error reply before anything is proposed.
+/// The longest script, in bytes. Real ones have up to some tens of thousands, and each replica parses a
+/// script in one step. A longer one is refused with an error reply before anything is proposed.
 pub const SCRIPT_TEXT_BYTES_MAX: usize = 256 * 1024;
 
-/// How many bytes of scripts are kept as they were read, which takes some twenty times as much. Beyond that
-/// all are read again.
+/// The bytes of script text whose parsed form is cached, which takes about twenty times as much memory.
+/// Beyond that the cache is cleared.
 pub(crate) const KEPT_SCRIPTS_BYTES_MAX: usize = 2 << 20;
 
-/// How many bytes of replies a session keeps of one request: a reply with the longest value is kept. What
-/// of a transaction has no room is done, and answered with an error that says so; any other command is
-/// answered in full the first time, and with an error when it is asked for again.
+/// The most reply bytes that a session stores for one request: enough for the longest value. In a
+/// transaction, a command whose reply does not fit still runs, and gets an error that says so. Any other
+/// command is answered in full the first time, and with an error on a retry.
 pub const KEPT_REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX;
 
-/// How many keys one SCAN looks at, whatever its COUNT asks for: a few milliseconds of work. COUNT
-/// is a hint, so nobody needs to be told.
+/// The most keys that one SCAN examines, whatever its COUNT: a few milliseconds of work. COUNT is a hint, so
+/// there is no error.
 pub(crate) const SCAN_COUNT_MAX: u64 = 10_000;
 
-/// How many keys one SCAN passes over that lack the fixed beginning of its pattern: a millisecond or two
-/// without the index of keys.
+/// The most keys without its pattern's literal prefix that one SCAN skips: a millisecond or two without the
+/// name index.
 pub(crate) const SCAN_SKIPPED_MAX: u64 = 65_536;
 
 /// The work of each key that SCAN skips, in units of about a nanosecond.
 pub(crate) const SKIPPED_KEY_UNITS: u64 = 15;
 
-/// How much work a long read does in one turn, in units of about a nanosecond: two milliseconds. All long
-/// reads of a node share it.
+/// The work that long reads do in one event-loop turn, in units of about a nanosecond: two milliseconds. All
+/// long reads of a node share it.
 pub const WORK_UNITS_PER_TURN: u64 = 2_000_000;
 
-/// How much work a read does where nothing can be answered later, in the same units: what the longest string
-/// needs to be looked at once. More is refused with a text that says what to do.
+/// The work limit for a long read that cannot pause, in units of about a nanosecond: enough for one pass over
+/// the longest string. More is refused with an error that says what to do.
 pub(crate) const WORK_UNITS_AT_ONCE: u64 = 10_000_000;
 
-/// How many bytes of keys KEYS replies. More is refused with a text that names SCAN: a client that asks for
-/// all of many millions of keys would be closed for not reading as fast.
+/// The most bytes of keys in a KEYS reply. More is refused with an error that suggests SCAN: a client that
+/// requests many millions of keys would be disconnected for reading too slowly.
 pub const KEYS_REPLY_BYTES_MAX: usize = 128 << 20;
 
 /// The error for a KEYS that matches too many keys.
 pub const TOO_MANY_KEYS: &str = "ERR more than 128 MiB of keys match: SCAN tells them part by part";
 
-/// How many bytes of strings one BITOP looks at: as many as the longest string has. All replicas do it in one
-/// step, and nothing else meanwhile. More is refused by a reply.
+/// The most string bytes that one BITOP reads: the size of the longest string. All replicas run it in one
+/// step, and do nothing else meanwhile. More is refused with an error reply.
 pub(crate) const BITOP_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
-/// How many bytes a table for LCS would have in Redis, at four for each pair of bytes. More is refused, in
-/// Redis's words for the same limit.
+/// The size limit for the table that LCS would need in Redis, at four bytes per pair of input bytes. More is
+/// refused with Redis's error for the same limit.
 pub(crate) const LCS_TABLE_BYTES_MAX: u64 = VALUE_BYTES_MAX as u64;
 
-/// How many bytes of elements, of keys that they name, and of what these hold one SORT looks at. Replicas
-/// keep its result in one step, and a few words can ask for a long string many times. More is refused by a
-/// reply.
+/// The most bytes that one SORT reads: elements, the keys that they name, and those keys' values. Replicas
+/// store its result in one step, and a short request can fetch a long string many times. More is refused with
+/// an error.
 pub(crate) const SORTED_BYTES_MAX: usize = 128 << 20;
 
-/// One call that reads a view ends when it has this many bytes of keys and values, whatever its COUNT asks
-/// for: the value that goes over it is the last. COUNT is a hint, so nobody needs to be told.
+/// One KVORUM.VIEW READ ends at this many bytes of keys and values, whatever its COUNT: the value that
+/// crosses the limit is the last. COUNT is a hint, so there is no error.
 pub(crate) const VIEW_REPLY_BYTES: u64 = 1 << 20;
 
 /// A page of a view ends when it has this many bytes: the node serves nobody else while it fills one. The
 /// reader asks for the next page.
 pub(crate) const PAGE_BYTES: usize = 256 << 10;
 
-/// The most keys that a page looks at. A pattern may match none of them.
+/// The most keys that one page of a pinned view examines. A pattern may match none of them.
 pub(crate) const PAGE_KEYS: u64 = 8192;
 
-/// For how many milliseconds a shard holds writes or loans back for a mark. A client that dies costs the
-/// others no more than this. Refused with an error reply.
+/// The longest time for which a shard pauses writes or loans for a mark (a cluster-wide snapshot), in ms. A
+/// client that dies stalls the others no longer than this. More is refused with an error reply.
 pub const MARK_MS_MAX: u64 = 2000;
 
-/// How long the view of a mark lasts unless it is kept, in milliseconds. A shard has room for few views, so
-/// those of a client that died must go soon.
+/// How long a mark's pinned view lasts unless it is renewed, in milliseconds. A shard holds only a few views,
+/// so those of a dead client must expire soon.
 pub const MARK_LIFE_MS: u64 = 40_000;
 
-/// How many elements a collection has at most that a view shows, which has no more bytes than the longest
-/// string either: some ten milliseconds of work. A larger one is shown without its value.
+/// The most elements of a collection that KVORUM.VIEW READ returns, which also must not exceed the longest
+/// string in bytes: some ten milliseconds of work. A larger collection is listed without its value.
 pub(crate) const VIEW_ELEMENTS_MAX: u64 = 500_000;
 
-/// How many random members one request is told, where it asks for repeated ones: a few milliseconds of work.
-/// Refused with an error reply.
+/// The most random members that one request may draw with repetition: a few milliseconds of work. More is
+/// refused with an error reply.
 pub(crate) const RANDOM_MEMBERS_MAX: u64 = 16 * 1024;
 
-/// Said where a command needs memory and there is none, in Redis's words. It was not run.
+/// Redis's error for a command that needs memory when there is none. The command was not run.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// The work to read any command, find its key and answer it, in units of about a nanosecond.
 pub(crate) const COMMAND_UNITS: u64 = 300;
 
-/// The units that a long read counts for when it begins: as much as its host runs of it at once.
+/// The work counted for starting a long read: as much as the node runs of it immediately.
 pub const BEGIN_UNITS: u64 = 50_000;
 
 /// A blocking XREADGROUP that finds nothing is logged if its consumer's last logged poll is older than this.
-/// Transactions, scripts and new primaries know only that poll, and must not take the consumer for dead.
+/// Transactions, scripts and new primaries know only that poll, and must not consider the consumer dead.
 pub(crate) const POLL_UNLOGGED_MS_MAX: u64 = 60_000;
 
 /// The most entries of streams that one request reads or claims: tens of milliseconds of work, and nobody
 /// else is served meanwhile. Nothing is refused, since a client asks again for the rest.
 pub(crate) const STREAM_ENTRIES_AT_ONCE: u64 = 10_000;
 
-/// The last released entries of a group, for which blocked clients are woken: each takes a search. More
-/// clients follow as long as these are not claimed.
+/// The most recently released (XNACK) entries of a group for which blocked clients are woken: each takes a
+/// search. More clients are woken as long as these stay unclaimed.
 pub(crate) const RELEASED_WAKES_MAX: u64 = 16;
 
-/// The most bytes of stream entries for one request, the last entry in full: a session keeps no longer reply.
+/// The byte limit for stream entries in one reply; the last entry may cross it. A session stores no more.
 pub(crate) const STREAM_BYTES_AT_ONCE: u64 = VALUE_BYTES_MAX as u64;
 
-/// How many pending entries a consumer of a stream may have when it is taken away. Each may cost a step down
-/// the tree, and all replicas do it in one step. More is refused by a reply that says what to do.
+/// The most pending entries that a stream's consumer may have when it is deleted. Each may cost a tree
+/// lookup, and all replicas do that in one step. More is refused with an error that says what to do.
 pub(crate) const PENDING_LET_GO_MAX: u64 = 100_000;
 
-/// Elements of all collections that one command combines, each as often as it is named. More are refused:
-/// they would take longer than a primary may be silent.
+/// The most elements that one command combines, counting a collection each time it is named. More are
+/// refused: they would take longer than a primary may stay silent.
 pub(crate) const COMBINED_ELEMENTS_MAX: u64 = 2_000_000;
 
-/// A payload of at most so many bytes holds at most [`VALUE_BYTES_MAX`], since LZF expands less than
-/// 128-fold.
+/// A DUMP payload up to this size holds at most [`VALUE_BYTES_MAX`], since LZF expands less than 128-fold.
 pub(crate) const SMALL_PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX / 128;
 
 /// The copies of a large value that DUMP or RESTORE holds in its working memory.
 pub(crate) const PAYLOAD_COPIES: u64 = 3;
 
-/// How many matching keys one shard lists for a transaction or script that runs in another. All shards stand
-/// still meanwhile. Beyond it KEYS is refused with a text that names SCAN, and SCAN asks again.
+/// The most matching keys that one shard lists for a transaction or script that runs in another. All shards
+/// are locked meanwhile. Beyond it KEYS is refused with an error that suggests SCAN, and SCAN queries again.
 pub(crate) const LISTED_KEYS_MAX: u64 = 100_000;
 
 /// As [`LISTED_KEYS_MAX`], in bytes of keys.
@@ -235,88 +234,89 @@ pub(crate) const LISTED_BYTES_MAX: usize = 16 << 20;
 /// As [`LISTED_KEYS_MAX`], in units of work: about two million keys that do not match.
 pub(crate) const LISTING_UNITS_MAX: u64 = 150_000_000;
 
-/// How many keys a SCAN over shards gives a script at least, if there are as many: `unpack` takes them.
+/// The fewest keys that a multi-shard SCAN returns to a script, if there are that many. They fit `unpack`.
 pub(crate) const LISTED_PAGE_KEYS: u64 = 1000;
 
-/// How often one command looks into a group of a stream for an entry that is to go: each look is a search,
-/// and may be two changes. XDELEX and XACKDEL with more are refused; trimming stops there.
+/// The most (entry, consumer group) checks for references in one command: each is a search, and may be two
+/// changes. XDELEX and XACKDEL that need more are refused; trimming stops at the limit.
 pub const REFERENCES_AT_ONCE: u64 = 200_000;
 
-/// How far the version of a catalog may be ahead of a shard's clock, in milliseconds: a day. One of the far
-/// future would keep all later ones out. Refused with an error reply.
+/// How far the version of a catalog may be ahead of a shard's clock, in milliseconds: a day. A version far in
+/// the future would block all later ones. Refused with an error reply.
 pub(crate) const CATALOG_AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
-/// Bytes of rights that all scripts of one transaction carry together. Beyond it the front end refuses the
-/// transaction: a small request would become gigabytes.
+/// The byte limit for the ACL permissions that all scripts of one transaction carry together. Beyond it the
+/// front end refuses the transaction: a small request would become gigabytes.
 pub const CARRIED_RIGHTS_BYTES_MAX: usize = 16 << 20;
 
-/// How many keys KVORUM.RANGE gives if the client does not say.
+/// The default LIMIT of KVORUM.RANGE.
 pub const RANGE_KEYS_DEFAULT: u64 = 1000;
 
-/// The keys that one part of KVORUM.RANGE looks at: about a millisecond. The front end asks for the next
+/// The keys that one part of KVORUM.RANGE examines: about a millisecond. The front end requests the next
 /// part.
 pub(crate) const RANGE_PART_KEYS: u64 = 2048;
 
-/// The bytes of keys and values from which on a part is full.
+/// The bytes of keys and values at which one part of KVORUM.RANGE is full.
 pub(crate) const RANGE_PART_BYTES: u64 = 1 << 20;
 
-/// A shard of an ordered database returns up to this number of keys with the prefix of SCAN's pattern at
-/// once.
+/// If a shard of an ordered database has at most this many keys with SCAN's prefix, it returns them in one
+/// page.
 pub(crate) const PREFIX_KEYS_FEW: usize = 1024;
 
-/// With more keys, a page looks at this number at least: a million matches then take some hundred pages.
+/// The fewest keys that a SCAN page examines above [`PREFIX_KEYS_FEW`], so a million take some 250 pages.
 pub(crate) const PREFIX_PAGE_KEYS: u64 = 4096;
 
 /// The work of parsing a byte of JSON. Long numbers take about this much, and strings far less.
 pub(crate) const JSON_BYTE_UNITS: u64 = 4;
 
-/// The capacity that a new Bloom filter may ask for, as in Redis.
+/// The largest capacity of a new Bloom filter, as in Redis.
 pub(crate) const FILTER_CAPACITY_MAX: u64 = 1 << 30;
 
-/// How many times a layer of a Bloom filter may be as large as the last one, as in Redis.
+/// The largest EXPANSION of a Bloom filter (the growth factor from one layer to the next), as in Redis.
 pub(crate) const FILTER_GROWTH_MAX: u64 = 1 << 15;
 
-/// The items that a command on a Bloom filter takes without a guard, and between two looks at one.
+/// The items that a Bloom filter command processes without a guard, and between two checks of its guard.
 pub(crate) const FILTER_ITEMS_AT_ONCE: usize = 256;
 
-/// The search indexes and aliases of a cluster. Each change of the catalog looks at all of them.
+/// The most search indexes and aliases in a cluster. Each change of the catalog examines all of them.
 pub const INDEXES_MAX: usize = 1024;
 
-/// With more dirty keys, indexing comes before the next writes. Every search evaluates these keys one by one.
+/// With more dirty (not yet indexed) keys than this, indexing precedes the next writes. Searches scan these
+/// keys.
 pub(crate) const DIRTY_KEYS_FEW: usize = 128;
 
-/// The most work of that kind at once: several times what apply gets in a turn, so writers cannot outrun it.
+/// The most work on unindexed keys at a time: several times apply's per turn, so writers cannot outrun it.
 pub(crate) const DIRTY_UNITS_AT_ONCE: u64 = 5 * WORK_UNITS_PER_TURN;
 
-/// The turns after a mass deletion until its tombstones are purged. It may end with the index's drop.
+/// The event-loop turns from a mass deletion to the purge of its tombstones. The index may be dropped first.
 pub(crate) const PURGE_DELAY_TURNS: u32 = 200;
 
-/// With more dirty keys, writes wait. A search then scans the shard, instead of listing them in one step.
+/// With more dirty (not yet indexed) keys than this, writes wait, and a search scans the shard.
 pub const DIRTY_KEYS_MAX: usize = 16 * 1024;
 
-/// The work with which a search first indexes dirty keys. It and the next searches would evaluate them
+/// The work that a search first spends on indexing dirty keys, which it and later searches would evaluate
 /// anyway.
 pub(crate) const DIRTY_UNITS_PER_SEARCH: u64 = 200_000;
 
-/// Graphs are saved again after this much work for each document: that of linking a twentieth of them.
+/// HNSW graphs are saved again after this much work per document: the cost of linking a twentieth of them.
 pub(crate) const GRAPH_SAVE_UNITS_PER_KEY: u64 = 20_000;
 
-/// Less work than this is not worth a file.
+/// The least unsaved work on an HNSW graph that is worth writing a cache file.
 pub(crate) const GRAPH_SAVE_UNITS_MIN: u64 = 100_000_000;
 
-/// The longest slice of a scan of slots that are not indexed yet. Programs poll FT.INFO during a build, and
-/// each request of other clients waits for several slices.
+/// The longest slice of a scan of slots that are not indexed yet. Applications poll FT.INFO during a build,
+/// and each request of other clients waits for several slices.
 pub(crate) const SCAN_UNITS_AT_ONCE: u64 = 40_000;
 
 /// An HNSW graph counts as built with at most this many unlinked vectors. Each search compares them all.
 pub(crate) const UNLINKED_VECTORS_FEW: usize = 2000;
 
-/// The number of HyperLogLogs whose estimates a replica keeps. Others are counted again.
+/// The number of HyperLogLog estimates that a replica caches. Others are recomputed.
 pub(crate) const KEPT_ESTIMATES: usize = 32;
 
-/// The longest of them. PFADD makes none that is longer.
+/// The longest HyperLogLog whose estimate is cached. PFADD never creates a longer one.
 pub(crate) const KEPT_ESTIMATE_BYTES_MAX: usize = 16 << 10;
 
-/// The error for a request that its shard's level does not know.
+/// The error for a request that its shard's feature level does not support yet.
 pub const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run this version and the \
     upgrade is not held (see 'kvorum ctl status'); nothing was done";

@@ -1,4 +1,4 @@
-//! The error replies of commands, in Redis's own words: clients compare them.
+//! The error replies of commands, with Redis's exact texts, since clients compare them.
 
 use std::borrow::Cow;
 
@@ -7,8 +7,8 @@ use kvorum_resp::{Args, BadOption, Replies};
 
 use crate::limits::{self, KEY_BYTES_MAX};
 
-/// The first words of refusals of nodes after which a request may succeed elsewhere or later. They are sent
-/// only for what certainly did not happen, so no command and no script may begin an error like that.
+/// The error codes after which a request may succeed elsewhere or later. Nodes send them only for a request
+/// that certainly did not run, so no command or script may begin an error with one.
 pub const NOT_DONE: [&[u8]; 8] = [
     b"TRYAGAIN",
     b"CLUSTERDOWN",
@@ -20,10 +20,10 @@ pub const NOT_DONE: [&[u8]; 8] = [
     b"NOAUTH",
 ];
 
-/// Said to a connection that is one too many.
+/// The error for a connection beyond the client limit.
 pub const TOO_MANY_CLIENTS: &[u8] = b"ERR max number of clients reached";
 
-/// Whether an error is one by which a node tells what became of a request, or where to send it.
+/// Returns true if an error is one with which a node reports a request's outcome, or redirects it.
 pub(crate) fn is_of_nodes(text: &[u8]) -> bool {
     let word = text.split(|byte| *byte == b' ').next().unwrap_or_default();
     let is_word = NOT_DONE.contains(&word) || matches!(word, b"MOVED" | b"UNKNOWN");
@@ -54,7 +54,7 @@ pub(crate) const OUT_OF_RANGE: Refusal = fixed("ERR value is out of range");
 pub(crate) const INVALID_CURSOR: Refusal = fixed("ERR invalid cursor");
 pub(crate) const SLOW_PATTERN: Refusal =
     fixed("ERR this pattern takes too long: with a smaller COUNT or fewer stars it may do");
-/// Fills the place of a reply in a step that its guard has stopped. No client sees it.
+/// The placeholder reply in a step that its guard has stopped. No client sees it.
 pub(crate) const STOPPED: Refusal = fixed("ERR the step is stopped");
 pub(crate) const OUT_OF_MEMORY: Refusal = fixed(limits::OUT_OF_MEMORY);
 pub(crate) const WRONG_TYPE: Refusal =
@@ -64,7 +64,7 @@ pub(crate) const fn fixed(text: &'static str) -> Refusal {
     Refusal(Cow::Borrowed(text.as_bytes()))
 }
 
-/// Makes the function of a command from one that returns its refusal instead of writing it.
+/// Wraps a function that returns its refusal into a command handler that writes it as the reply.
 macro_rules! refusing {
     ($run:expr) => {
         |keyspace, args, replies| {
@@ -99,13 +99,13 @@ impl Refusal {
         Self(Cow::Owned(text.into()))
     }
 
-    /// The text, prefix included, without line ends of the protocol; may quote the request's bytes.
+    /// Returns the error text with its code, without the protocol's line ending. It may quote the request.
     #[must_use]
     pub fn text(&self) -> &[u8] {
         &self.0
     }
 
-    /// Redis would have run the command, so a guarded step does not go on without it.
+    /// Stops a guarded step with this error. Redis would have run the command, so the step must not skip it.
     pub(crate) fn stopping(self, keyspace: &KeyAccess) -> Self {
         keyspace.guard().exceeds(Limit::Fixed(
             String::from_utf8_lossy(self.text()).into_owned(),
@@ -113,16 +113,16 @@ impl Refusal {
         self
     }
 
-    /// Writes it as a reply.
+    /// Writes the refusal as an error reply.
     pub fn reply(&self, replies: &mut Replies<'_>) {
         replies.error_bytes(&self.0);
     }
 }
 
-/// How much of a name, and of all arguments together, an error repeats.
+/// The most bytes of a name, and of all arguments together, that an error message quotes.
 const SHOWN_BYTES_MAX: usize = 128;
 
-/// An argument as Redis quotes it in an error: as a C string, which ends at a zero byte.
+/// Returns an argument as Redis quotes it in an error: as a C string, which ends at a zero byte.
 #[must_use]
 pub fn printed(bytes: &[u8]) -> &[u8] {
     bytes.split(|byte| *byte == 0).next().unwrap_or_default()
@@ -133,13 +133,13 @@ fn cut(bytes: &[u8], bytes_max: usize) -> &[u8] {
     &bytes[..bytes.len().min(bytes_max)]
 }
 
-/// A name as an error quotes it, cut at 128 bytes.
+/// Returns a name as an error quotes it, cut at 128 bytes.
 pub(crate) fn shown(name: &[u8]) -> &[u8] {
     cut(name, SHOWN_BYTES_MAX)
 }
 
-/// The command is not in the table: its name and first arguments, each part cut at 128 bytes. Clients know
-/// what a server lacks by these words, so the reason for a command of Redis comes behind them.
+/// Builds the error for an unknown command: its name and first arguments, each part cut at 128 bytes. Clients
+/// detect missing features by this text, so the `reason` for an unsupported Redis command comes after it.
 pub(crate) fn unknown_command(args: Args<'_>, reason: Option<&str>) -> Refusal {
     let mut shown = Vec::new();
     for argument in args.iter().skip(1) {
@@ -172,7 +172,7 @@ pub(crate) fn unknown_subcommand(container: &str, given: &[u8]) -> Refusal {
     Refusal::new(text)
 }
 
-/// A subcommand with as many arguments as its arity allows, and more than it takes.
+/// Builds the error for a subcommand whose arguments pass the arity check but are still too many.
 #[must_use]
 pub fn wrong_subcommand(args: Args<'_>) -> Refusal {
     wrong_subcommand_of(&printed(args.get(0)).to_ascii_uppercase(), args.get(1))

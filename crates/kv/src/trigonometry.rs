@@ -1,12 +1,12 @@
-//! Sines for the GEO commands, the same on every machine.
+//! Trigonometric functions for the GEO commands, with the same results on every machine.
 //!
-//! What a search finds can be kept under a key, so replicas must agree on it to the last bit. The sines of a
-//! system's library differ between its versions. Here they are made of sums, products and square roots, whose
-//! results are defined.
+//! A search's result can be stored in a key, so replicas must agree on it to the last bit. A system library's
+//! sine differs between its versions. Here the functions use only sums, products and square roots, whose
+//! results are exactly defined.
 //!
-//! A result is the double nearest to the true value, but in a few cases of a thousand the one beside it: the
-//! series are summed with some bits more than a double has (Dekker 1971). So distances have the digits that
-//! Redis gives them.
+//! A result is the double nearest to the true value, or in a few cases per thousand its neighbour: the series
+//! are summed with a few more bits than a double has (Dekker 1971). So distances have the same digits as in
+//! Redis.
 
 use std::f64::consts::FRAC_PI_2;
 
@@ -16,7 +16,7 @@ const FRAC_PI_2_REST: f64 = 6.123_233_995_736_766e-17;
 /// The rounding error of 1/6 as a double.
 const SIXTH_REST: f64 = 9.251_858_538_542_97e-18;
 
-/// A number as the sum of two: the nearest double, and what is missing.
+/// An extended-precision number (double-double): the nearest double, and the remaining error.
 #[derive(Clone, Copy, Debug)]
 struct Sum {
     nearest: f64,
@@ -24,7 +24,7 @@ struct Sum {
 }
 
 impl Sum {
-    /// The exact sum (Knuth).
+    /// Adds two doubles exactly (Knuth).
     fn of(one: f64, other: f64) -> Self {
         let nearest = one + other;
         let added = nearest - one;
@@ -32,7 +32,7 @@ impl Sum {
         Self { nearest, rest }
     }
 
-    /// The exact product (Veltkamp and Dekker).
+    /// Multiplies two doubles exactly (Veltkamp and Dekker).
     fn of_product(one: f64, other: f64) -> Self {
         let nearest = one * other;
         let ((high, low), (other_high, other_low)) = (halves(one), halves(other));
@@ -46,7 +46,7 @@ impl Sum {
     }
 }
 
-/// Two numbers of half as many bits, whose sum this one is.
+/// Splits a double into a high and a low part, each with half as many bits, that sum to it exactly.
 fn halves(number: f64) -> (f64, f64) {
     const SPLITTER: f64 = 134_217_729.0;
     let scaled = SPLITTER * number;
@@ -54,12 +54,12 @@ fn halves(number: f64) -> (f64, f64) {
     (high, number - high)
 }
 
-/// A polynomial, the highest coefficient first.
+/// Evaluates a polynomial whose highest coefficient comes first.
 fn polynomial(coefficients: &[f64], x: f64) -> f64 {
     coefficients.iter().fold(0.0, |sum, next| sum * x + next)
 }
 
-/// The sine of up to an eighth of a turn either way.
+/// Returns the sine of an angle between -π/4 and π/4.
 fn near_sine(angle: Sum) -> Sum {
     /// The reciprocals of 5!, -7!, 9! and so on.
     const SERIES: [f64; 8] = [
@@ -77,7 +77,7 @@ fn near_sine(angle: Sum) -> Sum {
     let sixth = Sum::of_product(square.nearest, 1.0 / 6.0);
     let sixth_rest = sixth.rest + square.nearest * SIXTH_REST + square.rest / 6.0;
     let further = square.nearest * square.nearest * polynomial(&SERIES, square.nearest);
-    // The sine through the angle.
+    // The ratio sin(x) / x.
     let ratio = Sum::of(1.0, -sixth.nearest);
     let ratio_rest = ratio.rest - sixth_rest + further;
     let sine = Sum::of_product(x, ratio.nearest);
@@ -88,7 +88,7 @@ fn near_sine(angle: Sum) -> Sum {
     }
 }
 
-/// The cosine of up to an eighth of a turn either way.
+/// Returns the cosine of an angle between -π/4 and π/4.
 fn near_cosine(angle: Sum) -> Sum {
     /// The reciprocals of 4!, -6!, 8! and so on.
     const SERIES: [f64; 8] = [
@@ -112,7 +112,7 @@ fn near_cosine(angle: Sum) -> Sum {
     }
 }
 
-/// An angle as some quarters of a turn and what is left, an eighth at most.
+/// Reduces an angle to a multiple of π/2, and a remainder between -π/4 and π/4.
 fn quartered(angle: f64) -> (i64, Sum) {
     let quarters = (angle / FRAC_PI_2).round();
     // Exact, since the two are near each other.
@@ -120,7 +120,7 @@ fn quartered(angle: f64) -> (i64, Sum) {
     (quarters as i64, Sum::of(left, -quarters * FRAC_PI_2_REST))
 }
 
-/// The sine of an angle of up to half a turn either way.
+/// Returns the sine of an angle between -π and π.
 pub(crate) fn sine(angle: f64) -> f64 {
     let (quarters, left) = quartered(angle);
     match quarters.rem_euclid(4) {
@@ -131,7 +131,7 @@ pub(crate) fn sine(angle: f64) -> f64 {
     }
 }
 
-/// The cosine of an angle of up to half a turn either way.
+/// Returns the cosine of an angle between -π and π.
 pub(crate) fn cosine(angle: f64) -> f64 {
     let (quarters, left) = quartered(angle);
     match quarters.rem_euclid(4) {
@@ -142,7 +142,7 @@ pub(crate) fn cosine(angle: f64) -> f64 {
     }
 }
 
-/// The angle of a sine from 0 to 1; a larger one counts as 1.
+/// Returns the arcsine of a number from 0 to 1. A larger number counts as 1.
 pub(crate) fn arcsine(sine: f64) -> f64 {
     if sine <= 0.5 {
         let angle = near_arcsine(Sum {
@@ -151,7 +151,7 @@ pub(crate) fn arcsine(sine: f64) -> f64 {
         });
         return angle.double();
     }
-    // A quarter of a turn less twice the angle of the sine of half of what is missing there.
+    // asin(x) = π/2 - 2 asin(sqrt((1 - x) / 2)).
     let square = 0.5 * (1.0 - sine.min(1.0));
     let root = square.sqrt();
     if root == 0.0 {
@@ -166,7 +166,7 @@ pub(crate) fn arcsine(sine: f64) -> f64 {
     angle.nearest + (angle.rest + FRAC_PI_2_REST - 2.0 * missing.rest)
 }
 
-/// The angle of a sine of a half at most: the beginning of its series, and one step of Newton's.
+/// Returns the arcsine of a number up to 0.5: a truncated series, then one step of Newton's method.
 fn near_arcsine(sine: Sum) -> Sum {
     const SERIES: [f64; 14] = series_of_arcsine();
     let (y, square) = (sine.nearest, sine.nearest * sine.nearest);
@@ -182,7 +182,7 @@ fn near_arcsine(sine: Sum) -> Sum {
     }
 }
 
-/// 1, 1/2 · 1/3, 1/2 · 3/4 · 1/5 and so on, the last one first.
+/// Returns the arcsine's coefficients 1, 1/2 · 1/3, 1/2 · 3/4 · 1/5 and so on, the highest first.
 const fn series_of_arcsine() -> [f64; 14] {
     let (mut series, mut factor, mut at) = ([0.0; 14], 1.0, 0);
     while at < series.len() {
@@ -206,7 +206,7 @@ mod tests {
         most * (prng.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }
 
-    /// How many doubles lie between two results of one sign.
+    /// Returns the distance between two doubles of the same sign, in units in the last place.
     fn apart(one: f64, other: f64) -> u64 {
         one.to_bits().abs_diff(other.to_bits())
     }
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(arcsine(0.5).to_bits(), 0x3fe0_c152_382d_7366);
     }
 
-    /// Replicas on other machines have these bits, too.
+    /// Replicas on other machines must compute exactly these bits.
     #[test]
     fn results_never_change() {
         let mut prng = Prng::new(7);

@@ -1,16 +1,15 @@
-//! Reads that take long, in steps.
+//! Long reads, which run in steps.
 //!
-//! A node runs one thing after the other. A read that looks at a million keys, or at every byte of a long
-//! string, would keep all other clients waiting, and the heartbeats of its groups. So such a read is *begun*
-//! at its moment, which fixes what it looks at (buckets and long strings are counted, so nothing is copied),
-//! and then goes on for a little in each turn, while writes go on beside it. Its answer is that of its
-//! moment.
+//! A node runs one thing at a time. A read that visits a million keys, or every byte of a long string, would
+//! block all other clients, and the heartbeats of the node's groups. So such a read is *begun* by capturing
+//! its data (buckets and long strings are reference-counted, so nothing is copied). It then runs a little in
+//! each event-loop turn, while writes continue. Its reply reflects the moment at which it began.
 //!
-//! In a transaction or a session a reply has its place among others and cannot come later. There a read is
-//! a part of the step, like a write.
+//! In a transaction or a session a reply cannot be deferred, since it is one among others. There a read is
+//! part of the step, like a write.
 //!
-//! One unit is about a nanosecond of work. [`crate::limits`] says how many there are, and what is done at
-//! once is counted ([`KeyAccess::spent`]).
+//! One unit is about a nanosecond of work. [`crate::limits`] has the budgets, and work that is done
+//! immediately is counted ([`KeyAccess::spent`]).
 
 use std::fmt::Debug;
 
@@ -29,27 +28,27 @@ pub trait Work: Debug + Send {
     /// Does about `units` of work. Returns true once the read is done.
     fn step(&mut self, units: u64) -> bool;
 
-    /// Writes the reply of what is done.
+    /// Writes the reply of the finished read.
     fn reply(&self, replies: &mut Replies<'_>);
 
-    /// The most units that the read takes, if known. Admission goes by this and by [`Self::bytes`].
+    /// Returns an upper bound of the read's work, if known. Admission uses this and [`Self::bytes`].
     fn units(&self) -> u64 {
         u64::MAX
     }
 
-    /// The work of beginning it, if that was more than a look-up.
+    /// Returns the work of starting the read, if that was more than a lookup.
     fn begin_units(&self) -> u64 {
         0
     }
 
-    /// How many bytes it has in memory at most, those included that others would have freed by then.
-    /// A read that cannot know that in advance reports what it has now.
+    /// Returns the most memory that the read holds, including data that writers would otherwise have freed. A
+    /// read that cannot know that in advance reports its current memory.
     fn bytes(&self) -> u64 {
         0
     }
 
-    /// Nobody waits for it any more. Says whether it can be dropped at once; if not, it goes on, and only
-    /// lets go of what it holds.
+    /// Abandons the read, since no client waits for it. Returns true if it can be dropped immediately; if
+    /// not, its further steps only release what it holds.
     fn give_up(&mut self) -> bool {
         true
     }
@@ -70,7 +69,7 @@ impl Work for Refusal {
     }
 }
 
-/// Begins a long read outside the log.
+/// Begins a long read outside the log. A panic becomes an error reply.
 pub fn begin_contained(begin: impl FnOnce() -> Box<dyn Work>) -> Box<dyn Work> {
     contained(begin).unwrap_or_else(|| Box::new(Refusal::new(FAILED)))
 }
@@ -83,8 +82,8 @@ pub fn step_contained(work: &mut Box<dyn Work>, units: u64) -> bool {
     })
 }
 
-/// Answers where nothing can be answered later. In steps that double, so that what is counted is not more
-/// than twice what was done.
+/// Runs a long read to its end, where the reply cannot be deferred. The steps double in size, so that the
+/// counted work is at most twice the real work.
 pub(crate) fn finish(keyspace: &KeyAccess, mut work: Box<dyn Work>, replies: &mut Replies<'_>) {
     let (mut units, mut left) = (COMMAND_UNITS, WORK_UNITS_AT_ONCE);
     while left > 0 {

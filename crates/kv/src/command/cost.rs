@@ -1,4 +1,4 @@
-//! Which commands may be large, and so run under a guard ([`kvorum_keyspace::KeyAccess::affords`]).
+//! Decides which commands may be costly, and so run under a guard ([`kvorum_keyspace::KeyAccess::affords`]).
 //!
 //! A guard costs an undo log and a copy of the reply, so requests that are surely small have none. That is
 //! judged from the command and the state alone: all replicas must agree on it.
@@ -45,7 +45,7 @@ fn cost_at(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Cost {
     }
 }
 
-/// Whether a read may copy a whole collection into its reply. The reads of a new group are assumed to.
+/// Returns true if a read may copy a whole collection into its reply. Unlisted command groups are assumed to.
 fn copies_elements(spec: &Spec) -> bool {
     !spec.flags.has(Flags::FAST)
         && !matches!(
@@ -54,12 +54,12 @@ fn copies_elements(spec: &Spec) -> bool {
         )
 }
 
-/// Whether a read names several keys, and may reply their values.
+/// Returns true if a read names several keys, and may reply their values.
 fn names_several(spec: &Spec, args: Args<'_>) -> bool {
     spec.group != Generic && keys_of_applied(spec, args).nth(1).is_some()
 }
 
-/// The logical bytes of a command's values. One of another shard may have any size.
+/// Returns the logical size of a command's values. A key of another shard counts as infinitely large.
 fn bytes_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> u64 {
     let bytes = |name| keyspace.bytes_of(name).unwrap_or(0);
     keys_of_applied(spec, args)
@@ -73,7 +73,7 @@ fn bytes_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-/// About how many bytes a logged command may go through, beside its words.
+/// Estimates how many bytes a logged command may process, apart from its arguments.
 fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) -> u64 {
     let (mut sum, mut count) = (0u64, 0);
     match spec.keys {
@@ -83,7 +83,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
             u64::MAX
         }
         Keys::Wrapped { .. } => weight_of(keyspace, session::wrapped(args).1, args.skip(1), true),
-        // It ends early by itself, so only single members count.
+        // A burst ends early by itself, so only its largest member counts.
         Keys::Burst => {
             burst::each_logged(args, |spec, args| {
                 sum = sum.max(weight_of(keyspace, spec, args, false));
@@ -139,8 +139,8 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
     }
 }
 
-/// The guard of a read or of a logged command, given a budget of `patience` units for a step. A burst is
-/// never long: its members can run one by one.
+/// Returns the guard that a read or a logged command needs, if any. `patience` is the work allowed on the
+/// event loop. A burst never moves to another thread: its members can run one by one.
 #[must_use]
 pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, patience: u64) -> Option<Pace> {
     let is_large =
@@ -159,7 +159,7 @@ pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, patience: u64) 
     }
 }
 
-/// Whether a read may need a guard, by its words.
+/// Returns true if a read may need a guard, judging by its arguments alone.
 #[must_use]
 pub fn may_be_long(spec: &Spec, args: Args<'_>) -> bool {
     !spec.flags.has(Flags::FAST)
@@ -178,7 +178,7 @@ impl Command<'_> {
     }
 }
 
-/// Whether a guarded step goes on with a command.
+/// Returns true if a guarded step has the budget to start this command.
 pub(super) fn may_begin(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     let searched = match cost_of(spec, args) {
         Cost::Search => keys_of_applied(spec, args)
@@ -189,7 +189,7 @@ pub(super) fn may_begin(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> boo
     keyspace.affords(0) && keyspace.has_time_for(args.len() as u64 * COMMAND_UNITS + searched / 2)
 }
 
-/// Fills the place of a reply in a step that is stopped. No client sees it.
+/// Writes a placeholder reply in a step that is stopped. No client sees it.
 pub(crate) fn void(replies: &mut Replies<'_>) {
     STOPPED.reply(replies);
 }

@@ -1,7 +1,7 @@
-//! Which events a command causes (keyspace notifications).
+//! Derives the keyspace notifications of a command.
 //!
 //! An event follows from a key's state before and after a command, and from the [`Event`] of its spec. A
-//! command itself notes only events that cannot be seen from outside
+//! command itself records only events that cannot be seen from outside
 //! ([`kvorum_keyspace::KeyAccess::note_besides`]).
 
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use crate::command::keys_of_applied;
 use crate::spec::{Event, Group, Keys, Spec, Split, Traits};
 use crate::state::Keyspace;
 
-/// The version and deadline of a key, if it exists.
+/// The version and expiry time of a key, if it exists.
 type Look = Option<(u64, Option<UnixMillis>)>;
 
 fn look_at(keyspace: &Keyspace, name: &[u8]) -> Look {
@@ -21,8 +21,8 @@ fn look_at(keyspace: &Keyspace, name: &[u8]) -> Look {
     Some((found.version, found.deadline))
 }
 
-/// The state of a command's keys before apply, if events are wanted. `None` for compound commands, whose
-/// inner commands are observed one by one.
+/// Returns the state of a command's keys before apply, if events are wanted. `None` for compound commands,
+/// whose inner commands are observed one by one.
 pub(crate) fn look_before(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Option<Vec<Look>> {
     let is_whole = || {
         !matches!(

@@ -1,6 +1,6 @@
 //! Commands: from a request to its reply.
 //!
-//! 1. [`find`] takes a request to its [`Spec`], with Redis's own words where the name, the number of
+//! 1. [`find`] maps a request to its [`Spec`], or returns Redis's error text if the name, the number of
 //!    arguments or a key's length is wrong.
 //! 2. A read is answered from the keyspace by [`read`].
 //! 3. [`resolve`] encodes a write as a deterministic command, which goes through the log. Every replica
@@ -70,7 +70,7 @@ pub fn find(args: Args<'_>) -> Result<&'static Spec, Refusal> {
     Ok(spec)
 }
 
-/// Inner commands are checked when their wrapper is taken apart, and a script's keys when it uses them.
+/// Returns true if a key is too long. Wrapped commands are checked when unwrapped, a script's keys when used.
 #[cold]
 fn has_overlong_key(spec: &Spec, args: Args<'_>) -> bool {
     match spec.keys {
@@ -81,7 +81,7 @@ fn has_overlong_key(spec: &Spec, args: Args<'_>) -> bool {
     }
 }
 
-/// The keys of a request, in order. Words of a script's KEYS that are too long for a key are left out.
+/// Returns the keys of a request, in order. Items of a script's KEYS that are too long for a key are skipped.
 #[must_use]
 #[inline(always)]
 pub fn keys_of<'a>(spec: &Spec, args: Args<'a>) -> KeysOf<'a> {
@@ -89,7 +89,7 @@ pub fn keys_of<'a>(spec: &Spec, args: Args<'a>) -> KeysOf<'a> {
     KeysOf::new(keys, args, 0)
 }
 
-/// All words that a request declares as keys, whatever their length.
+/// Returns all arguments that a request declares as keys, whatever their length.
 #[inline(always)]
 pub(crate) fn declared_keys_of<'a>(spec: &Spec, args: Args<'a>) -> KeysOf<'a> {
     let (keys, args) = unwrapped(spec, args);
@@ -104,7 +104,7 @@ fn unwrapped<'s, 'a>(spec: &'s Spec, args: Args<'a>) -> (&'s Keys, Args<'a>) {
     }
 }
 
-/// Where the command in a session's request has its keys.
+/// Returns the key positions of the command that a session request (KVORUM.ONCE) wraps.
 fn keys_inside(wrapped: Args<'_>) -> &'static Keys {
     match table::of_request(wrapped) {
         Some(inner) if !matches!(inner.keys, Keys::Wrapped { .. }) => &inner.keys,
@@ -112,7 +112,7 @@ fn keys_inside(wrapped: Args<'_>) -> &'static Keys {
     }
 }
 
-/// The slot of a request's keys, if it has any and they share one; `Err` if they do not.
+/// Returns the slot of a request's keys, if it has any and they share one; `Err` if they do not.
 ///
 /// # Errors
 /// If keys lie in different slots.
@@ -139,11 +139,10 @@ impl CrossSlot {
     pub const TEXT: &'static str = "CROSSSLOT Keys in request don't hash to the same slot";
 }
 
-/// Appends the encoded form of a write, or of a read that is to run at its place in the log.
+/// Appends the log encoding of a write, or of a read that must run from the log.
 ///
 /// # Errors
-/// The reply to give instead; then nothing was appended. Also for commands that never go through
-/// the log.
+/// The error reply for the client; nothing is appended then. Commands that are never logged also fail.
 pub fn resolve(spec: &Spec, args: Args<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let before = out.len();
     let result = resolve_into(spec, args, &mut Encoder::new(out));
@@ -153,7 +152,7 @@ pub fn resolve(spec: &Spec, args: Args<'_>, out: &mut Vec<u8>) -> Result<(), Ref
     result
 }
 
-/// The encoded form of a script's write.
+/// Returns the encoded form of a script's write.
 pub(crate) fn resolve_at(level: u32, spec: &Spec, args: Args<'_>) -> Result<Vec<u8>, Refusal> {
     let mut encoded = Vec::new();
     resolve_into(spec, args, &mut Encoder::new(&mut encoded).at_level(level))?;
@@ -189,7 +188,7 @@ pub fn waits_ms(spec: &Spec, args: Args<'_>) -> Result<Option<u64>, Refusal> {
     (waits.for_ms)(args)
 }
 
-/// Whether a Redis Cluster refuses a request that may wait for its slots, before it reads the arguments.
+/// Returns true if Redis Cluster refuses this blocking request with CROSSSLOT before parsing it.
 #[must_use]
 pub fn waits_across_slots(spec: &Spec, args: Args<'_>) -> bool {
     slot_of_keys(keys_of(spec, args)).is_err()
@@ -218,7 +217,7 @@ pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Repl
     keyspace.check_reply(replies);
 }
 
-/// Begins a read that may take long; `None` for any other, which [`read`] answers at once.
+/// Starts a read that may take long. Returns `None` for other commands, which [`read`] answers immediately.
 #[must_use]
 pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn Work>> {
     match spec.run {
@@ -232,7 +231,7 @@ pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn
     }
 }
 
-/// Counts a command and announces its keys. Returns whether the step may run it.
+/// Counts a command's work and declares its keys to the step. Returns true if the step may run it.
 #[inline]
 fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     keyspace.meter().add(units_of(spec));
@@ -246,7 +245,7 @@ fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     goes_on
 }
 
-/// As [`read`], outside the log: a panic only fails the request. In the log, replicas could differ in that.
+/// As [`read`], but a panic only fails the request. Only outside the log, where replicas cannot diverge.
 #[inline]
 pub fn read_contained(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
     if !replies.contained(|replies| {
@@ -257,7 +256,7 @@ pub fn read_contained(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies:
     }
 }
 
-/// The least work that a command counts for.
+/// Returns the base work that is counted for a command.
 fn units_of(spec: &Spec) -> u64 {
     match spec.keys {
         Keys::None => KEYLESS_UNITS,
@@ -296,13 +295,13 @@ impl<'a> Command<'a> {
         self.spec = read_logged(bytes, &mut self.decoded);
     }
 
-    /// The spec of the logged operation.
+    /// Returns the spec of the logged operation.
     #[must_use]
     pub fn spec(&self) -> &'static Spec {
         self.spec
     }
 
-    /// The command's keys in order; for KVORUM.ONCE, the keys of the wrapped command.
+    /// Returns the command's keys in order; for KVORUM.ONCE, the keys of the wrapped command.
     #[must_use]
     #[inline(always)]
     pub fn keys(&self) -> KeysOf<'_> {
@@ -314,7 +313,7 @@ impl<'a> Command<'a> {
         KeysOf::new(&spec.keys, args, name_of(spec))
     }
 
-    /// The names of the commands that it is or carries, each once.
+    /// Returns the name of this command and of the commands that it wraps, without duplicates.
     #[must_use]
     pub fn names(&self) -> Vec<&'static str> {
         fn add(spec: &Spec, args: Args<'_>, names: &mut Vec<&'static str>) {
@@ -333,7 +332,7 @@ impl<'a> Command<'a> {
         names
     }
 
-    /// The slots of a sweep; `None` for other commands.
+    /// Returns the slots that a sweep (a command on all keys) covers; `None` for other commands.
     #[must_use]
     pub fn swept_slots(&self) -> Option<SlotSet> {
         let args = self.decoded.args();
@@ -343,13 +342,13 @@ impl<'a> Command<'a> {
         sweep::swept_slots(self.spec, args)?.ok()
     }
 
-    /// Whether the command changes keys without naming them.
+    /// Returns true if the command changes keys without naming them.
     #[must_use]
     pub fn changes_all(&self) -> bool {
         self.spec().spread() == Spread::All
     }
 
-    /// The first slot of its keys that is not served here: then it must not be applied.
+    /// Returns the first of the command's slots that is not served here. If there is one, do not apply it.
     #[must_use]
     pub fn slot_not_served(&self, keyspace: &Keyspace) -> Option<Slot> {
         let is_elsewhere = |slot: &Slot| !keyspace.served().contains(*slot);
@@ -436,12 +435,12 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
     keyspace.check_reply(replies);
 }
 
-/// By how much positions of encoded arguments differ from those of a request: a write has no name.
+/// Returns 1 if the log encoding omits the command name, as for a write, which shifts argument positions.
 fn name_of(spec: &Spec) -> i32 {
     i32::from(spec.is_write())
 }
 
-/// The keys of a command as it is applied.
+/// Returns the keys among the arguments of a command in its logged form.
 pub(crate) fn keys_of_applied<'a>(spec: &Spec, args: Args<'a>) -> KeysOf<'a> {
     KeysOf::new(&spec.keys, args, name_of(spec))
 }
@@ -454,7 +453,7 @@ pub fn apply(keyspace: &mut Keyspace, command: &[u8], replies: &mut Replies<'_>)
     Command::decode(command).apply(keyspace, replies);
 }
 
-/// The keys of one encoded command. To apply it too, decode it once as a [`Command`].
+/// Returns the keys of one encoded command. To apply it too, decode it once as a [`Command`].
 ///
 /// # Panics
 /// As [`Command::decode`].
@@ -466,7 +465,7 @@ pub fn keys_of_encoded(command: &[u8]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// The keys among arguments.
+/// An iterator over the keys among a command's arguments.
 #[derive(Clone, Debug)]
 pub struct KeysOf<'a> {
     args: Args<'a>,
@@ -478,7 +477,7 @@ pub struct KeysOf<'a> {
 }
 
 impl<'a> KeysOf<'a> {
-    /// The slot of the first key; without one, the first slot.
+    /// Returns the slot of the first key, or slot 0 if there is no key.
     #[must_use]
     pub fn first_slot(mut self) -> Slot {
         self.next().map(slot_of).unwrap_or_default()

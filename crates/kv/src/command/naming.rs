@@ -1,10 +1,10 @@
 //! Translates clients' keys into names, which include the database ([`kvorum_base::name`]).
 //!
 //! Commands deal with databases only here and in replies that list keys. A command about all keys names none:
-//! the sign of the database is appended to its arguments, or its pattern becomes a name.
+//! the database's sign (a reserved prefix) is appended to its arguments, or its pattern becomes a name.
 //!
 //! So every argument that can select a database passes here, inside other commands too. Otherwise a client
-//! could choose a database without the right to SELECT.
+//! could choose a database without permission for SELECT.
 
 use kvorum_base::name::{is_its_own_name, name_of, sign_of};
 use kvorum_keyspace::{LEVEL_MAX, Rule};
@@ -21,12 +21,12 @@ use crate::spec::{AllKeys, Keys, NodeCommand, Run, Spec};
 /// Replaces the keys of a request by their names in `database`; `None` if that changes nothing.
 ///
 /// # Errors
-/// The reply to give instead, if its keys cannot be named.
+/// The error reply, if the request is invalid or a key is too long.
 pub fn named(spec: &Spec, args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Refusal> {
     named_at(LEVEL_MAX, spec, args, database)
 }
 
-/// [`named`] for a script's call at a level.
+/// As [`named`], for a script's call at a given feature level.
 pub(crate) fn named_at(
     level: u32,
     spec: &Spec,
@@ -43,7 +43,7 @@ pub(crate) fn named_at(
         && spec.takes(args.len())
         && scripts::check_count(script, args)? == 0
     {
-        // No other argument carries the database.
+        // A script without keys has no other argument to carry the database.
         let said = |at| at == 2 && database != 0;
         let count = format!("-{database}");
         let word = |(at, word)| if said(at) { count.as_bytes() } else { word };
@@ -57,7 +57,7 @@ pub(crate) fn named_at(
     let mut words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
     for at in spec.keys.positions(args) {
         words[at] = match spec.script {
-            // Data in KEYS gets a name too: the first one tells the script its database.
+            // Non-key data in KEYS is prefixed too: the first item selects the script's database.
             Some(_) => name_of(database, args.get(at)).into_owned(),
             None => checked_name(database, args.get(at))?,
         };
@@ -65,7 +65,7 @@ pub(crate) fn named_at(
     Ok(Some(words.iter().collect()))
 }
 
-/// Names the keys of the request wrapped at this position. One that cannot be wrapped is refused later.
+/// Adds the database to the keys of the request wrapped at index `at`. An invalid one is refused later.
 fn named_inside(args: Args<'_>, at: usize, database: u8) -> Result<Option<ArgsBuf>, Refusal> {
     let wrapped = args.skip(at);
     let inner = table::of_request(wrapped)
@@ -74,8 +74,8 @@ fn named_inside(args: Args<'_>, at: usize, database: u8) -> Result<Option<ArgsBu
     Ok(inner.map(|inner| args.iter().take(at).chain(inner.as_args().iter()).collect()))
 }
 
-/// The name of a client's key, with a length check: a name can be longer than its key, and an overlong name
-/// would obstruct every snapshot.
+/// Returns the name of a client's key, with a length check: a name can be longer than its key, and an
+/// overlong name would obstruct every snapshot.
 pub(super) fn checked_name(database: u8, key: &[u8]) -> Result<Vec<u8>, Refusal> {
     match key.len() > KEY_BYTES_MAX {
         true => Err(key_too_long()),
@@ -114,7 +114,7 @@ fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<Ar
             }
         }
         AllKeys::Count | AllKeys::Random if database != 0 => words.push(sign.to_vec()),
-        // Always appended, so that a client's last argument is never taken for the sign.
+        // Always appended, so that a client's last argument is never mistaken for the database.
         AllKeys::FlushDatabase => words.push(sign.to_vec()),
         AllKeys::Count | AllKeys::Random | AllKeys::FlushAll => return None,
     }

@@ -1,7 +1,7 @@
 //! A parsed request to a shard, with its session, expected versions and fence as fields.
 //!
-//! Clients and links spell a session, expected versions and a fence as commands around commands: KVORUM.ONCE,
-//! KVORUM.EXEC, KVORUM.FENCEDSET. They are taken apart once, on the way to a group.
+//! Clients and links express a session, expected versions and a fence as wrapper commands: KVORUM.ONCE,
+//! KVORUM.EXEC, KVORUM.FENCEDSET. They are unwrapped once, on the way to a group.
 
 use kvorum_keyspace::{LEVEL_MAX, Rule};
 use kvorum_resp::Args;
@@ -17,23 +17,23 @@ use crate::limits::{CUT_COMMANDS_MAX, VALUE_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::spec::{Flags, Keys, Spec};
 
-/// One step of a shard.
+/// A parsed request that a shard runs as one atomic step.
 #[derive(Clone, Debug)]
 pub struct Operation<'a> {
     /// The command itself, without a session around it.
     pub spec: &'static Spec,
-    /// The command's arguments, with names in place of keys.
+    /// The command's arguments, with full names (database and key) in place of keys.
     pub args: Args<'a>,
-    /// The session and the sequence number under which it happens at most once.
+    /// The session and sequence number that deduplicate retries of the command.
     pub session: Option<Session>,
-    /// If it is a transaction: the versions that it expects, and its commands.
+    /// For a transaction: its watched versions and its commands.
     pub transaction: Option<Transaction<'a>>,
-    /// The fence that it must pass.
+    /// The fencing token that the write must match.
     pub fence: Option<Fence<'a>>,
 }
 
 impl<'a> Operation<'a> {
-    /// A command that nothing guards.
+    /// Creates an operation without a session, transaction or fence.
     #[must_use]
     #[inline]
     pub fn plain(spec: &'static Spec, args: Args<'a>) -> Self {
@@ -59,21 +59,20 @@ impl<'a> Operation<'a> {
         Ok(operation)
     }
 
-    /// The names of the operation's keys, the watched ones first.
+    /// Returns the names of the operation's keys, the watched ones first.
     #[must_use]
     #[inline]
     pub fn names(&self) -> KeysOf<'a> {
         KeysOf::new(&self.spec.keys, self.args, 0)
     }
 
-    /// Whether the operation is a burst.
     #[must_use]
     #[inline]
     pub fn is_burst(&self) -> bool {
         matches!(self.spec.keys, Keys::Burst)
     }
 
-    /// Whether any member of a burst satisfies `is_such`.
+    /// Returns true if any member of a burst satisfies `is_such`.
     pub fn has_member(&self, is_such: &dyn Fn(&Operation<'_>) -> bool) -> bool {
         let mut members = burst::members(self.args);
         members.any(|member| {
@@ -81,15 +80,15 @@ impl<'a> Operation<'a> {
         })
     }
 
-    /// Whether the operation goes through the log. A read in a session does.
+    /// Returns true if the operation goes through the log. A read in a session does.
     #[must_use]
     #[inline]
     pub fn is_write(&self) -> bool {
         self.session.is_some() || self.spec.is_write()
     }
 
-    /// Whether the operation can be refused at once when memory is full. In a session it cannot: it may have
-    /// run before, which only apply can tell.
+    /// Returns true if the operation can be refused before logging when memory is full. In a session it
+    /// cannot: it may have run before, which only apply can tell.
     #[must_use]
     pub fn needs_memory(&self) -> bool {
         let grows = |spec: &Spec| spec.flags.has(Flags::DENYOOM);
@@ -104,7 +103,7 @@ impl<'a> Operation<'a> {
             }
     }
 
-    /// Whether all programs that may apply the log of a shard at this level know its commands and their
+    /// Returns true if every binary that may apply a log at this level knows the operation's commands and
     /// options.
     #[must_use]
     #[inline]
@@ -133,7 +132,7 @@ impl<'a> Operation<'a> {
     /// Appends the logged form of the operation.
     ///
     /// # Errors
-    /// The reply to give instead; then nothing was appended.
+    /// The error reply for the client; nothing is appended then.
     pub fn resolve(&self, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let before = out.len();
         self.encode(&mut Encoder::new(out))
@@ -153,7 +152,7 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// The options of reads are not looked at: a read asks for the level when it runs.
+/// Returns true if `level` supports a command. A read's options are not checked until the read runs.
 fn is_known_at(level: u32, spec: &Spec, args: Args<'_>) -> bool {
     if !Rule::DataInKeys.holds_at(level) && has_overlong_data(spec, args) {
         return false;

@@ -1,8 +1,8 @@
-//! Polls: writes that only take something out of their keys, and so change nothing if those are missing.
+//! Polls: writes such as RPOP or DEL that only remove, and so change nothing if their keys are missing.
 //!
-//! Idle workers send them all the time. Such a write is then a read, and needs no entry. A primary answers a
-//! lone poll that way, and a [speculation](super::compound::speculation) those of pipelines, transactions and
-//! scripts.
+//! Idle workers send them all the time. Such a write is then a read, and needs no log entry. A primary
+//! answers a lone poll that way, and a [speculation](super::compound::speculation) those of pipelines,
+//! transactions and scripts.
 
 use kvorum_resp::{Args, Replies};
 
@@ -11,7 +11,7 @@ use crate::spec::{Group, Spec, Split, Traits};
 use crate::state::Keyspace;
 use crate::types::blocked::Blocked;
 
-/// A request that changes nothing if it finds nothing.
+/// A write, such as RPOP, that changes nothing if it finds nothing, and can then be answered as a read.
 #[derive(Clone, Copy, Debug)]
 pub struct Poll<'a> {
     spec: &'static Spec,
@@ -19,15 +19,15 @@ pub struct Poll<'a> {
 }
 
 impl<'a> Poll<'a> {
-    /// `None` unless missing keys make the request a read. A blocking command counts as one that cannot wait.
+    /// Returns the request as a poll, if missing keys make it a read. Blocking is ignored.
     #[must_use]
     #[inline]
     pub fn of(spec: &'static Spec, args: Args<'a>) -> Option<Self> {
         spec.has(Traits::POLLS).then_some(Self { spec, args })
     }
 
-    /// The same for a request that reaches a primary alone, and does not wait. That may be XREADGROUP too,
-    /// since a primary keeps the times at which consumers have asked.
+    /// As [`Self::of`], for a request that reaches a primary alone and does not block. That includes
+    /// XREADGROUP, since a primary tracks when consumers last polled.
     #[must_use]
     #[inline]
     pub fn at_primary(spec: &'static Spec, args: Args<'a>) -> Option<Self> {
@@ -38,7 +38,7 @@ impl<'a> Poll<'a> {
         }
     }
 
-    /// Its keys, without a destination.
+    /// Returns the keys that the poll takes from, without any destination key.
     pub fn sources(self) -> impl Iterator<Item = &'a [u8]> + Clone {
         let count = match self.spec.split {
             Some(Split::ListMove | Split::SetMove) => 1,
@@ -47,7 +47,7 @@ impl<'a> Poll<'a> {
         keys_of(self.spec, self.args).take(count)
     }
 
-    /// Whether a shard serves all its sources, and it would find nothing in them.
+    /// Returns true if the shard serves all source keys, and the poll would find nothing in them.
     #[must_use]
     pub fn finds_nothing(self, keyspace: &Keyspace) -> bool {
         let Self { spec, args } = self;
@@ -62,8 +62,7 @@ impl<'a> Poll<'a> {
         }
     }
 
-    /// Writes the reply of a poll that finds nothing. The command itself makes it, in a keyspace without
-    /// keys.
+    /// Writes the reply of a poll that finds nothing, by running the command in an empty keyspace.
     pub fn reply(self, keyspace: &Keyspace, replies: &mut Replies<'_>) {
         let Self { spec, args } = self;
         if spec.group == Group::Stream {
@@ -77,7 +76,7 @@ impl<'a> Poll<'a> {
         let kept = &keyspace.derived().blank;
         let mut blank = kept.take().unwrap_or_else(|| Box::new(keyspace.blank()));
         blank.take_rules_of(keyspace);
-        // The ceiling is that of the last entry. Admission knows better whether memory is still full.
+        // The memory limit is that of the last log entry, and may be stale. Admission has checked it.
         blank.set_ceiling(None);
         apply(&mut blank, &logged, replies);
         assert!(blank.is_empty(), "'{}' has made a key", spec.name);

@@ -12,13 +12,13 @@ use crate::command::{Command, keys_of_applied, table};
 use crate::spec::{Group, Keys, ONE_KEY, Script, Spec, Spread, Traits};
 use crate::state::Keyspace;
 
-/// A placeholder read for a request that a shard refuses for its level.
-/// Its words are the error and that level.
+/// A placeholder read for a request that a shard's level is too low for. Its arguments are the error and
+/// level.
 pub static REFUSAL: Spec = Spec::shard_read(0, "refusal", 1, |_, words, replies| {
     replies.error_bytes(words.get(0));
 });
 
-/// Whether a command is about all keys of a shard, or of some slots.
+/// Returns true if a command is about all keys of a shard, or of some slots.
 #[must_use]
 pub fn is_about_all(spec: &Spec) -> bool {
     spec.keys == Keys::None
@@ -26,13 +26,13 @@ pub fn is_about_all(spec: &Spec) -> bool {
         && (spec.spread() != Spread::One || sweep::is_sweep(spec) || ranges::is_part(spec))
 }
 
-/// Whether a command waits while any key of its shard is lent.
+/// Returns true if a command waits while any key of its shard is lent.
 #[must_use]
 pub fn meets_all_locks(spec: &Spec) -> bool {
     is_about_all(spec) && !crate::command::admin::mark::passes_locks(spec)
 }
 
-/// Whether a command may use keys that it does not name.
+/// Returns true if a command may use keys that it does not name.
 #[must_use]
 #[inline]
 pub fn finds_keys(spec: &Spec) -> bool {
@@ -43,8 +43,8 @@ fn finds_keys_in_transaction(spec: &Spec) -> bool {
     finds_keys(spec) || is_about_all(spec)
 }
 
-/// Tells the running step which keys a command is about to use. A compound command leaves that to its inner
-/// commands.
+/// Declares to the running step which keys a command will use. A compound command leaves that to its inner
+/// ones.
 #[inline]
 pub(crate) fn announce(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
     if keyspace.current_step().reach().is_some() {
@@ -76,7 +76,7 @@ pub(super) fn each_plain(spec: &Spec, args: Args<'_>, each: &mut dyn FnMut(&Spec
 }
 
 impl Command<'_> {
-    /// The keys and values that the command needs, as far as its arguments show.
+    /// Returns the keys and values that the command needs, as far as its arguments show.
     #[must_use]
     pub fn wants(&self) -> Wants {
         let mut wants = Wants {
@@ -101,7 +101,7 @@ impl Command<'_> {
         wants
     }
 
-    /// Whether the command may use keys that it does not name.
+    /// Returns true if the command may use keys that it does not name.
     #[must_use]
     pub fn finds_keys(&self) -> bool {
         let mut finds = false;
@@ -117,7 +117,7 @@ impl Command<'_> {
 }
 
 impl Operation<'_> {
-    /// Whether the operation may use keys that it does not name.
+    /// Returns true if the operation may use keys that it does not name.
     #[must_use]
     #[inline]
     pub fn finds_keys(&self) -> bool {
@@ -132,8 +132,8 @@ impl Operation<'_> {
     }
 }
 
-/// Whether the words of a request show that it uses only the keys that it names. Then it may pass its
-/// client's requests about other keys.
+/// Returns true if a request's arguments prove that it uses only the keys that it names. It may then overtake
+/// its client's requests on other keys.
 #[must_use]
 #[inline]
 pub fn names_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
@@ -163,8 +163,8 @@ fn parts_name_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
         })
 }
 
-/// Whether `redis` and `KEYS` stand in a script only as `redis.call('command of one key', KEYS[number]`, and
-/// the script has no other way to reach them.
+/// Returns true if `redis` and `KEYS` appear in a script only as `redis.call('command of one key',
+/// KEYS[number]`, and the script has no other way to reach them.
 pub(super) fn calls_only_named_keys(text: &[u8]) -> bool {
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let words = text.chunk_by(|one, next| is_letter(one) && is_letter(next));

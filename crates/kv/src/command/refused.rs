@@ -1,18 +1,18 @@
 //! The commands of Redis 8 and Valkey 9 that kvorum lacks or implements differently, for error replies and
 //! for docs/use/commands.md.
 //!
-//! A command that is in the table needs no reason any more; the table is looked at first.
+//! The command table is checked first, so an entry here is unused once its command is implemented.
 
 use crate::spec::Group;
 
 /// Commands that are unsupported for the same reason.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused {
-    /// Their page of Redis's manual.
+    /// The commands' group in Redis's manual.
     pub group: &'static str,
-    /// Their names in lower case; of a subcommand `container|name`.
+    /// The command names in lower case; `container|name` for a subcommand.
     pub names: &'static [&'static str],
-    /// Why, and what to do instead.
+    /// Why the commands are unsupported, and what to use instead.
     pub reason: &'static str,
 }
 

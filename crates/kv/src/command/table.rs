@@ -14,7 +14,7 @@ use crate::command::server::{self, connection, introspect, pubsub};
 use crate::spec::Spec;
 use crate::types::{TYPES, geo, hyperloglog};
 
-/// The families that belong to no value type.
+/// The command families that belong to no value type.
 const OTHER_FAMILIES: &[&[Spec]] = &[
     geo::SPECS,
     geo::SEARCHES,
@@ -50,7 +50,7 @@ const NAME_PLACES: usize = 2048;
 /// The largest operation number, plus one.
 pub(crate) const OPERATIONS: usize = 512;
 
-/// Longer names are not in the table.
+/// The longest command name. A longer name is unknown without a lookup.
 const NAME_BYTES_MAX: usize = 24;
 
 static ALL: &[&Spec] = &list_all();
@@ -68,7 +68,7 @@ const COUNT: usize = {
 
 const _: () = assert!(COUNT * 4 <= NAME_PLACES, "the name index is too small");
 
-/// The family of this number: first those of the value types, then the others.
+/// Returns the command family at index `number`: first those of the value types, then the others.
 const fn family(mut number: usize) -> Option<&'static [Spec]> {
     let mut types = TYPES;
     while let [first, rest @ ..] = types {
@@ -83,17 +83,17 @@ const fn family(mut number: usize) -> Option<&'static [Spec]> {
     }
 }
 
-/// All commands, in the order of the families; subcommands are within their containers.
+/// Returns all commands, in the order of the families; subcommands are within their containers.
 pub fn all() -> impl Iterator<Item = &'static Spec> + Clone {
     ALL.iter().copied()
 }
 
-/// All commands, each with its subcommands behind it.
+/// Iterates over all commands, each followed by its subcommands.
 pub fn with_subcommands() -> impl Iterator<Item = &'static Spec> {
     all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
 }
 
-/// The command of `container|name`, or of a name alone.
+/// Returns the command of `container|name`, or of a name alone.
 pub(crate) fn by_full_name(name: &[u8]) -> Option<&'static Spec> {
     match name.iter().position(|&byte| byte == b'|') {
         None => lookup(name),
@@ -101,7 +101,6 @@ pub(crate) fn by_full_name(name: &[u8]) -> Option<&'static Spec> {
     }
 }
 
-/// How many commands there are.
 #[must_use]
 pub const fn count() -> usize {
     COUNT
@@ -127,7 +126,7 @@ fn place_of(name: &[u8]) -> Option<usize> {
     None
 }
 
-/// All numbers of [`number`] are below this.
+/// The exclusive upper bound of the results of [`number`].
 pub const NUMBERS: usize = FIRST_SUBCOMMAND + 256;
 
 const FIRST_SUBCOMMAND: usize = OPERATIONS + NAME_PLACES;
@@ -136,7 +135,7 @@ fn subcommands() -> impl Iterator<Item = &'static Spec> {
     all().flat_map(|spec| spec.subcommands)
 }
 
-/// A number to count a command under, the same as long as a process lives; never 0.
+/// Returns a command's number for statistics. It is stable within a process, and never 0.
 #[must_use]
 pub fn number(spec: &Spec) -> u16 {
     if spec.operation != 0 {
@@ -148,7 +147,7 @@ pub fn number(spec: &Spec) -> u16 {
     of_command.or_else(of_subcommand).unwrap_or(0) as u16
 }
 
-/// The command that has this number.
+/// Returns the command that has this number.
 #[must_use]
 pub fn numbered(number: u16) -> Option<&'static Spec> {
     match usize::from(number).checked_sub(OPERATIONS) {
@@ -168,7 +167,7 @@ pub fn lookup_subcommand(container: &'static Spec, name: &[u8]) -> Option<&'stat
         .find(|spec| spec.name.as_bytes()[prefix..].eq_ignore_ascii_case(name))
 }
 
-/// The command of a request: the subcommand, where it has one. Nothing else of the request is looked at.
+/// Returns the spec of a request's command, or of its subcommand if it has one. Arguments are not checked.
 #[must_use]
 pub fn of_request(args: Args<'_>) -> Option<&'static Spec> {
     let spec = lookup(args.get(0))?;
@@ -178,7 +177,7 @@ pub fn of_request(args: Args<'_>) -> Option<&'static Spec> {
     lookup_subcommand(spec, args.get(1))
 }
 
-/// The command that has this number in encoded commands.
+/// Returns the command with this operation number, which identifies it in the log.
 pub(crate) fn by_operation(operation: u16) -> Option<&'static Spec> {
     *BY_OPERATION.get(usize::from(operation))?
 }
@@ -195,7 +194,7 @@ const fn hash_name(name: &[u8]) -> usize {
 }
 
 const fn list_all() -> [&'static Spec; COUNT] {
-    // Every place is overwritten.
+    // The initial value is only a filler: every element is overwritten.
     let (mut all, mut at, mut number) = ([&burst::LOGGED; COUNT], 0, 0);
     while let Some(mut specs) = family(number) {
         while let [spec, rest @ ..] = specs {

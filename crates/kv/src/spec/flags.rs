@@ -9,31 +9,30 @@ macro_rules! bits {
         bits!(@consts $name, 0u32; $($(#[$one])* $bit,)*);
 
         impl $name {
-            /// The names of all, in the order in which Redis lists them.
+            /// All members with their names, in the order in which Redis lists them.
             pub const NAMES: &'static [(Self, &'static str)] = &[$($((Self::$bit, $text),)?)*];
 
-            /// None of them.
             pub const NONE: Self = Self(0);
 
-            /// Both together.
+            /// Returns the union of two sets.
             #[must_use]
             pub const fn with(self, other: Self) -> Self {
                 Self(self.0 | other.0)
             }
 
-            /// The difference of two sets.
+            /// Returns the difference of two sets.
             #[must_use]
             pub const fn without(self, other: Self) -> Self {
                 Self(self.0 & !other.0)
             }
 
-            /// Whether all of the other are among these.
+            /// Returns true if this set contains all of `other`.
             #[must_use]
             pub const fn has(self, other: Self) -> bool {
                 self.0 & other.0 == other.0
             }
 
-            /// The names of these.
+            /// Iterates over the names of the set's members.
             pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
                 Self::NAMES
                     .iter()
@@ -62,23 +61,23 @@ bits! {
         READONLY = "readonly",
         /// May need memory: refused at the memory limit.
         DENYOOM = "denyoom",
-        /// For operators.
+        /// An administrative command.
         ADMIN = "admin",
-        /// About pub/sub messages.
+        /// A Pub/Sub command.
         PUBSUB = "pubsub",
-        /// Not from scripts.
+        /// Not allowed in scripts.
         NOSCRIPT = "noscript",
-        /// May wait for another client.
+        /// May block the client.
         BLOCKING = "blocking",
-        /// Allowed while data is loaded.
+        /// Allowed while data is loading.
         LOADING = "loading",
         /// Allowed on a replica that lost its primary.
         STALE = "stale",
         /// Hidden from MONITOR, which shows the commands that it runs instead.
         SKIP_MONITOR = "skip_monitor",
-        /// Not in the list of slow commands.
+        /// Not recorded in SLOWLOG.
         SKIP_SLOWLOG = "skip_slowlog",
-        /// Not while a replica loads what its primary sends.
+        /// Not allowed while a replica loads a dataset from its primary.
         NO_ASYNC_LOADING = "no_async_loading",
         /// Constant or logarithmic time.
         FAST = "fast",
@@ -88,15 +87,15 @@ bits! {
         NO_MANDATORY_KEYS = "no_mandatory_keys",
         /// Allowed while a script runs.
         ALLOW_BUSY = "allow_busy",
-        /// Its keys are not at fixed positions.
+        /// The command's keys are not at fixed positions.
         MOVABLEKEYS = "movablekeys",
     }
 }
 
 bits! {
-    /// Categories of access control.
+    /// ACL categories.
     Categories {
-        /// Any key.
+        /// Commands on keys of any type.
         KEYSPACE = "@keyspace",
         READ = "@read",
         WRITE = "@write",
@@ -105,21 +104,21 @@ bits! {
         LIST = "@list",
         HASH = "@hash",
         STRING = "@string",
-        /// Strings as rows of bits.
+        /// Bit operations on strings.
         BITMAP = "@bitmap",
         STREAM = "@stream",
-        /// Strings that count different elements.
+        /// HyperLogLog commands.
         HYPERLOGLOG = "@hyperloglog",
-        /// Sorted sets of places on the earth.
+        /// Geospatial commands.
         GEO = "@geo",
         /// Pub/sub commands.
         PUBSUB = "@pubsub",
-        /// For operators.
+        /// Administrative commands.
         ADMIN = "@admin",
         FAST = "@fast",
         /// Commands that are not fast.
         SLOW = "@slow",
-        /// Commands that may wait for another client.
+        /// Commands that may block the client.
         BLOCKING = "@blocking",
         /// Commands that can harm data or service.
         DANGEROUS = "@dangerous",
@@ -142,7 +141,7 @@ bits! {
         NO_TOUCH,
         /// The command only removes its keys, and replies how many existed.
         ONLY_REMOVES,
-        /// The command changes nothing if its keys are missing, whatever a destination holds.
+        /// The command changes nothing if its source keys are missing, so it can then be answered as a read.
         POLLS,
         /// The command may write a key of another database, whose full name is not among its arguments.
         HIDES_TARGET,
@@ -150,7 +149,7 @@ bits! {
         SAME_IN_ALL_RELEASES,
         /// A keyless command of kvorum's own that reaches no key and no user.
         UNPRIVILEGED,
-        /// The caller can gain every right, so must have them all. The arguments are secret.
+        /// The caller could gain every permission, so must already have them all. The arguments are secret.
         GRANTS_RIGHTS,
         /// A key that is named twice gets two events.
         EVENT_PER_MENTION,

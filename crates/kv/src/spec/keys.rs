@@ -1,6 +1,7 @@
-//! Key specifications: where the keys of a command stand among its arguments.
+//! Key specifications: where the keys of a command are among its arguments.
 //!
-//! Positions count from the command's name. A logged write has no name, so for it `name` is 1, else 0.
+//! Positions count from the command's name. A logged write omits its name, so the parameter `name` is 1 for
+//! it, else 0.
 
 use std::ops::Range;
 
@@ -12,7 +13,6 @@ use crate::encode::Decoded;
 /// Where a command's keys are among its arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Keys {
-    /// The command has no keys.
     None,
     /// Evenly spaced keys between two positions; a negative last position counts from the end.
     Range {
@@ -37,7 +37,7 @@ pub enum Keys {
         /// The distance between two keys.
         step: usize,
     },
-    /// Argument 1, and the destination key behind the last STORE or STOREDIST option.
+    /// Argument 1, and the destination key after the last STORE or STOREDIST option.
     Storing {
         /// The position of the first option.
         from: usize,
@@ -49,7 +49,7 @@ pub enum Keys {
     Transaction,
     /// The keys of the members of a burst.
     Burst,
-    /// The first half of the arguments behind the word STREAMS.
+    /// The first half of the arguments after the keyword STREAMS.
     Streams {
         /// The position from which clients search for STREAMS.
         from: i32,
@@ -62,7 +62,7 @@ pub(crate) const COUNTED_KEYS: Keys = Keys::Counted {
     has_target: false,
     step: 1,
 };
-/// A key that takes the result, then a count of keys and the keys.
+/// A destination key, then a count of keys and the keys.
 pub(crate) const TARGET_AND_COUNTED_KEYS: Keys = Keys::Counted {
     at: 2,
     has_target: true,
@@ -72,7 +72,7 @@ pub(crate) const TARGET_AND_COUNTED_KEYS: Keys = Keys::Counted {
 pub(crate) const TWO_KEYS: Keys = Keys::range(1, 2, 1);
 /// The key is argument 1.
 pub(crate) const ONE_KEY: Keys = Keys::range(1, 1, 1);
-/// The key is argument 2, behind a subcommand.
+/// The key is argument 2, after a subcommand.
 pub(crate) const SECOND_KEY: Keys = Keys::range(2, 2, 1);
 /// All arguments are keys.
 pub(crate) const ALL_KEYS: Keys = Keys::range(1, -1, 1);
@@ -84,7 +84,7 @@ impl Keys {
         Self::Range { first, last, step }
     }
 
-    /// The positions of the keys in a request that contains no other command.
+    /// Returns the positions of the keys in a request that contains no other command.
     pub(crate) fn positions(self, args: Args<'_>) -> impl Iterator<Item = usize> {
         let (next, end, step) = range_of(self, args.len(), 0);
         let told = told(self, args.len(), 0, move |at| args.get(at));
@@ -93,7 +93,7 @@ impl Keys {
 }
 
 impl<'a> Decoded<'a> {
-    /// The keys among the arguments, for as long as the bytes live.
+    /// Iterates over the keys among the arguments, with the lifetime of the underlying bytes.
     pub(crate) fn keys(&self, keys: Keys, name: i32) -> impl Iterator<Item = &'a [u8]> {
         let (next, end, step) = range_of(keys, self.args().len(), name);
         let told = told(keys, self.args().len(), name, |at| self.argument(at));
@@ -102,7 +102,7 @@ impl<'a> Decoded<'a> {
     }
 }
 
-/// The positions of the keys among `len` arguments: the first, the one behind the last, and the step.
+/// Returns the fixed key positions among `len` arguments, as start, exclusive end and step.
 #[inline]
 pub(crate) fn range_of(keys: Keys, len: usize, name: i32) -> (usize, usize, usize) {
     let (first, last, step) = match keys {
@@ -116,8 +116,8 @@ pub(crate) fn range_of(keys: Keys, len: usize, name: i32) -> (usize, usize, usiz
     ((first - name) as usize, end, step as usize)
 }
 
-/// The positions of the keys that depend on the arguments' values, and the position of the destination.
-/// Invalid arguments give no keys: the command refuses them.
+/// Returns the positions of the keys that depend on the arguments' values, and the position of the
+/// destination. Invalid arguments give no keys: the command refuses them.
 pub(crate) fn told<'a>(
     keys: Keys,
     len: usize,
@@ -149,7 +149,7 @@ pub(crate) fn told<'a>(
     target.chain(rest.step_by(distance))
 }
 
-/// The position of the destination key that an option names. The last such option counts.
+/// Returns the position of the destination key that an option names. The last such option counts.
 fn stored_at<'a>(
     keys: Keys,
     len: usize,
@@ -174,12 +174,12 @@ fn stored_at<'a>(
     stored
 }
 
-/// The destination key of a logged command. It is the same key that was found before logging.
+/// Returns the destination key of a logged command. It is the same key that was found before logging.
 pub(crate) fn stored_key(keys: Keys, args: Args<'_>) -> Option<&[u8]> {
     stored_at(keys, args.len(), 1, |at| args.get(at)).map(|at| args.get(at))
 }
 
-/// The positions of the keys of XREAD or XREADGROUP among `len` arguments. The options begin at `at`.
+/// Returns the positions of the keys of XREAD or XREADGROUP among `len` arguments. The options begin at `at`.
 pub(crate) fn keys_at<'a>(
     mut at: usize,
     len: usize,
@@ -195,8 +195,8 @@ pub(crate) fn keys_at<'a>(
     0..0
 }
 
-/// How many words an option has, itself included. CLAIM and its number pass as two options, so that the keys
-/// of a request are the same at every level.
+/// Returns the number of arguments of an XREAD option, including itself. CLAIM and its number count as two
+/// options, so that a request's keys are the same at every level.
 pub(crate) fn words_of(option: &[u8]) -> usize {
     match &*Keyword::of(option) {
         b"group" => 3,

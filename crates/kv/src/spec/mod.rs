@@ -31,45 +31,44 @@ pub(crate) use properties::{Clock, Cost, Event};
 /// One command, or one subcommand of a container.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
-    /// The name in lower case; of a subcommand `container|name`.
+    /// The name in lower case; `container|name` for a subcommand.
     pub name: &'static str,
-    /// The number it has in encoded commands. On disks, so never changed or reused. 0: never encoded.
+    /// The command's number in the log. It is stored on disk, so never changed or reused. 0 if never logged.
     pub operation: u16,
     /// The number of arguments, the name included; a negative one is a minimum.
     pub arity: i32,
-    /// The flags that COMMAND reports.
     pub flags: Flags,
-    /// Categories of access control, besides those that flags and group imply.
+    /// The ACL categories, besides those that flags and group imply.
     pub categories: Categories,
-    /// Where its keys are.
+    /// The positions of the command's keys.
     pub keys: Keys,
-    /// The access flags of its key specification.
+    /// The access flags of the command's key specification.
     pub access: &'static [&'static str],
     /// The access flags of the first key, if they differ from those of the others.
     pub first_access: &'static [&'static str],
-    /// The notes of its key specification.
+    /// The notes of the command's key specification.
     pub access_notes: &'static str,
-    /// Where else clients are told that there may be keys.
+    /// Further key specifications for clients, for keys that are not at fixed positions.
     pub hints: &'static [KeyHint],
-    /// Advice to clients and proxies.
+    /// The command tips that COMMAND reports to clients and proxies.
     pub tips: &'static [&'static str],
-    /// Which page of the manual it is on.
+    /// The command's group in the manual and in COMMAND DOCS.
     pub group: Group,
-    /// The first version of Redis that had it; of our own, "kvorum".
+    /// The first Redis version with this command; "kvorum" for kvorum's own commands.
     pub since: &'static str,
-    /// The rule without which a shard does not know it.
+    /// The rule that a shard's feature level must have to support the command.
     pub rule: Option<Rule>,
-    /// If there is something better: since which version of Redis, and what.
+    /// For a deprecated command: the Redis version that deprecated it, and its replacement.
     pub deprecated: Option<(&'static str, &'static str)>,
     /// One sentence for COMMAND DOCS and HELP.
     pub summary: &'static str,
-    /// How its cost grows.
+    /// The time complexity for COMMAND DOCS.
     pub complexity: &'static str,
     /// The code that runs the command.
     pub run: Run,
     /// Set for a blocking command.
     pub waits: Option<Waits>,
-    /// Of a container: its subcommands.
+    /// The subcommands, if this is a container.
     pub subcommands: &'static [Spec],
     /// How the command splits by key. Without this, all its keys must come to one shard.
     pub split: Option<Split>,
@@ -80,13 +79,13 @@ pub struct Spec {
     traits: Traits,
     clock: Option<Clock>,
     pub(crate) event: Event,
-    /// The cost by the logged arguments. By default a command without the flag `FAST` costs its whole values.
+    /// The cost class, from the logged arguments. By default a command without `FAST` costs its whole values.
     pub(crate) cost: Option<fn(Args<'_>) -> Cost>,
-    /// Whether the logged command looks at the values of its keys. If not, a loan leaves them at the lender.
+    /// Whether the logged command reads the values of its keys. If not, a loan leaves them at the lender.
     pub(crate) reads_values: fn(Args<'_>) -> bool,
     /// Whether the logged command replies OK and replaces its keys, whatever they hold.
     pub(crate) overwrites: fn(Args<'_>) -> bool,
-    /// Whether a level knows a request. A write needs this once it has options that are newer than itself.
+    /// Checks that a level supports a request's options. Needed once a write gains newer options.
     pub(crate) options_known: Option<fn(&Spec, u32, Args<'_>) -> bool>,
     /// With `variable_flags` in `access`: the access of a request that does not both read and update.
     pub(crate) less_access: fn(Args<'_>) -> Option<&'static [&'static str]>,
@@ -95,36 +94,35 @@ pub struct Spec {
 /// A key specification for keys that are not at fixed positions.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyHint {
-    /// The access flags.
     pub access: &'static [&'static str],
     /// The notes for COMMAND INFO.
     pub notes: &'static str,
-    /// The word before the key, and from which position on it may be; `None`: they are not to be found.
+    /// The keyword before the key, and where to start searching for it; `None` if it cannot be found.
     pub behind: Option<(&'static str, i32)>,
 }
 
-/// Answers from the keys.
+/// The handler of a read: answers a request from the keyspace.
 pub type Read<State = KeyAccess> = fn(&State, Args<'_>, &mut Replies<'_>);
 /// Checks a request and appends the arguments of its encoded form.
 pub type Resolve = fn(Args<'_>, &mut Encoder<'_>) -> Result<(), Refusal>;
-/// Applies encoded arguments. Cannot fail; a refusal is a reply.
+/// The handler of a write: applies its logged arguments. It cannot fail; a refusal is an error reply.
 pub type Apply<State = KeyAccess> = fn(&mut State, Args<'_>, &mut Replies<'_>);
 /// Begins a read that may take long: see [`crate::work`].
 pub type Begin = fn(&Keyspace, Args<'_>) -> Box<dyn Work>;
-/// Answers from the request alone.
+/// The handler of a command that is answered from the request alone.
 pub type Pure = fn(Args<'_>, &mut Replies<'_>);
 
-/// How a command waits for its keys.
+/// How a blocking command waits for its keys.
 ///
-/// Run at once it replies no value, or no list, if there is nothing for it, and changes nothing. Whoever
-/// runs it for a client that can wait then runs it again when there is something.
+/// The command itself never blocks: if it finds nothing, it replies null and changes nothing. For a client
+/// that can wait, the front end runs it again when there is data.
 #[derive(Clone, Copy, Debug)]
 pub struct Waits {
-    /// For how many milliseconds this request wants to wait at most, 0 for ever; `None` if it does not wait.
+    /// Returns the request's timeout in milliseconds, 0 for unlimited; `None` if it does not block.
     pub for_ms: fn(Args<'_>) -> Result<Option<u64>, Refusal>,
 }
 
-/// The function of a command, by the state that it sees.
+/// A command's handler, by how much of the state it may access.
 #[derive(Clone, Copy, Debug)]
 pub enum Handler<OfKeys, OfShard> {
     /// The command of a data type sees only the interface for keys.
@@ -136,43 +134,43 @@ pub enum Handler<OfKeys, OfShard> {
 /// How a command runs.
 #[derive(Clone, Copy, Debug)]
 pub enum Run {
-    /// From the keyspace, which it does not change.
+    /// A read, answered from the keyspace.
     Read(Handler<Read, Read<Keyspace>>),
     /// A read that runs in steps.
     Long(Begin),
     /// Through the log: resolved by the proposer, applied by every replica.
     Write {
-        /// Request to encoded form.
+        /// Validates the request, and encodes it for the log.
         resolve: Resolve,
-        /// Encoded form to change and reply.
+        /// Applies the logged command, and writes its reply.
         apply: Handler<Apply, Apply<Keyspace>>,
     },
-    /// From the request alone.
+    /// A command that is answered from the request alone.
     Pure(Pure),
-    /// By the node's client layer.
+    /// A command that the front end answers.
     Node(NodeCommand),
-    /// Not without a subcommand.
+    /// A container, which cannot run without a subcommand.
     Container,
 }
 
-/// How a command without keys concerns several shards.
+/// How a command without keys is fanned out over several shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Spread {
-    /// Any one of them answers for all.
+    /// Any one shard answers for all.
     One,
-    /// All are asked, and their numbers are added.
+    /// All shards are queried, and their integer replies are summed.
     Sum,
-    /// All are asked, and all must have done it.
+    /// All shards run the command, and all must succeed.
     All,
-    /// It walks from one to the next, call by call.
+    /// A cursor moves from one shard to the next, call by call.
     Walk,
-    /// All are asked, and their lists are put one behind the other.
+    /// All shards are queried, and their lists are concatenated.
     Join,
-    /// One of them is drawn, each as likely as it has keys, and told by what chance to answer.
+    /// One shard is drawn at random, weighted by its keys, and is given a random number for its answer.
     Draw,
 }
 
-/// Which page of the manual.
+/// A command's group in the manual and in COMMAND DOCS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the names are those of Redis's manual")]
 pub enum Group {
@@ -200,7 +198,7 @@ pub enum Group {
 }
 
 impl Group {
-    /// The ACL category that the commands of the group share.
+    /// Returns the ACL category that the commands of the group share.
     const fn category(self) -> Categories {
         match self {
             Group::String => Categories::STRING,
@@ -219,7 +217,7 @@ impl Group {
         }
     }
 
-    /// Its name in COMMAND DOCS.
+    /// Returns the group's name in COMMAND DOCS.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -268,7 +266,7 @@ macro_rules! setters {
 }
 
 impl Spec {
-    /// How a keyless command spreads over shards, as its tips tell proxies.
+    /// Returns how a keyless command is fanned out over shards, derived from its command tips.
     #[must_use]
     pub fn spread(&self) -> Spread {
         let says = |tip: &str| self.tips.contains(&tip);
@@ -325,7 +323,7 @@ impl Spec {
         }
     }
 
-    /// A command that reads the keyspace.
+    /// Creates the spec of a command that reads keys.
     pub(crate) const fn read(operation: u16, name: &'static str, arity: i32, read: Read) -> Self {
         Self::logged(operation, name, arity, Run::Read(Handler::Keys(read)))
     }
@@ -340,12 +338,12 @@ impl Spec {
         Self::logged(operation, name, arity, Run::Read(Handler::Shard(read)))
     }
 
-    /// A command that reads the keyspace in steps.
+    /// Creates the spec of a long read, which runs in steps.
     pub(crate) const fn long(operation: u16, name: &'static str, arity: i32, begin: Begin) -> Self {
         Self::logged(operation, name, arity, Run::Long(begin))
     }
 
-    /// A command that goes through the log.
+    /// Creates the spec of a write, which goes through the log.
     pub(crate) const fn write(
         operation: u16,
         name: &'static str,
@@ -369,7 +367,7 @@ impl Spec {
         Self::logged(operation, name, arity, Run::Write { resolve, apply })
     }
 
-    /// A command that has an operation number for the log.
+    /// Creates the spec of a command that has an operation number for the log.
     const fn logged(operation: u16, name: &'static str, arity: i32, run: Run) -> Self {
         let flags = match run {
             Run::Write { .. } => Flags::WRITE,
@@ -380,7 +378,7 @@ impl Spec {
         spec
     }
 
-    /// A write whose arguments are logged unchanged.
+    /// Creates the spec of a write whose arguments are logged unchanged.
     pub(crate) const fn verbatim<const OPERATION: u16>(
         name: &'static str,
         arity: i32,
@@ -398,17 +396,17 @@ impl Spec {
         Self::shard_write(OPERATION, name, arity, as_it_is::<OPERATION>, apply)
     }
 
-    /// A command that needs its request only.
+    /// Creates the spec of a command that is answered from its request alone.
     pub(crate) const fn pure(name: &'static str, arity: i32, pure: Pure) -> Self {
         Self::new(name, arity, Flags::NONE, Run::Pure(pure))
     }
 
-    /// A command of the client layer.
+    /// Creates the spec of a command that the front end answers.
     pub(crate) const fn node(name: &'static str, arity: i32, command: NodeCommand) -> Self {
         Self::new(name, arity, Flags::NONE, Run::Node(command))
     }
 
-    /// A command that has only subcommands.
+    /// Creates the spec of a command that has only subcommands.
     pub(crate) const fn container(name: &'static str, subcommands: &'static [Spec]) -> Self {
         Self::new(name, -2, Flags::NONE, Run::Container).subcommands(subcommands)
     }
@@ -499,13 +497,13 @@ impl Spec {
         self
     }
 
-    /// Whether a shard of this level knows it.
+    /// Returns true if a shard at this feature level supports the command.
     #[must_use]
     pub fn is_known_at(&self, level: u32) -> bool {
         self.rule.is_none_or(|rule| rule.holds_at(level))
     }
 
-    /// Whether a level knows the options of a request.
+    /// Returns true if a feature level supports the options of a request.
     #[must_use]
     #[inline]
     pub fn knows_options(&self, level: u32, args: Args<'_>) -> bool {
@@ -513,7 +511,7 @@ impl Spec {
             .is_none_or(|are_known| are_known(self, level, args))
     }
 
-    /// Whether a write resolves at this level, or is wrong at every level.
+    /// Returns true if a write is valid at `level`, or is invalid at the highest level too.
     pub(crate) fn resolves_at(&self, level: u32, args: Args<'_>) -> bool {
         let Run::Write { resolve, .. } = self.run else {
             return true;
@@ -522,38 +520,37 @@ impl Spec {
         at(level).is_ok() || at(LEVEL_MAX).is_err()
     }
 
-    /// Whether the command has all of these traits.
     #[must_use]
     pub const fn has(&self, traits: Traits) -> bool {
         self.traits.has(traits)
     }
 
-    /// Whether this is the given command of the front end.
+    /// Returns true if this is the spec of the front-end command `command`.
     #[must_use]
     #[inline]
     pub fn is(&self, command: NodeCommand) -> bool {
         matches!(self.run, Run::Node(own) if own == command)
     }
 
-    /// Whether the command reads streams for a consumer group.
+    /// Returns true if the command reads streams for a consumer group.
     #[must_use]
     pub const fn reads_as_group(&self) -> bool {
         matches!(self.keys, Keys::Streams { .. }) && self.is_write()
     }
 
-    /// Whether it goes through the log.
+    /// Returns true if the command goes through the log.
     #[must_use]
     pub const fn is_write(&self) -> bool {
         matches!(self.run, Run::Write { .. })
     }
 
-    /// Whether it reads the keyspace or goes through the log: then a shard answers it.
+    /// Returns true if a shard answers the command: it reads the keyspace or goes through the log.
     #[must_use]
     pub const fn is_of_shards(&self) -> bool {
         self.is_read() || self.is_write()
     }
 
-    /// Whether this is its name, in any case.
+    /// Returns true if `name` is the command's name, ignoring case.
     #[must_use]
     #[inline]
     pub fn is_named(&self, name: &[u8]) -> bool {
@@ -562,19 +559,19 @@ impl Spec {
             && letters.all(|(own, other)| own == other.to_ascii_lowercase())
     }
 
-    /// Whether it reads the keyspace and does not change it.
+    /// Returns true if the command reads the keyspace without changing it.
     #[must_use]
     pub const fn is_read(&self) -> bool {
         matches!(self.run, Run::Read(_) | Run::Long(_))
     }
 
-    /// Whether it says something to those who listen.
+    /// Returns true if the command publishes a Pub/Sub message.
     #[must_use]
     pub const fn is_message(&self) -> bool {
         matches!(self.run, Run::Node(NodeCommand::Listen(command)) if command.is_message())
     }
 
-    /// Whether it may be in a transaction: it is about keys, or changes nothing.
+    /// Returns true if the command may be queued in a transaction: it works on keys, or changes nothing.
     #[must_use]
     pub const fn may_be_queued(&self) -> bool {
         match self.run {
@@ -589,7 +586,7 @@ impl Spec {
         }
     }
 
-    /// Whether the command takes `len` arguments, the name included.
+    /// Returns true if the command takes `len` arguments, the name included.
     #[must_use]
     pub const fn takes(&self, len: usize) -> bool {
         if self.arity >= 0 {
@@ -618,7 +615,7 @@ impl Spec {
         }
     }
 
-    /// All its categories, those that follow from flags and group included.
+    /// Returns all of the command's ACL categories, including those implied by its flags and group.
     #[must_use]
     pub const fn all_categories(&self) -> Categories {
         let mut all = self.categories;

@@ -1,4 +1,4 @@
-//! Commands that the keyspace knows nothing of: whoever has the connections answers them.
+//! Commands that do not involve the keyspace. The front end, which owns the connections, answers them.
 
 /// The commands that the front end answers: those about connections, the node and the cluster.
 #[allow(missing_docs, reason = "the names are those of the commands")]
@@ -75,7 +75,7 @@ pub enum NodeCommand {
     Unwatch,
 }
 
-/// Messages: who listens, who says something, and who is there.
+/// The Pub/Sub commands: subscribing, publishing and introspection.
 #[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ListenCommand {
@@ -95,13 +95,12 @@ pub enum ListenCommand {
 }
 
 impl ListenCommand {
-    /// Whether the command publishes a message.
     #[must_use]
     pub const fn is_message(self) -> bool {
         matches!(self, Self::Publish | Self::Spublish)
     }
 
-    /// Whether the command may be in a transaction: all except those that change subscriptions.
+    /// Returns true if the command may be in a transaction: all except those that change subscriptions.
     const fn may_be_queued(self) -> bool {
         !matches!(
             self,
@@ -130,7 +129,7 @@ pub enum SearchCommand {
     Info,
     TagValues,
     Search,
-    /// A search that each shard compares with a scan.
+    /// A search whose result each shard verifies against a full scan.
     Verify,
     Aggregate,
     Hybrid,
@@ -140,7 +139,7 @@ pub enum SearchCommand {
     Cursor,
 }
 
-/// ACL: users and their rights.
+/// The subcommands of ACL.
 #[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum AclCommand {
@@ -158,7 +157,7 @@ pub enum AclCommand {
 }
 
 impl AclCommand {
-    /// Whether its answer waits for the shard manager or for a file.
+    /// Returns true if the reply has to wait for the shard manager or for a file.
     #[must_use]
     pub const fn waits(self) -> bool {
         matches!(
@@ -168,7 +167,7 @@ impl AclCommand {
     }
 }
 
-/// SLOWLOG: the requests that took long.
+/// The subcommands of SLOWLOG.
 #[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum SlowCommand {
@@ -177,7 +176,7 @@ pub enum SlowCommand {
     Reset,
 }
 
-/// LATENCY: how long commands take.
+/// The subcommands of LATENCY.
 #[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum LatencyCommand {
@@ -189,7 +188,7 @@ pub enum LatencyCommand {
     Reset,
 }
 
-/// SCRIPT: which scripts are known by their hash.
+/// The subcommands of SCRIPT.
 #[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ScriptCommand {
@@ -200,8 +199,7 @@ pub enum ScriptCommand {
 }
 
 impl NodeCommand {
-    /// Whether the command may be in a transaction: it changes no connection, and answers by itself and at
-    /// once.
+    /// Returns true if the command may be in a transaction: it changes no connection, and never waits.
     #[must_use]
     pub const fn may_be_queued(self) -> bool {
         match self {
@@ -276,7 +274,7 @@ impl NodeCommand {
         }
     }
 
-    /// Whether the command is about a connection's queued commands and watched keys.
+    /// Returns true if the command is about a connection's queued commands and watched keys.
     #[must_use]
     pub const fn is_of_transactions(self) -> bool {
         matches!(
@@ -285,7 +283,7 @@ impl NodeCommand {
         )
     }
 
-    /// Whether the command runs at once on a connection inside MULTI.
+    /// Returns true if the command runs immediately inside MULTI, instead of being queued.
     #[must_use]
     pub const fn ends_queueing(self) -> bool {
         matches!(

@@ -1,4 +1,4 @@
-//! The properties by which routing, loans, guards and notifications tell commands apart.
+//! The properties by which routing, loans, guards and notifications distinguish commands.
 //!
 //! Most have a default that is correct for any command, if slower. [`Clock`], [`AllKeys`] and [`Script`] have
 //! none: the command table does not compile while a command lacks one that it needs.
@@ -7,7 +7,8 @@ use kvorum_resp::Args;
 
 use super::{Categories, Flags, Group, Keys, Run, Spec, Traits};
 
-/// A write at a larger offset may make a large value from a short request.
+/// The largest offset of a string write that counts as small. Beyond it a short request may make a huge
+/// value.
 const GAP_BYTES_MAX: u64 = 4096;
 
 /// How a command depends on the shard's clock, apart from the expiry of its keys.
@@ -16,19 +17,19 @@ pub(crate) enum Clock {
     Unused,
     /// The command may store or report a time. A transaction with several of these runs on one shard's clock.
     Used,
-    /// `Used`, if this holds for the logged arguments.
+    /// As `Used`, but only if this function returns true for the logged arguments.
     UsedIf(fn(Args<'_>) -> bool),
-    /// `Used`, and the reply counts from now: a time to live, or an idle time. Only a primary may answer.
+    /// As `Used`, and the reply is relative to now: a TTL or an idle time. Only a primary may answer.
     Told,
 }
 
-/// The size with which the work of a command grows, beside its arguments.
+/// The size that a command's work is proportional to, apart from its arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cost {
     Nothing,
     /// The command's reply, which is a part of its values.
     Reply,
-    /// The command's values; it asks the guard when it knows how much.
+    /// The command's values. The command checks with the guard once it knows how much it needs.
     Values,
     /// The command's values, through which it may search from end to end.
     Search,
@@ -43,7 +44,7 @@ pub(crate) enum Cost {
 }
 
 impl Cost {
-    /// The cost of a pop, which may have a count behind its key.
+    /// Returns the cost of a pop, which may have a count after its key.
     pub(crate) fn of_pop(args: Args<'_>) -> Self {
         match args.len() {
             ..=1 => Self::Nothing,
@@ -51,7 +52,7 @@ impl Cost {
         }
     }
 
-    /// The cost of drawing random members. With a count, members may repeat.
+    /// Returns the cost of drawing random members. With a count, members may repeat.
     pub(crate) fn of_draw(args: Args<'_>) -> Self {
         match args.len() {
             ..=2 => Self::Reply,
@@ -59,7 +60,7 @@ impl Cost {
         }
     }
 
-    /// The cost of a write at this byte of a string.
+    /// Returns the cost of a write at this byte of a string.
     pub(crate) fn of_offset(offset: u64) -> Self {
         match offset {
             ..=GAP_BYTES_MAX => Self::Values,
@@ -75,7 +76,7 @@ pub enum Split {
     Each(Merge),
     /// The command runs for one key after the other, until one has an element.
     FirstFound,
-    /// The command runs for each stream with its id, and the replies are joined.
+    /// The command runs for each stream with its id, and the replies are concatenated.
     Streams,
     /// A pop from the first key, and a push to the second.
     ListMove,
@@ -83,18 +84,18 @@ pub enum Split {
     SetMove,
 }
 
-/// How the replies to the parts of a split command become one.
+/// How the replies to the parts of a split command are merged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Merge {
     /// A list of values in the order of the keys.
     Values,
-    /// OK.
+    /// A single OK.
     Ok,
     /// The sum of counts.
     Sum,
 }
 
-/// The job of a client's command that covers all keys. A front end must ask every shard.
+/// The operation of a client's command that covers all keys. A front end must query every shard.
 #[allow(missing_docs, reason = "the names say it all")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AllKeys {
@@ -120,18 +121,20 @@ pub enum Script {
 pub(crate) enum Event {
     CommandName,
     Named(&'static str),
-    /// Named by the logged arguments and the number of the key.
+    /// An event name computed from the logged arguments and the key's index.
     Chosen(fn(Args<'_>, usize) -> &'static str),
     /// `expire`, `persist` or `del`, by the key's new state.
     Deadline,
-    /// The command notes its events itself, because in Redis they do not follow from a change of the key.
-    /// Of consumer groups Redis tells only new consumers, and it tells XSETID even if nothing changes.
+    /// The command records its events itself, because in Redis they do not follow from a change of the key.
+    /// For consumer groups Redis notifies only about new consumers, and it notifies about XSETID even if
+    /// nothing changes.
     Own,
 }
 
 impl Spec {
-    /// Whether a command of shards lacks a property that has no safe default. Front ends have code for each
-    /// of kvorum's own commands, and one that finds its keys runs whole at a primary anyway.
+    /// Returns true if a shard command lacks a property that has no safe default. Exempt are kvorum's own
+    /// commands, which front ends handle one by one, and commands with key patterns, which run whole at a
+    /// primary.
     pub(crate) const fn is_incomplete(&self) -> bool {
         let has_keys = !matches!(self.keys, Keys::None);
         match self.group {
@@ -144,13 +147,13 @@ impl Spec {
         }
     }
 
-    /// Whether the reply may have a time to live or an idle time.
+    /// Returns true if the reply may contain a TTL or an idle time.
     #[must_use]
     pub const fn tells_time(&self) -> bool {
         matches!(self.clock, Some(Clock::Told))
     }
 
-    /// Whether `local-reads` applies: the command only reads the values of the keys that it names.
+    /// Returns true if `local-reads` applies: the command only reads the values of the keys that it names.
     #[must_use]
     #[inline]
     pub fn may_read_locally(&self) -> bool {
@@ -164,7 +167,7 @@ impl Spec {
             && self.waits.is_none()
     }
 
-    /// Whether a logged command may store or report a time that it takes from the clock.
+    /// Returns true if a logged command may store or report a time that it takes from the clock.
     pub(crate) fn uses_clock(&self, args: Args<'_>) -> bool {
         self.clock.is_some_and(|clock| match clock {
             Clock::Unused => false,

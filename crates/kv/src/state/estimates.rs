@@ -1,8 +1,8 @@
-//! The estimates of the HyperLogLogs that were counted last.
+//! A cache of the most recently computed HyperLogLog estimates.
 //!
-//! Redis keeps an estimate in the string, but a read here changes no state. An estimate is used only for the
-//! very bytes that it was made of. Versions would not do, since a step that is taken back frees its versions
-//! for other values.
+//! Redis caches an estimate in the string, but a read here must not change the state. A cached estimate is
+//! used only for exactly the same bytes. Versions would not do, since a rolled-back step's versions are
+//! reused for other values.
 
 use std::cell::RefCell;
 
@@ -10,12 +10,12 @@ use kvorum_base::crc::crc32c;
 
 use crate::limits::{KEPT_ESTIMATE_BYTES_MAX, KEPT_ESTIMATES};
 
-/// Counters with their estimates. A key's checksum chooses the place.
+/// Cached HyperLogLog strings with their estimates. A key's checksum selects the cache entry.
 #[derive(Default)]
 pub(crate) struct Estimates(RefCell<[(Vec<u8>, i64); KEPT_ESTIMATES]>);
 
 impl Estimates {
-    /// The estimate of the counter `text` at `key`, which `count` makes if it is not kept.
+    /// Returns the estimate of the HyperLogLog `text` at `key`, calling `count` on a cache miss.
     pub(crate) fn of<E>(
         &self,
         key: &[u8],

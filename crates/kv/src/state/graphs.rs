@@ -1,7 +1,7 @@
-//! When the graphs of an index go to their cache files, and come from there.
+//! Decides when the HNSW graphs of an index are saved to their cache files, and loaded from them.
 //!
 //! Linking a million vectors takes minutes. So an index links nothing until it has all its documents and has
-//! asked for its files, and it saves them after each stretch of work. A file that is lost, old or damaged
+//! requested its files, and it saves them after each stretch of work. A file that is lost, old or damaged
 //! costs only time.
 
 use std::fmt;
@@ -11,21 +11,19 @@ use kvorum_vectors::CacheEncoder;
 
 use crate::limits::{GRAPH_SAVE_UNITS_MIN, GRAPH_SAVE_UNITS_PER_KEY};
 
-/// A task for the shell on the files of an index. Each vector field has one file.
+/// A task for the I/O shell on the graph cache files of an index. Each vector field has one file.
 pub struct GraphJob {
     /// The hash of the index's definition.
     pub index: u64,
-    /// The work.
     pub task: GraphTask,
 }
 
-/// The kinds of [`GraphJob`].
 pub enum GraphTask {
     /// Read this number of files, for [`restore_graphs`](super::indexes::restore_graphs).
     Load(usize),
     /// Replace the file of each field that has a graph.
     Store(Vec<Option<CacheEncoder>>),
-    /// The index is gone.
+    /// Delete the files, since the index was dropped.
     Remove,
 }
 
@@ -41,7 +39,7 @@ impl Graphs {
         matches!(self, Self::Linking { .. })
     }
 
-    /// Works on the graphs for about `units`, and returns the work.
+    /// Links vectors into the graphs for about `units` of work, and returns the work done.
     pub(crate) fn link(&mut self, index: &mut Index, units: u64) -> u64 {
         let Self::Linking { unsaved_units } = self else {
             return 0;
@@ -51,7 +49,7 @@ impl Graphs {
         spent
     }
 
-    /// The task that is due. An index `is_filled` when it will get no more of the documents that were there.
+    /// Returns the file task that is due. `is_filled` is true once the index has all pre-existing documents.
     pub(crate) fn next_task(&mut self, index: &mut Index, is_filled: bool) -> Option<GraphTask> {
         let worth_saving = GRAPH_SAVE_UNITS_MIN.max(index.key_count() * GRAPH_SAVE_UNITS_PER_KEY);
         match self {

@@ -1,11 +1,11 @@
 //! The search indexes of one replica. They are derived: no log, hash or snapshot has them.
 //!
-//! An index is right about every key but two kinds: a *dirty* key was written since it was indexed, and a
-//! *stale* slot has arrived, has left, or was there before the index. A search evaluates those itself, and
-//! upkeep removes them in slices. Followers keep their indexes too, so a failover builds nothing.
+//! An index is up to date for all keys but two kinds: a *dirty* key was written since it was indexed, and a
+//! *stale* slot has arrived, has left, or predates the index. A search evaluates those itself, and background
+//! upkeep catches up in slices. Followers maintain their indexes too, so a failover builds nothing.
 //!
-//! An index without work is *idle*. No turn looks at it until a key with one of its prefixes is written, so
-//! a request costs the same beside any number of unrelated indexes.
+//! An index without work is *idle*. Upkeep skips it until a key with one of its prefixes is written, so a
+//! request costs the same with any number of unrelated indexes.
 //!
 //! An index may take a hundred times the memory of the writes that it has yet to follow. So while memory is
 //! full, a written key is only taken out of the index, and *postponed*: searches treat it as dirty.
@@ -39,16 +39,16 @@ const DIRTY_KEY_BYTES: usize = 96;
 pub(crate) struct Indexes {
     /// The version of the catalog that the indexes follow.
     version: u64,
-    /// Each index is in one of these two, by its name.
+    /// The indexes with pending work, by name. Each index is either here or in `idle`.
     busy: BTreeMap<Vec<u8>, Box<Maintained>>,
     idle: BTreeMap<Vec<u8>, Box<Maintained>>,
     /// The sum of [`Maintained::memory_bytes`] over `idle`.
     idle_bytes: usize,
     prefixes: Prefixes,
-    /// As of the last upkeep, which idle indexes have missed.
+    /// The memory state at the last upkeep, which idle indexes have not seen.
     memory: Memory,
     garbage: Vec<Garbage>,
-    /// Until the next upkeep hands them out.
+    /// The graph file tasks that the next upkeep will return.
     jobs: Vec<GraphJob>,
 }
 
@@ -59,19 +59,19 @@ pub(crate) struct Maintained {
     dirty: BTreeSet<Name>,
     /// Documents that are not in the index for lack of memory. None is also dirty.
     postponed: BTreeSet<Name>,
-    /// As of the last upkeep.
+    /// The node's memory state at the last upkeep.
     memory: Memory,
-    /// The turns until tombstones are purged.
+    /// The event-loop turns that remain until tombstones are purged.
     purge_delay: u32,
     pub(crate) stale: SlotSet,
-    /// The stale slot that is being worked on; `None` exactly if there is no stale one.
+    /// The stale slot that is being reindexed; `None` exactly if no slot is stale.
     refresh: Option<Refresh>,
     graphs: Graphs,
     /// Whether the first build is nearly complete, or has run out of memory.
     is_built: bool,
-    /// A change has panicked, or the node builds no indexes. The index stays empty, and searches scan.
+    /// True if an update panicked, or the node builds no indexes. The index stays empty, and searches scan.
     is_off: bool,
-    /// The index's contents until then, to be freed in slices.
+    /// The contents that the index had when it was turned off, to be freed in slices.
     garbage: Option<Garbage>,
 }
 
@@ -86,9 +86,8 @@ enum Refresh {
 /// The budget for one slice of upkeep.
 #[derive(Clone, Copy, Debug)]
 pub struct Upkeep {
-    /// The work, in units of about a nanosecond. Keeping pace with writers comes on top.
+    /// The work budget, in units of about a nanosecond. Keeping pace with writers is extra.
     pub units: u64,
-    /// The state of the node's memory.
     pub memory: Memory,
     /// Whether the indexes stay empty.
     pub is_off: bool,
@@ -97,10 +96,10 @@ pub struct Upkeep {
 /// How much memory a node has left for its indexes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Memory {
-    /// Deleted documents may keep theirs for a while.
+    /// Deleted documents may keep their memory for now.
     #[default]
     Ample,
-    /// Deleted documents must give theirs back at once, or eviction would take too many keys.
+    /// Deleted documents must release their memory immediately, or eviction would remove too many keys.
     Scarce,
     /// No further key is indexed.
     Full,
@@ -112,13 +111,13 @@ impl Memory {
     }
 }
 
-/// Whether the catalog defines an index, or one is still in memory.
+/// Returns true if the catalog defines an index, or one is still in memory.
 #[inline]
 pub fn has_indexes(keyspace: &Keyspace) -> bool {
     keyspace.catalog().has_indexes() || keyspace.derived().indexes.borrow().is_some()
 }
 
-/// Brings the indexes of a keyspace closer to its keys. Returns the work; 0 if nothing can be done.
+/// Does one slice of background work to bring the indexes up to date. Returns the work; 0 if there is none.
 pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) -> u64 {
     with_indexes(keyspace, |indexes| {
         jobs.append(&mut indexes.jobs);
@@ -171,7 +170,7 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
     })
 }
 
-/// Takes the files of a [`GraphTask::Load`]; a missing one is empty.
+/// Restores an index's graphs from the files of a [`GraphTask::Load`]. A missing file is empty.
 pub fn restore_graphs(keyspace: &Keyspace, index: u64, files: Vec<Vec<u8>>) {
     with_indexes(keyspace, |indexes| {
         indexes.wake_all();
@@ -185,7 +184,7 @@ pub fn restore_graphs(keyspace: &Keyspace, index: u64, files: Vec<Vec<u8>>) {
     });
 }
 
-/// Uses the indexes after they have learned of all changes so far.
+/// Runs `work` on the indexes, after passing them all changes of keys and catalog so far.
 pub(crate) fn with_indexes<T>(keyspace: &Keyspace, work: impl FnOnce(&mut Indexes) -> T) -> T {
     let (owner, indexing) = (&keyspace.derived().indexes, keyspace.table().indexing());
     let (mut indexes, dirty) = (owner.take().unwrap_or_default(), indexing.take_dirty());
@@ -216,7 +215,7 @@ impl Indexes {
         self.idle_bytes = 0;
     }
 
-    /// Only right after [`Maintained::keep_up`], which may have a last job for the graphs.
+    /// Moves indexes without work to `idle`. Only right after [`Maintained::keep_up`], which may add a job.
     fn set_idle_aside(&mut self) {
         for (name, one) in self.busy.extract_if(.., |_, one| one.is_idle()) {
             self.idle_bytes += one.memory_bytes();
@@ -294,7 +293,7 @@ impl Indexes {
 }
 
 impl Maintained {
-    /// An empty index, to which every slot with keys is stale.
+    /// Creates an empty index, with every non-empty slot marked as stale.
     pub(crate) fn new(row: &[u8], definition: Arc<Definition>, keyspace: &Keyspace) -> Self {
         let used = keyspace
             .memory_by_slot(keyspace.served())
@@ -316,8 +315,8 @@ impl Maintained {
         }
     }
 
-    /// Every change of the index runs in here. After a panic the index is discarded, and is not built again
-    /// until it is redefined or the state is loaded anew: the same document would make it panic again.
+    /// Runs a change of the index, and catches its panic. After a panic the index is discarded, and is not
+    /// rebuilt until it is redefined or the state is reloaded: the same document would make it panic again.
     pub(crate) fn change<T: Default>(
         &mut self,
         keyspace: &Keyspace,
@@ -366,7 +365,7 @@ impl Maintained {
         }
     }
 
-    /// Room that removed vectors have left does not count, or eviction would never reach its goal.
+    /// Returns the index's memory, without removed vectors' reusable space, or eviction would never finish.
     fn memory_bytes(&self) -> usize {
         self.index.memory_bytes() - self.index.reusable_bytes()
             + (self.dirty.len() + self.postponed.len()) * DIRTY_KEY_BYTES
@@ -385,14 +384,14 @@ impl Maintained {
     fn note_slots(&mut self, slots: &BTreeSet<Slot>) {
         for slot in slots {
             self.stale.insert(*slot);
-            // The slot in work may have left and come back with other keys.
+            // The slot that is being reindexed may have left and come back with other keys.
             if !matches!(self.refresh, Some(Refresh::Filling(at)) if at.slot() != *slot) {
                 self.refresh = Some(Refresh::Purging(*slot));
             }
         }
     }
 
-    /// The keys that a search must evaluate itself, unless it must scan all.
+    /// Returns the keys that a search must evaluate without the index, or `None` if it must scan all keys.
     pub(crate) fn unindexed_keys(&self) -> Option<Vec<Name>> {
         let keys = self.dirty.iter().chain(&self.postponed).cloned();
         (!self.is_off && self.dirty.len() + self.postponed.len() <= DIRTY_KEYS_MAX)
@@ -416,7 +415,7 @@ impl Maintained {
                 .served_key(&name)
                 .and_then(|key| document_of(key, keyspace.locator()));
             spent += match stored {
-                // A document in place of a tombstone, so that these do not pile up while keys come and go.
+                // Purge one tombstone per added document, so that tombstones do not pile up.
                 Some(stored) if may_grow => {
                     self.index.put(stored, keyspace.expiry_clock()) + self.index.purge(1)
                 }
@@ -450,7 +449,7 @@ impl Maintained {
                     (slot, old.map(|_| refresh).or(filling))
                 }
                 Refresh::Filling(at) if !upkeep.memory.may_grow() => {
-                    // Slots that have left still give their memory back.
+                    // Slots that have left are still purged, since that frees memory.
                     let mut gone = self.stale.clone();
                     gone.remove_all(keyspace.served());
                     let Some(slot) = gone.next_from(0) else { break };
@@ -485,8 +484,8 @@ impl Maintained {
     }
 }
 
-/// Shows `visit` the leading keys that lie in a slot, until `spent` reaches the limit. Returns where to go
-/// on.
+/// Calls `visit` for the leading keys that are in `slot`, until `spent` reaches `limit`. Returns where to
+/// resume.
 pub(crate) fn visit_slot<'a>(
     keys: impl Iterator<Item = StoredKey<'a>>,
     slot: Slot,
@@ -496,7 +495,7 @@ pub(crate) fn visit_slot<'a>(
     let mut last = None;
     *spent += PLACE_UNITS;
     for key in keys.take_while(|key| key.position().slot() == slot) {
-        // Keys with one position go together, or some would come twice.
+        // Keys with the same position are visited together, or some would be visited twice.
         if last
             .replace(key.position())
             .is_some_and(|last| last != key.position())
@@ -515,7 +514,7 @@ fn key_in(name: &[u8]) -> Option<&[u8]> {
         .map(|(_, key)| key)
 }
 
-/// `None` for a string, or a key of another database.
+/// Returns a key as a document to index; `None` for a string, or a key outside database 0.
 pub(crate) fn document_of<'a>(key: StoredKey<'a>, locator: &'a Locator) -> Option<Stored<'a>> {
     let ValueRef::Collection(value) = key.value() else {
         return None;
@@ -545,7 +544,7 @@ mod tests {
         do_upkeep(keyspace, upkeep, &mut Vec::new());
     }
 
-    /// The indexes that a turn looks at.
+    /// Returns the names of the indexes with pending work, which upkeep visits.
     fn busy(keyspace: &Keyspace) -> String {
         let names = with_indexes(keyspace, |all| Vec::from_iter(all.busy.keys().cloned()));
         String::from_utf8(names.join(&b' ')).expect("text")

@@ -2,9 +2,9 @@
 //!
 //! - `estimates`: the last results of PFCOUNT;
 //! - `indexes`: the search indexes of one replica, which follow its catalog and its writes;
-//! - `prefixes`: which of them cover a key;
-//! - `graphs`: when their graphs of vectors are saved and loaded;
-//! - [`rows`]: their definitions and aliases in the catalog.
+//! - `prefixes`: finds the indexes that cover a key;
+//! - `graphs`: decides when the indexes' vector graphs are saved and loaded;
+//! - [`rows`]: the indexes' definitions and aliases in the catalog.
 
 mod estimates;
 pub(crate) mod graphs;
@@ -29,19 +29,19 @@ pub type Keyspace = kvorum_keyspace::Keyspace<Derived>;
 #[derive(Default)]
 pub struct Derived {
     indexes: RefCell<Option<Box<Indexes>>>,
-    /// Costly to make, and it depends on the keyspace's secret.
+    /// The cached Lua interpreter. It is costly to create, and depends on the keyspace's secret.
     interpreter: Cell<Option<Box<Interpreter>>>,
     is_in_script: Cell<bool>,
     pub(crate) estimates: Estimates,
-    /// The keyspace in which polls that find nothing get their replies.
+    /// An empty keyspace, in which a pop that finds nothing (a poll) is run to produce its reply.
     pub(crate) blank: Cell<Option<Box<Keyspace>>>,
 }
 
 #[derive(Default, Debug)]
 pub(crate) struct Interpreter {
-    /// One machine for each form, with its level: the table `redis` depends on both.
+    /// A Lua machine for scripts and one for libraries, each with its level, which affects the table `redis`.
     pub(crate) machines: [Option<(u32, Machine)>; 2],
-    /// The parsed scripts of each form, by text. Comparing a long text is far cheaper than hashing it.
+    /// The parsed scripts and libraries, by text. Comparing a long text is far cheaper than hashing it.
     pub(crate) read: [BTreeMap<Box<[u8]>, Kept>; 2],
 }
 
@@ -59,7 +59,7 @@ impl Derived {
         self.interpreter.take().unwrap_or_default()
     }
 
-    /// Whether a script has called the running command.
+    /// Returns true if a script has called the running command.
     pub(crate) fn is_in_script(&self) -> bool {
         self.is_in_script.get()
     }

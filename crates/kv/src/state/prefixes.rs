@@ -1,4 +1,4 @@
-//! Finds the search indexes that cover a key, without a look at the others.
+//! Finds the search indexes whose prefixes cover a key, without visiting the other indexes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ impl Prefixes {
         self.indexes.keys()
     }
 
-    /// The name of an index comes once for each of its prefixes that the key has.
+    /// Iterates over the names of the indexes that cover `key`, once for each matching prefix.
     pub(super) fn covering(&self, key: &[u8]) -> impl Iterator<Item = &Vec<u8>> {
         let lengths = self.lengths.range(..=key.len());
         lengths

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! name of the row   'i' | the name of the index or the alias
-//! an index          'D' | the words behind FT.CREATE, as blocks
+//! an index          'D' | the arguments after FT.CREATE, as blocks
 //! an alias          'A' | the name of its index
 //! ```
 
@@ -14,7 +14,7 @@ use kvorum_search::Definition;
 const DEFINITION: u8 = b'D';
 const ALIAS: u8 = b'A';
 
-/// The row of an index.
+/// Encodes an index's definition as a catalog row.
 #[must_use]
 pub fn of_definition(definition: &Definition) -> Vec<u8> {
     let mut row = vec![DEFINITION];
@@ -25,13 +25,13 @@ pub fn of_definition(definition: &Definition) -> Vec<u8> {
     row
 }
 
-/// The row of an alias.
+/// Encodes an alias of `index` as a catalog row.
 #[must_use]
 pub fn of_alias(index: &[u8]) -> Vec<u8> {
     [&[ALIAS], index].concat()
 }
 
-/// The definition in a row; `None` for an alias, or options that this program does not know.
+/// Decodes the index definition in a row; `None` for an alias, or for options unknown to this version.
 #[must_use]
 pub fn definition_in(row: &[u8]) -> Option<Definition> {
     let mut reader = Reader::new(row.strip_prefix(&[DEFINITION])?);
@@ -41,13 +41,13 @@ pub fn definition_in(row: &[u8]) -> Option<Definition> {
     .ok()
 }
 
-/// The index that the row of an alias names.
+/// Returns the index that the row of an alias names.
 #[must_use]
 pub fn alias_in(row: &[u8]) -> Option<&[u8]> {
     row.strip_prefix(&[ALIAS])
 }
 
-/// The row of a name; empty if there is none.
+/// Returns the row of a name; empty if there is none.
 #[must_use]
 pub fn row_of<'a>(catalog: &'a Catalog, name: &[u8]) -> &'a [u8] {
     catalog
@@ -56,19 +56,19 @@ pub fn row_of<'a>(catalog: &'a Catalog, name: &[u8]) -> &'a [u8] {
         .map_or(&[], |row| row)
 }
 
-/// The name and the row of the index that a name or an alias stands for.
+/// Returns the name and the row of the index that a name or an alias stands for.
 #[must_use]
 pub fn resolve<'a>(catalog: &'a Catalog, name: &'a [u8]) -> (&'a [u8], &'a [u8]) {
     let row = row_of(catalog, name);
     alias_in(row).map_or((name, row), |index| (index, row_of(catalog, index)))
 }
 
-/// The names and the rows of all indexes and aliases.
+/// Returns the names and the rows of all indexes and aliases.
 pub fn all(catalog: &Catalog) -> impl Iterator<Item = (&[u8], &[u8])> {
     rows_of(catalog.rows(), INDEX_ROW)
 }
 
-/// Stands for a row in messages and in the names of files.
+/// Returns the hash that identifies an index's row in messages and file names.
 pub(crate) fn hash_of(row: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(row)
 }

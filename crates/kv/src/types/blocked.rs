@@ -1,6 +1,6 @@
 //! What a blocking command waits for in each of its keys, and how it splits by key.
 //!
-//! The *place* of a key is its position among the keys that the command waits for.
+//! The *place* of a key is its index among the keys that the command waits for.
 
 use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
@@ -13,7 +13,7 @@ use crate::types::collections::peek;
 use crate::types::lists::taken_of;
 use crate::types::streams::waiting as streams;
 
-/// A placeholder read for a blocked client's look at some keys. The front end answers it.
+/// A placeholder read for a blocked client's check of some keys. The front end answers it.
 pub static LOOK: Spec = Spec::read(0, "kvorum.look", -2, |_, _, replies| replies.null_array())
     .keys(ALL_KEYS, &[])
     .flags(Flags::FAST);
@@ -27,15 +27,15 @@ pub enum Demand {
     SortedSet,
     /// An entry of a stream that the consumer group of this name has not read.
     UnreadBy(Vec<u8>),
-    /// The same, or an entry that was released in that group.
+    /// As `UnreadBy`, or an entry that XNACK has released in that group.
     ClaimableBy(Vec<u8>),
     /// An entry of a stream after this id; `None` while the id is `$` or `+`.
     After(Option<Id>),
 }
 
 impl Demand {
-    /// How many elements a key has for this demand; `u64::MAX` if it can answer any number of clients.
-    /// `None` if it holds another type, for which no client is woken.
+    /// Returns how many elements a key has for this demand, or `u64::MAX` if it can serve any number of
+    /// clients. Returns `None` if the key holds another type, for which no client is woken.
     #[must_use]
     pub fn supply(&self, keyspace: &KeyAccess, key: &[u8]) -> Option<u64> {
         let kind = match self {
@@ -52,25 +52,24 @@ impl Demand {
 /// The state of a blocking command's keys.
 #[derive(Default, Debug)]
 pub struct Preview {
-    /// The supply of each key, by place; `None` where the command would fail.
+    /// The available elements of each key, in the order of the keys; `None` where the command would fail.
     pub supplies: Vec<Option<u64>>,
     /// Whether XREADGROUP has work even without new entries: pending entries, or a consumer to record.
     pub must_run: bool,
-    /// The id that XREAD's `$` stands for, by place.
+    /// The ids that XREAD's `$` resolves to, each with its key's index.
     pub pins: Vec<(usize, String)>,
 }
 
 /// A blocking command whose arguments [`crate::waits_ms`] has accepted.
 #[derive(Clone, Copy, Debug)]
 pub struct Blocked<'a> {
-    /// The command.
     pub spec: &'static Spec,
     /// The command's name and arguments.
     pub args: Args<'a>,
 }
 
 impl<'a> Blocked<'a> {
-    /// Whether it answers from all of its keys, as readers of streams do. A pop uses the first with elements.
+    /// Returns true if the command answers from all keys, as XREAD does. A pop uses the first non-empty one.
     #[must_use]
     pub fn reads_all_keys(self) -> bool {
         self.spec.group == Group::Stream
@@ -80,7 +79,7 @@ impl<'a> Blocked<'a> {
         self.spec.split == Some(Split::ListMove)
     }
 
-    /// The keys that it waits for: all but a destination.
+    /// Iterates over the keys that the command waits for: all but a destination key.
     pub fn keys(self) -> impl Iterator<Item = &'a [u8]> {
         let count = if self.has_destination() {
             1
@@ -91,7 +90,7 @@ impl<'a> Blocked<'a> {
         positions.take(count).map(move |at| self.args.get(at))
     }
 
-    /// Its demand on each key, by place.
+    /// Returns what the command waits for in each key, in the order of the keys.
     #[must_use]
     pub fn demands(self) -> Vec<Demand> {
         match self.spec.group {
@@ -101,7 +100,7 @@ impl<'a> Blocked<'a> {
         }
     }
 
-    /// The maximum number of elements that the command takes from one key.
+    /// Returns the maximum number of elements that the command takes from one key.
     #[must_use]
     pub fn count(self) -> u64 {
         match self.spec.keys {
@@ -113,7 +112,7 @@ impl<'a> Blocked<'a> {
         }
     }
 
-    /// Restricts the command to the keys at these places.
+    /// Returns the command's arguments, restricted to the keys at the indexes `places`.
     #[must_use]
     pub fn narrowed(self, places: &[usize]) -> ArgsBuf {
         let args = self.args;
@@ -142,7 +141,7 @@ impl<'a> Blocked<'a> {
         }
     }
 
-    /// XREAD with the ids of [`Preview::pins`] in their places.
+    /// Returns XREAD's arguments, with each `$` replaced by its id from [`Preview::pins`].
     #[must_use]
     pub fn pinned(self, pins: &[(usize, String)]) -> ArgsBuf {
         let mut words: Vec<&[u8]> = self.args.iter().collect();
@@ -153,7 +152,7 @@ impl<'a> Blocked<'a> {
         words.into_iter().collect()
     }
 
-    /// Looks at the keys without running the command.
+    /// Inspects the command's keys without running it.
     #[must_use]
     pub fn preview(self, keyspace: &KeyAccess) -> Preview {
         if self.reads_all_keys() {
@@ -168,14 +167,14 @@ impl<'a> Blocked<'a> {
         }
     }
 
-    /// Whether it would find nothing now, fail at no key, and need no entry of the log.
+    /// Returns true if the command would find nothing now, fail at no key, and need no log entry.
     #[must_use]
     pub fn finds_nothing(self, keyspace: &KeyAccess) -> bool {
         let preview = self.preview(keyspace);
         !preview.must_run && preview.supplies.iter().all(|supply| *supply == Some(0))
     }
 
-    /// Notes for XINFO that the consumer of XREADGROUP has asked, although no entry of the log says so.
+    /// Records for XINFO that XREADGROUP's consumer has polled, although the poll is not logged.
     pub fn note_poll(self, keyspace: &KeyAccess) {
         if self.reads_all_keys() {
             streams::note_poll(self, keyspace);

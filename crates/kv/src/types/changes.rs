@@ -3,8 +3,9 @@
 //! Each type has a function for its values. The function may stop at any command when the page is full, and
 //! is called again for the next page. So it is a fixed sequence of [`Steps`], which skips the finished ones.
 //!
-//! A backup omits what has expired, while a view stores that until it is removed. So a consumer may or may
-//! not have a key or a field that had expired in the old view, and no command relies on either.
+//! A backup omits what has expired, while a view stores that until it is removed. So a consumer of the
+//! commands may or may not have a key or a field that had expired in the old view, and no command relies on
+//! either.
 
 use kvorum_base::UnixMillis;
 use kvorum_base::name::parts_of;
@@ -17,15 +18,15 @@ use super::rdb::Place;
 use super::{CollectionType, strings};
 use crate::limits::{PAGE_BYTES, PAGE_KEYS};
 
-/// The elements that one page looks at. A changed key counts as several, for the search in its bucket.
+/// The most elements that one page examines. A changed key counts as several, for the search in its bucket.
 const PAGE_ELEMENTS: u64 = 2 * PAGE_KEYS;
 const ELEMENTS_PER_KEY: u64 = 8;
-/// A command takes no further element once it has so many words.
+/// A generated command takes no further element once it has this many arguments.
 const COMMAND_WORDS: usize = 512;
-/// In the step of a place: the key was deleted, and is being written whole.
+/// A flag in a cursor's `step`: the key was deleted, and is being rewritten whole.
 const REWRITING: u64 = 1 << 62;
 
-/// Why a type's function has stopped early.
+/// Why the diff of a value stopped early.
 pub(crate) enum Stop {
     /// The page is full.
     Full,
@@ -38,7 +39,7 @@ pub(crate) type Flow = Result<(), Stop>;
 /// The old and the new version of a collection. The old one is empty for a new key.
 pub(crate) type Versions<'a> = (CollectionRef<'a>, CollectionRef<'a>);
 
-/// What the consumer has under a key.
+/// The state of a key at the consumer of the changes, before they are applied.
 #[derive(Clone, Copy)]
 pub(crate) enum Before<'a> {
     Absent,
@@ -46,7 +47,7 @@ pub(crate) enum Before<'a> {
     Known(StoredKey<'a>),
 }
 
-/// The progress within one key.
+/// The progress of the diff within one key, so that the next page can resume it.
 pub(crate) struct Steps {
     place: Place,
     /// The number of the next call of [`Self::run`].
@@ -63,7 +64,7 @@ pub(crate) struct Changes<'a> {
     writes: Commands,
     /// The name of the current key.
     name: Vec<u8>,
-    /// The last command, while it takes further elements.
+    /// The last command, while further elements can still be appended to it.
     open: ArgsBuf,
     looked_at: u64,
 }
@@ -86,12 +87,12 @@ impl Steps {
         Ok(())
     }
 
-    /// A step of one [command](Changes::command).
+    /// Runs a step that writes one [command](Changes::command).
     pub(crate) fn command(&mut self, out: &mut Changes<'_>, verb: &str, words: &[&[u8]]) -> Flow {
         self.run(|_| out.look().map(|()| out.command(verb, words)))
     }
 
-    /// A step that shows `each` the elements that may differ between two sorted versions.
+    /// Runs a step that calls `each` with the elements that may differ between two sorted versions.
     pub(crate) fn compare<'a>(
         &mut self,
         (old, new): Versions<'a>,
@@ -132,7 +133,7 @@ impl<'a> Changes<'a> {
         self.deletes.put(database, &[b"DEL", key]);
     }
 
-    /// Writes the commands of a key from a place on. If the page is full, returns the place it has reached.
+    /// Writes the commands for a key, resuming at `begun`. On a full page, `Err` is the position reached.
     pub(crate) fn put(
         &mut self,
         before: Before<'_>,
@@ -195,7 +196,7 @@ impl<'a> Changes<'a> {
                     _ => CollectionRef::empty(new.kind()),
                 };
                 (CollectionType::of(new).changes)((old, new), steps, self)?;
-                // A collection that was empty for a moment has lost its deadline.
+                // A collection that was empty for a moment has lost its TTL.
                 old_deadline.filter(|_| key.deadline().is_none())
             }
         };
@@ -207,7 +208,7 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    /// Counts elements that were looked at.
+    /// Counts examined elements against the page's limit.
     pub(crate) fn count(&mut self, elements: u64) {
         self.looked_at += elements;
     }
@@ -224,7 +225,7 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Writes a command on the current key. `verb` has the words before the key.
+    /// Writes a command on the current key. `verb` is the command name, with any subcommand.
     pub(crate) fn command(&mut self, verb: &str, words: &[&[u8]]) {
         self.close_command();
         self.element(verb, words);
@@ -251,7 +252,7 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// The deletes and the writes.
+    /// Returns the page's encoded deletes and writes.
     pub(crate) fn finish(self) -> [Vec<u8>; 2] {
         [self.deletes.bytes, self.writes.bytes]
     }
@@ -270,8 +271,8 @@ pub(crate) fn digits(number: u64) -> Vec<u8> {
     number.to_string().into_bytes()
 }
 
-/// Whether two versions of a hash or set are both small, and so in no sorted order. A small and a large one
-/// have no order in common, and the key is rewritten.
+/// Returns true if two versions of a hash or set are both small, and so unsorted. A small and a large version
+/// cannot be diffed, so that returns `Stop::Rewrite`.
 pub(crate) fn are_listed((old, new): Versions<'_>) -> Result<bool, Stop> {
     match old.is_empty() || old.is_listed() == new.is_listed() {
         true => Ok(!old.is_empty() && old.is_listed()),

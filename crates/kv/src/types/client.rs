@@ -8,23 +8,23 @@ use kvorum_resp::answer::Elements;
 /// The commands that copy a value. Each takes the key as its first argument.
 #[derive(Debug)]
 pub struct Copying {
-    /// The command that reads the whole value, and its arguments behind the key.
+    /// The command that reads the whole value, and its arguments after the key.
     pub read: (&'static str, &'static [&'static str]),
-    /// Number of words that one element takes in that reply.
+    /// The number of strings that one element takes in the reply to `read`.
     pub width: usize,
     /// The command that iterates with a cursor; `None` if `look` takes a range of indexes instead.
     pub scan: Option<&'static str>,
-    /// The command that looks up elements by their first words.
+    /// The command that looks up elements by their first string, such as a field or member.
     pub look: &'static str,
     /// Whether the next item in the reply to `look` confirms an element.
     pub confirms: fn(&mut Elements<'_>, &[&[u8]]) -> bool,
-    /// The command that adds elements, and the order in which it takes the words of each.
+    /// The command that adds elements, and the order in which it takes each element's strings.
     pub add: (&'static str, &'static [usize]),
-    /// Set if the whole value is one word: the arguments of `add` between the key and that word.
+    /// Set if the whole value is one string: the arguments of `add` between the key and that string.
     pub single: Option<&'static [&'static str]>,
-    /// Whether elements have deadlines, as the fields of a hash do.
+    /// True if elements can have TTLs, as hash fields do.
     pub has_deadlines: bool,
-    /// Turns an element and its deadline into an RDB part.
+    /// Turns an element and its expiry time into an RDB part.
     pub part: ToPart,
 }
 
@@ -41,7 +41,7 @@ pub struct Browsing {
     pub command: &'static str,
     /// Whether lengths and positions count bytes instead of elements.
     pub counts_bytes: bool,
-    /// The arguments behind the key.
+    /// Returns the command's arguments after the key.
     pub options: fn(&Page<'_>) -> Vec<String>,
     /// Turns the reply into the rows of a table, and may correct [`Page::next`].
     pub rows: fn(&mut Page<'_>, &mut Elements<'_>) -> Option<Rows>,

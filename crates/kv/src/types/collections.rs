@@ -2,8 +2,8 @@
 //!
 //! A scan's cursor is a member's hash, whose order is the same on every replica. So members that exist
 //! throughout are returned exactly once, however the collection grows, shrinks or moves. Members with one
-//! hash are returned together. A small collection is returned whole, as in Redis; a listed one returns all
-//! members from the cursor on.
+//! hash are returned together. A small collection is returned whole, as in Redis; one that is still in
+//! insertion order returns all members from the cursor on.
 
 use std::collections::BTreeSet;
 
@@ -41,8 +41,8 @@ pub(super) const TOO_MUCH_REMOVED: Refusal =
 const _: () = assert!(COMBINED_ELEMENTS_MAX == 2_000_000, "the texts say so");
 const _: () = assert!(SORTED_BYTES_MAX == 128 << 20, "the text says so");
 
-/// The collection of a key that was looked up; empty if the key is absent. For another type, writes the error
-/// reply and returns `None`.
+/// Returns the collection of a key that was looked up; empty if the key is absent. For another type, writes
+/// the error reply and returns `None`.
 pub(crate) fn held<'a>(
     found: Option<Found<'a>>,
     kind: Kind,
@@ -79,8 +79,8 @@ pub(crate) fn look<'a>(
     held(keyspace.get(key), kind, replies)
 }
 
-/// The collection of a key, without counting a hit or a miss; empty if the key is absent, `None` for another
-/// type.
+/// Returns the collection of a key, without counting a hit or a miss; empty if the key is absent, `None` for
+/// another type.
 pub(super) fn peek<'a>(
     keyspace: &'a KeyAccess,
     key: &[u8],
@@ -101,7 +101,7 @@ pub(super) fn settle<'a>(
     Some((at, len))
 }
 
-/// The element of a hash or set that has this member, unless it has expired.
+/// Returns the element of a hash or set that has this member, unless it has expired.
 pub(crate) fn find_member<'a>(
     keyspace: &KeyAccess,
     finder: &Finder,
@@ -138,7 +138,7 @@ pub(super) fn as_most(count: u64) -> usize {
     }
 }
 
-/// Resolves SPOP, ZPOPMIN or ZPOPMAX, which may have a count behind the key.
+/// Resolves SPOP, ZPOPMIN or ZPOPMAX, which may have a count after the key.
 pub(super) fn resolve_counted_pop<const OPERATION: u16>(
     args: Args<'_>,
     out: &mut Encoder<'_>,
@@ -151,7 +151,7 @@ pub(super) fn resolve_counted_pop<const OPERATION: u16>(
     as_it_is::<OPERATION>(args, out)
 }
 
-/// HDEL, SREM and ZREM: removes the named fields or members, and replies how many existed.
+/// Implements HDEL, SREM and ZREM: removes the named fields or members, and replies how many existed.
 pub(super) fn take_out(
     keyspace: &mut KeyAccess,
     args: Args<'_>,
@@ -209,7 +209,7 @@ pub(super) fn check_work<'a>(
             bytes + collection.row().bytes(),
         )
     });
-    // Long members are compared again and again.
+    // Bytes count too, since long members are compared repeatedly.
     let units = if is_alone {
         elements * ELEMENT_UNITS
     } else {
@@ -226,13 +226,13 @@ pub(super) fn check_work<'a>(
     Ok(())
 }
 
-/// A buffer for the encoded elements of a result that is to be stored, given their lengths. `None` if the
-/// step has no memory for that, and is stopped.
+/// Returns a buffer for the encoded elements of a result that is to be stored, given their lengths. `None` if
+/// the step has no memory for that, and is stopped.
 pub(crate) fn buffer_to_store(
     keyspace: &KeyAccess,
     lens: impl Iterator<Item = usize>,
 ) -> Option<Vec<u8>> {
-    // Lengths, and a hash or a score.
+    // The overhead per element: its lengths, and a hash or a score.
     const FRAMING_BYTES: usize = 16;
     let (count, bytes) = lens.fold((0, 0), |(count, sum), len| {
         (count + 1, sum + len + FRAMING_BYTES)
@@ -242,8 +242,8 @@ pub(crate) fn buffer_to_store(
     has_room.then(|| Vec::with_capacity(bytes))
 }
 
-/// Whether a difference should look up each member of the first set in every other set. If that costs more
-/// than iterating the others, their union is used instead. A key costs only a few bytes of a request, so
+/// Returns true if a difference should look up each member of the first set in every other set. If that costs
+/// more than iterating the others, their union is used instead. A key costs only a few bytes of a request, so
 /// there may be very many others.
 pub(super) fn is_looked_for(first: u64, others: impl ExactSizeIterator<Item = u64>) -> bool {
     first.saturating_mul(others.len() as u64) <= others.sum::<u64>()
@@ -259,7 +259,7 @@ pub(crate) fn signed(text: &[u8]) -> Result<i64, Refusal> {
 /// The count in a request for random members.
 #[derive(Clone, Copy, Debug)]
 enum Draws {
-    /// One member, not in a list.
+    /// No count: one member, not in an array.
     One,
     /// Up to this many distinct members.
     Distinct(u64),
@@ -342,7 +342,7 @@ pub(super) fn distinct(len: u64, count: u64, prng: &mut Prng) -> Vec<u64> {
     chosen.into_iter().collect()
 }
 
-/// The bytes of an element as a client sees them: of a hash, the field.
+/// Returns an element as a client sees it: a list's value, a set's member, or a hash's field.
 pub(crate) fn element_of<'a>(kind: Kind, element: &Element<'a>) -> WordBytes<'a> {
     match kind {
         Kind::List => element.value.bytes(),
@@ -350,7 +350,7 @@ pub(crate) fn element_of<'a>(kind: Kind, element: &Element<'a>) -> WordBytes<'a>
     }
 }
 
-/// HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
+/// Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
 pub(super) fn tell_random(
     keyspace: &KeyAccess,
     args: Args<'_>,
@@ -365,7 +365,7 @@ pub(super) fn tell_random(
         return;
     };
     let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
-    // Only the fields of a hash expire: of a set these are all members.
+    // Only hash fields expire, so for a set `live` has all members.
     let live = collection.fields(keyspace.expiry_clock());
     let Some(places) = draws.places(keyspace, live.len(), &mut chance, replies) else {
         return;
@@ -391,8 +391,7 @@ pub(super) fn tell_random(
     }
 }
 
-/// HSCAN, SSCAN, ZSCAN: the cursor, the collection, then the options, in the order in which Redis looks
-/// at them.
+/// Implements HSCAN, SSCAN and ZSCAN. Like Redis, it checks the cursor, then the key, then the options.
 pub(crate) fn scan(keyspace: &KeyAccess, args: Args<'_>, kind: Kind, replies: &mut Replies<'_>) {
     let cursor = std::str::from_utf8(args.get(2)).ok();
     let Some(cursor) = cursor.and_then(|digits| digits.parse().ok()) else {
@@ -568,14 +567,14 @@ fn tell_found(found: &[Element<'_>], kind: Kind, replies: &mut Replies<'_>) {
     }
 }
 
-/// Whether a logged LMPOP or ZMPOP names this end behind its keys.
+/// Returns true if a logged LMPOP or ZMPOP has the keyword `end`, such as LEFT or MIN, after its keys.
 pub(super) fn pops_from(args: Args<'_>, end: &[u8]) -> bool {
     let keys = parse_integer(args.get(0)).and_then(|keys| usize::try_from(keys).ok());
     let word = keys.and_then(|keys| args.iter().nth(keys + 1));
     word.is_some_and(|word| word.eq_ignore_ascii_case(end))
 }
 
-/// Whether Redis would keep a hash, set or sorted set as a listpack.
+/// Returns true if Redis would keep a hash, set or sorted set as a listpack.
 pub(super) fn is_packed(collection: CollectionRef<'_>) -> bool {
     let row = collection.row();
     let mut parts = row.iter().flat_map(|one| [one.member(), one.value.bytes()]);

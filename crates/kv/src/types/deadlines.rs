@@ -1,4 +1,4 @@
-//! The options that set the deadline of a key or of a hash field.
+//! The options that set the expiry of a key or of a hash field.
 
 use kvorum_resp::number::parse_integer;
 
@@ -32,7 +32,7 @@ impl Unit {
         .map(|(_, unit)| unit)
     }
 
-    /// A time that must be positive, as SET's and GETEX's.
+    /// Parses an expiry time that must be positive, as for SET and GETEX.
     pub(crate) fn ends_of(self, value: &[u8], command: &str) -> Result<Ends, Refusal> {
         let value = parse_integer(value).ok_or(NOT_AN_INTEGER)?;
         if value <= 0 {
@@ -41,7 +41,7 @@ impl Unit {
         self.ends(value, command)
     }
 
-    /// Any time that 64 bits can hold in milliseconds, with the clock added.
+    /// Converts an expiry time. Fails if it would overflow 64 bits in milliseconds once the clock is added.
     pub(crate) fn ends(self, value: i64, command: &str) -> Result<Ends, Refusal> {
         let ms = match self {
             Unit::Milliseconds | Unit::UnixMilliseconds => Some(value),
@@ -55,17 +55,17 @@ impl Unit {
     }
 }
 
-/// Conditions on the deadline that a key or a field has.
+/// The conditions of EXPIRE and its variants on the current expiry of a key or field.
 pub(crate) mod conditions {
     use kvorum_base::UnixMillis;
 
-    /// Only without a deadline.
+    /// Only if there is no expiry yet.
     pub(crate) const NX: u8 = 1;
-    /// Only with a deadline.
+    /// Only if there is an expiry already.
     pub(crate) const XX: u8 = 2;
-    /// Only if the new deadline is later; no deadline counts as infinite.
+    /// Only if the new expiry time is later; no expiry counts as infinite.
     pub(crate) const GT: u8 = 4;
-    /// Only if the new deadline is earlier.
+    /// Only if the new expiry time is earlier.
     pub(crate) const LT: u8 = 8;
 
     pub(crate) fn of(word: &[u8]) -> Option<u8> {
@@ -74,7 +74,7 @@ pub(crate) mod conditions {
         Some(known.find(|(name, _)| word.eq_ignore_ascii_case(*name))?.1)
     }
 
-    /// Whether all of these let a new deadline replace the old one.
+    /// Returns true if all conditions in the mask `all` let the expiry time `new` replace `old`.
     pub(crate) fn are_met(all: u8, old: Option<UnixMillis>, new: UnixMillis) -> bool {
         (all & NX == 0 || old.is_none())
             && (all & XX == 0 || old.is_some())

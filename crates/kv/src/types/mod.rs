@@ -1,8 +1,8 @@
 //! The value types. Each has a folder with its commands, and a [`ValueType`] in `description.rs`. The command
 //! table, DUMP and RESTORE, views, backups, journals, imports and the key browser work from them.
 //!
-//! A new type needs its folder and a place in [`TYPES`]. The crates below need their own part: the keyspace a
-//! [`Kind`] with the rule for its elements, and `kvorum_rdb` the bytes of its form.
+//! A new type needs its folder and an entry in [`TYPES`]. The crates below need their own part: the keyspace
+//! a [`Kind`] with the rule for its elements, and `kvorum_rdb` the bytes of its form.
 //!
 //! `geo` and `hyperloglog` are not types: their commands work on sorted sets and strings.
 
@@ -56,17 +56,17 @@ pub struct ValueType {
     /// The rule of the level that introduced the type; `None` for the first level.
     pub(crate) rule: Option<Rule>,
     pub(crate) commands: &'static [&'static [Spec]],
-    /// `None` for strings, the only values that are not collections.
+    /// How the type is stored as a collection; `None` for strings, the only other values.
     pub(crate) collection: Option<CollectionType>,
     /// The type in RDB files and payloads.
     pub rdb: kvorum_rdb::Kind,
     /// The first byte of a key in the [pages](crate::page) of a backup: 1 to 15, but not 7.
     pub(crate) page_code: u8,
-    /// The words before the key in the command that tells the length of a value.
+    /// The command (and subcommand) that returns the length of a value, such as `LLEN`.
     pub(crate) len_command: &'static str,
     /// How the key browser shows a value.
     pub preview: Browsing,
-    /// How tools copy a value between servers; `None` if that takes more than reading and adding elements.
+    /// How tools copy a value between servers; `None` if reading and adding elements is not enough.
     pub copying: Option<Copying>,
 }
 
@@ -87,19 +87,19 @@ pub(crate) struct CollectionType {
 }
 
 impl ValueType {
-    /// The type that TYPE calls by this name.
+    /// Returns the type that TYPE calls by this name.
     #[must_use]
     pub fn named(name: &[u8]) -> Option<&'static Self> {
         Self::find(|one| one.name.as_bytes() == name)
     }
 
-    /// The type of a value in an RDB file.
+    /// Returns the type of a value in an RDB file.
     #[must_use]
     pub fn of_rdb(kind: kvorum_rdb::Kind) -> Option<&'static Self> {
         Self::find(|one| one.rdb == kind)
     }
 
-    /// The request for the length of a value.
+    /// Builds the request that returns the length of the value at `key`.
     #[must_use]
     pub fn len_request<'a>(&self, key: &'a [u8]) -> Vec<&'a [u8]> {
         self.len_command

@@ -8,12 +8,12 @@ use kvorum_rdb::Part;
 
 use super::CollectionType;
 
-/// Where a part stands in its value. The first one has all zero.
+/// The position of an RDB part within its value, at which saving can resume. All zero for the first part.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Place {
     /// The number of an element. In a stream the entries are followed by one number for the counters, and by
     /// three for each group: itself, its consumers, its pending entries. A stream with an extension has a
-    /// fourth for the released entries, and two behind the groups for its retention and its requests.
+    /// fourth for the released entries, and two after the groups for its retention and its requests.
     pub(crate) step: u64,
     /// The number of a consumer, a released entry or a request, or the id of a pending entry.
     pub(crate) within: (u64, u64),
@@ -24,7 +24,7 @@ pub(crate) type Sink<'a> = &'a mut dyn FnMut(Part<'_>) -> Option<()>;
 /// Feeds all parts of a value to a sink. Returns `None` if the sink stops or the bytes are invalid.
 pub(crate) type Source<'a> = &'a mut dyn FnMut(Sink<'_>) -> Option<()>;
 
-/// Whether a value has a field with a deadline that has not passed.
+/// Returns true if a value has a hash field with a TTL that has not expired.
 pub(crate) fn is_timed(value: ValueRef<'_>, clock: UnixMillis) -> bool {
     let has_one = |fields: Fields<'_>| {
         fields.ended_len() == 0 || fields.iter().any(|field| field.deadline.is_some())
@@ -32,7 +32,7 @@ pub(crate) fn is_timed(value: ValueRef<'_>, clock: UnixMillis) -> bool {
     matches!(value, ValueRef::Collection(all) if all.has_deadlines() && has_one(all.fields(clock)))
 }
 
-/// Whether a value is a stream that only the form of Redis 8.8 holds.
+/// Returns true if a value is a stream that needs the RDB format of Redis 8.8.
 pub(crate) fn is_extended(value: ValueRef<'_>, clock: UnixMillis) -> bool {
     matches!(value, ValueRef::Collection(all)
         if all.kind() == Kind::Stream && all.as_stream().needs_extension(clock.get()))
@@ -51,7 +51,7 @@ pub(crate) fn save(
     }
 }
 
-/// Saves a collection whose places are its elements.
+/// Saves a collection with one part per element, resuming at `place`.
 pub(super) fn save_each(
     collection: CollectionRef<'_>,
     place: &mut Place,
@@ -64,7 +64,7 @@ pub(super) fn save_each(
     Some(())
 }
 
-/// The key, value and deadline of an element.
+/// The key, value and expiry time of an element.
 type Member = (Vec<u8>, Vec<u8>, Option<UnixMillis>);
 
 /// Loads a collection with one member for each part; `None` if a member comes twice.

@@ -1,7 +1,7 @@
 //! The timeouts of blocking commands. The module `blocked` has the conditions that they wait for.
 //!
-//! In this crate a blocking command is an ordinary read or write: without data it replies at once with
-//! nothing, as it also does in a transaction or session. The front end retries it later, guided by [`Waits`].
+//! In this crate a blocking command is an ordinary read or write: without data it immediately replies with
+//! null, as it also does in a transaction or session. The front end retries it later, guided by [`Waits`].
 
 use kvorum_keyspace::Rule;
 use kvorum_resp::number::parse_integer;
@@ -16,7 +16,7 @@ const NOT_A_TIMEOUT: Refusal = fixed("ERR timeout is not a float or out of range
 const NEGATIVE: Refusal = fixed("ERR timeout is negative");
 const OUT_OF_RANGE: Refusal = fixed("ERR timeout is out of range");
 
-/// The arguments of WAIT: how many replicas, and for how many milliseconds.
+/// Parses the arguments of WAIT: the number of replicas, and the timeout in milliseconds.
 pub fn wait_numbers(args: Args<'_>) -> Result<(u64, u64), &'static str> {
     let wanted = parse_integer(args.get(1)).ok_or("ERR value is not an integer or out of range")?;
     Ok((wanted.max(0) as u64, whole_milliseconds(args.get(2))?))
@@ -31,7 +31,7 @@ pub(super) fn whole_milliseconds(text: &[u8]) -> Result<u64, &'static str> {
     }
 }
 
-/// For each key that a request waits for, a short request that waits for the same in that key alone.
+/// Splits a blocking request into one short request per key, each waiting for the same data in that key.
 #[must_use]
 pub fn waits_by_key(blocked: Blocked<'_>) -> Vec<ArgsBuf> {
     let of_key = |(place, key)| match blocked.spec.group {
@@ -51,7 +51,7 @@ pub(super) fn check_timeout(text: &[u8], out: &Encoder<'_>) -> Result<(), Refusa
     milliseconds(text).map(drop)
 }
 
-/// A number such as `0x1.8p3`, which C reads wherever it reads a decimal one.
+/// Parses a hexadecimal float such as `0x1.8p3`, which C accepts wherever it accepts a decimal one.
 fn hexadecimal(text: &str) -> Option<f64> {
     let sign = if text.starts_with('-') { -1.0 } else { 1.0 };
     let text = text.strip_prefix(['+', '-']).unwrap_or(text);
@@ -63,12 +63,12 @@ fn hexadecimal(text: &str) -> Option<f64> {
         .ok()
         .filter(|_| !digits.starts_with('+'))?;
     let power = i64::from(power.parse::<i32>().ok()?) - 4 * fraction.len() as i64;
-    // The power of two is made of its bits, so it is the same on every machine.
+    // Build the power of two from its bits, so that it is the same on every machine.
     let scale = f64::from_bits(((power.clamp(-1022, 1023) + 1023) as u64) << 52);
     Some(sign * number as f64 * scale)
 }
 
-/// A time in seconds, with fractions, as whole milliseconds: never less than was asked for.
+/// Parses a timeout in fractional seconds, and rounds it up to whole milliseconds.
 fn milliseconds(text: &[u8]) -> Result<u64, Refusal> {
     let text = std::str::from_utf8(text).ok();
     let seconds = text.and_then(|text| text.parse().ok().or_else(|| hexadecimal(text)));

@@ -36,11 +36,11 @@ const PUT: u16 = 327;
 const AGAIN: &[u8] = b"AGAIN";
 const TOO_LARGE: &str =
     "ERR users, settings and libraries together have at most 2 MiB; nothing was changed";
-/// No catalog has a row of this name. Release 0.4.0 refuses it, and so stores no FILTER that it cannot read.
+/// A marker row that is never stored. Release 0.4.0 refuses it, and so stores no FILTER that it cannot read.
 const NEEDS_FILTERS: &[u8] = b"?filters";
 const NO_CATALOG: Refusal = fixed("ERR this is no catalog, or one of a time that is far ahead");
 
-/// INSTALL, as a command on some slots.
+/// Describes where the slot arguments of KVORUM.CATALOG INSTALL are.
 pub(super) const INSTALLING: Sweeping = sweep::of_slots(INSTALL, 3, usize::MAX);
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.catalog", CATALOG)
@@ -89,27 +89,26 @@ const CATALOG: &[Spec] = &[
         .summary("For front ends: changes the shard manager's users and settings."),
 ];
 
-/// Whether the shard manager's group runs a command.
+/// Returns true if the shard manager's group runs a command.
 #[must_use]
 #[inline]
 pub fn is_of_manager(spec: &Spec) -> bool {
     matches!(spec.operation, CHANGE | PUT)
 }
 
-/// Whether the command is KVORUM.CATALOG PUT.
 #[must_use]
 pub fn is_put(spec: &Spec) -> bool {
     spec.operation == PUT
 }
 
-/// Whether a write changes nothing when it comes a second time, however late.
+/// Returns true if a write is idempotent: a duplicate changes nothing, however late it arrives.
 #[must_use]
 #[inline]
 pub fn is_repeatable(spec: &Spec) -> bool {
     spec.operation == INSTALL
 }
 
-/// The request to the shard manager for a client's change of the catalog.
+/// Returns the request to the shard manager for a client's change of the catalog.
 #[must_use]
 pub fn change_of_catalog(args: Args<'_>, may_come_again: bool) -> ArgsBuf {
     args.behind(&[
@@ -119,7 +118,7 @@ pub fn change_of_catalog(args: Args<'_>, may_come_again: bool) -> ArgsBuf {
     ])
 }
 
-/// The request to the shard manager that changes rows, each given as name, old value and new value.
+/// Returns the request to the shard manager that changes rows, each given as name, old value and new value.
 #[must_use]
 pub fn putting(rows: &[[Vec<u8>; 3]]) -> ArgsBuf {
     let head = [&b"KVORUM.CATALOG"[..], b"PUT"].into_iter();
@@ -134,7 +133,7 @@ pub fn putting(rows: &[[Vec<u8>; 3]]) -> ArgsBuf {
         .collect()
 }
 
-/// The words of INSTALL before its slots.
+/// Returns the arguments of KVORUM.CATALOG INSTALL that precede its slots.
 #[must_use]
 pub fn installing(catalog: &[u8]) -> [&[u8]; 3] {
     [b"KVORUM.CATALOG", b"INSTALL", catalog]

@@ -1,4 +1,4 @@
-//! The commands that turn one pinned view into a later one, in pages of a bounded size.
+//! Computes the Redis commands that turn one pinned view into a later one, in pages of bounded size.
 //!
 //! ```text
 //! KVORUM.VIEW CHANGES name first last place SINCE earlier   -> [next place or nil, deletes, writes]
@@ -7,11 +7,12 @@
 //! KVORUM.VIEW CATALOG name version                          -> [keys, ordered bits, newer catalog or nil]
 //! ```
 //!
-//! `deletes` and `writes` are RESP commands with one key each, behind a SELECT. A consumer runs the deletes
-//! of all pages and shards first: an ordered key that has walked is deleted in one slot and written in
-//! another. It must expire nothing meanwhile. A place is valid only at the replica that gave it.
+//! `deletes` and `writes` are RESP commands with one key each, after a SELECT. A consumer runs the deletes of
+//! all pages and shards first: a key that a range split or join has moved is deleted in one slot and written
+//! in another. The consumer must expire nothing meanwhile. A `place` (a page cursor) is valid only at the
+//! replica that returned it.
 //!
-//! After a move the earlier view lies in another shard. The client then passes each page of its DIGESTS to
+//! After a slot move the earlier view is in another shard. The client then passes each page of its DIGESTS to
 //! the new owner, which sends only the keys that differ, each of them whole.
 //!
 //! ```text
@@ -59,7 +60,7 @@ pub(super) fn changes(
     if args.get(6).eq_ignore_ascii_case(b"since") {
         let (earlier, old_keys) = shown_with(keyspace, args.get(7), slots)?;
         page.old_clock = earlier.taken;
-        // A database is empty when it becomes ordered, also at the consumer.
+        // A database is empty when it becomes ordered, so the consumer must empty it too.
         let emptied = keys.ordered & !old_keys.ordered;
         keys.changes(Some(old_keys), span, |pair| {
             let key = pair.latest();
@@ -79,7 +80,7 @@ pub(super) fn changes(
         }
         let _ = digests.covered(keys, span).try_for_each(|key| {
             cursor.visit(key.position(), |begun| match digests.keys.get(key.name()) {
-                // An ordered key that has walked counts as deleted at its old cursor.
+                // A key that a range split or join has moved counts as deleted at its old cursor.
                 Some(old) if *old == (key.position().cursor(), key.digest()) => Ok(()),
                 Some(_) => page.put(Before::Unknown, key, begun),
                 None => page.put(Before::Absent, key, begun),
@@ -124,7 +125,7 @@ pub(super) fn digests(
     Ok(())
 }
 
-/// All keys that an earlier view had between two cursors.
+/// The digests of all keys that an earlier view had between two cursors.
 struct Digests<'a> {
     cursors: (u64, u64),
     /// The cursor and the hash, by name.
@@ -150,7 +151,7 @@ impl<'a> Digests<'a> {
         })
     }
 
-    /// The keys of a later view between the same cursors, from a position to the end of a slot.
+    /// Returns the keys of a later view between the same cursors, from a position to the end of a slot.
     fn covered<'v>(
         &self,
         view: PinnedKeys<'v>,

@@ -1,4 +1,4 @@
-//! Where a page of a view ends, so that the next page continues there.
+//! The cursor that records where a page of a pinned view ends, so that the next page continues there.
 
 use std::ops::ControlFlow;
 
@@ -12,9 +12,9 @@ use crate::types::rdb::Place;
 #[derive(Clone, Copy, Default)]
 struct Beginning {
     cursor: u64,
-    /// How many keys with this cursor are done.
+    /// The number of keys with this cursor that are already written.
     passed: u64,
-    /// The position within the next key, if that was begun.
+    /// The position within the next key's value, if a part of it is already written.
     place: Option<Place>,
 }
 
@@ -27,7 +27,7 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    /// Continues behind an earlier page. The first page has no bytes.
+    /// Decodes the cursor that an earlier page returned. Empty bytes start the first page.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let (mut reader, mut from) = (Reader::new(bytes), Beginning::default());
         if !reader.is_empty() {
@@ -44,13 +44,14 @@ impl Cursor {
         })
     }
 
-    /// The first position to visit among the slots from `first` on.
+    /// Returns the first position to visit among the slots from `first` on.
     pub(super) fn start(&self, first: u16) -> Position {
         Position::of_cursor(self.from.cursor).max(Position::first_of(Slot(first)))
     }
 
-    /// Has `put` write the next key, unless an earlier page has it. `put` gets the place of a key that was
-    /// begun. If the page is full, it returns the place that it has reached, if any.
+    /// Calls `put` to write the next key, unless an earlier page has it. `put` gets the resume position of a
+    /// partly written key. If the page fills up, `put` returns `Err` with the position reached within the
+    /// key, if any.
     pub(super) fn visit(
         &mut self,
         position: Position,
@@ -77,7 +78,7 @@ impl Cursor {
         self.at.cursor = position.cursor();
     }
 
-    /// The beginning of the next page, if this one was full.
+    /// Returns the encoded cursor of the next page, or `None` if this page was the last.
     pub(super) fn next_page(&self) -> Option<Vec<u8>> {
         let mut out = self.is_stopped.then(Vec::new)?;
         put_numbers(&mut out, &[self.at.cursor, self.at.passed]);

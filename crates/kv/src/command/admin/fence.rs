@@ -27,7 +27,7 @@ use crate::types::collections::at_least;
 const RAISE: u16 = 483;
 const SET: u16 = 484;
 
-/// RAISE, as a command on some slots.
+/// Describes where the slot arguments of KVORUM.FENCE RAISE are.
 pub(super) const RAISING: Sweeping = sweep::of_slots(RAISE, 5, usize::MAX);
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -54,11 +54,10 @@ const FENCE: &[Spec] =
 /// A fence, and the number at which a writer expects it.
 #[derive(Clone, Copy, Debug)]
 pub struct Fence<'a> {
-    /// Its name.
     pub name: &'a [u8],
     /// The expiry time, which together with the name identifies the fence.
     pub end: UnixMillis,
-    /// The writer's number.
+    /// The writer's fencing token.
     pub number: u64,
 }
 
@@ -68,7 +67,7 @@ impl<'a> Fence<'a> {
         spec.operation == SET
     }
 
-    /// The fence in a request of KVORUM.FENCEDSET.
+    /// Returns the fence in a request of KVORUM.FENCEDSET.
     pub(crate) fn of_set(args: Args<'a>) -> Result<Self, Refusal> {
         Self::parse(args, 3)
     }

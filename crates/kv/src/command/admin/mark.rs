@@ -1,4 +1,4 @@
-//! KVORUM.MARK: views of all shards that show one moment.
+//! KVORUM.MARK: pins views of all shards that together form one consistent snapshot (a *mark*).
 //!
 //! ```text
 //! KVORUM.MARK CALM  ms first last [...]       -> [[[first, last], ...], OK]
@@ -13,18 +13,18 @@
 //! lent.
 //!
 //! BEGIN pins a [`view`](super::view). CHECK is a linearizable read: has the shard applied no command and no
-//! step of a move since? The mark counts if the views cover every slot and every CHECK says 1:
+//! step of a move since? The mark is valid if the views cover every slot and every CHECK says 1:
 //!
 //! 1. Take the moment at which the client had the last reply to BEGIN. Every view was committed before it.
-//! 2. Whatever else was committed before it, the shard has applied before its CHECK. So there is nothing
-//!    else, and each view shows its shard at that moment.
+//! 2. A shard applies anything else that was committed before that moment before its CHECK. So there is
+//!    nothing else, and each view shows its shard at that moment.
 //! 3. No key was lent at any BEGIN, so no transaction is half in the views.
 //!
 //! The rest only makes success likely. After CALM a primary neither lends nor borrows, after BEGIN it
-//! proposes no write; both last until END, or for `ms` milliseconds. Reads go on.
+//! proposes no write; both last until END, or for `ms` milliseconds. Reads continue.
 //!
 //! Keys that are lent to a shard without a primary do not come back. FORCE is a BEGIN that does not wait for
-//! them, and names their slots: 3 holds for all other slots.
+//! them, and names their slots: point 3 holds for all other slots.
 
 use kvorum_base::SlotSet;
 use kvorum_keyspace::Rule;
@@ -80,35 +80,32 @@ const fn beginning<const OPERATION: u16>(name: &'static str) -> Spec {
     mark(Spec::shard_write(OPERATION, name, -6, resolve, apply))
 }
 
-/// The primary's action on a request about a mark.
+/// The action that a KVORUM.MARK request asks of the primary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
-    /// Stop lending and borrowing.
+    /// Stop lending and borrowing keys, for at most `ms` milliseconds.
     NoLoans {
-        /// The timeout in milliseconds.
         ms: u64,
     },
-    /// Stop proposing commands.
+    /// Stop proposing commands, for at most `ms` milliseconds.
     NoWrites {
-        /// The timeout in milliseconds.
         ms: u64,
     },
     /// Resume loans and writes.
     GoOn,
 }
 
-/// Whether a command is a subcommand of KVORUM.MARK.
 #[must_use]
 pub fn is_of_marks(spec: &Spec) -> bool {
     (CALM..=FORCE).contains(&spec.operation)
 }
 
-/// Whether a command is a subcommand of KVORUM.MARK that does not wait for lent keys.
+/// Returns true if a command is a subcommand of KVORUM.MARK that does not wait for lent keys.
 pub(crate) fn passes_locks(spec: &Spec) -> bool {
     matches!(spec.operation, CHECK | END | FORCE)
 }
 
-/// The action that a request asks of the primary, if any.
+/// Returns the action that a request asks of the primary, if any.
 #[must_use]
 pub fn wish_of(spec: &Spec, args: Args<'_>) -> Option<Wish> {
     match spec.operation {
@@ -128,7 +125,7 @@ fn ms_of(text: &[u8]) -> Result<u64, Refusal> {
     })
 }
 
-/// Answers for the slots of a request.
+/// Replies with the slots that the request names, followed by `result`.
 fn cover(
     (sweeping, args): (&Sweeping, Args<'_>),
     replies: &mut Replies<'_>,
@@ -169,7 +166,7 @@ fn apply<const OPERATION: u16>(keyspace: &mut Keyspace, args: Args<'_>, replies:
     replies.integer(keyspace.clock().get() as i64);
 }
 
-/// The slots that have a lent key.
+/// Returns the slots that have a lent key.
 fn lent(keyspace: &Keyspace) -> SlotSet {
     let mut slots = SlotSet::none();
     for lock in keyspace.loans().locks().values() {

@@ -1,13 +1,13 @@
-//! Pages of a pinned view: its keys with all that a backup needs, in replies of a bounded size.
+//! Pages of a pinned view: its keys with everything that a backup needs, in replies of bounded size.
 //!
 //! A page is a sequence of records. A key is a [`Head`] followed by parts, which may continue in the next
 //! page. The reply gives the start of that page, which is valid on every replica of the view.
 //!
-//! | record | its bytes: numbers are varints, texts are blocks, an optional number is 0 or one more |
+//! | record | bytes: numbers are varints, texts are blocks, an optional number is 0 or its value + 1 |
 //! |---|---|
-//! | head | the type's code, 0 for a key that is gone, or one of the two below; name; deadline |
+//! | head | the type's code, 0 for a deleted key, or one of the two codes below; name; expiry time |
 //! | part | 16 and up; its numbers, then its texts |
-//! | piece | 24; bytes of a long string, whose part has only the last ones |
+//! | piece | 24; a chunk of a long string, whose part record has only the last chunk |
 //!
 //! No page is stored, and only `ctl` reads them.
 
@@ -28,9 +28,9 @@ use crate::types::ValueType;
 use crate::types::rdb::{self, Place};
 
 const GONE: u8 = 0;
-/// A hash with deadlines.
+/// The type code of a hash with field TTLs.
 const TIMED_HASH: u8 = 7;
-/// A stream that needs the form of Redis 8.8.
+/// The type code of a stream that needs the format of Redis 8.8.
 const EXTENDED_STREAM: u8 = 15;
 const TEXT: u8 = 16;
 const FIELD: u8 = 17;
@@ -47,19 +47,19 @@ const RETENTION: u8 = 27;
 const REQUEST: u8 = 28;
 const REQUEST_COUNTERS: u8 = 29;
 
-/// The fixed cost of a slot, in keys, however few it has.
+/// The fixed cost of visiting a slot, counted in keys, however few keys it has.
 const SLOT_KEYS: u64 = 16;
 
 /// The first record of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Head {
-    /// Its database and key.
+    /// The key's full name: database and key.
     pub name: Vec<u8>,
     /// `None` if the key was deleted since the earlier view.
     pub kind: Option<Kind>,
-    /// Whether the value needs a later form of its type: a hash with deadlines, or a stream of Redis 8.8.
+    /// True if the value needs a newer RDB format: a hash with field TTLs, or a stream of Redis 8.8.
     pub is_extended: bool,
-    /// Its deadline.
+    /// The key's expiry time, in Unix milliseconds.
     pub end: Option<i64>,
 }
 
@@ -84,7 +84,7 @@ impl Filling<'_> {
         self.put(key.latest(), is_gone, begun).map_err(Some)
     }
 
-    /// `Err` is the place of the first part that found no room.
+    /// Writes a key to the page. If the page fills up, `Err` is the position of the first part left out.
     fn put(
         &mut self,
         key: StoredKey<'_>,
@@ -164,8 +164,8 @@ pub(super) fn dump(
     Ok(())
 }
 
-/// Shows all parts of a key's value, for a keyspace in the caller's own process. `None` if the key is absent
-/// or `each` stops.
+/// Calls `each` with every part of a key's value, for a keyspace in the caller's own process. Returns `None`
+/// if the key is absent or `each` stops.
 pub fn each_part(
     keyspace: &Keyspace,
     name: &[u8],
@@ -175,7 +175,7 @@ pub fn each_part(
     rdb::save(value, keyspace.clock(), &mut Place::default(), each)
 }
 
-/// Writes a string in pieces; `place` counts bytes.
+/// Writes a string in chunks, from the byte offset in `place`. `Err` is where the next page resumes.
 fn put_pieces(out: &mut Vec<u8>, text: Text<'_>, mut place: Place) -> Result<(), Place> {
     for piece in text.pieces(place.step as usize..text.len()) {
         if out.len() >= PAGE_BYTES {
@@ -261,13 +261,13 @@ fn optional(reader: &mut Reader<'_>) -> Result<Option<u64>, Malformed> {
     Ok(reader.varint("number")?.checked_sub(1))
 }
 
-/// Whether the next record of a page is a part.
+/// Returns true if the next record of a page is a part.
 #[must_use]
 pub fn is_at_part(page: &[u8]) -> bool {
     page.first().is_some_and(|code| *code >= TEXT)
 }
 
-/// Reads a piece, if one comes next.
+/// Reads a chunk of a long string, if the next record is one.
 pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     let mut behind = reader.clone();
     let piece = (behind.u8("piece") == Ok(PIECE)).then(|| behind.block("piece").ok())??;
@@ -275,7 +275,6 @@ pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     Some(piece)
 }
 
-/// Reads a head.
 pub fn read_head(reader: &mut Reader<'_>) -> Result<Head, Malformed> {
     let (kind, is_extended) = match reader.u8("head")? {
         GONE => (None, false),

@@ -1,27 +1,27 @@
-//! The requests that a closed shard refuses.
+//! Decides which requests a shard refuses while it is closed to clients.
 //!
-//! A standby is closed, and so is a source that hands its work over. Front ends refuse clients early, but
-//! only the check in each shard's log is safe:
+//! A standby is closed, and so is a source cluster that is switching over to its standby. Front ends refuse
+//! clients early, but only the check in each shard's log is safe:
 //!
-//! 1. A router lets a write in, and is then cut off or stalls.
+//! 1. A router accepts a write, and is then cut off or stalls.
 //! 2. The operator closes the source, and promotes the standby after the last batch.
 //! 3. The write reaches its shard. If it were acknowledged now, the promoted cluster would lack it.
 //!
-//! The standby writes through transactions that watch its position first. Only those pass.
+//! The standby's own writer uses transactions that first WATCH its position key. Only those are accepted.
 
 use kvorum_base::name::key_of;
 
 use super::sweep;
 use crate::spec::{Keys, Spec, Spread};
 
-/// The prefix of the keys in which a standby has its position and its staged batch.
+/// The prefix of the keys in which a standby stores its replication position and its staged batch.
 pub const OWN_PREFIX: &str = "kvorum-import:{standby";
 
 /// The error of a closed cluster.
 pub const CLOSED: &str = "LOADING this cluster is a standby, or was closed for a switch to its standby; \
      see 'kvorum ctl standby status'";
 
-/// Whether a closed shard refuses a command with this first key.
+/// Returns true if a closed shard refuses a command with this first key.
 #[cold]
 pub fn is_refused(spec: &Spec, first_name: Option<&[u8]>) -> bool {
     let Some(name) = first_name else {

@@ -14,15 +14,16 @@
 //! KVORUM.SLOTS RANDOM chance [database] first last [...] -> [[[first, last], ...], [keys, some key or nil]]
 //! ```
 //!
-//! A database is given by its sign ([`kvorum_base::name`]); without one, COUNT and FLUSH cover all databases.
-//! A pattern carries the sign of its keys' database.
+//! A database is given by its sign, a reserved prefix ([`kvorum_base::name`]); without one, COUNT and FLUSH
+//! cover all databases. A pattern carries the sign of its keys' database.
 //!
 //! A node first narrows the request to the slots of the shard that owns the first named slot
 //! ([`narrow_sweep`]), so the commands here cover all their slots. Cursors are as in SCAN; 0 means that the
 //! covered slots are done.
 //!
-//! The keys of an ordered database walk from slot to slot. So a reply about one has a *seam* between the runs
-//! and the result, and a sweep counts only if its seams add up to zero ([`crate::Table::seam`]).
+//! Splits and joins move the keys of an ordered database between slots. So a reply about one has a *seam*, a
+//! coverage checksum, before the result. A sweep is valid only if its seams sum to zero
+//! ([`crate::Table::seam`]).
 
 use kvorum_base::name::by_sign;
 use kvorum_base::slot::SLOT_COUNT;
@@ -47,13 +48,13 @@ const KEYS: u16 = 250;
 const RANDOM: u16 = 251;
 const DATABASES: u16 = 254;
 
-/// A command that names slots, and their position in its request. In the log, the slots are the first
+/// A command that names slots, and where they are among its arguments. In the log they are the first
 /// argument.
 pub(crate) struct Sweeping {
     pub(crate) operation: u16,
-    /// Where the runs begin, or the database before them.
+    /// The argument index at which the slot ranges begin, or the database that precedes them.
     pub(crate) runs_at: usize,
-    /// Maximum number of runs; further arguments are the command's own.
+    /// The most slot ranges (runs); any further arguments are the command's own.
     pub(crate) runs_max: usize,
 }
 
@@ -86,9 +87,9 @@ const SWEEPING: &[Sweeping] = &[
     crate::command::search::SEARCHING,
 ];
 
-/// Where the runs begin in a request of KVORUM.SLOTS; KEYS and RANDOM have an argument before them.
+/// The index of the first slot range in KVORUM.SLOTS. KEYS and RANDOM have one more argument before it.
 const RUNS_AT: usize = 2;
-/// Where SCAN's own arguments begin, the cursor first.
+/// The index at which SCAN's own arguments begin, with the cursor.
 const SCAN_AT: usize = RUNS_AT + 2;
 
 pub(super) const WRONG_RUNS: &str =
@@ -137,7 +138,7 @@ const fn sweep(spec: Spec) -> Spec {
         .docs(Group::Kvorum, "kvorum")
 }
 
-/// The slots that a request names, if it is a sweep.
+/// Returns the slots that a request names, if it is a sweep.
 ///
 /// # Errors
 /// The error reply, if the arguments are not runs of slots.
@@ -174,7 +175,7 @@ pub fn narrow_sweep(spec: &Spec, args: Args<'_>, owned: &SlotSet) -> Option<Args
     let mut narrowed: ArgsBuf = args.iter().take(head).collect();
     let mut push = |slot: u16| narrowed.push(slot.to_string().as_bytes());
     if spec.operation == SCAN {
-        // A walk goes from slot to slot: it ends at the first gap.
+        // A scan proceeds slot by slot, so it must end at the first slot that is not owned.
         push(first.get());
         push(covered.end_of_run(first).get());
         for argument in args.skip(SCAN_AT).iter() {
@@ -213,12 +214,12 @@ pub(crate) fn slot_number(text: &[u8]) -> Option<u16> {
     (number < SLOT_COUNT).then_some(number)
 }
 
-/// Opens a reply: the runs that are covered. The result follows.
+/// Begins a reply with the ranges of slots that it covers. The caller writes the result next.
 pub(crate) fn covers(slots: &SlotSet, replies: &mut Replies<'_>) {
     covers_ranges(slots, None, replies);
 }
 
-/// Replies the covered slots, with the seam if there is one.
+/// As [`covers`], plus the coverage checksum (seam) of an ordered database, if there is one.
 pub(crate) fn covers_ranges(slots: &SlotSet, seam: Option<u64>, replies: &mut Replies<'_>) {
     replies.array(2 + usize::from(seam.is_some()));
     replies.array(slots.runs().count());
@@ -259,7 +260,7 @@ fn count_databases(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     }
 }
 
-/// The subset of the slots that one request can flush; `None` for any other request.
+/// Returns the subset of the slots that one request can flush; `None` for any other request.
 #[must_use]
 pub fn flushed_at_once(
     spec: &Spec,
@@ -286,7 +287,7 @@ fn resolve_flush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The slots of a request as they are logged: pairs of slots as two bytes each, first and last.
+/// Encodes a request's slots for the log: the first and last slot of each range, two bytes each.
 pub(super) fn encoded_slots(sweeping: &Sweeping, args: Args<'_>) -> Result<Vec<u8>, Refusal> {
     let (_, runs) = database_and_runs(args, sweeping.runs_at);
     let slots = parse_runs(runs, sweeping.runs_max);
@@ -303,7 +304,7 @@ pub(crate) fn is_sweep(spec: &Spec) -> bool {
     sweeping(spec).is_some()
 }
 
-/// Whether a command that goes through the log names slots.
+/// Returns true if a command that goes through the log names slots.
 pub(crate) fn is_logged_sweep(spec: &Spec) -> bool {
     spec.is_write() && sweeping(spec).is_some()
 }
@@ -381,13 +382,13 @@ fn random(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     replies.bulk_or_null(key);
 }
 
-/// The cursor at which a walk enters a slot.
+/// Returns the SCAN cursor at which a slot begins.
 #[must_use]
 pub fn cursor_of(slot: Slot) -> u64 {
     Position::first_of(slot).cursor()
 }
 
-/// The slot that a cursor stands in.
+/// Returns the slot that a SCAN cursor points into.
 #[must_use]
 pub fn slot_of_cursor(cursor: u64) -> Slot {
     Position::of_cursor(cursor).slot()

@@ -13,12 +13,12 @@
 //! the named slots that it owns, and lists them. The caller pins the rest at other shards, under other names,
 //! until no slot is left. So every slot is in exactly one view, even during moves: a covered slot is never
 //! named again, and a moving slot is covered by its next owner. With an ordered database the replies have
-//! seams, and the views count only if these add up to zero.
+//! checksums (seams), and the views are valid only if these sum to zero.
 //!
 //! DUMP returns everything that a backup needs, as a [`page`](super::page). A journal uses the further
 //! subcommands of [`changes`].
 //!
-//! Any replica that took the view answers READ and DUMP at once: a view never changes, so it needs no
+//! Any replica that took the view answers READ and DUMP immediately: a view never changes, so it needs no
 //! freshness check. KEEP and DROP also go to the view's group, even if its slots have moved; both are
 //! idempotent.
 //!
@@ -49,11 +49,11 @@ const PIN: u16 = 480;
 const KEEP: u16 = 481;
 const DROP: u16 = 482;
 
-/// Where READ's first slot stands, and where the arguments begin that it shares with SCAN.
+/// The argument index of READ's first slot, and the index at which its SCAN-like arguments begin.
 const READ_SLOTS_AT: usize = 3;
 const READ_CURSOR_AT: usize = READ_SLOTS_AT + 2;
 
-/// PIN, as a command on all keys of some slots.
+/// Describes where the slot arguments of KVORUM.VIEW PIN are.
 pub(crate) const PINNING: Sweeping = sweep::of_slots(PIN, 4, usize::MAX);
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.view", VIEWS)
@@ -111,7 +111,7 @@ const fn view(spec: Spec) -> Spec {
         .docs(Group::Kvorum, "kvorum")
 }
 
-/// The view that a request names, if it must go where that view is.
+/// Returns the view that a request names, if the request must be routed to the shard that has that view.
 #[must_use]
 pub fn named_view<'a>(spec: &Spec, args: Args<'a>) -> Option<&'a [u8]> {
     matches!(spec.operation, KEEP | DROP).then(|| args.get(2))
@@ -202,7 +202,7 @@ pub const NO_VIEW: &str =
 const NOT_SHOWN: &str =
     "NOVIEW this replica began after the view was taken, and cannot show it: ask another node";
 
-/// A view and its data; `Err` is the reply if this replica cannot serve it.
+/// Returns a view and its data; `Err` is the reply if this replica cannot serve it.
 pub(crate) fn shown<'a>(
     keyspace: &'a Keyspace,
     view: &[u8],
@@ -303,8 +303,8 @@ fn put_value(
     }
 }
 
-/// Whether a collection fits in one reply. An oversized reply would cost the reader its connection, and again
-/// on every retry.
+/// Returns true if a collection fits in one reply. An oversized reply would cost the reader its connection,
+/// and again on every retry.
 fn is_short(collection: CollectionRef<'_>) -> bool {
     collection.len() <= VIEW_ELEMENTS_MAX && collection.logical_bytes() <= VALUE_BYTES_MAX as u64
 }

@@ -1,4 +1,4 @@
-//! Commands that contain other commands, and the parts of them that run at a lender.
+//! Commands that contain other commands, and the parts of them that run at a shard that lends its keys.
 
 pub mod burst;
 pub(super) mod remote;

@@ -1,7 +1,7 @@
 //! Commands on [remote keys](kvorum_keyspace::loans::RemoteTrial), whose values stay at their lenders.
 //!
 //! A lender tries only commands of one key. A command that touches little of several keys is split into such
-//! commands here. For any other, such as RENAME or ZUNIONSTORE, the values travel.
+//! commands here. For any other, such as RENAME or ZUNIONSTORE, the values are transferred.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::spec::{Group, Keys, Merge, Spec, Split};
 use crate::state::Keyspace;
 use crate::types::streams;
 
-/// The stored reply of a pop or a read of streams that finds nothing.
+/// The stored reply of a pop or a stream read that finds nothing: a null array.
 const NOTHING: &[u8] = b"*-1\r\n";
 
 /// How a command runs if a key of it is remote.
@@ -38,7 +38,7 @@ enum Plan<'a> {
     SetMove,
 }
 
-/// `None` for a command that runs only at the home.
+/// Returns how a command runs on remote keys, or `None` if it can run only at the home shard.
 fn plan_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Plan<'a>> {
     // These consist of other commands, or use state that can change under a lock.
     if spec.group == Group::Kvorum || finds_keys(spec) {
@@ -60,7 +60,7 @@ fn plan_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Plan<'a>> {
     }
 }
 
-/// The logged form of a command, from its arguments as they are applied.
+/// Returns the logged form of a command, from its arguments as they are applied.
 fn encoded(spec: &Spec, args: Args<'_>) -> Vec<u8> {
     let mut out = Vec::with_capacity(4 + 2 * args.len() + args.payload_bytes());
     (Encoder::new(&mut out).begin(spec.operation, args.len())).arguments(args, 0);
@@ -92,7 +92,7 @@ pub(super) fn by_key<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = (&
     })
 }
 
-/// Runs a command if it has a remote key and can do without the value. Returns whether it did.
+/// Runs a command if it has a remote key and does not need the value locally. Returns true if it ran.
 #[inline(never)]
 pub(crate) fn maybe_run(
     mut access: Access<'_>,
@@ -176,7 +176,7 @@ fn stored_reply(access: &mut Access<'_>, spec: &Spec, args: Args<'_>) -> Vec<u8>
     reply
 }
 
-/// The logged form of a part of a valid command.
+/// Encodes a part of a valid command, given as arguments, in its logged form.
 fn part_of(words: &[&[u8]]) -> Vec<u8> {
     let (words, mut logged) = (ArgsBuf::from_iter(words), Vec::new());
     find(words.as_args())
@@ -185,7 +185,7 @@ fn part_of(words: &[&[u8]]) -> Vec<u8> {
     logged
 }
 
-/// Runs a part of a command that has passed the check of memory, and returns its stored reply.
+/// Runs a part of a command that has passed the memory check, and returns its stored reply.
 fn run_part(keyspace: &mut Keyspace, logged: &[u8]) -> Vec<u8> {
     let (part, mut reply) = (Command::decode(logged), Vec::new());
     keyspace.as_one(|keyspace| {
@@ -203,7 +203,7 @@ fn is_error(reply: &[u8]) -> bool {
     reply.starts_with(b"-")
 }
 
-/// The parts of LMOVE at its source: a look at the element, and the pop.
+/// Returns the two commands that LMOVE runs on its source: an LINDEX to read the element, and the pop.
 fn parts_at_source(args: Args<'_>) -> [Vec<u8>; 2] {
     let (index, pop) = [("0", "lpop"), ("-1", "rpop")][usize::from(args.get(2)[0])];
     [
@@ -212,7 +212,7 @@ fn parts_at_source(args: Args<'_>) -> [Vec<u8>; 2] {
     ]
 }
 
-/// LMOVE. The push comes first, since it fails for a target of another type.
+/// Runs LMOVE in parts. The push comes before the pop, since it fails if the target has another type.
 fn move_element(keyspace: &mut Keyspace, args: Args<'_>) -> Vec<u8> {
     let [look, pop] = parts_at_source(args);
     let push = ["lpush", "rpush"][usize::from(args.get(2)[1])];
@@ -226,7 +226,7 @@ fn move_element(keyspace: &mut Keyspace, args: Args<'_>) -> Vec<u8> {
     }
 }
 
-/// The parts of SMOVE, with their keys: a check of the target's type, the removal, and the addition.
+/// Returns the parts of SMOVE, with their keys: a check of the target's type, the removal, and the addition.
 fn parts_of_smove(args: Args<'_>) -> [(&[u8], Vec<u8>); 3] {
     [("sismember", 1), ("srem", 0), ("sadd", 1)].map(|(name, at)| {
         (
@@ -236,7 +236,7 @@ fn parts_of_smove(args: Args<'_>) -> [(&[u8], Vec<u8>); 3] {
     })
 }
 
-/// SMOVE. The type of the target matters only if the source exists.
+/// Runs SMOVE in parts. The type of the target matters only if the source exists.
 fn move_member(keyspace: &mut Keyspace, args: Args<'_>) -> Vec<u8> {
     let [(_, check), (source, remove), (_, add)] = parts_of_smove(args);
     let checked = run_part(keyspace, &check);
@@ -251,12 +251,12 @@ fn move_member(keyspace: &mut Keyspace, args: Args<'_>) -> Vec<u8> {
     removed
 }
 
-/// A read that fails exactly if XREADGROUP fails for this stream and group.
+/// Returns a read that fails exactly if XREADGROUP fails for this stream and group.
 fn group_check(stream: &[u8], group: &[u8]) -> Vec<u8> {
     part_of(&[b"xpending", stream, group, b"-", b"+", b"0"])
 }
 
-/// XREAD and XREADGROUP. The latter delivers nothing if any stream lacks the group.
+/// Runs XREAD or XREADGROUP stream by stream. XREADGROUP delivers nothing if any stream lacks the group.
 fn read_streams(
     access: &mut Access<'_>,
     (spec, args): (&Spec, Args<'_>),
@@ -281,7 +281,7 @@ fn read_streams(
         };
         bytes += reply.len();
         replies.push(reply);
-        // As in one shard, the other entries wait for the next request.
+        // As on a single shard, entries beyond the size limit are left for the next request.
         if bytes >= VALUE_BYTES_MAX {
             break;
         }
@@ -307,8 +307,9 @@ fn read_streams(
 }
 
 impl Command<'_> {
-    /// The commands for the first trial on each of these keys, as far as its words show them. A key whose
-    /// value must travel is left out. So are commands that use the clock: the first run fixes the time.
+    /// Returns the commands for the first trial on each key in `names`, as far as the arguments reveal them.
+    /// It omits keys whose values must be transferred, and commands that use the clock: the first run pins
+    /// the time.
     pub fn first_trial(&self, names: impl Iterator<Item = Name>) -> BTreeMap<Name, Vec<Vec<u8>>> {
         let mut trial: BTreeMap<Name, Vec<Vec<u8>>> =
             names.map(|name| (name, Vec::new())).collect();

@@ -102,7 +102,6 @@ fn resolve_once(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 /// Identifies a command within a session, so that it runs at most once.
 #[derive(Clone, Copy, Debug)]
 pub struct Session {
-    /// The session.
     pub token: Token,
     /// The command's sequence number in the session.
     pub sequence: u64,
@@ -157,8 +156,8 @@ impl Session {
     }
 }
 
-/// The hash that tells one command from another under the same number. Of the request, not of its
-/// encoded form, which another version may write differently, and without rights, which may change.
+/// Hashes a command, to tell a retry from another command with the same sequence number. It hashes the
+/// request, since versions may encode it differently, and omits the attached permissions, which may change.
 fn hash_of(command: Args<'_>) -> u64 {
     let name = hash::bytes(&command.get(0).to_ascii_lowercase());
     command.iter().skip(1).fold(name, |state, argument| {
@@ -226,7 +225,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         return run(inner, keyspace, inner_args, replies);
     }
     match keyspace.judge(once) {
-        // Nothing is recorded: it did not happen, and may be sent again.
+        // Record nothing: the command did not run, and may be retried.
         Ok(()) if keyspace.is_full() && takes_memory(keyspace, inner, inner_args) => {
             OUT_OF_MEMORY.reply(replies);
         }
@@ -243,7 +242,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
             replay(&stored, replies);
             keyspace.meter().add(stored.len() as u64);
             if stored.starts_with(b"-OOM ") && hash_if_full == Some(keyspace.state_hash()) {
-                // A script was refused at its first write, so it may be sent again too.
+                // A script that was refused at its first write did nothing, so it may be retried too.
                 return;
             }
             let room = match was_full {
@@ -264,7 +263,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-/// Runs a command and stores its whole reply. Returns false if a guard has stopped the step for that.
+/// Runs a command and stores its whole reply. Returns false if the reply was too long and stopped the step.
 fn run_stored(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, stored: &mut Vec<u8>) -> bool {
     let room = keyspace.reply_room(2);
     let room = room.filter(|_| keyspace.follows(Rule::Headroom));

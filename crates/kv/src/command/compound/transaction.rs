@@ -14,15 +14,15 @@
 //! ([`kvorum_keyspace::loans`]). A transaction whose commands name no key runs in the shard that gets it, as
 //! such a command does alone.
 //!
-//! All of it is one step on every replica. Memory is checked before the first command, and a step that passes
-//! a limit is taken back whole (`cost`). Before [`Rule::WholeSteps`] the commands behind
+//! All of it is one step on every replica. Memory is checked before the first command, and a step that
+//! exceeds a limit is rolled back entirely (`cost`). Before [`Rule::WholeSteps`] the commands beyond
 //! [`TRANSACTION_UNITS_MAX`] are answered with an error instead.
 //!
 //! SELECT chooses the database of the later commands of this one request. The log has only its reply, since
 //! the names of the keys carry their databases.
 //!
-//! A command of no words stands for one that is not about keys and was answered before (PING): its reply
-//! follows, in the stored form.
+//! A command with zero arguments stands for a keyless command that is already answered, such as PING. Its
+//! reply follows, in the stored form.
 //!
 //! ```text
 //! in the log: | watched keys, 8 | , for each | key | version, 8 | , then for each command one argument: the
@@ -48,7 +48,7 @@ use crate::types::streams::makes_consumer;
 
 const EXEC: u16 = 163;
 
-/// In place of an operation: the reply is known already.
+/// The operation number that marks an item whose reply is already known.
 const ANSWERED: u16 = 0;
 
 /// The error for a command that a transaction has no time left for.
@@ -121,7 +121,7 @@ pub struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    /// The spec of KVORUM.EXEC.
+    /// Returns the spec of KVORUM.EXEC.
     ///
     /// # Panics
     /// If it is not in the table, which any test would show.
@@ -130,9 +130,9 @@ impl<'a> Transaction<'a> {
         table::by_operation(EXEC).expect("a command of the table")
     }
 
-    /// The command of one part, whose keys have their names already.
+    /// Returns the spec of one queued command, whose keys already include their database.
     pub fn spec_of(words: Args<'_>) -> Result<&'static Spec, Refusal> {
-        // DBSIZE and RANDOMKEY have the sign of their database as one more word.
+        // DBSIZE and RANDOMKEY carry their database as one extra argument.
         let is_signed = |spec: &&Spec| {
             spec.arity == 1 && spec.is_read() && words.len() == 2 && by_sign(words.get(1)).is_some()
         };
@@ -206,7 +206,7 @@ impl<'a> Transaction<'a> {
         words
     }
 
-    /// The commands that are not answered yet.
+    /// Returns the commands that are not answered yet.
     pub fn commands(&self) -> impl Iterator<Item = Args<'a>> {
         self.parts.iter().filter_map(|part| match part {
             Part::Command(words) => Some(*words),
@@ -214,7 +214,7 @@ impl<'a> Transaction<'a> {
         })
     }
 
-    /// The replies, if no shard is needed: all parts are answered, and nothing is watched.
+    /// Returns the replies, if no shard is needed: all parts are answered, and nothing is watched.
     #[must_use]
     pub fn answers(&self) -> Option<Vec<&'a [u8]>> {
         let answers = self.parts.iter().map(|part| match part {
@@ -253,8 +253,8 @@ fn count(word: Args<'_>) -> Result<usize, Refusal> {
     count.ok_or_else(malformed)
 }
 
-/// The keys of a request, the watched ones first. Empty for a malformed request, which is refused when it is
-/// resolved.
+/// Returns the keys of a request, the watched ones first. Empty for a malformed request, which is refused
+/// when it is resolved.
 pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     let Ok(parts) = Transaction::parse(args) else {
         return Vec::new();
@@ -268,7 +268,7 @@ pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     keys
 }
 
-/// The keys of a logged transaction, in the same order.
+/// Returns the keys of a logged transaction, in the same order.
 pub(crate) fn keys_of_logged(args: Args<'_>) -> Vec<&[u8]> {
     let watched = number(args.get(0)) as usize;
     let mut keys: Vec<&[u8]> = (0..watched).map(|pair| args.get(1 + 2 * pair)).collect();
@@ -293,7 +293,7 @@ pub(crate) fn each_logged(args: Args<'_>, mut each: impl FnMut(&Spec, Args<'_>))
     }
 }
 
-/// Whether a shard runs a command in a transaction.
+/// Returns true if a queued command runs on a shard, rather than in the front end.
 fn is_keyed(spec: &Spec) -> bool {
     spec.may_be_queued() && spec.is_of_shards()
 }
@@ -302,7 +302,7 @@ fn not_queued(spec: &Spec) -> Refusal {
     Refusal::new(format!("ERR '{}' cannot be in a transaction", spec.name))
 }
 
-/// Whether a logged command needs memory. A session's command is checked once it is known to be no retry.
+/// Whether a logged command needs memory. A session's command is checked once it is known not to be a retry.
 pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     let takes = |command| match Logged::of(command) {
         Logged::Command(spec, decoded) => takes_memory(keyspace, spec, decoded.args()),
@@ -317,23 +317,23 @@ pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> 
     }
 }
 
-/// The commands of a logged transaction.
+/// Returns the commands of a logged transaction.
 pub(crate) fn commands_of(args: Args<'_>) -> Args<'_> {
     args.skip(1 + 2 * number(args.get(0)) as usize)
 }
 
-/// The request with names in place of its keys; `None` if that changes nothing.
+/// Adds the database to each key of a transaction request. Returns `None` if that changes nothing.
 ///
 /// # Errors
-/// The reply to give instead, if one of them cannot be named.
+/// The error reply, if a queued command is invalid or a key is too long.
 pub(crate) fn named(args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Refusal> {
     let transaction = Transaction::parse(args)?;
     let mut selected = database;
     let named = transaction.parts.iter().map(|part| match part {
-        // Not `spec_of`, which takes the sign of a database that a client has written itself.
+        // Not `spec_of`, which would accept a database argument that the client has forged.
         Part::Command(words) => match find(*words)? {
             spec if is_keyed(spec) => naming::named(spec, *words, selected),
-            // It stays in the request, where the user's right to it is checked.
+            // SELECT stays in the request, so that the user's permission for it is checked.
             spec if spec.is(NodeCommand::Select) => {
                 selected = parse_database(words.get(1))?;
                 Ok(None)
@@ -470,8 +470,8 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
 }
 
 /// Runs a command whose reply a session will keep, and returns the reply's length. If earlier replies have
-/// used up the room, the command runs but its reply is dropped: reads of large values would fill the memory
-/// of every replica.
+/// used up the size limit, the command runs but its reply is dropped: reads of large values would fill the
+/// memory of every replica.
 fn run_to_keep(
     spec: &'static Spec,
     keyspace: &mut Keyspace,

@@ -1,5 +1,6 @@
-//! The commands of a transaction that go to a large value in another shard, as a trial (see the loans of
-//! [`kvorum_keyspace`]). A trial is its logged commands, each as a block; so are its stored replies.
+//! Trials of transactions: commands that are sent to a large value in another shard (see the loans of
+//! [`kvorum_keyspace`]). A trial is encoded as its logged commands, each as a block; so are its stored
+//! replies.
 //!
 //! A primary plans such a trial only during an upgrade. From level 4 on it uses [`super::remote`].
 
@@ -16,7 +17,7 @@ use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_UNITS_MAX};
 use crate::spec::{Group, Keys};
 use crate::state::Keyspace;
 
-/// Runs the commands of a trial and gives their replies; nothing if they take too long or reply too much.
+/// Runs a trial's commands and returns their replies; empty if they exceed the work or size limit.
 pub fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
     if let Some(commands) = trial_of_burst(trial) {
         return burst::run_trial(keyspace, commands);
@@ -37,7 +38,7 @@ pub fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
 }
 
 impl Command<'_> {
-    /// The commands of a transaction; `None` for any other command.
+    /// Returns the commands of a transaction; `None` for any other command.
     fn parts(&self) -> Option<Args<'_>> {
         let args = self.decoded.args();
         match self.spec.keys {
@@ -49,7 +50,7 @@ impl Command<'_> {
         }
     }
 
-    /// The trial for a key, if this is a transaction whose commands on that key use no other.
+    /// Returns a transaction's commands on the key `name` as a trial, if none of them uses another key.
     #[must_use]
     pub fn trial_for(&self, name: &[u8]) -> Option<Vec<u8>> {
         let mut trial = Vec::new();

@@ -1,8 +1,9 @@
 //! DBSIZE, KEYS, SCAN, RANDOMKEY and FLUSHDB inside a transaction or script, where other shards have keys
 //! too.
 //!
-//! The step asks every other shard a question. Each locks all of its keys, and answers for those that it does
-//! not lend by name. The home adds its own keys and the borrowed ones, as the step has left them so far.
+//! The step sends every other shard a query (a *question*). Each locks all of its keys, and answers for those
+//! that it does not lend by name. The home shard adds its own keys and the borrowed ones, in their current
+//! state.
 //!
 //! | question | its bytes | the answer |
 //! |---|---|---|
@@ -31,7 +32,7 @@ const FLUSH: u8 = 2;
 const LIST: u8 = 3;
 const ORDER: u8 = 4;
 
-/// The cursor behind all keys.
+/// The cursor after all keys.
 pub(crate) const END: u64 = u64::MAX;
 
 /// The key limit that lists all keys, within the limits of a long step.
@@ -52,7 +53,7 @@ pub(crate) struct Listing<'a> {
 /// A key's cursor, the key, and its type.
 type Listed<'a> = (u64, &'a [u8], &'a [u8]);
 
-/// All matching keys before a cursor.
+/// One page of a listing: all matching keys before the cursor `next`.
 pub(crate) struct Page<'a> {
     pub(crate) keys: Vec<Listed<'a>>,
     pub(crate) next: u64,
@@ -82,7 +83,7 @@ impl Listing<'_> {
         }
     }
 
-    /// The candidate keys, with their cursors.
+    /// Returns the candidate keys, with their cursors.
     fn stored<'k>(
         self,
         keyspace: &'k Keyspace,
@@ -97,7 +98,7 @@ impl Listing<'_> {
         Box::new(table.keys_by_cursor(database, ranges.map(|(slot, _)| slot), from))
     }
 
-    /// The keys of this shard, except keys lent by name.
+    /// Returns the keys of this shard, except keys lent by name.
     pub(crate) fn here<'k>(self, keyspace: &'k Keyspace, lent: &Wants) -> Page<'k> {
         let mut page = Page {
             keys: Vec::new(),
@@ -131,7 +132,7 @@ impl Listing<'_> {
         page
     }
 
-    /// The keys of the other shards, except borrowed keys.
+    /// Returns the keys of the other shards, except borrowed keys.
     fn elsewhere(self, keyspace: &Keyspace) -> Page<'_> {
         let mut page = Page {
             keys: Vec::new(),
@@ -195,7 +196,7 @@ impl Listing<'_> {
     }
 }
 
-/// A lender's answer to a question of the loan that wants `lent`.
+/// Returns a lending shard's answer to a query about all its keys. `lent` has the keys that it lends by name.
 #[must_use]
 pub fn answer_question(keyspace: &Keyspace, lent: &Wants, question: &[u8]) -> Vec<u8> {
     answer(keyspace, lent, &mut Reader::new(question)).unwrap_or_default()
@@ -209,7 +210,7 @@ fn answer(
     let (mut out, served) = (Vec::new(), keyspace.served());
     match (question.u8("question")?, question.u8("database")?) {
         (COUNT, database) => {
-            // A lent key that has ended is counted by its shard until it comes back.
+            // A lent key that has expired is still counted by its shard until it is returned.
             let is_counted =
                 |name: &[u8]| database_of(name) == database && keyspace.is_stored(name);
             let lent = lent.keys.keys().filter(|name| is_counted(name)).count();
@@ -244,12 +245,12 @@ fn answer(
     Ok(out)
 }
 
-/// The question of a step that orders a database.
+/// Returns the query that is sent to all other shards when a database is made ordered.
 pub(crate) fn asking_for_order(database: u8) -> [u8; 2] {
     [ORDER, database]
 }
 
-/// How many keys a database has in the other shards.
+/// Returns how many keys a database has in the other shards.
 pub(crate) fn count(keyspace: &Keyspace, database: u8) -> u64 {
     let answers = keyspace
         .ask_others(database, &[COUNT, database])
@@ -258,7 +259,7 @@ pub(crate) fn count(keyspace: &Keyspace, database: u8) -> u64 {
     counts.sum::<u64>() + keyspace.borrowed_keys(database, |_| true).len() as u64
 }
 
-/// Empties a database in the other shards, or all; false, and nothing done, if one step cannot.
+/// Flushes one database, or all, in the other shards. Returns false, and does nothing, if one step cannot.
 pub(crate) fn flush(keyspace: &mut Keyspace, database: Option<u8>) -> bool {
     let answers = keyspace.ask_others(database.unwrap_or(0), &[FLUSH, database.unwrap_or(u8::MAX)]);
     let can = answers.iter().all(|answer| *answer == [1]);
@@ -297,7 +298,7 @@ pub(crate) fn keys(keyspace: &Keyspace, pattern: &[u8], replies: &mut Replies<'_
     }
 }
 
-/// The keys that a SCAN asks for. Scripts call it in a loop, so they get large pages.
+/// Returns the keys that a SCAN asks for. Scripts call it in a loop, so they get large pages.
 pub(crate) fn listing_of<'a>(keyspace: &Keyspace, request: &Request<'a>) -> Listing<'a> {
     let least = if keyspace.derived().is_in_script() {
         LISTED_PAGE_KEYS
@@ -312,8 +313,8 @@ pub(crate) fn listing_of<'a>(keyspace: &Keyspace, request: &Request<'a>) -> List
     }
 }
 
-/// Each new question costs two commits. So a script asks for the long list of KEYS, and gets its pages out of
-/// that.
+/// Runs SCAN over all shards. Each new query costs two commits, so a script requests one long listing, as for
+/// KEYS, and takes its pages from that.
 pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
     let listing @ Listing { from, .. } = listing_of(keyspace, request);
     let long = Listing {
@@ -358,7 +359,7 @@ pub(crate) fn tell_page(
     tell(&keys, replies);
 }
 
-/// One of the first keys of all shards.
+/// Returns a random key from the first page of keys of all shards.
 pub(crate) fn some_key(keyspace: &Keyspace, database: u8) -> Option<&[u8]> {
     let listing = Listing {
         database,

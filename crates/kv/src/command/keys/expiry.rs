@@ -71,7 +71,7 @@ const fn keyspace(spec: Spec) -> Spec {
     spec.categories(Categories::KEYSPACE).flags(Flags::FAST)
 }
 
-/// All four are encoded as EXPIRE.
+/// Builds the spec of EXPIRE, PEXPIRE, EXPIREAT or PEXPIREAT. All four are logged as EXPIRE.
 const fn expire(operation: u16, name: &'static str, resolve: Resolve) -> Spec {
     keyspace(Spec::write(operation, name, -3, resolve, apply_expire))
         .keys(ONE_KEY, &["RW", "update"])
@@ -93,7 +93,7 @@ fn resolve_pexpireat(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusa
     encode_expire(Unit::UnixMilliseconds, "pexpireat", args, out)
 }
 
-/// Logged as: key; conditions and deadline.
+/// Encodes an EXPIRE variant for the log as: key; conditions and expiry.
 fn encode_expire(
     unit: Unit,
     name: &str,
@@ -162,7 +162,7 @@ fn apply_persist(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     replies.integer(i64::from(ends));
 }
 
-/// Replies a value derived from a key's deadline, or the code for a missing key or deadline.
+/// Replies with `what` applied to a key's expiry time, or with -2 for a missing key and -1 for no TTL.
 fn tell(
     keyspace: &KeyAccess,
     args: Args<'_>,

@@ -1,6 +1,6 @@
 //! KEYS and RANDOMKEY.
 //!
-//! KEYS walks a view of the buckets in steps, while writes go on. So it returns each shard's keys at one
+//! KEYS walks a view of the buckets in steps, while writes continue. So it returns each shard's keys at one
 //! moment, but the moments of shards differ.
 //!
 //! RANDOMKEY needs randomness, which neither a keyspace nor a log has. So a random number is appended to the
@@ -56,7 +56,7 @@ fn keys(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     Box::new(Matching::new(keyspace, args.get(1), None))
 }
 
-/// The longest pattern: as long as a key. Matching cannot pause within one piece of a pattern.
+/// The longest pattern: as long as a key. Matching cannot pause within one segment of a pattern.
 const PATTERN_BYTES_MAX: usize = KEY_BYTES_MAX;
 
 const LONG_PATTERN: &str = "ERR the pattern is longer than 65536 bytes, the longest key";
@@ -68,10 +68,10 @@ const GIVEN_UP: &str = "ERR nobody waits for it";
 /// The cost of matching and copying a key, or of finding a bucket.
 const UNITS_PER_KEY: u64 = 60;
 
-/// The cost of a key that is only released.
+/// The cost of a key that is skipped without matching.
 const UNITS_PER_KEY_PASSED: u64 = 15;
 
-/// The keys that match, as they are found.
+/// The state of a running KEYS command, with the matching keys found so far.
 #[derive(Debug)]
 pub(crate) struct Matching {
     walk: KeyWalk,
@@ -80,7 +80,7 @@ pub(crate) struct Matching {
     trial: Trial,
     /// The slots to scan, among the slots served at the start.
     slots: Arc<SlotSet>,
-    /// The slots that a sweep named, and their seam; the reply reports both.
+    /// The slots that a sweep named, and their coverage checksum (seam). The reply reports both.
     named: Option<(SlotSet, Option<u64>)>,
     /// Keys that had expired at this time are left out.
     clock: UnixMillis,
@@ -88,16 +88,16 @@ pub(crate) struct Matching {
     pattern: Option<Vec<u8>>,
     /// The common prefix of all matching names.
     prefix: Vec<u8>,
-    /// The keys as they will be sent.
+    /// The matching keys, already encoded for the reply.
     found: Vec<u8>,
     count: usize,
-    /// The error to reply, if any. The rest of the view is still released in steps: it holds an old copy of
+    /// The error to return, if any. The rest of the view is still released in steps: it holds an old copy of
     /// everything written meanwhile, and freeing that at once would stall the node.
     refusal: Option<&'static str>,
     /// Upper bound of the work.
     units: u64,
     bytes: u64,
-    /// The most memory for the keys that are found.
+    /// The memory limit for the matching keys.
     room: u64,
 }
 
@@ -115,7 +115,7 @@ impl Matching {
         }
         let is_long = pattern.len() > PATTERN_BYTES_MAX;
         let pattern = (pattern != b"*" && !is_long).then(|| pattern.to_vec());
-        // Each byte of a key may meet each of the pattern.
+        // Matching costs up to key length times pattern length.
         let steps = pattern.as_ref().map_or(0, |pattern| pattern.len() as u64);
         let units = (keyspace.table().stored_len() + 1).saturating_mul(UNITS_PER_KEY);
         Self {
@@ -139,7 +139,7 @@ impl Matching {
                 .table()
                 .stored_bytes()
                 .min(KEYS_REPLY_BYTES_MAX as u64),
-            // The reply is a copy of them.
+            // Half of the free memory, since the reply is a copy of the found keys.
             room: match keyspace.guard().is_on() {
                 true => keyspace.room(),
                 false => keyspace.own_headroom().reply_bytes,
@@ -147,7 +147,7 @@ impl Matching {
         }
     }
 
-    /// The next bucket, with its keys that may match.
+    /// Returns the next bucket, with its keys that may match.
     fn next_bucket(&mut self, left: &mut u64) -> Option<(KeyBucket, VecDeque<usize>)> {
         let bucket = self.walk.next_bucket()?;
         let len = bucket.keys_len() as u64 + 1;
@@ -192,8 +192,8 @@ impl Matching {
     }
 }
 
-/// KEYS in a script or transaction. The counted work and the stopping point are the same on every replica,
-/// whatever its bucket boundaries.
+/// Runs KEYS in one go, for a script or transaction. The counted work and the stopping point are the same on
+/// every replica, whatever its bucket boundaries.
 pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     keyspace.need_all_here();
     if !keyspace.affords(keyspace.table().stored_len() * UNITS_PER_KEY) {
@@ -254,7 +254,7 @@ impl Work for Matching {
         if let Some((named, seam)) = &self.named {
             crate::command::admin::sweep::covers_ranges(named, *seam, replies);
         }
-        // A list of bulks is the same in every version of the protocol.
+        // An array of bulk strings is the same in RESP2 and RESP3.
         let head = format!("*{}\r\n", self.count);
         replies.encoded(&[head.as_bytes(), &self.found].concat());
     }

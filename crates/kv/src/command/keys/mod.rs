@@ -154,7 +154,7 @@ fn type_of(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     });
 }
 
-/// The database of a whole-database request: the sign after its arguments, or 0.
+/// Returns the database of a whole-database request, which is encoded in its last argument; 0 by default.
 pub(crate) fn database(args: Args<'_>) -> u8 {
     by_sign(args.get(args.len() - 1)).unwrap_or(0)
 }
@@ -181,7 +181,7 @@ fn resolve_flushall(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal
     Ok(())
 }
 
-/// Logged with the database as its only argument.
+/// Encodes FLUSHDB for the log, with the database as its only argument.
 fn resolve_flushdb(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let signed = usize::from(by_sign(args.get(args.len() - 1)).is_some());
     let words = args.part(0, args.len() - signed).ok_or(SYNTAX)?;

@@ -1,4 +1,4 @@
-//! OBJECT and MEMORY: how values are kept.
+//! OBJECT and MEMORY: how values are stored.
 //!
 //! OBJECT ENCODING names a value's internal form. kvorum has forms of its own, but tools expect Redis's
 //! names, so they get the encoding that Redis would choose for a value that was set as a whole.
@@ -20,13 +20,13 @@ const IDLETIME: u16 = 78;
 const REFCOUNT: u16 = 79;
 const USAGE: u16 = 80;
 
-/// The reply to OBJECT FREQ without an LFU policy, in the words of Redis.
+/// The reply to OBJECT FREQ without an LFU policy, with Redis's text.
 pub const NO_LFU: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
     note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
 const ONLY_ALONE: &str =
     "ERR each node knows the use of keys by itself: ask outside of MULTI and scripts";
 
-/// The longest string that Redis keeps beside its object, in bytes.
+/// The longest string for which Redis uses the `embstr` encoding, in bytes.
 const EMBEDDED_BYTES_MAX: usize = 44;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -124,14 +124,13 @@ fn refcount(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// Whether the command is OBJECT FREQ.
 #[must_use]
 pub fn asks_for_frequency(spec: &Spec) -> bool {
     spec.operation == FREQ
 }
 
-/// Whether the command is OBJECT FREQ or IDLETIME. Access statistics are not replicated state, so the node
-/// answers these itself, and only outside the log.
+/// Returns true if the command is OBJECT FREQ or IDLETIME. Access statistics are not replicated state, so the
+/// node answers these itself, and only outside the log.
 #[must_use]
 #[inline]
 pub fn asks_for_usage(spec: &Spec) -> bool {

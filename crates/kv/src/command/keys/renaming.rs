@@ -105,7 +105,7 @@ pub(crate) fn parse_database(text: &[u8]) -> Result<u8, Refusal> {
     number.ok_or_else(|| Refusal::new("ERR DB index is out of range"))
 }
 
-/// Logged as: source, destination, mode.
+/// Encodes RENAME, RENAMENX or COPY for the log as: source, destination, mode.
 fn encode((from, to): (&[u8], &[u8]), mode: u8, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     if from == to && mode & (mode::COPY | mode::IF_THERE) != 0 {
         return Err(Refusal::new(
@@ -119,7 +119,7 @@ fn encode((from, to): (&[u8], &[u8]), mode: u8, out: &mut Encoder<'_>) -> Result
     Ok(())
 }
 
-/// The keyspace event for the source or the destination, by the key's index.
+/// Returns the keyspace event for the source or the destination, by the key's index.
 fn word_for(args: Args<'_>, at: usize) -> &'static str {
     let mode = args.get(2)[0];
     match (mode & mode::COPY != 0, mode & mode::IF_THERE != 0, at) {
@@ -131,7 +131,7 @@ fn word_for(args: Args<'_>, at: usize) -> &'static str {
     }
 }
 
-/// Whether a logged command is COPY.
+/// Returns true if a logged command is COPY.
 pub(crate) fn is_copy(spec: &Spec, args: Args<'_>) -> bool {
     spec.operation == RENAME && args.get(2)[0] & mode::COPY != 0
 }
@@ -142,7 +142,7 @@ fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         && keyspace.current_step().reach().is_none()
         && !keyspace.serves(to.key())
     {
-        // Only a cluster client's script gets so far: its words do not show the key of another database.
+        // Only a cluster client's script gets here: its arguments do not reveal the other database's key.
         return replies
             .error("ERR the other key is in another shard: send this script to a one-Redis port");
     }

@@ -1,6 +1,6 @@
-//! SCAN: a walk over all keys in the order of their positions.
+//! SCAN: an iteration over all keys in the order of their positions.
 //!
-//! The cursor names the position to resume from, the same on every replica and owner, so it outlives splits
+//! The cursor names the position to resume from, the same on every replica and owner, so it survives splits
 //! of buckets, failovers and moves. Keys that exist throughout are returned exactly once. Keys that share a
 //! cursor are returned together, since no cursor points between them.
 //!
@@ -25,11 +25,11 @@ const SCAN: u16 = 128;
 
 const COUNT_DEFAULT: u64 = 10;
 
-/// The number of keys that a call first searches for its pattern's prefix: about a bucket.
+/// The size of the first range of keys that a call searches for its pattern's prefix: about a bucket.
 const SKIPPED_FIRST: u64 = 256;
 
-/// The number of skipped keys that allow a page one key above COUNT. With ten rare keys to a page, the round
-/// trips would take longer than the search.
+/// For every this many skipped keys, a page may return one key more than COUNT. With only ten rare keys per
+/// page, the round trips would take longer than the search.
 const SKIPPED_PER_EXTRA_KEY: u64 = 512;
 
 pub(crate) const SPECS: &[Spec] = &[Spec::shard_read(SCAN, "scan", -2, scan)
@@ -53,14 +53,14 @@ pub(crate) struct Request<'a> {
     pub(crate) pattern: Option<&'a [u8]>,
     pub(crate) count: u64,
     pub(crate) type_name: Option<&'a [u8]>,
-    /// The last slot to look at.
+    /// The last slot to scan.
     pub(crate) last_slot: Slot,
     /// The cursor to return after `last_slot`.
     pub(crate) beyond: u64,
 }
 
 impl From<Position> for Request<'_> {
-    /// A scan of all keys of database 0, starting at `from`.
+    /// Returns a scan of all keys of database 0, starting at `from`.
     fn from(from: Position) -> Self {
         Self {
             from,
@@ -77,7 +77,7 @@ impl From<Position> for Request<'_> {
 /// The internal option that limits a SCAN to a range of slots.
 pub(crate) const WITHIN: &[u8] = b"kvorum.within";
 
-/// The cursor of a SCAN request and the slot that it points into; `None` if the cursor is invalid.
+/// Returns the cursor of a SCAN request and the slot that it points into; `None` if the cursor is invalid.
 #[must_use]
 pub fn cursor_in(args: Args<'_>) -> Option<(u64, Slot)> {
     let cursor = parse_cursor(args.get(1)).ok()?;
@@ -89,7 +89,7 @@ fn parse_cursor(text: &[u8]) -> Result<u64, Refusal> {
     digits.parse().map_err(|_| INVALID_CURSOR)
 }
 
-/// Restricts a SCAN to go from this cursor to the end of a slot. The cursor after that is `beyond`.
+/// Rewrites a SCAN to run from `cursor` to the end of slot `last`, and then to return the cursor `beyond`.
 #[must_use]
 pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> ArgsBuf {
     let is_bounded = args.len() >= 5 && args.get(2).eq_ignore_ascii_case(WITHIN);
@@ -103,7 +103,7 @@ pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> Args
 }
 
 impl<'a> Request<'a> {
-    /// Reads the cursor and the options behind it.
+    /// Parses the cursor and the options that follow it.
     pub(crate) fn parse(args: Args<'a>) -> Result<Self, Refusal> {
         let mut request = Self::from(Position::of_cursor(parse_cursor(args.get(0))?));
         let mut words = args.words_from(1);
@@ -129,13 +129,13 @@ impl<'a> Request<'a> {
         Ok(request)
     }
 
-    /// The key of a name, if it is in the database that was asked for.
+    /// Strips the database from a key's name. Returns `None` if it is not the scanned database.
     pub(crate) fn key_of<'n>(&self, name: &'n [u8]) -> Option<&'n [u8]> {
         let (database, key) = parts_of(name);
         (database == self.database).then_some(key)
     }
 
-    /// The key, if SCAN is to return it; `None` if the pattern has used up its steps.
+    /// Returns `Some(Some(key))` if SCAN should return the key, and `None` if matching has used up `steps`.
     pub(crate) fn shown<'k>(
         &self,
         keyspace: &Keyspace,
@@ -152,7 +152,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Whether a value is of the type that was asked for, if one was.
+    /// Returns true if a value is of the type that was asked for, if one was.
     pub(crate) fn is_of_type(&self, value: ValueRef<'_>) -> bool {
         let is_it = |name: &[u8]| value.type_name().as_bytes().eq_ignore_ascii_case(name);
         self.type_name.is_none_or(is_it)
@@ -216,7 +216,7 @@ impl<'a> Page<'a> {
         let fixed = glob::prefix_of(request.pattern.unwrap_or_default());
         let prefix = name_of(request.database, &fixed);
         let skips = keyspace.follows(Rule::ScanSkips) && !prefix.is_empty();
-        // The stretches grow, so that a script's cost is about proportional to the keys skipped.
+        // The searched ranges grow, so that a script's cost is about proportional to the keys skipped.
         let mut skipped = 0;
         while skips
             && skipped < SCAN_SKIPPED_MAX
@@ -239,7 +239,7 @@ impl<'a> Page<'a> {
     }
 }
 
-/// Walks up to the end of the last slot and replies the next cursor, 0 at the end, and the keys.
+/// Scans at most to the end of the last slot, and replies with the next cursor (0 at the end) and the keys.
 pub(crate) fn walk(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
     let mut page = Page {
         keyspace,

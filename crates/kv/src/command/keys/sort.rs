@@ -110,7 +110,7 @@ struct Pattern<'a> {
 }
 
 impl<'a> Pattern<'a> {
-    /// `None` without a star.
+    /// Parses a BY or GET pattern. Returns `None` if it has no `*`.
     fn parse(text: &'a [u8]) -> Option<Self> {
         let star = text.iter().position(|byte| *byte == b'*')?;
         let (before, rest) = (&text[..star], &text[star + 1..]);
@@ -123,7 +123,7 @@ impl<'a> Pattern<'a> {
         })
     }
 
-    /// Whether all keys that the pattern can name lie in a slot: they have its tag before the star.
+    /// Returns true if all keys that the pattern can name lie in a slot: they have its tag before the star.
     fn is_in(self, slot: Slot) -> bool {
         let mut tags = self.before.splitn(2, |byte| *byte == b'{').skip(1);
         let tag_len = tags
@@ -201,7 +201,7 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// The indexes that LIMIT selects among `len` elements.
+    /// Returns the indexes that LIMIT selects among `len` elements.
     fn places(&self, len: u64) -> Range<u64> {
         let start = u64::try_from(self.offset).unwrap_or(0).min(len);
         let limit = u64::try_from(self.limit).unwrap_or(u64::MAX);
@@ -218,7 +218,7 @@ fn parse_get(pattern: &[u8], slot: Option<Slot>) -> Result<Get<'_>, Refusal> {
     }
 }
 
-/// A string of the result, or one to sort by.
+/// A string that SORT returns or sorts by: another key's value, or a collection's element.
 #[derive(Clone, Copy)]
 enum Told<'k> {
     Key(Text<'k>),
@@ -226,7 +226,7 @@ enum Told<'k> {
 }
 
 impl<'k> Told<'k> {
-    /// [`Looker::look`] refuses the strings that lie in chunks.
+    /// Returns the string's bytes. It is never chunked, since [`Looker::look`] refuses chunked strings.
     fn bytes(self) -> WordBytes<'k> {
         match self {
             Self::Key(text) => WordBytes::Borrowed(text.flat().unwrap_or_default()),
@@ -263,7 +263,7 @@ impl<'k> Looker<'k> {
         Ok(())
     }
 
-    /// The string at the key that a pattern names for an element.
+    /// Returns the string at the key that a pattern names for an element.
     fn look(&mut self, pattern: Pattern<'_>, element: &[u8]) -> Result<Option<Told<'k>>, Refusal> {
         self.spend(1, pattern.len() + element.len())?;
         if pattern.before.len() + element.len() + pattern.after.len() > KEY_BYTES_MAX {
@@ -294,7 +294,7 @@ impl<'k> Looker<'k> {
         Ok(found)
     }
 
-    /// The result of a GET option for an element.
+    /// Returns the result of a GET option for an element.
     fn get(&mut self, get: Get<'_>, element: WordBytes<'k>) -> Result<Option<Told<'k>>, Refusal> {
         match get {
             Get::Of(pattern) => self.look(pattern, &element),
@@ -315,7 +315,7 @@ impl<'k> Looker<'k> {
 struct Weighed<'a> {
     /// An order-preserving integer form of the number, or of the first bytes of the text.
     rank: u64,
-    /// `None` sorts first.
+    /// The text to sort by; `None` sorts first.
     text: Option<WordBytes<'a>>,
     element: WordBytes<'a>,
 }
@@ -332,7 +332,7 @@ impl<'a> Weighed<'a> {
         }
     }
 
-    /// By a number, then by the element.
+    /// Creates a sort key that orders by `number`, and breaks ties by the element.
     fn by_number(number: f64, element: WordBytes<'a>) -> Self {
         Self {
             rank: score::rank(number),
@@ -361,7 +361,7 @@ fn parse_number(text: &[u8]) -> Option<f64> {
     (number.is_normal() || is_zero || is_named).then_some(number)
 }
 
-/// The requested elements, in their stored order.
+/// Returns the requested elements, in their stored order.
 fn unsorted<'k>(
     request: &Request<'_>,
     source: CollectionRef<'k>,
@@ -384,7 +384,7 @@ fn unsorted<'k>(
     Ok(elements)
 }
 
-/// The requested elements, sorted.
+/// Returns the requested elements, sorted.
 fn sorted<'k>(
     request: &Request<'_>,
     source: CollectionRef<'k>,
@@ -421,7 +421,7 @@ fn sorted<'k>(
     Ok(asked.iter().map(|one| one.element).collect())
 }
 
-/// The whole result: the elements, or their GET values.
+/// Returns the whole result: the elements, or their GET values.
 fn results<'k>(
     keyspace: &'k Keyspace,
     key: &[u8],
@@ -439,7 +439,7 @@ fn results<'k>(
     };
     let is_scripted = keyspace.derived().is_in_script() && keyspace.follows(Rule::ScriptsOf72);
     if request.is_unsorted && (stores || is_scripted) && source.kind() == Kind::Set {
-        // A set has no order that could be kept, so Redis gives it one.
+        // A set has no order to preserve, so Redis sorts it anyway.
         (request.is_unsorted, request.is_text, request.by) = (false, true, None);
     }
     let mut looker = Looker {
@@ -461,7 +461,7 @@ fn results<'k>(
         return Err(TOO_MUCH_AT_ONCE);
     }
     let mut results = Vec::new();
-    // Without a headroom, the limit of work ends a longer result.
+    // Ignore a failure: without a memory limit, the work limit stops an overlong result.
     let _ = results.try_reserve_exact(count);
     for element in elements {
         for get in &request.gets {
@@ -502,7 +502,7 @@ fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn resolve_sort(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    // Only its step knows which keys it may use.
+    // Only the step that runs the command knows which keys it may use.
     Request::parse(args.skip(1), true, out.follows(Rule::Loans))?;
     as_it_is::<SORT>(args, out)
 }

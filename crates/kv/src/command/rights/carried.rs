@@ -1,5 +1,5 @@
-//! How a script takes its caller's rights along: they stand in front of its text, its hash, or the name of
-//! its function. So they pass links, transactions, sessions and the log as a part of one word.
+//! How a script carries its caller's permissions: they are prefixed to its text, its hash, or its function's
+//! name. So they pass through links, transactions, sessions and the log as part of one argument.
 //!
 //! ```text
 //! word      | 0 | "rights" | rights, block | the word itself |
@@ -8,9 +8,9 @@
 //! a list    | 0 for all, or 1 + how many, varint | for each: number, varint | text, block |
 //! ```
 //!
-//! Commands travel as numbers, since two versions may count different ones to a category. A front end always
-//! puts the rights in front of whatever the client sent, and only the first are read: a client that sends
-//! rights of its own gets an error of Lua, or has fewer.
+//! Commands are encoded as numbers, since two versions may assign different ones to a category. A front end
+//! always prefixes the permissions to whatever the client sent, and only the first prefix is read: a client
+//! that forges its own gets a Lua error, or has fewer permissions.
 
 use kvorum_base::cursor::{Reader, put_block, put_varint};
 use kvorum_resp::{Args, ArgsBuf};
@@ -27,7 +27,7 @@ const TOO_MANY: &str = "ERR this transaction has too many scripts for a user wit
     carries them; nothing was done";
 
 impl Rights {
-    /// Checks that the scripts of these requests can carry the rights.
+    /// Checks that the permissions, copied into each script of these requests, stay within the size limit.
     pub fn check_size<'a>(
         &self,
         requests: impl Iterator<Item = (&'static Spec, Args<'a>)>,
@@ -45,7 +45,7 @@ impl Rights {
         }
     }
 
-    /// The request with these rights in front of each script; `None` if it has no script.
+    /// Returns the request with these permissions prefixed to each script; `None` if it has no script.
     #[must_use]
     pub fn carried_by(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
         match spec.keys {
@@ -108,7 +108,7 @@ impl Rights {
         out
     }
 
-    /// Decodes untrusted bytes. Malformed rights allow nothing.
+    /// Decodes untrusted bytes. Malformed permissions allow nothing.
     pub(crate) fn decode(bytes: &[u8]) -> Self {
         let mut reader = Reader::new(bytes);
         let user = reader.block("user").unwrap_or_default().to_vec();
@@ -119,7 +119,7 @@ impl Rights {
     }
 }
 
-/// The encoded rights in front of a word, if it has any, and the word itself.
+/// Splits an argument into its prefix of encoded permissions, if any, and the rest.
 pub(crate) fn split(word: &[u8]) -> (Option<&[u8]>, &[u8]) {
     let carried = word.strip_prefix(MARK).and_then(|rest| {
         let mut reader = Reader::new(rest);
@@ -128,7 +128,7 @@ pub(crate) fn split(word: &[u8]) -> (Option<&[u8]>, &[u8]) {
     carried.unwrap_or((None, word))
 }
 
-/// A word without the rights in front of it.
+/// Strips the prefix of encoded permissions from an argument.
 #[must_use]
 #[inline]
 pub fn without_rights(word: &[u8]) -> &[u8] {

@@ -1,12 +1,13 @@
-//! Sets of commands.
+//! Sets of commands, for ACL permissions.
 //!
-//! Entries carry such sets, so the number of a command that scripts can call never changes: it is its
-//! operation, or follows from its place in [`UNLOGGED`]. Other numbers hold as long as a process lives.
+//! Log entries carry such sets, so the number of a command that scripts can call never changes: it is its
+//! operation number, or is derived from its index in [`UNLOGGED`]. Other numbers are stable only within a
+//! process.
 
 use crate::command::table;
 use crate::spec::Spec;
 
-/// The commands without an operation of their own that scripts can call. New names go to the end.
+/// The commands that scripts can call but that have no operation number. Append new names at the end.
 const UNLOGGED: &[&str] = &[
     "ping",
     "echo",
@@ -40,7 +41,7 @@ const UNLOGGED: &[&str] = &[
 ];
 
 const FIRST_UNLOGGED: usize = table::OPERATIONS;
-/// Entries carry only the command numbers below this one.
+/// The bound below which command numbers are stable across versions. Log entries carry only those.
 const LASTING: usize = FIRST_UNLOGGED + 128;
 const _: () = assert!(FIRST_UNLOGGED + UNLOGGED.len() <= LASTING);
 
@@ -56,7 +57,7 @@ pub(super) fn number_of(spec: &Spec) -> u16 {
     lasting.map_or_else(passing, |at| FIRST_UNLOGGED + at) as u16
 }
 
-/// One bit for each number.
+/// A set of commands: one bit per command number.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Commands([u8; BYTES]);
 
@@ -73,7 +74,7 @@ impl Commands {
         *byte = if is_in { *byte | bit } else { *byte & !bit };
     }
 
-    /// The bits of the commands that scripts can call.
+    /// Returns the bits of the commands that scripts can call.
     pub(super) fn lasting(&self) -> &[u8] {
         &self.0[..LASTING_BYTES]
     }

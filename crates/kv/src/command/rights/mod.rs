@@ -1,10 +1,10 @@
 //! ACL permissions on commands, keys and channels, as in Redis 7.
 //!
 //! A user has one *selector* or more, and a request is allowed if one of them allows all of it. A front end
-//! checks each request on arrival. A script's calls are known only at apply, which depends only on the entry
-//! and the state, so the script carries its caller's rights ([`carried`]).
+//! checks each request on arrival. A script's calls are known only at apply, which depends only on the log
+//! entry and the state, so the script carries its caller's permissions ([`carried`]).
 //!
-//! - [`rules`]: the words of `ACL SETUSER` that make a selector;
+//! - [`rules`]: the rules of `ACL SETUSER` that build a selector;
 //! - [`commands`]: sets of commands, and their numbers.
 
 pub(crate) mod carried;
@@ -27,22 +27,22 @@ pub use rules::{Selector, WrongRule};
 const READ: u8 = 1;
 const WRITE: u8 = 2;
 
-/// How many bytes of patterns one check looks at. A key that needs more counts as forbidden.
+/// The most pattern bytes that one permission check examines. A key that needs more counts as forbidden.
 const STEPS_MAX: u64 = 8 << 20;
 
 /// The prefix of a denial's text inside a script.
 pub const IN_SCRIPT: &[u8] = b"ERR ACL failure in script: ";
 
-/// The rights of one user.
+/// The ACL permissions of one user.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rights {
     /// The user's name, for the texts of errors.
     pub user: Vec<u8>,
-    /// Never empty.
+    /// The user's ACL selectors; never empty.
     pub selectors: Vec<Selector>,
 }
 
-/// The reason for refusing a request. Of several denials Redis reports the greatest.
+/// The reason for an ACL refusal. If there are several, Redis reports the greatest in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Denial<'a> {
     /// The command of this name.
@@ -54,7 +54,7 @@ pub enum Denial<'a> {
 }
 
 impl Denial<'_> {
-    /// The sentence for a client. Only `ACL DRYRUN` names keys and channels.
+    /// Returns the error text for a client. Only `ACL DRYRUN` names the key or channel (`names_it`).
     #[must_use]
     pub fn text(self, user: &[u8], names_it: bool) -> Vec<u8> {
         let (verb, object, noun) = match self {
@@ -89,24 +89,24 @@ impl Denial<'static> {
 }
 
 impl Rights {
-    /// Whether the user may do everything.
+    /// Returns true if the user may do everything.
     #[must_use]
     pub fn allows_all(&self) -> bool {
         self.selectors.iter().any(Selector::allows_all)
     }
 
-    /// Whether the user has `~* +@all`. Such a user can give itself the channels too.
+    /// Returns true if the user has `~* +@all`. Such a user can give itself the channels too.
     #[must_use]
     pub fn is_admin(&self) -> bool {
         self.selectors.iter().any(Selector::is_admin)
     }
 
-    /// Checks a request that has names in place of keys. A wrapper is judged by the commands inside it.
+    /// Checks a request whose keys include their database. A wrapper is judged by the commands inside it.
     pub fn check<'a>(&self, spec: &'static Spec, args: Args<'a>) -> Result<(), Denial<'a>> {
         self.check_within(spec, args, &mut { STEPS_MAX })
     }
 
-    /// [`Self::check`], which also returns how many bytes of patterns it looked at.
+    /// As [`Self::check`], but also returns the number of pattern bytes examined.
     pub(crate) fn check_counted<'a>(
         &self,
         spec: &'static Spec,
@@ -145,7 +145,7 @@ impl Rights {
         })
     }
 
-    /// Checks the patterns of SORT, which make names of keys: they need the right to read every key.
+    /// Checks SORT's BY and GET patterns, which build key names and so need permission to read every key.
     pub fn check_patterns(&self, spec: &'static Spec, args: Args<'_>) -> Result<(), &'static str> {
         each_command(spec, args, &mut |spec, args| {
             let reads_all = |selector: &Selector| {
@@ -175,7 +175,7 @@ impl Rights {
         })
     }
 
-    /// Whether the user may read a key.
+    /// Returns true if the user may read a key.
     #[must_use]
     pub fn may_read(&self, key: &[u8]) -> bool {
         self.selectors
@@ -183,7 +183,7 @@ impl Rights {
             .any(|selector| selector.allows_key(key, READ, &mut { STEPS_MAX }))
     }
 
-    /// Whether one selector allows a command and all keys with these prefixes: to read, and perhaps to write.
+    /// Returns true if one selector allows a command and all keys with these prefixes, also for `writes`.
     #[must_use]
     pub fn covers(
         &self,
@@ -192,8 +192,8 @@ impl Rights {
         writes: bool,
     ) -> bool {
         let has_all = |selector: &Selector, prefix: &[u8], needed: u8| {
-            // A pattern that ends with a star matches whatever follows a text that it matches. Behind a
-            // bracket or a backslash the star may be a plain character.
+            // A pattern that ends with `*` also matches any extension of a text that it matches. After a
+            // bracket or a backslash the `*` may be a literal.
             let is_open = |pattern: &[u8]| {
                 pattern.ends_with(b"*") && !pattern.iter().any(|byte| b"[\\".contains(byte))
             };
@@ -227,7 +227,7 @@ impl Rights {
         verdicts().next().is_none() || verdicts().any(|allows| allows)
     }
 
-    /// Whether the user may listen to a channel, or to a pattern of channels.
+    /// Returns true if the user may subscribe to a channel, or to a pattern of channels.
     #[must_use]
     pub fn may_listen(&self, name: &[u8], is_pattern: bool) -> bool {
         let mut selectors = self.selectors.iter();
@@ -235,7 +235,7 @@ impl Rights {
     }
 }
 
-/// The command that a request wraps. One that wraps another in turn is refused when it is taken apart.
+/// Returns the command that a request wraps. A nested wrapper gives `None`, and is refused when it is parsed.
 fn wrapped<'a>(spec: &Spec, args: Args<'a>) -> Option<(&'static Spec, Args<'a>)> {
     let Keys::Wrapped { at } = spec.keys else {
         return None;
@@ -269,17 +269,17 @@ fn each_command<'a, E>(
     }
 }
 
-/// Whether a command reaches keys or users without naming them. It needs the right to all keys.
+/// Returns true if a command reaches keys or users without naming them, and so needs permission for all keys.
 fn reaches_all_keys(spec: &Spec) -> bool {
     spec.group == Group::Kvorum && spec.keys == Keys::None && !spec.has(Traits::UNPRIVILEGED)
 }
 
-/// Whether the front end removes the keys that the user may not read from a command's reply.
+/// Returns true if the front end removes the keys that the user may not read from a command's reply.
 fn is_filtered(spec: &Spec) -> bool {
     matches!(spec.run, Run::Node(NodeCommand::HotKeys))
 }
 
-/// Whether only tools and front ends send this command. No category grants such a command.
+/// Returns true if only tools and front ends send this command. No category grants such a command.
 fn is_of_tools(spec: &Spec) -> bool {
     reaches_all_keys(spec) && !spec.is(NodeCommand::Range)
 }
@@ -351,7 +351,7 @@ impl Selector {
         })
     }
 
-    /// A pattern to listen to must be one of the user's own, letter by letter.
+    /// Checks a channel. A PSUBSCRIBE pattern must equal one of the user's patterns literally.
     fn allows_channel(&self, name: &[u8], is_pattern: bool, steps: &mut u64) -> bool {
         self.channels.as_ref().is_none_or(|channels| {
             channels.iter().any(|pattern| match is_pattern {
@@ -362,7 +362,7 @@ impl Selector {
     }
 }
 
-/// The rights that a user needs for a key with these access flags.
+/// Returns the permissions that a user needs for a key with these access flags.
 fn needed_for(access: &[&str]) -> u8 {
     access.iter().fold(0, |needed, word| match *word {
         "access" => needed | READ,

@@ -1,11 +1,11 @@
-//! The rules that make a selector, such as `+@read -keys ~cache:* &news`, and the rules that describe one.
+//! Parses ACL rules such as `+@read -keys ~cache:* &news` into a selector, and prints a selector as rules.
 
 use super::commands::{Commands, number_of};
 use super::{READ, WRITE, is_of_tools};
 use crate::command::{refused, table};
 use crate::spec::{Categories, Spec};
 
-/// Why a rule cannot be applied, in Redis's words.
+/// The error for an invalid ACL rule, with Redis's text.
 pub type WrongRule = &'static str;
 
 const SYNTAX: WrongRule = "Syntax error";
@@ -24,13 +24,13 @@ const SENTINEL_SUBCOMMANDS: &str = "ckquorum config debug failover flushconfig g
     monitor myid pending-scripts primaries primary remove replicas reset sentinels set \
     simulate-failure slaves";
 
-/// Commands, and the keys and channels that they may name.
+/// An ACL selector: allowed commands, and the keys and channels that they may name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Selector {
     pub(super) commands: Commands,
     /// Commands that are allowed with this first argument only.
     pub(super) first_arguments: Vec<(u16, Vec<u8>)>,
-    /// The rules that made the commands, from the last `+@all` or `-@all` on.
+    /// The rules that produced `commands`, from the last `+@all` or `-@all` on.
     pub(super) command_rules: Vec<Vec<u8>>,
     /// Key patterns, each with the access that it grants; `None` for all keys.
     pub(super) keys: Option<Vec<(u8, Vec<u8>)>>,
@@ -127,12 +127,12 @@ impl Selector {
                 .split(' ')
                 .any(|known| names_sentinel(name, known.as_bytes()))
         {
-            // Files of Redis name commands that kvorum refuses anyway. SENTINEL is judged by the rules' text.
+            // Redis ACL files name commands that kvorum lacks. SENTINEL is checked by the rules' text.
             return Ok(());
         } else {
             return self.allow_first_argument(name, allows);
         }
-        // `+@all -flushall` must not leave KVORUM.SLOTS FLUSH.
+        // `+@all -flushall` must not still allow KVORUM.SLOTS FLUSH.
         if had_all && !allows {
             for spec in table::all().filter(|spec| is_of_tools(spec)) {
                 self.set(spec, false);
@@ -141,7 +141,7 @@ impl Selector {
         Ok(())
     }
 
-    /// `+select|0`.
+    /// Applies a rule such as `+select|0`, which allows a command with one first argument only.
     fn allow_first_argument(&mut self, name: &[u8], allows: bool) -> Result<(), WrongRule> {
         let bar = name.iter().rposition(|byte| *byte == b'|');
         let (command, word) = name.split_at(bar.filter(|_| allows).ok_or(UNKNOWN)?);
@@ -170,7 +170,7 @@ impl Selector {
         }
     }
 
-    /// Whether the last rule about this subcommand of SENTINEL allows it; `None` without such a rule.
+    /// Returns true if the last rule about this subcommand of SENTINEL allows it; `None` without such a rule.
     pub(super) fn sentinel_verdict(&self, subcommand: &[u8]) -> Option<bool> {
         let rule = self
             .command_rules
@@ -179,13 +179,13 @@ impl Selector {
         Some(rule.starts_with(b"+"))
     }
 
-    /// The rules of its commands.
+    /// Returns the selector's command rules, such as `+@read`.
     #[must_use]
     pub fn command_rules(&self) -> Vec<Vec<u8>> {
         self.command_rules.clone()
     }
 
-    /// The rules of its keys.
+    /// Returns the selector's key rules, such as `~cache:*`.
     #[must_use]
     pub fn key_rules(&self) -> Vec<Vec<u8>> {
         let rule = |(access, pattern): &(u8, Vec<u8>)| match *access {
@@ -197,7 +197,7 @@ impl Selector {
         (self.keys.as_ref()).map_or_else(all, |keys| keys.iter().map(rule).collect())
     }
 
-    /// The rules of its channels.
+    /// Returns the selector's channel rules, such as `&news`.
     #[must_use]
     pub fn channel_rules(&self) -> Vec<Vec<u8>> {
         let rule = |pattern: &Vec<u8>| [b"&", &pattern[..]].concat();
@@ -205,7 +205,7 @@ impl Selector {
         (self.channels.as_ref()).map_or_else(all, |channels| channels.iter().map(rule).collect())
     }
 
-    /// The rules that rebuild this selector.
+    /// Returns the rules that rebuild this selector.
     #[must_use]
     pub fn rules(&self) -> Vec<Vec<u8>> {
         let mut rules = self.key_rules();
@@ -220,7 +220,7 @@ impl Selector {
     }
 }
 
-/// Whether the name in a rule is SENTINEL, or this subcommand of it.
+/// Returns true if the name in a rule is SENTINEL, or this subcommand of it.
 fn names_sentinel(name: &[u8], subcommand: &[u8]) -> bool {
     name == b"sentinel"
         || name
@@ -228,7 +228,7 @@ fn names_sentinel(name: &[u8], subcommand: &[u8]) -> bool {
             .is_some_and(|named| named.eq_ignore_ascii_case(subcommand))
 }
 
-/// Rules are written with spaces between them.
+/// Refuses a pattern with whitespace or NUL, since rules are separated by spaces.
 fn one_word(text: &[u8]) -> Result<Vec<u8>, WrongRule> {
     match text.iter().any(|byte| matches!(byte, 0 | 9..=13 | b' ')) {
         true => Err(SYNTAX),

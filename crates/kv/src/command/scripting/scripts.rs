@@ -1,10 +1,10 @@
 //! Scripts: EVAL and its relatives.
 //!
-//! The module `script` runs them. Once a client has sent a script, it is known by the hash of its text: the
-//! front end keeps the texts, and rewrites each EVALSHA to EVAL before it gets here.
+//! The module `script` runs them. Once a client has sent a script, it is identified by the hash of its text:
+//! the front end keeps the texts, and rewrites each EVALSHA to EVAL before it gets here.
 //!
 //! ```text
-//! in the log: as in the request. In place of no key there may be a number below 0: the database.
+//! in the log: as in the request. Without keys, a negative key count may give the database.
 //! ```
 
 use kvorum_base::name::{DATABASES, database_of};
@@ -166,7 +166,7 @@ pub(crate) fn check_count(script: Script, args: Args<'_>) -> Result<usize, Refus
     }
 }
 
-/// [`check_count`] for a request whose keys have their names.
+/// As [`check_count`], after databases were added to the keys: a negative count then selects a database.
 pub(super) fn check_named(script: Script, args: Args<'_>) -> Result<(), Refusal> {
     match parse_integer(args.get(2)) {
         Some(count @ ..0) if count > -i64::from(DATABASES) => Ok(()),
@@ -182,7 +182,7 @@ fn resolve_eval(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     as_it_is::<EVAL>(args, out)
 }
 
-/// Parses a request, from its script on.
+/// Parses a script request. `args` start at the script's text.
 pub(crate) fn asked<'a>(
     keyspace: &Keyspace,
     mut args: impl Iterator<Item = &'a [u8]>,
@@ -221,7 +221,7 @@ fn eval_to_read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) 
     eval_outside_log(keyspace, None, args, replies);
 }
 
-/// Runs a request of EVAL_RO, or in a speculation one of EVAL too.
+/// Runs EVAL_RO outside the log, or EVAL in a speculative run.
 pub(crate) fn eval_outside_log(
     keyspace: &Keyspace,
     reader: Option<&Reader<'_>>,

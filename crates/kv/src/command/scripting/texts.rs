@@ -1,5 +1,5 @@
-//! Finds the texts of scripts in requests and in logged commands, so that links and logs can
-//! [carry each once](kvorum_base::texts). The rights in front of a text are no part of it.
+//! Finds the texts of scripts in requests and in logged commands, so that links and logs can [carry each
+//! once](kvorum_base::texts). A text excludes its prefix of permissions.
 
 use kvorum_base::texts::TEXT_BYTES_MIN;
 use kvorum_resp::Args;
@@ -11,10 +11,10 @@ use crate::command::table;
 use crate::encode::Decoded;
 use crate::spec::{Keys, Spec};
 
-/// Takes a text, which is a slice of the words that were searched.
+/// A callback that receives a script's text, as a slice of the searched arguments.
 type Each<'a> = &'a mut dyn FnMut(&[u8]);
 
-/// Calls `each` with the long texts in a request, in their order.
+/// Calls `each` with the long script texts in a request, in their order.
 pub fn texts_of_request(spec: &Spec, args: Args<'_>, each: Each<'_>) {
     match spec.keys {
         Keys::Wrapped { at } if args.len() > at => texts_of_inner(args.skip(at), each),
@@ -39,14 +39,14 @@ pub fn texts_of_request(spec: &Spec, args: Args<'_>, each: Each<'_>) {
     }
 }
 
-/// The same for the command in a session or a transaction, which is not checked yet.
+/// As [`texts_of_request`], for a not yet validated command inside a session or a transaction.
 fn texts_of_inner(words: Args<'_>, each: Each<'_>) {
     if let Some(spec) = table::of_request(words).filter(|spec| burst::has_text(spec)) {
         texts_of_request(spec, words, each);
     }
 }
 
-/// Calls `each` with the long texts in an encoded command, in their order.
+/// Calls `each` with the long script texts in an encoded command, in their order.
 #[inline]
 pub fn texts_of_logged(command: &[u8], each: Each<'_>) {
     let may_have_texts = |spec: &&Spec| {

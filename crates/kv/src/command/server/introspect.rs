@@ -75,7 +75,7 @@ fn info(args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// One command, in the ten parts of Redis 7.
+/// Writes one command's entry for COMMAND INFO, with the ten elements of Redis 7.
 fn describe(spec: &Spec, replies: &mut Replies<'_>) {
     let (first, last, step) = match spec.keys {
         Keys::Range { first, last, step } => (first, last, step),
@@ -136,7 +136,7 @@ enum Found {
     Unknown,
 }
 
-/// The key specifications. The first key has its own if its access flags differ from the others'.
+/// Writes the key specifications. The first key has its own if its access flags differ from the others'.
 fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
     let one = Found::Range { last: 0, step: 1 };
     let has_first = !spec.first_access.is_empty();
@@ -153,7 +153,7 @@ fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
         }
         Keys::Counted { at, step, .. } => (at as i32, Found::Counted(step as i32)),
         Keys::Streams { from } => (from, Found::Halved),
-        // Its second key is among the hints.
+        // The second key is described by the spec's hints.
         Keys::Storing { .. } => (1, one),
         Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst => (0, Found::Unknown),
     };
@@ -262,7 +262,7 @@ fn document(spec: &Spec, syntax: &Syntax, replies: &mut Replies<'_>) {
     }
 }
 
-/// COMMAND LIST [FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)].
+/// Answers COMMAND LIST [FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)].
 fn list(args: Args<'_>, replies: &mut Replies<'_>) {
     let wanted: Vec<&'static str> = match args.len() {
         2 => table::with_subcommands().map(|spec| spec.name).collect(),
@@ -278,7 +278,7 @@ fn list(args: Args<'_>, replies: &mut Replies<'_>) {
     replies.texts(&wanted);
 }
 
-/// The command and subcommand names that pass a filter; `None` for an unknown filter.
+/// Returns the command and subcommand names that pass a filter; `None` for an unknown filter.
 fn filtered(filter: &[u8], value: &[u8]) -> Option<Vec<&'static str>> {
     let passes: &dyn Fn(&Spec) -> bool = match &*Keyword::of(filter) {
         b"module" => &|spec| {
@@ -323,8 +323,8 @@ fn getkeysandflags(args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// The access flags of key `at` in this particular request. SET reads the old value only if it is asked to
-/// return it, and BITFIELD may only read.
+/// Returns the access flags of key `at` in this particular request. SET reads the old value only if it is
+/// asked to return it, and BITFIELD may only read.
 pub(crate) fn access_of(spec: &Spec, at: usize, request: Args<'_>) -> &'static [&'static str] {
     if at == 0 && !spec.first_access.is_empty() {
         return spec.first_access;
@@ -335,7 +335,7 @@ pub(crate) fn access_of(spec: &Spec, at: usize, request: Args<'_>) -> &'static [
     (spec.less_access)(request).unwrap_or(&["RW", "access", "update"])
 }
 
-/// The keys of the request behind the first two arguments.
+/// Returns the spec and keys of the request that follows COMMAND GETKEYS.
 fn keys_in(args: Args<'_>) -> Result<(&'static Spec, Vec<&[u8]>), Refusal> {
     let request = args.skip(2);
     let spec = table::of_request(request).ok_or(Refusal::new("ERR Invalid command specified"))?;
@@ -354,7 +354,7 @@ fn keys_in(args: Args<'_>) -> Result<(&'static Spec, Vec<&[u8]>), Refusal> {
     Ok((spec, keys))
 }
 
-/// `<CONTAINER> HELP`.
+/// Answers the HELP subcommand of any container command.
 pub(crate) fn help(args: Args<'_>, replies: &mut Replies<'_>) {
     match table::lookup(args.get(0)) {
         Some(container) => container.help(replies),

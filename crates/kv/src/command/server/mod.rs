@@ -104,7 +104,7 @@ const MODULE: &[Spec] = &[
         .summary("Lists the modules of Redis whose commands are built in."),
 ];
 
-/// The modules of Redis whose commands are built in. Libraries look for them before they start.
+/// The Redis modules whose commands are built in. Client libraries check MODULE LIST for them.
 pub const MODULES: &[(&str, Group)] = &[
     ("ReJSON", Group::Json),
     ("bf", Group::Bloom),
@@ -125,7 +125,7 @@ fn list_modules(replies: &mut Replies<'_>) {
     }
 }
 
-/// ACL CAT: the categories, or the commands of one, subcommands as `container|name`.
+/// Answers ACL CAT: the categories, or the commands of one, with subcommands as `container|name`.
 fn categories(args: Args<'_>, replies: &mut Replies<'_>) {
     let names = || Categories::NAMES.iter().map(|(_, name)| &name[1..]);
     match args.len() {

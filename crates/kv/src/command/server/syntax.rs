@@ -4,14 +4,14 @@
 //!
 //! | notation | argument |
 //! |---|---|
-//! | `NX` | a word that stands for itself |
+//! | `NX` | a literal keyword |
 //! | `member`, `count:int` | a value: a string, or else `int`, `float`, `time` or `pattern` |
 //! | `key`, `source:key`, `destination:key1` | a key of the first key specification, or of that number |
-//! | `EX=seconds:int` | any argument behind a word |
-//! | `*=auto-id:word` | a word with another name |
+//! | `EX=seconds:int` | any argument after a keyword |
+//! | `*=auto-id:word` | a keyword with another name |
 //! | `addr/ip:port:string` | a value that is shown under another name |
 //! | `data(field value)`, `condition(NX\|XX)` | a block of arguments, and a choice of one |
-//! | `[a]`, `a...`, `GET=a...+` | optional; repeated; repeated together with its word |
+//! | `[a]`, `a...`, `GET=a...+` | optional; repeated; repeated together with its keyword |
 
 use std::collections::BTreeMap;
 
@@ -19,12 +19,12 @@ use kvorum_resp::Replies;
 
 const LINES: &str = include_str!("syntax.txt");
 
-/// One argument, in the terms of Redis.
+/// One argument of a command, as COMMAND DOCS describes it.
 #[derive(Default, Debug)]
 pub(super) struct Argument {
     name: String,
     kind: &'static str,
-    /// What a hint shows, if that is not the name.
+    /// The text that redis-cli's hint shows, if it differs from the name.
     display: Option<&'static str>,
     key_spec: Option<u8>,
     token: Option<&'static str>,
@@ -58,12 +58,12 @@ impl Syntax {
     }
 }
 
-/// Takes a sign from the beginning of a text, if it is there.
+/// Consumes `sign` from the start of `text`. Returns true if it was there.
 fn accept(text: &mut &'static str, sign: char) -> bool {
     text.strip_prefix(sign).map(|rest| *text = rest).is_some()
 }
 
-/// Takes the letters up to the next sign of the structure.
+/// Consumes and returns the text up to the next delimiter of the notation.
 fn take_word(text: &mut &'static str) -> &'static str {
     let len = text.find([' ', '|', '(', ')', ']']).unwrap_or(text.len());
     let word;
@@ -109,7 +109,7 @@ impl Argument {
         argument
     }
 
-    /// Parses the word, the names and the type of an argument.
+    /// Parses the keyword, the names and the type of an argument.
     fn of_head(head: &'static str) -> Self {
         let (token, rest, kind) = match head.rsplit_once('=') {
             Some((token, rest)) => (Some(token), rest, "string"),
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
     use crate::command::table;
 
-    /// The fewest words that an argument takes. Checks its type on the way.
+    /// Returns the fewest strings that an argument takes in a request. Also checks its type.
     fn fewest_words(argument: &Argument) -> usize {
         let inner = Vec::from_iter(argument.arguments.iter().map(fewest_words));
         let own = match argument.kind {

@@ -1,4 +1,4 @@
-//! The description of Bloom filters. Tools, files and the journal hold a filter as the chunks of BF.SCANDUMP.
+//! The type descriptor of Bloom filters. Tools, files and the journal hold a filter as BF.SCANDUMP chunks.
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::collection::{CollectionRef, Kind, Pair, put};
@@ -41,7 +41,7 @@ pub(crate) static TYPE: ValueType = ValueType {
     copying: None,
 };
 
-/// The step of the place is the cursor of the last chunk.
+/// Emits a filter's chunks as RDB parts. `place.step` is the cursor of the last emitted chunk.
 fn save(stored: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>) -> Option<()> {
     let header = header_of(stored)?;
     while let Some((cursor, chunk)) = super::chunk_behind(stored, &header, place.step) {
@@ -83,8 +83,8 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
     rows.collect()
 }
 
-/// Redis takes no header for a filter that exists. A filter with a new layer is therefore written whole, so
-/// that a Redis replica misses only the counts of items.
+/// Writes the commands that update a filter. Redis refuses a header for an existing filter, so a filter with
+/// a new layer is written whole; a Redis replica then misses only the item counts.
 fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
     let header = header_of(new).expect("a stored filter has a header");
     if header_of(old).is_some_and(|old| !has_same_shape(&old, &header)) {

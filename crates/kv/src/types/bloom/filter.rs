@@ -2,10 +2,10 @@
 //!
 //! The first block has no name, and holds the [`Header`]. The others hold 512 bytes of bits each, under their
 //! number in four big-endian bytes. Zeros at the end of a block are not stored, nor are empty blocks. So a
-//! new layer costs nothing at once, and a write under a view copies a few blocks.
+//! new layer initially costs nothing, and a write under a view copies a few blocks.
 //!
-//! Sizes and hashes are those of Redis. A filter then answers alike after an import, and grows alike when it
-//! follows a Redis.
+//! Sizes and hashes are those of Redis. A filter then gives the same answers after an import, and grows the
+//! same way when it replicates a Redis.
 
 use std::f64::consts::LN_2;
 use std::ops::Range;
@@ -28,14 +28,14 @@ const TOO_LARGE: Refusal = fixed(
      among keys",
 );
 
-/// The header of a new filter. A growth of 0 makes it fixed too.
+/// Creates the header of a new filter. A `growth` of 0 also makes it non-scaling.
 pub(super) fn new_header(
     capacity: u64,
     error_rate: f64,
     growth: u32,
     is_fixed: bool,
 ) -> Result<Header, Refusal> {
-    // The rates of all layers add up to the wanted one.
+    // A scaling filter starts at half the rate, so that the rates of all layers sum to the wanted one.
     let (scaling, error_rate) = if is_fixed || growth == 0 {
         (NO_SCALING, error_rate)
     } else {
@@ -74,12 +74,12 @@ fn add_layer(header: &mut Header, capacity: u64, error_rate: f64) -> Result<(), 
     Err(TOO_LARGE)
 }
 
-/// `None` for an empty collection.
+/// Decodes a filter's header. Returns `None` for an empty collection.
 pub(super) fn header_of(stored: CollectionRef<'_>) -> Option<Header> {
     Header::decode(stored.row().get(0)?.value.text())
 }
 
-/// Whether two headers differ at most in their counts of items.
+/// Returns true if two headers differ at most in their counts of items.
 pub(super) fn has_same_shape(one: &Header, other: &Header) -> bool {
     let [one, other] = [one, other].map(|header| Header {
         items: 0,
@@ -101,7 +101,7 @@ pub(super) fn block_name(offset: u64) -> [u8; 4] {
     ((offset / BLOCK_BYTES) as u32).to_be_bytes()
 }
 
-/// The offset of a block's first byte; `None` for the header.
+/// Returns the offset of a block's first byte; `None` for the header.
 pub(super) fn block_offset(block: &Element<'_>) -> Option<u64> {
     Some(u64::from(u32::from_be_bytes(block.name.text().try_into().ok()?)) * BLOCK_BYTES)
 }
@@ -113,7 +113,7 @@ pub(super) fn without_last_zeros(bytes: &[u8]) -> &[u8] {
         .map_or(0, |last| last + 1)]
 }
 
-/// The place and the bytes of the block with an offset. An absent block is empty.
+/// Returns the index and bytes of the block that contains byte `offset`. An absent block is empty.
 fn block_at(stored: CollectionRef<'_>, offset: u64) -> (u64, &[u8]) {
     match stored.row().seek(Rank::None, &block_name(offset)) {
         Ok((place, block)) => (place, block.value.text()),
@@ -121,7 +121,7 @@ fn block_at(stored: CollectionRef<'_>, offset: u64) -> (u64, &[u8]) {
     }
 }
 
-/// Cuts a range at the ends of blocks. Each piece is an offset, and a range within that block.
+/// Splits a byte range at block boundaries. Yields each block's offset, and the range within it.
 fn pieces(range: Range<u64>) -> impl Iterator<Item = (u64, Range<usize>)> {
     let starts = (range.start - range.start % BLOCK_BYTES..range.end).step_by(BLOCK_BYTES as usize);
     starts.map(move |at| {
@@ -175,7 +175,7 @@ impl Item {
         Self(first, murmur::hash(item, first))
     }
 
-    /// The offset and the mask of each bit in a layer that begins at `start`.
+    /// Returns the offset and the mask of each bit in a layer that begins at `start`.
     fn bits(self, layer: Layer, start: u64) -> impl Iterator<Item = (u64, u8)> {
         (0..u64::from(layer.hashes)).map(move |number| {
             let bit = self.0.wrapping_add(number.wrapping_mul(self.1)) % layer.modulus();
@@ -183,7 +183,7 @@ impl Item {
         })
     }
 
-    /// Whether a layer has all bits of the item. Returns the work too.
+    /// Returns true if some layer has all of the item's bits set, and the work that this took.
     pub(super) fn is_in(self, stored: CollectionRef<'_>, header: &Header) -> (bool, u64) {
         let mut units = 0;
         let mut is_set = |(offset, mask)| {

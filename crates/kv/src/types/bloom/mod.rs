@@ -1,4 +1,4 @@
-//! Bloom filters: sets that store no items, and rarely claim one that was never added.
+//! Bloom filters: probabilistic sets that store no items, and have rare false positives.
 
 mod description;
 mod filter;
@@ -120,7 +120,7 @@ fn reply_each(results: &[Done<bool>], replies: &mut Replies<'_>) {
     }
 }
 
-/// As in Redis, the results end with the first item that finds the filter full.
+/// Adds items to a filter. As in Redis, the results end with the first item that finds the filter full.
 fn add_items(
     keyspace: &mut KeyAccess,
     key: &[u8],
@@ -151,7 +151,8 @@ fn add_items(
     Ok(added)
 }
 
-/// Beyond Redis, a header of the same shape sets the counts of an existing filter. The journal needs that.
+/// Applies BF.LOADCHUNK. Unlike in Redis, a matching header updates an existing filter's counts, for the
+/// journal.
 fn loadchunk(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (cursor, chunk) = (at_least(args.get(1), 0, BAD_CURSOR)?, args.get(2));
     let (at, old) = settle(keyspace, args.get(0))?;
@@ -185,7 +186,7 @@ fn mexists(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> D
     Ok(())
 }
 
-/// As in Redis, a key of another type has no items.
+/// Checks whether each item is in the filter. As in Redis, a key of another type has no items.
 fn check_items(keyspace: &KeyAccess, args: Args<'_>) -> Vec<Done<bool>> {
     let filter = look(keyspace, args.get(1));
     let check = |item| match &filter {
@@ -218,7 +219,7 @@ fn info(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done
             "Capacity",
             Some(header.layers.iter().map(|layer| layer.capacity).sum()),
         ),
-        // With the bookkeeping that Redis counts.
+        // Includes the overhead that Redis counts.
         ("SIZE", "Size", Some(header.bytes() + 32 + 64 * layers)),
         ("FILTERS", "Number of filters", Some(layers)),
         ("ITEMS", "Number of items inserted", Some(header.items)),
@@ -277,7 +278,7 @@ fn scandump(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> 
     Ok(())
 }
 
-/// The chunk that follows a cursor, with its own cursor.
+/// Returns the BF.SCANDUMP chunk that follows `cursor`, with its own cursor.
 fn chunk_behind(stored: CollectionRef<'_>, header: &Header, cursor: u64) -> Option<(u64, Vec<u8>)> {
     let Some(offset) = cursor.checked_sub(1) else {
         return Some((HEADER_CURSOR, header.encode()));

@@ -9,7 +9,7 @@ use super::filter::new_header;
 use crate::limits::{FILTER_CAPACITY_MAX, FILTER_GROWTH_MAX};
 use crate::refusal::{Done, Refusal, SYNTAX, fixed, wrong_arity};
 
-/// Redis lowers a higher rate to this one.
+/// The highest error rate. Like Redis, kvorum lowers a higher one to this.
 const ERROR_RATE_MAX: f64 = 0.25;
 
 #[derive(Clone, Copy)]
@@ -34,7 +34,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Parses the arguments of BF.RESERVE behind the key.
+    /// Parses the arguments of BF.RESERVE after the key.
     pub(super) fn of_reserve(args: Args<'_>) -> Done<Self> {
         let (mut options, mut words) = (Self::default(), Words::new(args));
         options.set(b"error", &mut words)?;
@@ -51,7 +51,7 @@ impl Options {
         }
     }
 
-    /// Parses the arguments of BF.INSERT behind the key, and returns the items too.
+    /// Parses the arguments of BF.INSERT after the key, and returns the items too.
     pub(super) fn of_insert(args: Args<'_>) -> Done<(Self, Args<'_>)> {
         let (mut options, mut words) = (Self::default(), Words::new(args));
         while !words.accept("items")
@@ -88,7 +88,7 @@ impl Options {
         Ok(())
     }
 
-    /// The header of a filter with these options.
+    /// Returns the header of a filter with these options.
     pub(super) fn header(self) -> Done<Header> {
         match self.creates {
             true => new_header(

@@ -15,13 +15,12 @@ use crate::trigonometry::{arcsine, cosine, sine};
 /// The bits for each coordinate in a score.
 pub(super) const CUTS_MAX: u32 = 26;
 
-/// The width of a map of the earth in meters, from its middle; it decides how large the cells of a search
-/// are.
+/// Half the width of the Mercator map in meters. It determines the size of a search's cells.
 const MAP_METERS: f64 = 20_037_726.37;
 const RADIUS_METERS: f64 = 6_372_797.560_856;
 const RADIANS: f64 = PI / 180.0;
 
-/// A place in degrees.
+/// A location in degrees.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Coordinates {
     pub(super) longitude: f64,
@@ -44,7 +43,7 @@ impl Span {
         self.most - self.least
     }
 
-    /// The index of the subinterval that contains `number`, among `parts` equal ones.
+    /// Returns the index of the subinterval that contains `number`, among `parts` equal ones.
     fn part_of(self, number: f64, parts: u32) -> u32 {
         ((number - self.least) / self.length() * f64::from(parts)) as u32
     }
@@ -106,7 +105,7 @@ pub(super) struct Cell {
 }
 
 impl Cell {
-    /// The cell of a place on the map.
+    /// Returns the cell that contains a location.
     pub(super) fn of(place: Coordinates, map: Map, cuts: u32) -> Self {
         let parts = 1 << cuts;
         // At the upper edges the index is one past the last cell, as in Redis.
@@ -132,7 +131,7 @@ impl Cell {
         }
     }
 
-    /// The cell at this offset, wrapping around at the edges.
+    /// Returns the cell at this offset, wrapping around at the edges.
     fn beside(self, by_east: i32, by_north: i32) -> Self {
         let moved = |at: u32, by: i32| match by {
             0 => at,
@@ -142,7 +141,7 @@ impl Cell {
         Self::new(moved(east, by_east), moved(north, by_north), self.cuts)
     }
 
-    /// The scores of all places in it.
+    /// Returns the range of scores of all locations in the cell.
     pub(super) fn scores(self) -> Range<f64> {
         let unused = 2 * (CUTS_MAX - self.cuts);
         (self.bits << unused) as f64..((self.bits + 1) << unused) as f64
@@ -162,7 +161,7 @@ fn spread(number: u32) -> u64 {
     STEPS.into_iter().fold(u64::from(number), one_step)
 }
 
-/// Every second bit of a number, the lowest one first.
+/// Gathers the even bits of a number; the inverse of [`spread`].
 fn gathered(bits: u64) -> u32 {
     const STEPS: [(u32, u64); 5] = [
         (1, 0x3333_3333_3333_3333),
@@ -177,13 +176,13 @@ fn gathered(bits: u64) -> u32 {
         .fold(bits & 0x5555_5555_5555_5555, one_step) as u32
 }
 
-/// The score of a place on the square map.
+/// Returns the score (52-bit geohash) of a location.
 pub(super) fn score_of(place: Coordinates) -> f64 {
     Cell::of(place, SQUARE, CUTS_MAX).bits as f64
 }
 
-/// The centre of a score's cell. A sorted set may have any scores: an invalid geohash maps to an edge of the
-/// map, as it does in Redis on common processors.
+/// Returns the centre of a score's cell. A sorted set may have any scores: an invalid geohash maps to an edge
+/// of the map, as it does in Redis on common CPUs.
 pub(super) fn place_of(score: f64) -> Coordinates {
     const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
     let bits = if score < TWO_TO_63 {
@@ -205,12 +204,12 @@ pub(super) fn place_of(score: f64) -> Coordinates {
     }
 }
 
-/// How far places of one longitude are from each other, in meters.
+/// Returns the distance between two latitudes on the same meridian, in meters.
 fn meters_north(one: f64, other: f64) -> f64 {
     RADIUS_METERS * (other * RADIANS - one * RADIANS).abs()
 }
 
-/// The distance between two places on a sphere, in meters (the haversine formula).
+/// Returns the distance between two locations on a sphere, in meters (the haversine formula).
 pub(super) fn meters(one: Coordinates, other: Coordinates) -> f64 {
     let (east, other_east) = (one.longitude * RADIANS, other.longitude * RADIANS);
     let across = sine((other_east - east) / 2.0);
@@ -223,7 +222,7 @@ pub(super) fn meters(one: Coordinates, other: Coordinates) -> f64 {
     2.0 * RADIUS_METERS * arcsine(part.sqrt())
 }
 
-/// The searched area around a place, in meters.
+/// The shape of a search around a location, in meters.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Shape {
     Circle { radius: f64 },
@@ -231,7 +230,7 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// How far a place is from the middle, if it is within.
+    /// Returns the distance of `place` from `middle` in meters, if it is inside the shape.
     pub(super) fn meters_within(self, middle: Coordinates, place: Coordinates) -> Option<f64> {
         match self {
             // The cheap bound has a margin for rounding.
@@ -257,8 +256,7 @@ impl Shape {
         }
     }
 
-    /// How many cuts make cells of which the one in the middle and its neighbours cover the shape, most
-    /// times.
+    /// Returns the geohash precision at which the centre cell and its neighbours usually cover the shape.
     fn cuts(self, latitude: f64) -> u32 {
         let mut radius = match self {
             Self::Circle { radius } => radius,
@@ -274,12 +272,12 @@ impl Shape {
             radius *= 2.0;
             cuts += 1;
         }
-        // Degrees to the east are shorter near the poles.
+        // Degrees of longitude are shorter near the poles.
         cuts -= i32::from(latitude.abs() > 66.0) + i32::from(latitude.abs() > 80.0);
         cuts.clamp(1, CUTS_MAX as i32) as u32
     }
 
-    /// The shape's bounding box. Not valid for a shape of a quarter of the earth or more.
+    /// Returns the shape's bounding box. Not valid for a shape of a quarter of the earth or more.
     fn bounds(self, middle: Coordinates) -> Map {
         let (width, height) = match self {
             Self::Circle { radius } => (radius, radius),
@@ -290,7 +288,7 @@ impl Shape {
             latitude,
         } = middle;
         let north = height / RADIUS_METERS / RADIANS;
-        // Near a pole a meter is more degrees.
+        // Use the edge nearer the pole, where a meter spans more degrees.
         let edge = if latitude < 0.0 {
             latitude - north
         } else {
@@ -307,7 +305,7 @@ impl Shape {
         }
     }
 
-    /// The cells that a search looks through, each once: the one in the middle first.
+    /// Returns the distinct cells that a search scans, the centre cell first.
     pub(super) fn cells(self, middle: Coordinates) -> Vec<Cell> {
         let mut cuts = self.cuts(middle.latitude);
         let mut cell = Cell::of(middle, SQUARE, cuts);
@@ -348,7 +346,7 @@ impl Shape {
     }
 }
 
-/// The neighbours in the order in which Redis looks at them: by how much to the east, and to the north.
+/// The (east, north) offsets of a cell's neighbours, in the order in which Redis scans them.
 const AROUND: [(i32, i32); 8] = [
     (0, 1),
     (0, -1),
@@ -367,7 +365,7 @@ mod tests {
     use super::*;
 
     fn draw(prng: &mut Prng, span: Span) -> f64 {
-        // The edges are drawn, too.
+        // The range includes both edges.
         span.least + span.length() * prng.below((1 << 20) + 1) as f64 / f64::from(1 << 20)
     }
 
@@ -417,7 +415,7 @@ mod tests {
         }
     }
 
-    /// Otherwise a stored search would have a member twice.
+    /// If two cells overlapped, a stored search would have a member twice.
     #[test]
     fn no_score_is_in_two_cells() {
         let mut prng = Prng::new(2);
@@ -436,7 +434,7 @@ mod tests {
         }
     }
 
-    /// Up to a thousand kilometers and not near the poles, where Redis misses some, too.
+    /// Tests shapes of up to 1000 km away from the poles. Beyond that Redis misses some locations too.
     #[test]
     fn the_cells_of_a_shape_cover_it() {
         let (mut prng, mut within) = (Prng::new(3), 0);

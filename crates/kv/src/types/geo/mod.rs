@@ -58,7 +58,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .complexity(PER_MEMBER),
 ];
 
-/// Longitude and latitude, as a client gives them.
+/// Parses and validates a client's longitude and latitude.
 fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Coordinates, Refusal> {
     let longitude = parse_score(longitude).ok_or(NOT_A_FLOAT)?;
     let latitude = parse_score(latitude).ok_or(NOT_A_FLOAT)?;
@@ -108,7 +108,7 @@ fn resolve_geoadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     Ok(())
 }
 
-/// The coordinates of a member; `None` if the member is absent.
+/// Returns the coordinates of a member; `None` if the member is absent.
 fn find_place(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> Option<Coordinates> {
     set.score_of(keyspace.locator(), member).map(place_of)
 }
@@ -147,7 +147,7 @@ fn geodist(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> D
 
 fn geohash(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-    /// Each letter stands for five bits; those that are missing at the end are zeros.
+    /// The length of a GEOHASH string. Each letter encodes five bits; missing bits at the end are zeros.
     const LETTERS_TOLD: u32 = 11;
     let set = typed(keyspace.get(args.get(1)), Kind::SortedSet)?;
     keyspace.meter().on_places(args.len() as u64 - 2);

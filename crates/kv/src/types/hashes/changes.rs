@@ -9,7 +9,7 @@ pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Cha
         return steps.compare((old, new), out, put);
     }
     out.count(old.len() + new.len());
-    // New fields go to the end. So the fields that stay are those that the new version begins with.
+    // New fields are appended, so the fields that stay are a prefix of the new version.
     let (mut fields, old_clock) = (new.fields(out.view.taken).iter().peekable(), out.old_clock);
     for before in old.row().iter() {
         let after =

@@ -1,7 +1,6 @@
 //! The commands for the expiry of hash fields.
 //!
-//! Writes are logged as they were requested: Redis looks at the type of the key before it looks at the
-//! arguments.
+//! Writes are logged unparsed, since Redis checks the type of the key before it checks the arguments.
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::collection::{Edit, Finder, Kind};
@@ -107,7 +106,7 @@ const fn telling(operation: u16, name: &'static str, read: Read) -> Spec {
         .docs(Group::Hash, "7.4.0")
 }
 
-/// The name and time unit of a command that sets deadlines.
+/// Returns the name and time unit of a command that sets field expiry times.
 const fn named(operation: u16) -> (&'static str, Unit) {
     match operation {
         HEXPIRE => ("hexpire", Unit::Seconds),
@@ -130,7 +129,7 @@ fn begin<'a, R>(
     Some((at, request.ok()?))
 }
 
-/// Changes each field in turn. `change` replies for it, and gives its event if it has changed it.
+/// Applies `change` to each field. It writes the field's reply, and returns its event after a change.
 fn change_each(
     keyspace: &mut KeyAccess,
     (at, fields): (Located<'_>, Args<'_>),
@@ -147,7 +146,7 @@ fn change_each(
     }
 }
 
-/// Notes the last event of a command.
+/// Records a command's last keyspace event, followed by `del` if the hash is now gone.
 fn note(keyspace: &mut KeyAccess, at: Located<'_>, event: &str) {
     keyspace.note_besides(event, at.key());
     if keyspace.effects().notes_events() && keyspace.found(at).is_none() {
@@ -155,7 +154,7 @@ fn note(keyspace: &mut KeyAccess, at: Located<'_>, event: &str) {
     }
 }
 
-/// Sets an existing field's deadline, or removes the field if that is not in the future. Returns the event.
+/// Sets an existing field's expiry time, or removes the field if it is not in the future. Returns the event.
 fn end_at(
     hash: &mut Edit<'_>,
     field: &[u8],
@@ -286,7 +285,7 @@ fn apply_hsetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     replies.integer(is_met.into());
 }
 
-/// Replies a value derived from each field's deadline, or the code for a missing field or deadline.
+/// Replies with `what` applied to each field's expiry time, or with -2 for a missing field and -1 for no TTL.
 fn tell_each(
     keyspace: &KeyAccess,
     args: Args<'_>,

@@ -1,4 +1,4 @@
-//! The description of hashes.
+//! The type descriptor of hashes, for generic commands and tools.
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::KeyAccess;

@@ -1,6 +1,6 @@
 //! Parses the arguments of commands with `FIELDS count ...`.
 //!
-//! A request that Redis or Valkey takes is taken. Any other is refused in the words of Redis.
+//! Any request that Redis or Valkey accepts is accepted. Any other is refused with Redis's error text.
 
 use kvorum_resp::{Args, Words};
 
@@ -32,7 +32,7 @@ const TWO_TIMES_OF_SET: Refusal =
 const TWO_OF_FIELDS: Refusal = fixed("ERR Only one of FXX or FNX arguments can be specified");
 const TWO_OF_KEY: Refusal = fixed("ERR Only one of NX or XX arguments can be specified");
 
-/// The fields of a command without options.
+/// Parses `FIELDS count field ...` for a command without options.
 pub(super) fn only_fields(args: Args<'_>) -> Result<Args<'_>, Refusal> {
     if !args.get(0).eq_ignore_ascii_case(b"fields") {
         return Err(NO_FIELDS_HERE);
@@ -78,9 +78,9 @@ impl<'a> Expire<'a> {
 pub(super) struct Change<'a> {
     /// `None` without an expiry option.
     pub(super) ends: Option<Ends>,
-    /// Whether all fields must be there, or none.
+    /// `Some(true)` if all fields must exist, `Some(false)` if none may.
     pub(super) needs_fields: Option<bool>,
-    /// Whether the key must be there, or must not.
+    /// `Some(true)` if the key must exist, `Some(false)` if it must not.
     pub(super) needs_key: Option<bool>,
     /// The fields; for HSETEX, each followed by its value.
     pub(super) fields: Args<'a>,
@@ -132,7 +132,7 @@ fn choose<T: Copy + Eq>(chosen: &mut Option<T>, one: T, refusal: &Refusal) -> Re
     }
 }
 
-/// Takes a count and as many fields, of `width` words each.
+/// Parses a count and that many fields, of `width` arguments each.
 fn counted<'a>(
     words: &mut Words<'a>,
     width: usize,

@@ -3,7 +3,7 @@
 //! An element's hash chooses one of 16384 registers and a count; a register keeps the largest count. Together
 //! the registers give the cardinality to about a percent (Flajolet and others 2007; the estimator is Ertl's
 //! of 2017). They are stored as a string in Redis's format, so GET and SET can copy them from Redis. One
-//! thing differs: PFCOUNT in Redis caches its estimate in the string, and here [beside it](crate::state).
+//! thing differs: PFCOUNT in Redis caches its estimate in the string, and here [outside it](crate::state).
 //!
 //! ```text
 //! in the log: key | for each element that can raise a register: register, 2 LE | count 1 |
@@ -66,7 +66,7 @@ impl From<Corrupt> for Refusal {
     }
 }
 
-/// The register of an element, and its count: one more than there are zeros behind the register's bits.
+/// Returns an element's register, and its count: one more than the trailing zeros in the rest of its hash.
 fn register_of(element: &[u8]) -> (u16, u8) {
     const SEED_OF_REDIS: u64 = 0xadc8_3b19;
     let hash = super::murmur::hash(element, SEED_OF_REDIS);
@@ -114,8 +114,8 @@ fn apply_pfadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     Ok(())
 }
 
-/// The counter with some registers raised, or `None` if it exists and is unchanged; and the work, in units of
-/// about a nanosecond.
+/// Returns the counter with some registers raised, or `None` if it exists and is unchanged; and the work, in
+/// units of about a nanosecond.
 fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64), Refusal> {
     let raises = raises.chunks_exact(RAISE_BYTES).map(|raise| {
         let register = u16::from_le_bytes([raise[0], raise[1]]);
@@ -140,7 +140,7 @@ fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64)
     Ok((is_changed.then_some(counter), units))
 }
 
-/// The maximum of each register over several counters, and whether any counter is dense.
+/// Returns the maximum of each register over several counters, and whether any counter is dense.
 fn merged<'a>(
     keyspace: &KeyAccess,
     keys: impl Iterator<Item = &'a [u8]>,
@@ -179,7 +179,7 @@ fn counted(keyspace: &Keyspace, key: &[u8]) -> Result<i64, Refusal> {
     if let Some(count) = registers.known_estimate() {
         return Ok(count);
     }
-    // Every replica counts the same work, whatever it has kept.
+    // Every replica counts the same work, whether or not it has the estimate cached.
     keyspace.meter().add(2 * REGISTERS as u64);
     keyspace.derived().estimates.of(key, registers.text(), || {
         let mut highest = vec![0; REGISTERS];

@@ -1,4 +1,4 @@
-//! The registers of a counter, in the bytes that Redis keeps them in.
+//! The registers of a HyperLogLog (a *counter*), in Redis's byte format.
 //!
 //! ```text
 //! | "HYLL" | form 1 | unused 3 | last estimate 8, its highest bit set if it is out of date | registers |
@@ -10,9 +10,9 @@
 //!                1vvvvvnn           n + 1 of v + 1
 //! ```
 //!
-//! A counter begins in the short (sparse) form. It changes to the long (dense) form for good once the sparse
-//! form cannot hold a value or would exceed 3000 bytes. Runs are split and merged exactly as in Redis, so the
-//! same elements in the same order make the same string.
+//! A counter begins in the short (sparse) form. It changes to the long (dense) form permanently once the
+//! sparse form cannot hold a value or would exceed 3000 bytes. Runs are split and merged exactly as in Redis,
+//! so the same elements in the same order make the same string.
 //!
 //! Any client can SET such a string, so its content is untrusted.
 
@@ -28,28 +28,28 @@ const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * REGISTER_BITS / 8;
 const SPARSE_BYTES_MAX: usize = 3000;
 /// The largest register value in the sparse form.
 const SPARSE_VALUE_MAX: u8 = 32;
-/// More updates at once would outgrow the sparse form. The counter is then made dense first, since each
-/// sparse update scans the runs.
+/// The most updates in one command that stay sparse. More would outgrow that form anyway, so the counter is
+/// made dense first: each sparse update scans the runs.
 const SPARSE_RAISES_MAX: usize = 4096;
 /// The longest one-byte run of zeros; `EQUALS_MAX` is the longest run of another value.
 const ZEROS_MAX: usize = 64;
 const EQUALS_MAX: usize = 4;
 
-/// A string with a counter's header but invalid content.
+/// The error for a string with a HyperLogLog header but invalid content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Corrupt;
 
-/// A borrowed counter.
+/// A borrowed HyperLogLog.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Registers<'a> {
     text: &'a [u8],
 }
 
-/// A counter that is being changed.
+/// A HyperLogLog that is being changed.
 #[derive(Debug)]
 pub(super) struct Counter {
     text: Vec<u8>,
-    /// How many bytes of runs were passed to find registers.
+    /// The bytes of sparse runs that were scanned to find registers.
     passed: u64,
 }
 
@@ -121,7 +121,7 @@ fn set_dense(registers: &mut [u8], register: usize, value: u8) {
 /// The bytes of eight dense registers.
 const OCTET_BYTES: usize = REGISTER_BITS;
 
-/// Gives each of eight dense registers a byte.
+/// Unpacks eight dense 6-bit registers into one byte each.
 fn unpack(octet: [u8; OCTET_BYTES]) -> [u8; 8] {
     let mut bytes = [0; 8];
     bytes[..OCTET_BYTES].copy_from_slice(&octet);
@@ -159,7 +159,7 @@ impl<'a> Registers<'a> {
         self.text[FORM] == 0
     }
 
-    /// The estimate that Redis has cached in the header.
+    /// Returns the estimate that Redis has cached in the header.
     pub(super) fn known_estimate(self) -> Option<i64> {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&self.text[ESTIMATE..HEADER_BYTES]);
@@ -167,7 +167,7 @@ impl<'a> Registers<'a> {
         (estimate >= 0).then_some(estimate)
     }
 
-    /// Whether it is known at a glance that no register would be raised.
+    /// Returns true if the counter is dense and none of `raises` would increase a register.
     pub(super) fn are_as_high(self, mut raises: impl Iterator<Item = (usize, u8)>) -> bool {
         let registers = &self.text[HEADER_BYTES..];
         self.is_dense() && raises.all(|(register, count)| dense_value(registers, register) >= count)
@@ -177,7 +177,7 @@ impl<'a> Registers<'a> {
     pub(super) fn raise_all(self, highest: &mut [u8]) -> Result<(), Corrupt> {
         let mut rest = &self.text[HEADER_BYTES..];
         if self.is_dense() {
-            // In two passes the processor compares many registers at once.
+            // Unpacking in a separate pass lets the CPU compare many registers at once.
             let values = Vec::from_iter(rest.as_chunks().0.iter().copied().map(unpack));
             for (highest, value) in highest.iter_mut().zip(values.as_flattened()) {
                 *highest = *value.max(highest);
@@ -205,7 +205,7 @@ impl<'a> Registers<'a> {
 }
 
 impl Counter {
-    /// An empty counter, prepared for `raises` updates.
+    /// Returns an empty counter, prepared for `raises` updates.
     pub(super) fn new(raises: usize) -> Self {
         let mut text = [MARK, &[1]].concat();
         text.resize(HEADER_BYTES, 0);
@@ -218,9 +218,9 @@ impl Counter {
         Self { text, passed: 0 }
     }
 
-    /// A copy of `registers`, prepared for `raises` updates.
+    /// Returns a copy of `registers`, prepared for `raises` updates.
     pub(super) fn of(registers: Registers<'_>, raises: usize) -> Result<Self, Corrupt> {
-        // No run has less than a register, nor more than two bytes.
+        // A run covers at least one register, and takes at most two bytes.
         if registers.text.len() > HEADER_BYTES + 2 * REGISTERS {
             return Err(Corrupt);
         }
@@ -232,12 +232,12 @@ impl Counter {
         Ok(counter)
     }
 
-    /// The work of raising registers so far, in units of about a nanosecond.
+    /// Returns the work of raising registers so far, in units of about a nanosecond.
     pub(super) fn units(&self) -> u64 {
         self.passed
     }
 
-    /// The counter's string, with the cached estimate marked as stale.
+    /// Returns the counter's string, with the cached estimate marked as stale.
     pub(super) fn into_text(mut self) -> Vec<u8> {
         self.text[HEADER_BYTES - 1] |= 0x80;
         self.text
@@ -261,7 +261,7 @@ impl Counter {
         Ok(is_lower)
     }
 
-    /// Raises all registers to `highest`, which are at least as high as they are.
+    /// Sets all registers to `highest`, whose values must be at least the current ones.
     pub(super) fn raise_to(&mut self, highest: &[u8]) -> Result<(), Corrupt> {
         for (register, count) in highest.iter().enumerate().filter(|(_, count)| **count > 0) {
             if self.text[FORM] == 0 {
@@ -344,11 +344,11 @@ impl Counter {
 /// algorithm 6). Register values that no element can produce may overflow the estimate; the result then
 /// matches Redis's.
 pub(super) fn estimate(registers: &[u8]) -> i64 {
-    /// The largest count of an element.
+    /// The largest register value that an element can produce.
     const COUNT_MAX: usize = 51;
     /// 1 / (2 ln 2).
     const ALPHA: f64 = 0.721_347_520_444_481_7;
-    // Neighbours are often equal, and in one table each would wait for the other's addition.
+    // Eight histograms: neighbours are often equal, and in one table each increment would wait for the last.
     let mut tables = [[0u32; 64]; 8];
     for values in registers.as_chunks::<8>().0 {
         for (numbers, value) in tables.iter_mut().zip(values) {
@@ -370,7 +370,7 @@ pub(super) fn estimate(registers: &[u8]) -> i64 {
     }
 }
 
-/// The estimator's correction for registers that are zero.
+/// Returns the estimator's correction for registers that are zero.
 fn sigma(mut part: f64) -> f64 {
     if part == 1.0 {
         return f64::INFINITY;
@@ -387,7 +387,7 @@ fn sigma(mut part: f64) -> f64 {
     }
 }
 
-/// The estimator's correction for saturated registers.
+/// Returns the estimator's correction for saturated registers.
 fn tau(mut part: f64) -> f64 {
     if part == 0.0 || part == 1.0 {
         return 0.0;
@@ -443,7 +443,7 @@ mod tests {
             let (mut prng, mut twin) = (Prng::new(seed), vec![0; REGISTERS]);
             let mut counter = Counter::new(0);
             for step in 0..5000 {
-                // Neighbours, so that runs are cut and joined.
+                // Nearby registers, so that runs are split and merged.
                 let register = prng.below(200 + 3 * step) as usize;
                 let count = 1 + prng.below(count_max) as u8;
                 let is_raised = counter.raise(register, count);

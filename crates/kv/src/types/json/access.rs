@@ -1,4 +1,4 @@
-//! What the commands on documents share: arguments, counted work, and one reply for each selected value.
+//! Code shared by the JSON commands: arguments, counted work, and one reply for each selected value.
 //!
 //! For a `$` path the reply is an array, with null for each value of the wrong type. For a legacy path it is
 //! the result of a read's first value or a write's last one, and a wrong type is an error.
@@ -92,7 +92,7 @@ pub(super) fn inspect_beside<T>(
     spend(keyspace, document.spent()).and(result)
 }
 
-/// Makes the changes of a plan.
+/// Applies the planned changes to the document, if the step can afford them.
 pub(super) fn apply(keyspace: &mut KeyAccess, at: Located<'_>, plan: Plan<'_>) -> Done {
     if !keyspace.affords(plan.units()) {
         return Err(STOPPED);
@@ -205,8 +205,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Looks at each selected value of a type, or of any type. `None` if the key is absent. A legacy path
-    /// that selects nothing has the result `None`.
+    /// Applies `look` to each selected value of the `wanted` type, or of any type. Returns `None` if the key
+    /// is absent. A legacy path that selects nothing has the result `None`.
     pub(super) fn read_each<T>(
         &self,
         keyspace: &KeyAccess,
@@ -235,7 +235,7 @@ impl<'a> Target<'a> {
             .transpose()
     }
 
-    /// The values that a read returns: for a legacy path at most one.
+    /// Returns the values that a read returns: for a legacy path at most one.
     pub(super) fn values<'d>(&'d self, document: &'d Document<'d>) -> Done<Vec<Value<'d>>> {
         let mut values = self.path.values(document)?;
         values.truncate(if self.path.is_legacy() { 1 } else { usize::MAX });
@@ -263,7 +263,7 @@ pub(super) fn wrong_type(wanted: Type, found: Value<'_>) -> Refusal {
     ))
 }
 
-/// About the most work that the parser has done before it found a mistake.
+/// Estimates the most work that the parser may have done on a path before it found an error.
 fn invalid_path_units(path: &[u8]) -> u64 {
     let has_pattern = path.windows(2).any(|pair| pair == b"=~");
     path.len() as u64 * 1000 + u64::from(has_pattern) * kvorum_json::limits::PATTERN_UNITS_MAX

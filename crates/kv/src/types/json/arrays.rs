@@ -11,14 +11,14 @@ use crate::types::collections::integer;
 
 const OUT_OF_BOUNDS: Refusal = fixed("ERR index out of bounds");
 
-/// An index from the front; `None` if it lies before the first item.
+/// Resolves a possibly negative index. Returns `None` if it lies before the first item.
 fn absolute(index: i64, len: u64) -> Option<u64> {
     u64::try_from(index)
         .ok()
         .or_else(|| len.checked_add_signed(index))
 }
 
-/// The index of the nearest item.
+/// Resolves a possibly negative index, and clamps it to the array.
 fn clamped(index: i64, len: u64) -> u64 {
     absolute(index, len).unwrap_or(0).min(len.saturating_sub(1))
 }
@@ -101,7 +101,7 @@ pub(super) fn trim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repli
     Ok(())
 }
 
-/// The end of the range is exclusive, and 0 is the end of the array.
+/// Implements JSON.ARRINDEX. The end of the range is exclusive, and 0 means the end of the array.
 pub(super) fn index(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (target, wanted) = (
         Target::of(keyspace, args.skip(1), 3)?,

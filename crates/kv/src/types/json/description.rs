@@ -1,4 +1,4 @@
-//! The description of documents. Tools and files hold a document as one text.
+//! The type descriptor of JSON documents. Tools and files hold a document as one text.
 
 use kvorum_json::{Document, Patch, difference, elements_of, parse};
 use kvorum_keyspace::collection::Kind;
@@ -38,7 +38,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         width: 1,
         scan: None,
         look: "JSON.GET",
-        // Servers spell some numbers differently.
+        // Servers format some numbers differently, so compare the canonical texts.
         confirms: |reply, words| {
             parse(words[0]).is_ok_and(|text| reply.text() == Some(text.bytes()))
         },
@@ -62,7 +62,7 @@ fn load(keyspace: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
     elements
 }
 
-/// A page of the indented text.
+/// Returns one page of the indented document for the key browser.
 fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
     let indentation = kvorum_json::Indentation {
         indent: b"  ",
@@ -77,7 +77,8 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
     Some(vec![vec![text[start..end].to_owned()]])
 }
 
-/// One step: the patches depend on which blocks this replica's views share, so no other could continue them.
+/// Writes a document's diff in one step: it depends on this replica's shared blocks, so no other could resume
+/// it.
 fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
     steps.run(|_| {
         out.look()?;

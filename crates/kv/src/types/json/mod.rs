@@ -1,6 +1,6 @@
 //! JSON documents. [`kvorum_json`] has their storage and paths; this folder has the commands.
 //!
-//! Writes are logged as they came, and every replica parses them. A long text is then parsed in a long step,
+//! Writes are logged unchanged, and every replica parses them. A long text is then parsed in a long step,
 //! instead of on the primary's event loop.
 
 mod access;
@@ -141,7 +141,8 @@ const fn read(operation: u16, name: &'static str, arity: i32, read: Read) -> Spe
         .cost(cost_of_read)
 }
 
-/// A path that selects several values can take long even in a short document.
+/// Returns a JSON command's cost class. A path that selects several values can be slow even in a short
+/// document.
 fn cost_of<'a>(args: Args<'_>, paths: impl IntoIterator<Item = &'a [u8]>, usual: Cost) -> Cost {
     let is_short = args.payload_bytes() as u64 <= UNGUARDED_BYTES_MAX;
     match is_short && paths.into_iter().all(Path::is_surely_definite) {
@@ -162,7 +163,7 @@ fn cost_of_read(args: Args<'_>) -> Cost {
     cost_of(args, args.iter().nth(2), Cost::Reply)
 }
 
-/// The cost of a read that looks at each child of a value.
+/// Returns the cost of a read that visits each child of a value.
 fn cost_of_walk(args: Args<'_>) -> Cost {
     cost_of(args, args.iter().nth(2), Cost::Values)
 }

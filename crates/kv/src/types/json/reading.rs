@@ -50,7 +50,7 @@ pub(super) fn get(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_
         }
         if indentation != Indentation::default() {
             document.spend(out.len() as u64 * JSON_BYTE_UNITS)?;
-            // The reply is a copy of it.
+            // Use half of the free memory, since the reply is a copy of the result.
             let formatted = indentation.format(&out, keyspace.room() / 2);
             if formatted == Err(kvorum_json::Error::TooMuchMemory) {
                 keyspace.guard().exceeds(Limit::Headroom);
@@ -126,7 +126,7 @@ pub(super) fn mget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'
     Ok(())
 }
 
-/// The single null that stands for an absent key.
+/// Returns the single null that stands for an absent key.
 fn null<T>() -> Results<T> {
     Results {
         all: vec![None],
@@ -147,8 +147,8 @@ pub(super) fn kind(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'
     Ok(())
 }
 
-/// Looks at the values of one type. As in Redis, an absent key is an error only for a `$` path, and an absent
-/// legacy path is none for objects.
+/// Applies `look` to the selected values of one type. As in Redis, an absent key is an error only for a `$`
+/// path, and an absent legacy path is no error for objects.
 fn describe<T>(
     keyspace: &KeyAccess,
     args: Args<'_>,

@@ -14,7 +14,7 @@ const NOT_FINITE: Refusal = fixed("ERR result is not a number");
 /// An operation on integers and on doubles.
 type Arithmetic = (fn(i128, i128) -> Option<i128>, fn(f64, f64) -> f64);
 
-/// JSON.NUMINCRBY, JSON.NUMMULTBY and JSON.NUMPOWBY, with the operators `+`, `*` and `^`.
+/// Implements JSON.NUMINCRBY, JSON.NUMMULTBY and JSON.NUMPOWBY, with the operators `+`, `*` and `^`.
 pub(super) fn calculate<const OPERATOR: char>(
     keyspace: &mut KeyAccess,
     args: Args<'_>,

@@ -69,7 +69,7 @@ fn write(
     Ok(())
 }
 
-/// All paths are followed in the old documents, and nothing changes unless all are valid.
+/// Applies JSON.MSET. All paths are resolved in the old documents, and nothing changes unless all are valid.
 pub(super) fn mset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     if !args.len().is_multiple_of(3) {
         return Err(wrong_arity("json.mset"));
@@ -86,7 +86,7 @@ pub(super) fn mset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repli
         let Some(planned) = plan(keyspace, args, (text, Mode::Always), &mut held_bytes)? else {
             return Err(Target::of(keyspace, args, usize::MAX)?.missing());
         };
-        // What a later plan replaces may be gone by then, and so frees nothing.
+        // The value that a later plan replaces may be gone by then, so count no freed bytes.
         let (own, sum) = (
             planned.plan.added_bytes(),
             added.entry(args.get(0)).or_insert(0),
@@ -158,7 +158,7 @@ fn plan<'a>(
     })
 }
 
-/// The object, if it exists, and the name of the member that a path without a match adds.
+/// For a path without a match: returns the parent object, if it exists, and the name of the member to add.
 fn new_member<'d>(
     target: &'d Target<'_>,
     document: &'d Document<'d>,

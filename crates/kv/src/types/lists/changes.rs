@@ -10,11 +10,11 @@ use kvorum_keyspace::collection::{Row, Splice, splices_within};
 
 use crate::types::changes::{Changes, Flow, Steps, Stop, Versions, digits};
 
-/// Each LINSERT searches the list. For more at one place, the rest of the list is pushed again.
+/// The most LINSERTs at one index, since each searches the list. Beyond that the list's rest is pushed again.
 const INSERTS_MAX: u64 = 64;
-/// Each page finds the splices anew, so that compares only a few leaves of each.
+/// The most elements compared per changed range. It is small, since each page computes the splices again.
 const COMPARED_MAX: usize = 1024;
-/// Longer lists are not searched for a shift.
+/// The longest list that is searched for a shift (pushes at one end and pops at the other).
 const SHIFTED_LEN_MAX: u64 = 1024;
 /// The number of offsets at which a shift is tried.
 const SHIFT_TRIES: usize = 4;
@@ -24,7 +24,7 @@ struct Edit<'a, 'c> {
     new: Row<'a>,
     steps: &'a mut Steps,
     out: &'a mut Changes<'c>,
-    /// The markers of removed elements. They stay until the end, and shift all later indexes.
+    /// The number of markers for removed elements. They stay until the end, and shift all later indexes.
     marked: u64,
 }
 
@@ -73,7 +73,7 @@ pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Cha
     Ok(())
 }
 
-/// The splices of a short list that was pushed at one end and popped at the other. All its leaves differ.
+/// Diffs a short list that was pushed at one end and popped at the other, so that all its leaves differ.
 fn shifted(old: Row<'_>, new: Row<'_>) -> Option<[Splice; 2]> {
     let overlap = |one: Row<'_>, other: Row<'_>| {
         let first = other.get(0).filter(|_| one.len() <= SHIFTED_LEN_MAX)?;
@@ -171,7 +171,7 @@ impl Edit<'_, '_> {
         )
     }
 
-    /// A step over the new elements at these indexes.
+    /// Runs a step that calls `put` for the new list's elements at the indexes `places`.
     fn each(&mut self, places: Range<u64>, put: impl Fn(&mut Changes<'_>, u64, &[u8])) -> Flow {
         self.steps.run(|(done, _)| {
             for one in self

@@ -1,4 +1,4 @@
-//! The description of lists.
+//! The type descriptor of lists, for generic commands and tools.
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::KeyAccess;

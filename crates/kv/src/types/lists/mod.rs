@@ -47,9 +47,9 @@ const RANK_ZERO: Refusal = fixed(
 const COUNT_NEGATIVE: Refusal = fixed("ERR COUNT can't be negative");
 const MAXLEN_NEGATIVE: Refusal = fixed("ERR MAXLEN can't be negative");
 
-/// The tail of a list, not its head.
+/// The flag value that selects the tail of a list instead of its head.
 const TAIL: bool = true;
-/// Only if the list exists.
+/// The flag value for pushing only if the list exists (LPUSHX, RPUSHX).
 const IF_THERE: bool = true;
 
 const INSERTS: &[&str] = &["RW", "insert"];
@@ -160,7 +160,7 @@ const fn pushing<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec
 const TELLS: &[&str] = &["RO", "access"];
 const TAKES: &[&str] = &["RW", "access", "delete"];
 
-/// The place that an index means; a negative one counts from the end.
+/// Resolves a list index, where a negative one counts from the end. Returns `None` if it is out of range.
 fn place_of(index: i64, len: u64) -> Option<u64> {
     let place = if index < 0 {
         len.checked_add_signed(index)
@@ -170,7 +170,7 @@ fn place_of(index: i64, len: u64) -> Option<u64> {
     place.filter(|place| *place < len)
 }
 
-/// The places between two indexes, both included; negative ones count from the end.
+/// Resolves an inclusive index range, where negative indexes count from the end.
 pub(super) fn places_of(start: i64, end: i64, len: u64) -> Range<u64> {
     let from_end = |index: i64| {
         if index < 0 {
@@ -360,7 +360,7 @@ fn resolve_lrem(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     as_it_is::<LREM>(args, out)
 }
 
-/// A positive count removes from the head, a negative one from the tail, and zero removes all matches.
+/// Applies LREM. A positive count removes from the head, a negative one from the tail, and zero removes all.
 fn apply_lrem(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
         return;
@@ -449,7 +449,7 @@ fn lrange(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 
 /// The options of LPOS.
 struct Wanted {
-    /// The first match that counts, from 1 on; negative: from the end.
+    /// RANK: the first match to return, counting from 1; from the end if negative.
     rank: i64,
     /// COUNT: the number of matches, zero for all; `None` for a single match outside an array.
     count: Option<u64>,

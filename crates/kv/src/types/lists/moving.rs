@@ -67,7 +67,7 @@ fn resolve_rpoplpush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusa
     encode_move(args, [TAIL, !TAIL], out)
 }
 
-/// Logged as both keys, and for each whether its tail is used.
+/// Encodes a list move for the log: both keys, and for each whether its tail is used.
 pub(super) fn encode_move(
     args: Args<'_>,
     ends: [bool; 2],

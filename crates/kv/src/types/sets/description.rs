@@ -1,4 +1,4 @@
-//! The description of sets.
+//! The type descriptor of sets, for generic commands and tools.
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::KeyAccess;

@@ -157,7 +157,7 @@ const SPECS: &[Spec] = &[
         .complexity("O(COUNT) for a call"),
 ];
 
-/// A command that replies a combination of sets.
+/// Builds the spec of a command that returns a union, intersection or difference.
 const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec {
     Spec::read(operation, name, arity, run)
         .keys(ALL_KEYS, TELLS)
@@ -167,7 +167,7 @@ const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> S
         .complexity(ALL_MEMBERS)
 }
 
-/// A command that stores a combination of sets under its first key.
+/// Builds the spec of a command that stores a union, intersection or difference in its first key.
 const fn store<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
     Spec::verbatim::<OPERATION>(name, -3, apply)
         .flags(Flags::DENYOOM)
@@ -295,7 +295,7 @@ fn sets<'a>(
         .map(|(_, key)| look(keyspace, key, Kind::Set, replies))
         .collect::<Option<_>>()?;
     match &sets[..] {
-        // Nothing is combined.
+        // A single set is only copied to the reply.
         [alone] if is_told && operation != INTERSECTION => {
             keyspace.meter().on_elements(alone.len());
         }
@@ -314,10 +314,10 @@ fn sets<'a>(
     Some(sets)
 }
 
-/// A member behind its keyed hash, which orders large results.
+/// A member with its keyed hash first, which orders large results.
 type Key<'a> = (u32, WordBytes<'a>);
 
-/// The members of a union, intersection or difference. Only an intersection stops at the limit.
+/// Returns the members of a union, intersection or difference. Only an intersection stops at the limit.
 fn combined<'a>(
     keyspace: &KeyAccess,
     sets: &[CollectionRef<'a>],

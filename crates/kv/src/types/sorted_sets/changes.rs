@@ -5,7 +5,7 @@ use kvorum_resp::number::put_double;
 
 use crate::types::changes::{Changes, Flow, Steps, Versions};
 
-/// A search in the index of members takes as long as passing so many elements.
+/// The cost of one lookup in the member index, counted in elements of a linear scan.
 const ELEMENTS_PER_SEARCH: u64 = 8;
 
 pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
@@ -17,7 +17,7 @@ pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Cha
         }
         Pair::Removed(one) => {
             out.count(ELEMENTS_PER_SEARCH);
-            // A member with a new score is added at another place.
+            // A member with a new score also appears as removed, but needs no ZREM.
             if new.score_of(out.locator, &one.member()).is_none() {
                 out.element("ZREM", &[&one.member()]);
             }

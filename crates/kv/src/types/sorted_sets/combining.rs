@@ -1,7 +1,7 @@
 //! ZUNION, ZINTER, ZDIFF and their relatives. The members of a plain set have the score one.
 //!
-//! Where scores are added, the order of the sets counts for the last digit: the smallest set comes first, as
-//! in Redis.
+//! Where scores are added, the order of the sets affects the last digit: the smallest set comes first, as in
+//! Redis.
 
 use std::collections::BTreeMap;
 
@@ -77,7 +77,7 @@ const fn combine(operation: u16, name: &'static str, run: Read) -> Spec {
         .clock(Clock::Unused)
 }
 
-/// Whether a level knows the options behind the counted keys.
+/// Returns true if a feature level supports the options after the keys.
 fn are_options_known(level: u32, args: Args<'_>) -> bool {
     let options = keys_of(args, ZUNION).map_or(args.len(), |keys| 1 + keys.len());
     let is = |at: usize, word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
@@ -85,7 +85,7 @@ fn are_options_known(level: u32, args: Args<'_>) -> bool {
         || !(options + 1..args.len()).any(|at| is(at - 1, b"aggregate") && is(at, b"count"))
 }
 
-/// The name of a command, for the only error that quotes it.
+/// Returns the name of a command, for the only error that quotes it.
 fn name_of(operation: u16) -> &'static str {
     match operation {
         ZUNIONSTORE => "zunionstore",
@@ -109,7 +109,7 @@ enum Aggregate {
 impl Aggregate {
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
-            // An infinity and its opposite.
+            // Infinity plus negative infinity counts as 0.
             Self::Sum if (one + other).is_nan() => 0.0,
             Self::Sum => one + other,
             Self::Least if other < one => other,
@@ -119,7 +119,7 @@ impl Aggregate {
     }
 }
 
-/// A set to be combined, in the place in which it was named.
+/// One input set of ZUNION, ZINTER or ZDIFF, with its weight.
 struct Source<'a> {
     set: CollectionRef<'a>,
     finder: Finder,
@@ -144,7 +144,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// NaN for an infinity with weight zero, which the aggregation handles.
+    /// Applies the weight to a score. Infinity times zero gives NaN, which the aggregation handles.
     fn weighed(&self, score: f64) -> f64 {
         let score = if self.ignores_scores { 1.0 } else { score };
         // Adding zero normalises negative zero.
@@ -169,7 +169,7 @@ struct Request<'a> {
     limit: u64,
 }
 
-/// The counted keys.
+/// Parses `numkeys` and returns the keys that follow it.
 fn keys_of<'a>(args: Args<'a>, operation: u16) -> Result<Args<'a>, Refusal> {
     let count = integer(args.get(0))?;
     if count < 1 {
@@ -256,7 +256,7 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// The members that only the first set has.
+    /// Returns the members that only the first set has.
     fn difference(&self, locator: &Locator) -> Vec<(WordBytes<'a>, f64)> {
         let (first, others) = (&self.sources[0], &self.sources[1..]);
         if is_looked_for(first.set.len(), others.iter().map(|other| other.set.len())) {
@@ -275,7 +275,7 @@ impl<'a> Request<'a> {
             .collect()
     }
 
-    /// The members with their scores, in the order of a sorted set.
+    /// Returns the members with their scores, in the order of a sorted set.
     fn combined(self, locator: &Locator, operation: u16) -> Vec<(WordBytes<'a>, f64)> {
         let mut found = self.members(locator, operation);
         found.sort_unstable_by_key(|(member, score)| (score::rank(*score), *member));

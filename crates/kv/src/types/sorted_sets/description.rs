@@ -1,4 +1,4 @@
-//! The description of sorted sets.
+//! The type descriptor of sorted sets, for generic commands and tools.
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::KeyAccess;
@@ -79,7 +79,7 @@ fn number(text: &[u8]) -> Option<f64> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Servers write one number in several ways: 0.1, or 0.10000000000000001.
+/// Compares two scores numerically, since servers format one number differently: 0.1 or 0.10000000000000001.
 fn is_same_score(found: Option<&[u8]>, wanted: &[u8]) -> bool {
     let found = found.and_then(number);
     found.is_some() && found == number(wanted)

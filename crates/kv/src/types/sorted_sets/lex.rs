@@ -1,8 +1,8 @@
 //! Ranges of a sorted set by the bytes of its members (BYLEX).
 //!
-//! They are meant for members of one score. Programs also use them where members rise with their scores, and
-//! get the members between the ends. Where members do not rise, the range is one run of such members: in a
-//! small set the one that Redis finds.
+//! They are meant for members with equal scores. Applications also use them where members ascend with their
+//! scores, and get the members between the bounds. Otherwise the range is one run of such members: in a small
+//! set, the one that Redis finds.
 
 use kvorum_keyspace::collection::{Rank, Row, SMALL_ELEMENTS_MAX, Word};
 
@@ -10,7 +10,7 @@ use crate::refusal::{Refusal, fixed};
 
 const NO_BYTES: Refusal = fixed("ERR min or max not valid string range item");
 
-/// One end of a range.
+/// One bound of a lexicographic range: `-`, `+`, or a member that is inclusive or exclusive.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Bytes<'a> {
     First,
@@ -31,7 +31,7 @@ impl<'a> Bytes<'a> {
         }
     }
 
-    /// Whether a member lies before the place at which the range begins, or ends.
+    /// Returns true if the member `other` sorts before this bound: the range's start, or its end if `is_end`.
     fn is_behind(self, other: &[u8], is_end: bool) -> bool {
         match self {
             Self::First => false,
@@ -41,7 +41,7 @@ impl<'a> Bytes<'a> {
         }
     }
 
-    /// Where the range begins among members of one score, or before which place it ends.
+    /// Returns the index at which the range starts, or its exclusive end, among members with equal scores.
     pub(super) fn place(self, row: Row<'_>, is_end: bool) -> u64 {
         match self {
             Self::First => 0,
@@ -50,7 +50,7 @@ impl<'a> Bytes<'a> {
                 let rank = row.get(0).map_or(Rank::None, |first| first.rank);
                 let mut member = member.to_vec();
                 if is_outside != is_end {
-                    // The next member that there can be.
+                    // Appending a zero byte gives the smallest greater member.
                     member.push(0);
                 }
                 row.lower_bound(rank, &member)
@@ -59,14 +59,14 @@ impl<'a> Bytes<'a> {
     }
 }
 
-/// Whether a sorted set has more than one score.
+/// Returns true if a sorted set has more than one score.
 pub(super) fn scores_differ(row: Row<'_>) -> bool {
     let score_at = |place| Some(row.get(place)?.rank);
     score_at(0) != score_at(row.len().saturating_sub(1))
 }
 
-/// The first place of a range and the one behind its last, in a set with several scores. The first `offset`
-/// members in the direction of the walk belong to it whatever they are.
+/// Returns the start and exclusive end of a lexicographic range in a set with several scores. The first
+/// `offset` members in the direction of iteration belong to it, whatever they are.
 pub(super) fn over_scores(
     row: Row<'_>,
     (low, high): (Bytes<'_>, Bytes<'_>),
@@ -93,7 +93,7 @@ pub(super) fn over_scores(
     (len - end, len - start)
 }
 
-/// The steps of a walk from the first that is not early to the first that is late.
+/// Returns the index range from the first element that is not `is_early` to the first that `is_late`.
 fn run(
     len: u64,
     offset: u64,

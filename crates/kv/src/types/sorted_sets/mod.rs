@@ -44,7 +44,7 @@ const GT_LT_NX: Refusal =
 const ONE_INCREMENT: Refusal = fixed("ERR INCR option supports a single increment-element pair");
 const NOT_A_NUMBER: Refusal = fixed("ERR resulting score is not a number (NaN)");
 
-/// The highest scores first.
+/// The flag value that selects the highest scores first.
 const MAX: bool = true;
 
 const TELLS: &[&str] = &["RO", "access"];
@@ -160,9 +160,9 @@ pub(crate) mod how {
     pub(crate) const NX: u8 = 1;
     /// Only update existing members.
     pub(crate) const XX: u8 = 2;
-    /// Only to a higher score.
+    /// Only update to a higher score.
     pub(crate) const GT: u8 = 4;
-    /// Only to a lower score.
+    /// Only update to a lower score.
     pub(crate) const LT: u8 = 8;
     /// Count changed members, not only new ones.
     pub(crate) const CH: u8 = 16;
@@ -201,7 +201,7 @@ fn resolve_zincrby(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
     encode_zadd(args, how::INCR, out)
 }
 
-/// Encodes what [`apply_zadd`] applies.
+/// Parses ZADD, and encodes it for the log in the form that [`apply_zadd`] reads.
 fn encode_zadd(args: Args<'_>, mut flags: u8, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let mut words = args.words_from(2);
     while let Some((_, flag)) = OPTIONS.iter().find(|(name, _)| words.accept(name)) {
@@ -242,7 +242,7 @@ struct Done {
     is_not_a_number: bool,
 }
 
-/// The logged arguments are the key, the flags, then scores and members in turn.
+/// Applies ZADD. The logged arguments are the key, the flags, then alternating scores and members.
 pub(super) fn apply_zadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let flags = args.get(1)[0];
     let has = |flag: u8| flags & flag != 0;
@@ -259,7 +259,7 @@ pub(super) fn apply_zadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut
             }
             let new = match old {
                 Some(old) if has(how::INCR) => old + given,
-                // Minus zero is kept as zero.
+                // Adding 0.0 turns -0.0 into 0.0.
                 _ => given + 0.0,
             };
             if new.is_nan() {
@@ -422,7 +422,7 @@ fn zmscore(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// The place of a member by rising scores, and its score.
+/// Returns a member's rank in ascending order, and its score.
 fn place_of(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> Option<(u64, f64)> {
     let score = set.score_of(keyspace.locator(), member)?;
     let rank = Rank::Score(score::rank(score));

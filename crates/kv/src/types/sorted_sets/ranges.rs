@@ -38,13 +38,13 @@ const LIMIT_OF_PLACES: Refusal =
 const SCORES_OF_BYTES: Refusal =
     fixed("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
 
-/// The kinds of bounds that a range may have.
+/// The kinds of bounds of a range. `ANY` leaves the choice to the options.
 const ANY: u8 = 0;
 const PLACES: u8 = 1;
 const SCORES: u8 = 2;
 const BYTES: u8 = 3;
 
-/// From the highest score to the lowest.
+/// The flag value for iterating from the highest score to the lowest.
 const FALLING: bool = true;
 
 const OF_PART: &str = "O(log N + M) for M of N members";
@@ -142,7 +142,7 @@ struct Score {
     is_outside: bool,
 }
 
-/// The ends of a range, the lower one first.
+/// The bounds of a range, the lower one first.
 #[derive(Clone, Copy, Debug)]
 enum Ends<'a> {
     /// Inclusive ranks in the requested direction; negative ones count from the end.
@@ -173,7 +173,7 @@ impl Score {
         })
     }
 
-    /// Where the range begins, or before which place it ends.
+    /// Returns the index at which the range starts, or its exclusive end if `is_end`.
     fn place(self, row: Row<'_>, is_end: bool) -> u64 {
         let rank = self.rank + u64::from(self.is_outside != is_end);
         row.lower_bound(Rank::Score(rank), &[])
@@ -189,7 +189,7 @@ impl<'a> Ends<'a> {
         })
     }
 
-    /// The places between the ends, by rising scores. The caller passes over the first `offset` of them.
+    /// Returns the ascending ranks between the bounds. The caller skips the first `offset` of them.
     fn places(
         self,
         keyspace: &KeyAccess,
@@ -270,13 +270,13 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The ranks of the requested members, by rising scores.
+    /// Returns the ranks of the requested members, by rising scores.
     fn places(&self, keyspace: &KeyAccess, row: Row<'_>) -> Range<u64> {
         let Range { start, end } =
             self.ends
                 .places(keyspace, row, self.is_falling, self.offset.max(0) as u64);
         if let Ends::Places(..) = self.ends {
-            // As in Redis, which lets a limit of -1 pass here and takes no notice of the offset.
+            // As in Redis, which accepts a limit of -1 here and ignores the offset.
             return start..end;
         }
         let len = end - start;

@@ -78,7 +78,7 @@ impl Wanted {
         }
     }
 
-    /// The id of the new entry; `None` if it would not be above `last`.
+    /// Returns the id of the new entry, or `None` if it would not be above `last`.
     pub(super) fn behind(self, last: Id, now_ms: u64) -> Option<Id> {
         let first = |ms| Id { ms, sequence: 0 };
         let id = match self {
@@ -186,7 +186,7 @@ impl<'a> Options<'a> {
             .filter(|references| *references != References::Kept)
     }
 
-    /// The number of oldest entries to trim, unless a group holds them.
+    /// Returns the number of oldest entries to trim, ignoring references from consumer groups.
     pub(super) fn surplus(&self, stream: StreamRef<'_>) -> u64 {
         let Some(kept) = self.kept else { return 0 };
         let len = stream.len();

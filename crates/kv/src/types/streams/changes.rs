@@ -6,8 +6,8 @@
 //! 1. New entries are added, with a *placeholder* for each new id that is only pending.
 //! 2. Groups get their consumers and pending entries.
 //! 3. Entries and placeholders are trimmed or deleted.
-//! 4. The counters of the stream are set, and then those of its groups, which Redis limits by them.
-//! 5. The requests of producers are recorded.
+//! 4. The counters of the stream are set, and then those of its groups, which Redis caps at the stream's.
+//! 5. The idempotent XADDs of producers are recorded.
 //!
 //! No command sets the times at which a consumer was last seen and active, or the counters of requests.
 
@@ -20,9 +20,9 @@ use kvorum_keyspace::collection::{Comparison, Pair};
 
 use crate::types::changes::{Changes, Flow, Steps, Stop, Versions, digits};
 
-/// The number of new ids that are merged from the entries and all groups at a time.
+/// The number of new ids that are gathered at a time from the entries and from all groups' pending lists.
 const IDS_AT_ONCE: usize = 256;
-/// A longer stream is not written anew only to get its largest deleted id right.
+/// The longest stream that is rewritten whole only to get its largest deleted id right.
 const REWRITTEN_LEN_MAX: u64 = 256;
 
 struct Edit<'a, 'c> {
@@ -65,7 +65,7 @@ pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Cha
     edit.record_requests()
 }
 
-/// A group in the other version, unless it was destroyed and created again.
+/// Finds a consumer group in the stream's other version, unless it was destroyed and created again.
 fn same_group(other: StreamRef<'_>, name: &[u8], group: Group) -> Option<Group> {
     other
         .group(name)
@@ -97,7 +97,7 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// A step over the new ids behind `after` that are entries or only pending, in order.
+    /// Runs a step that calls `put` for each new entry or pending id above `after`, in order.
     fn each_new_id(
         &mut self,
         after: Id,
@@ -216,7 +216,7 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// Repeats the new releases of a group in their order.
+    /// Replays a group's new XNACK releases in their order.
     fn release_entries(&mut self, (name, group): (&[u8], u64), before: StreamRef<'a>) -> Flow {
         if self.new.extension().is_none() {
             return Ok(());
@@ -251,8 +251,8 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// No command forgets one request. The consumer drops those by itself that have expired or were pushed
-    /// out.
+    /// Replays the new idempotent XADDs. No command removes one; the consumer drops expired or displaced ones
+    /// itself.
     fn record_requests(&mut self) -> Flow {
         let (mut old, new, retention) = (self.old, self.new, self.new.retention());
         if old.extension().or(new.extension()).is_none() {

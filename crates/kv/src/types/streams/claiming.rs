@@ -27,7 +27,7 @@ const NO_COUNT: Refusal = fixed("ERR COUNT must be > 0");
 
 /// The entries that XAUTOCLAIM examines for each one that it may claim.
 pub(super) const LOOKS_EACH: u64 = 10;
-/// Redis refuses a COUNT whose ids' size in bytes would overflow.
+/// The largest COUNT of XAUTOCLAIM: Redis refuses one whose ids' size in bytes would overflow.
 const COUNT_MAX: i64 = i64::MAX / 16;
 /// The number of deliveries that XNACK FATAL sets: the largest that a reply can hold.
 pub(super) const DELIVERIES_MAX: u64 = i64::MAX as u64;
@@ -77,7 +77,7 @@ pub(super) const SPECS: &[Spec] = &[
     .complexity("O(COUNT) for a call"),
 ];
 
-/// The number of deliveries after one more.
+/// Returns a delivery count incremented by one, saturating at its maximum.
 pub(super) fn delivered_again(times: u64, level: u32) -> u64 {
     match Rule::CommandsOf88.holds_at(level) {
         true => times.saturating_add(1).min(DELIVERIES_MAX),
@@ -273,7 +273,7 @@ fn find_of_consumer(
         .collect()
 }
 
-/// The arguments of XCLAIM behind the consumer.
+/// The arguments of XCLAIM after the consumer.
 #[derive(Default)]
 struct Claim {
     idle_ms: u64,
@@ -327,7 +327,7 @@ impl Claim {
         Ok(claim)
     }
 
-    /// The new state of a claimed entry; `None` if it is left alone.
+    /// Returns the new state of a claimed entry; `None` if it is left alone.
     fn claimed(&self, old: Option<Pending>, consumer: u64, now_ms: u64) -> Option<Pending> {
         let times = match old {
             Some(old) if !old.is_idle_for(self.idle_ms, now_ms) => return None,
@@ -422,7 +422,7 @@ fn tell_claimed(
     }
 }
 
-/// The arguments of XAUTOCLAIM behind the consumer.
+/// The arguments of XAUTOCLAIM after the consumer.
 struct AutoClaim {
     claim: Claim,
     from: Id,

@@ -24,7 +24,7 @@ const TOO_MANY: Refusal = fixed(
 );
 const _: () = assert!(REFERENCES_AT_ONCE == 200_000, "the text says so");
 
-/// The replies for one id.
+/// The reply codes of XDELEX and XACKDEL for one id.
 const NOT_FOUND: i64 = -1;
 const DELETED: i64 = 1;
 const STILL_REFERRED_TO: i64 = 2;
@@ -75,7 +75,7 @@ impl References {
         }
     }
 
-    /// The groups whose references must be checked.
+    /// Returns the groups whose references must be checked.
     fn groups(self, stream: StreamRef<'_>) -> Vec<Group> {
         let groups = stream.groups().take_while(|_| self != Self::Kept);
         groups.map(|(_, group)| group).collect()
@@ -107,7 +107,7 @@ impl References {
         for _ in 0..=REFERENCES_AT_ONCE / groups.len().max(1) as u64 {
             stream.count_places(1 + groups.len() as u64);
             let view = stream.view();
-            // Entries that are gone and still pending are passed over.
+            // Skip ids that are still pending although their entries are deleted.
             let Some(first) = view.entries(view.places(from, last)).next() else {
                 break;
             };

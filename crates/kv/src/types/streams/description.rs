@@ -1,4 +1,4 @@
-//! The description of streams.
+//! The type descriptor of streams, for generic commands and tools.
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::KeyAccess;
@@ -145,7 +145,7 @@ fn save_group(
     Some(())
 }
 
-/// Saves the retention in the step `first`, and then the requests that have not expired.
+/// Saves the idempotency settings in step `first`, and then the remembered XADDs that have not expired.
 fn save_requests(
     (stream, extension): (StreamRef<'_>, Extension),
     clock: UnixMillis,

@@ -85,7 +85,7 @@ struct Options {
 }
 
 impl Options {
-    /// `None` for an unknown option.
+    /// Parses the options. Returns `None` for an unknown one.
     fn parse(args: Args<'_>, is_create: bool) -> Result<Option<Self>, Refusal> {
         let mut options = Self::default();
         let mut words = Words::new(args);
@@ -102,7 +102,7 @@ impl Options {
         Ok(Some(options))
     }
 
-    /// The counter for a group of this stream: it has read no more entries than there ever were.
+    /// Returns the group's entries-read counter, capped at the number of entries ever added to the stream.
     fn read_of(self, keyspace: &KeyAccess, key: &[u8]) -> Option<u64> {
         self.read
             .map(|read| match keyspace.follows(Rule::NewerCommands) {
@@ -126,7 +126,7 @@ fn options_of(args: Args<'_>, is_create: bool) -> Options {
     options.expect("checked before it was logged")
 }
 
-/// The error for a stream that exists and lacks the group.
+/// Returns the error for a stream that exists and lacks the group.
 pub(super) fn no_such_group(key: &[u8], group: &[u8]) -> Refusal {
     let (key, group) = (shown(key_of(key)), shown(group));
     let text = [
@@ -200,8 +200,8 @@ fn apply_destroy(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     Ok(())
 }
 
-/// Whether a logged command creates a consumer implicitly, which needs memory as XGROUP CREATECONSUMER does.
-/// Existing consumers may read when memory is full, or no client could drain a stream.
+/// Returns true if a logged command creates a consumer implicitly, which needs memory as XGROUP
+/// CREATECONSUMER does. Existing consumers may read when memory is full, or no client could drain a stream.
 pub(crate) fn makes_consumer(keyspace: &KeyAccess, spec: &Spec, args: Args<'_>) -> bool {
     let is_new = |key: &[u8], group: &[u8], name: &[u8]| {
         let stream = stream_at(keyspace, key);

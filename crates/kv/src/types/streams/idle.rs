@@ -12,8 +12,8 @@ use super::reading::Request;
 use super::{Room, edit, stream_of};
 use crate::limits::{PLACE_UNITS, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
 
-/// The entries that a request claims in one stream, in their old state. Released ones come first, and then
-/// the longest idle.
+/// Returns the entries that a request claims in one stream, in their old state. Released ones come first, and
+/// then the longest idle.
 pub(super) fn find_claimed(
     keyspace: &mut KeyAccess,
     key: &[u8],
@@ -65,7 +65,7 @@ pub(super) fn find_claimed(
     claimed
 }
 
-/// Whether a request might claim something now, or has yet to make the index that tells.
+/// Returns true if a request might claim an entry now, or has yet to build the idle index that would show it.
 pub(super) fn may_claim(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,
@@ -79,8 +79,8 @@ pub(super) fn may_claim(
     }
 }
 
-/// Without the index only the lowest pending ids are examined: as many as by one XAUTOCLAIM, shared among the
-/// `streams` of the request.
+/// Finds claimable entries without the idle index. It examines only the lowest pending ids: as many as one
+/// XAUTOCLAIM would, shared among the `streams` of the request.
 fn among_lowest_ids<'a>(
     keyspace: &'a KeyAccess,
     stream: StreamRef<'a>,
@@ -89,7 +89,7 @@ fn among_lowest_ids<'a>(
     streams: usize,
 ) -> impl Iterator<Item = (Entry<'a>, Pending)> + use<'a> {
     let looks = (STREAM_ENTRIES_AT_ONCE * LOOKS_EACH).div_ceil(streams as u64);
-    // Each is read, and finds its place in the heap.
+    // Each pending entry is charged twice: for reading it, and for inserting it into the heap.
     keyspace
         .meter()
         .on_elements(2 * looks.min(stream.pending_len(group)));

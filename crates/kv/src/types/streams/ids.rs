@@ -1,4 +1,4 @@
-//! Ids as clients write them.
+//! Parses stream ids as clients write them.
 
 use kvorum_keyspace::collection::stream::Id;
 use kvorum_resp::Args;
@@ -9,7 +9,7 @@ const INVALID_ID: Refusal = fixed("ERR Invalid stream ID specified as stream com
 const INVALID_START: Refusal = fixed("ERR invalid start ID for the interval");
 const INVALID_END: Refusal = fixed("ERR invalid end ID for the interval");
 
-/// A number as `strtoull` reads it: spaces before it do not count.
+/// Parses a number as `strtoull` does, ignoring leading spaces.
 pub(super) fn number(text: &[u8]) -> Result<u64, Refusal> {
     let text = std::str::from_utf8(text).ok();
     let digits = text.map(|text| text.trim_start_matches([' ', '\t', '\n', '\x0b', '\x0c', '\r']));
@@ -43,7 +43,7 @@ pub(super) fn parse_any(text: &[u8], sequence: u64) -> Result<Id, Refusal> {
     }
 }
 
-/// The first id of a range.
+/// Parses the start of an id range. A leading `(` makes it exclusive.
 pub(super) fn parse_start(text: &[u8]) -> Result<Id, Refusal> {
     match text {
         [b'(', id @ ..] if !id.is_empty() => parse_id(id)?.next().ok_or(INVALID_START),
@@ -51,7 +51,7 @@ pub(super) fn parse_start(text: &[u8]) -> Result<Id, Refusal> {
     }
 }
 
-/// The last id of a range.
+/// Parses the end of an id range. A leading `(` makes it exclusive.
 pub(super) fn parse_end(text: &[u8]) -> Result<Id, Refusal> {
     match text {
         [b'(', id @ ..] if !id.is_empty() => {

@@ -84,7 +84,7 @@ fn id(title: &str, id: Id, replies: &mut Replies<'_>) {
     tell_id(id, replies);
 }
 
-/// `None` without FULL. Otherwise the number of entries; zero for all.
+/// Parses XINFO STREAM. Returns `None` without FULL, else the COUNT of entries, where zero means all.
 fn parse_stream(args: Args<'_>) -> Result<Option<u64>, Refusal> {
     let is = |at: usize, word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
     match args.len() {

@@ -1,7 +1,7 @@
 //! Streams: entries appended under increasing ids.
 //!
-//! `*` stands for the clock of the log, which every replica reads alike; where the last entry is not before
-//! it, the next id follows that one. So ids never step back, wherever a stream moves.
+//! `*` takes its time from the logged clock, which is the same on every replica. If the last entry's id is
+//! not older, the new id follows that one. So ids never go back, wherever a stream moves.
 //!
 //! The size of a reply is bounded ([`Room`]): a client continues from the last id that it got. Trimming is
 //! one splice, however many entries it removes.
@@ -68,7 +68,7 @@ const BELOW_LAST: Refusal =
 const ADDED_TOO_FEW: Refusal =
     fixed("ERR The entries_added specified in XSETID is smaller than the target stream length");
 
-/// Plain XADD also frees what idle producers have left, but seldom enough to cost other streams nothing.
+/// One in this many plain XADDs also removes idle producers, seldom enough to cost other streams nothing.
 const ADDS_PER_SWEEP: u64 = 64;
 
 const TELLS: &[&str] = &["RO", "access"];
@@ -175,12 +175,12 @@ fn settle<'a>(keyspace: &mut KeyAccess, key: &'a [u8]) -> Done<(Located<'a>, u64
     Ok((at, typed(keyspace.settled(at), Kind::Stream)?.len()))
 }
 
-/// The stream of a key whose type was checked; empty if the key is absent.
+/// Returns the stream of a key whose type was checked; empty if the key is absent.
 fn stream_of<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> StreamRef<'a> {
     waiting::stream_at(keyspace, key).unwrap_or(StreamRef::EMPTY)
 }
 
-/// The error for a missing key or group. Some commands add to its text.
+/// Returns the error for a missing key or group. Some commands add to its text.
 fn no_group(key: &[u8], group: &[u8], more: &[u8]) -> Refusal {
     let (key, group) = (shown(key_of(key)), shown(group));
     let text = [
@@ -194,7 +194,7 @@ fn no_group(key: &[u8], group: &[u8], more: &[u8]) -> Refusal {
     Refusal::new(text.concat())
 }
 
-/// Changes the stream of a key that was settled, and makes one if there is none.
+/// Changes a key's stream, and creates it if the key is absent. Call [`settle`] first.
 fn edit<R>(
     keyspace: &mut KeyAccess,
     at: Located<'_>,

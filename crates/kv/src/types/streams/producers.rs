@@ -47,7 +47,7 @@ pub(super) const SPECS: &[Spec] = &[
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sender<'a> {
     pub(super) producer: &'a [u8],
-    /// The idempotent id; `None` if it follows from the entry's fields.
+    /// The idempotent id; `None` if it is derived from the entry's fields (IDMPAUTO).
     pub(super) name: Option<&'a [u8]>,
 }
 
@@ -68,8 +68,9 @@ impl<'a> Sender<'a> {
     }
 }
 
-/// The idempotent id that IDMPAUTO gives to an entry with these fields and values. The order of the fields
-/// does not matter. It is that of Redis, so a producer's retry is also recognized after an import or export.
+/// Returns the idempotent id that IDMPAUTO gives to an entry with these fields and values. The order of the
+/// fields does not matter. The hash is the same as in Redis, so a producer's retry is also recognized after
+/// an import or export.
 pub fn idempotent_id<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> [u8; 16] {
     let (mut sums, mut xors) = ([0_u64; 2], [0_u64; 2]);
     for (field, value) in fields {
@@ -119,8 +120,9 @@ fn apply_xcfgset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     Ok(())
 }
 
-/// It takes more than Redis does, since a copy must follow its source without seeing every step: the entry
-/// may be trimmed by now, and a later entry replaces one whose request the source has forgotten meanwhile.
+/// Applies XIDMPRECORD. It accepts more than Redis does, since a standby follows its source without seeing
+/// every step: the entry may be trimmed by now, and a later entry replaces one whose request the source has
+/// forgotten.
 fn apply_xidmprecord(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (producer, name, id) = (args.get(1), args.get(2), parse_id(args.get(3))?);
     if producer.is_empty() {

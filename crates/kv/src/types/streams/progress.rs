@@ -1,14 +1,14 @@
-//! How many entries a group has read, and how many are still ahead of it.
+//! A consumer group's entries-read counter and its lag.
 //!
-//! A group's counter goes up by one with each entry. It is lost where entries behind the group were deleted
-//! by name, or where the group was set to some id: then the number is only known at the stream's two ends.
-//! It counts all entries that there ever were, so a group that trimming has overtaken counts on from the
-//! first entry that is left.
+//! A group's counter rises by one with each entry read. It becomes unknown if entries that the group has not
+//! read were deleted by id, or if the group was set to some id: then it is known only at the stream's two
+//! ends. It counts all entries ever added, so a group that trimming has overtaken continues from the first
+//! remaining entry.
 
 use kvorum_keyspace::Rule;
 use kvorum_keyspace::collection::stream::{Group, Head, Id, StreamRef};
 
-/// The facts of a stream from which a group's lag follows.
+/// The stream metadata from which a group's lag is computed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Progress {
     head: Head,
@@ -27,7 +27,7 @@ impl Progress {
         }
     }
 
-    /// The counter of a group that has now read this entry too.
+    /// Returns a group's entries-read counter after it has read the entry `id`, if that is known.
     pub(super) fn read_next(&self, group: &Group, id: Id) -> Option<u64> {
         let is_next = match self.sees_removals {
             true => group.last >= self.first && !self.may_have_gap(group.last),
@@ -39,7 +39,7 @@ impl Progress {
         }
     }
 
-    /// How many entries a group has not read yet, if that can be told.
+    /// Returns the number of entries that a group has not read yet, if that is known.
     pub(super) fn lag(&self, group: &Group) -> Option<i64> {
         let is_all_ahead = self.len == 0 || group.last.max(self.head.deleted) < self.first;
         if self.sees_removals && is_all_ahead {
@@ -54,13 +54,13 @@ impl Progress {
         Some(self.head.added.wrapping_sub(read) as i64)
     }
 
-    /// Whether an entry from this id on may have been deleted by name.
+    /// Returns true if an entry at or after `from` may have been deleted by id, as by XDEL.
     fn may_have_gap(&self, from: Id) -> bool {
         let deleted = self.head.deleted;
         self.len > 0 && deleted > Id::MIN && self.first <= deleted && from <= deleted
     }
 
-    /// How many entries there were up to an id, if that can be told.
+    /// Returns the number of entries ever added up to `id`, if that is known.
     fn read_up_to(&self, id: Id) -> Option<u64> {
         let Head {
             last,

@@ -51,7 +51,7 @@ pub(super) fn tell_id_and_fields(
     }
 }
 
-/// The entries at these places.
+/// Replies with the entries at the indexes `places`.
 pub(crate) fn tell_entries(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,

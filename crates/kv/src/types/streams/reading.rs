@@ -89,7 +89,7 @@ pub(super) const SPECS: &[Spec] = &[
     .complexity(PER_ENTRY),
 ];
 
-/// Whether a request has only known options before its keys, and an id for each key.
+/// Returns true if an XREAD or XREADGROUP has only known options before its keys, and an id for each key.
 pub(crate) fn is_well_formed(args: Args<'_>) -> bool {
     let (keys, mut at) = (keys_at(1, args.len(), &|at| args.get(at)), 1);
     while at + 1 < keys.start {
@@ -108,9 +108,9 @@ pub(super) struct Request<'a> {
     pub(super) reader: Option<(&'a [u8], &'a [u8])>,
     /// The BLOCK timeout in milliseconds; 0 waits for ever.
     pub(super) wait_ms: Option<u64>,
-    /// Whether a read that finds nothing replies the resolved ids: see [`PINNING`].
+    /// True if a read that finds nothing returns the resolved ids: see [`PINNING`].
     is_pinning: bool,
-    /// COUNT: the most entries to reply for each stream.
+    /// COUNT: the most entries to return for each stream.
     pub(super) count: u64,
     /// NOACK: delivered entries count as acknowledged.
     is_noack: bool,
@@ -181,7 +181,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The longest prefix of `places` that has at most `count` entries and fits into the reply.
+/// Returns the longest prefix of `places` that has at most `count` entries and fits into the reply.
 fn fitting(stream: StreamRef<'_>, places: Range<u64>, count: u64, room: &mut Room) -> Range<u64> {
     let most = places.end.min(places.start.saturating_add(count));
     let entries = stream.entries(places.start..most);
@@ -236,7 +236,7 @@ fn resolve_xreadgroup(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refus
 enum Wanted {
     /// Entries that no consumer of the group has received.
     New,
-    /// The consumer's own pending entries behind an id.
+    /// The consumer's own pending entries after an id.
     Own(Id),
 }
 
@@ -250,12 +250,12 @@ impl Wanted {
     }
 }
 
-/// Whether XREAD with these arguments behind its name can run stream by stream.
+/// Returns true if an XREAD can run stream by stream. `args` follow the command name.
 pub(crate) fn reads_apart(args: Args<'_>) -> bool {
     Request::parse(args, false).is_ok_and(|request| !request.is_pinning)
 }
 
-/// The group of a logged XREADGROUP that can run stream by stream: no wrong id fails it halfway.
+/// Returns the group of a logged XREADGROUP that can run stream by stream: no bad id can fail it halfway.
 pub(crate) fn group_reading_apart(args: Args<'_>) -> Option<&[u8]> {
     let request = Request::parse(args, true).ok()?;
     let has_right_ids = request.ids.iter().all(|id| Wanted::parse(id).is_ok());
@@ -265,7 +265,7 @@ pub(crate) fn group_reading_apart(args: Args<'_>) -> Option<&[u8]> {
         .map(|(group, _)| group)
 }
 
-/// The entries to reply from one stream: each id, with its index unless it was deleted.
+/// The entries to return from one stream: each id, with its index unless the entry was deleted.
 type Told = Vec<(Id, Option<u64>)>;
 
 /// The entries of one stream that a consumer gets.
@@ -319,7 +319,7 @@ fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
     Ok(())
 }
 
-/// With CLAIM each entry also says for how long it was idle, and how often it was delivered before.
+/// Writes one stream's part of the reply. With CLAIM each entry adds its idle time and delivery count.
 fn tell_share(keyspace: &KeyAccess, share: &Share<'_>, replies: &mut Replies<'_>) {
     let (stream, now_ms) = (stream_of(keyspace, share.key), keyspace.clock().get());
     replies.row();
@@ -344,7 +344,7 @@ fn tell_share(keyspace: &KeyAccess, share: &Share<'_>, replies: &mut Replies<'_>
     }
 }
 
-/// Makes entries pending with this consumer, also under NOACK: that is only about new ones.
+/// Transfers claimed entries to this consumer, even with NOACK, which applies only to new entries.
 fn take_over(
     stream: &mut StreamEdit<'_, '_>,
     (group_name, name): (&[u8], &[u8]),
@@ -385,7 +385,7 @@ fn deliver(
     let mut group = stream.view().group(group_name)?;
     let mut consumer = stream.consumer(group.number, name, now_ms);
     consumer.seen_ms = now_ms;
-    // An empty list would mean that the consumer has nothing pending.
+    // Omit the stream: an empty list would mean that the consumer has nothing pending.
     let told = match wanted {
         _ if room.is_full() => None,
         Wanted::Own(id) => {
@@ -415,7 +415,7 @@ fn deliver(
     told
 }
 
-/// Notes that a group has read the entries at these places, and gives their ids.
+/// Advances a group past the entries at the indexes `places`, and returns their ids.
 fn move_on(stream: StreamRef<'_>, group: &mut Group, places: Range<u64>, level: u32) -> Vec<Id> {
     let progress = Progress::of(stream, level);
     let ids: Vec<Id> = stream.entries(places).map(|entry| entry.id).collect();
@@ -426,7 +426,7 @@ fn move_on(stream: StreamRef<'_>, group: &mut Group, places: Range<u64>, level: 
     ids
 }
 
-/// The pending entries of a consumer behind an id.
+/// Returns a consumer's pending entries after `id`.
 fn own(
     stream: StreamRef<'_>,
     group: &Group,

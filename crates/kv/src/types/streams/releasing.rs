@@ -32,14 +32,14 @@ pub(super) const SPECS: &[Spec] = &[Spec::verbatim::<XNACK>("xnack", -7, refusin
     .complexity(PER_ID)
     .needs(Rule::CommandsOf88)];
 
-/// What becomes of an entry's number of deliveries.
+/// How XNACK changes an entry's delivery count: decreases it, or sets it.
 #[derive(Clone, Copy)]
 enum Times {
     Less(u64),
     Set(u64),
 }
 
-/// The arguments of XNACK behind the group.
+/// The arguments of XNACK after the group.
 struct Release {
     times: Times,
     ids: Vec<Id>,

@@ -37,7 +37,7 @@ fn for_ms(args: Args<'_>, is_group: bool) -> Result<Option<u64>, Refusal> {
     Ok(Request::parse(args.skip(1), is_group)?.wait_ms)
 }
 
-/// The stream of a key; an empty one if the key is absent, none if it holds something else.
+/// Returns a key's stream: an empty one if the key is absent, `None` if it holds another type.
 pub(super) fn stream_at<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Option<StreamRef<'a>> {
     Some(peek(keyspace, key, Kind::Stream)?.as_stream())
 }
@@ -62,25 +62,26 @@ pub(crate) fn count(blocked: Blocked<'_>) -> u64 {
     request_of(blocked).count.min(STREAM_ENTRIES_AT_ONCE)
 }
 
-/// The supply for [`Demand::After`]. All readers get the same entries.
+/// Returns the available entries for [`Demand::After`]: 0 or unlimited, since all readers get the same ones.
 pub(crate) fn supply_after(keyspace: &KeyAccess, key: &[u8], id: Option<Id>) -> Option<u64> {
     let stream = stream_at(keyspace, key)?;
     let has_more = id.is_some_and(|id| !stream.places_behind(id).is_empty());
     Some(if has_more { u64::MAX } else { 0 })
 }
 
-/// The supply for [`Demand::UnreadBy`]. If the group or its stream is gone, all consumers get an error.
+/// Counts the entries for [`Demand::UnreadBy`]. Unlimited if the group is gone, so all consumers get an
+/// error.
 pub(crate) fn unread(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     let places = stream_at(keyspace, key)
         .and_then(|stream| Some(stream.places_behind(stream.group(group)?.last)));
     places.map_or(u64::MAX, |places| places.end - places.start)
 }
 
-/// The supply for [`Demand::ClaimableBy`].
+/// Counts the entries for [`Demand::ClaimableBy`]: the unread ones, and recently released ones.
 pub(crate) fn claimable(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     let released = stream_at(keyspace, key).and_then(|stream| {
         let group = stream.group(group)?.number;
-        // The oldest ones may be trimmed, and then stay for ever.
+        // Skip the oldest released entries: they may be trimmed, and then stay pending for ever.
         let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
         Some(
             (stream.released(group, older))
@@ -91,7 +92,7 @@ pub(crate) fn claimable(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     unread(keyspace, key, group).saturating_add(released.unwrap_or(0) as u64)
 }
 
-/// The number of a group, and its consumer of this name.
+/// Returns the number of a group, and its consumer of this name.
 fn consumer_at(
     keyspace: &KeyAccess,
     key: &[u8],
@@ -168,19 +169,19 @@ pub fn go_on_waiting(args: Args<'_>, stored_reply: &[u8]) -> Option<ArgsBuf> {
     Some(words.chain(told).collect())
 }
 
-/// The position of the first id in a request of XREAD.
+/// Returns the position of the first id in a request of XREAD.
 fn ids_at(args: Args<'_>) -> Option<usize> {
     let is_xread = args.get(0).eq_ignore_ascii_case(NAME);
     is_xread.then(|| keys_at(1, args.len(), &|at| args.get(at)).end)
 }
 
-/// The words of a request with one option in place of another.
+/// Iterates over a request's arguments, with the keyword `option` replaced by `new`.
 fn renamed<'a>(
     args: Args<'a>,
     option: &'static [u8],
     new: &'static [u8],
 ) -> impl Iterator<Item = &'a [u8]> {
-    // Behind STREAMS there are keys, which may have any name.
+    // Only before STREAMS: after it come keys, which may have any name.
     let options = keys_at(1, args.len(), &|at| args.get(at)).start;
     let words = args.iter().enumerate();
     words.map(move |(at, word)| match at < options {

@@ -1,6 +1,6 @@
 //! BITFIELD: integers of any width, anywhere in a string.
 //!
-//! A request is a list of steps that see each other's effect. They are parsed before the log, and stand there
+//! A request is a list of steps that see each other's effect. They are parsed before logging, and are logged
 //! as sixteen bytes each:
 //!
 //! ```text
@@ -58,7 +58,7 @@ enum Overflow {
     Wrap = 0,
     /// Clamps to the nearest value that fits.
     Saturate = 1,
-    /// Nothing is written.
+    /// On overflow, nothing is written.
     Fail = 2,
 }
 
@@ -67,9 +67,9 @@ struct Step {
     verb: Verb,
     overflow: Overflow,
     is_signed: bool,
-    /// 1 to 64 bits; at most 63 if unsigned.
+    /// The field's width: 1 to 64 bits; at most 63 if unsigned.
     width: u8,
-    /// The first bit.
+    /// The offset of the field's first bit.
     offset: u32,
     operand: i64,
 }
@@ -104,7 +104,7 @@ impl Step {
         }
     }
 
-    /// The half-open range of bytes that the step touches.
+    /// Returns the half-open range of bytes that the step touches.
     fn bytes(self) -> (usize, usize) {
         let last = self.offset as usize + usize::from(self.width) - 1;
         (self.offset as usize / 8, last / 8 + 1)
@@ -127,7 +127,7 @@ impl Step {
         Some(if self.verb == Verb::Set { old } else { new })
     }
 
-    /// Reads the lowest bits as a number of this kind.
+    /// Interprets the lowest `width` bits as this field's integer type, with sign extension if it is signed.
     fn signed(self, bits: u64) -> i64 {
         let unused = 64 - u32::from(self.width);
         match self.is_signed {
@@ -155,7 +155,7 @@ impl Step {
 /// The most bytes that a field spans: 64 unaligned bits.
 const SPAN_BYTES: usize = 9;
 
-/// The bytes around a number, from its first on, as one large number.
+/// Loads the bytes that a field at bit `offset` may span, as one big-endian number.
 fn span(text: &[u8], offset: usize) -> u128 {
     let mut span = [0; 16];
     let from = text.get(offset / 8..).unwrap_or_default();
@@ -164,7 +164,7 @@ fn span(text: &[u8], offset: usize) -> u128 {
     u128::from_be_bytes(span)
 }
 
-/// The distance in bits between a field of this width and the low end of its span.
+/// Returns the distance in bits between a field of this width and the low end of its span.
 fn shift(offset: usize, width: u8) -> usize {
     128 - offset % 8 - usize::from(width)
 }
@@ -183,7 +183,7 @@ fn write(text: &mut [u8], offset: usize, width: u8, bits: u64) {
     place[..len].copy_from_slice(&span[..len]);
 }
 
-/// The steps of a request, in Redis's order of errors.
+/// Parses the operations of a BITFIELD request, with errors in Redis's order.
 fn parse(args: Args<'_>, has_long_strings: bool) -> Result<Vec<Step>, Refusal> {
     let (mut steps, mut overflow, mut words) = (Vec::new(), Overflow::Wrap, args.words_from(2));
     while let Some(word) = words.keyword() {
@@ -295,14 +295,14 @@ fn run_together(keyspace: &mut KeyAccess, at: Located<'_>, steps: &[Step]) -> Ve
     results
 }
 
-/// The bytes from the first to the last that any step touches.
+/// Returns the bytes from the first to the last that any step touches.
 fn reach(steps: &[Step]) -> Range<usize> {
     let begin = steps.iter().map(|step| step.bytes().0).min().unwrap_or(0);
     let end = steps.iter().map(|step| step.bytes().1).max().unwrap_or(0);
     begin..end
 }
 
-/// A range of a string's bytes, padded with zeros behind its end.
+/// Returns a range of a string's bytes, padded with zeros past its end.
 fn window(reach: &Range<usize>, text: Text<'_>) -> Vec<u8> {
     let mut window = text.part(reach.clone()).into_owned();
     window.resize(reach.len(), 0);

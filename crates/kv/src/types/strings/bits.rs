@@ -125,7 +125,7 @@ fn getbit(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// A part of a string: two positions, both included, negative ones from the end; of bytes or of bits.
+/// An inclusive range of a string, in bytes or bits. Negative positions count from the end.
 #[derive(Clone, Copy)]
 struct Part {
     start: i64,
@@ -164,7 +164,7 @@ impl Part {
         })
     }
 
-    /// The range's first and last bit in a string of `len` bytes; `None` if the range is empty.
+    /// Returns the range's first and last bit in a string of `len` bytes; `None` if the range is empty.
     fn within(self, len: usize) -> Option<(usize, usize)> {
         let total = len as i64 * if self.is_of_bits { 8 } else { 1 };
         let from_end = |position: i64| match position {
@@ -198,14 +198,14 @@ struct Look {
     string: Value,
     /// The first and the last bit.
     bits: (usize, usize),
-    /// The next byte.
+    /// The offset of the next byte to scan.
     at: usize,
     wanted: Wanted,
     /// The count or bit position; initially the reply for no match.
     result: i64,
 }
 
-/// Bytes that are looked at in a unit of work.
+/// The bytes that one unit of work scans.
 const BYTES_PER_UNIT: u64 = 3;
 
 impl Look {
@@ -233,7 +233,7 @@ impl Look {
         look
     }
 
-    /// The bits of a byte that are looked at.
+    /// Returns the mask of the bits of byte `at` that are inside the range.
     fn mask(&self, at: usize) -> u8 {
         let (first, last) = self.bits;
         let from_first = if at == first / 8 {
@@ -249,7 +249,7 @@ impl Look {
         from_first & to_last
     }
 
-    /// The first bit of a kind before `end`, with the bytes looked at in blocks: most are all alike.
+    /// Finds the first set or clear bit before byte `end`. It skips whole blocks, since most are uniform.
     fn find(&mut self, end: usize, set: bool) -> Option<usize> {
         const BLOCK: usize = 64;
         let other = if set { 0 } else { 0xff };
@@ -275,7 +275,7 @@ impl Look {
     }
 }
 
-/// How many bits are set, eight bytes at a time.
+/// Counts the set bits, eight bytes at a time.
 fn ones(text: &[u8]) -> i64 {
     let mut words = text.chunks_exact(8);
     let mut count = 0;
@@ -353,7 +353,7 @@ fn bitcount(keyspace: &KeyAccess, args: Args<'_>) -> Box<dyn Work> {
         Ok(found) => found,
         Err(refusal) => return Box::new(refusal),
     };
-    // Two places before the start would both become the start.
+    // Check before clamping, which would turn two positions before the start into the same one.
     let is_backwards = part.start < 0 && part.end.is_some_and(|end| end < 0 && part.start > end);
     let bits = text.and_then(|text| Some((text, part.within(text.len())?)));
     match bits {
@@ -396,7 +396,7 @@ fn bitpos(keyspace: &KeyAccess, args: Args<'_>) -> Box<dyn Work> {
     Box::new(Look::new(text.to_value(), bits, wanted, otherwise))
 }
 
-/// How BITOP combines, as it stands in the log.
+/// The operators of BITOP, as they are encoded in the log.
 mod operation {
     pub(super) const AND: u8 = 0;
     pub(super) const OR: u8 = 1;
@@ -499,7 +499,7 @@ fn combined(keyspace: &KeyAccess, operation: u8, keys: Args<'_>) -> Result<Vec<u
     if operation > operation::NOT {
         keyspace.meter().on_bytes(2 * len);
     }
-    // Of the strings that have ended, one stands for all.
+    // One exhausted string stands in for all exhausted ones, since all read as zeros.
     texts[1..].sort_by_key(|text| std::cmp::Reverse(text.len()));
     let mut result = Vec::with_capacity(len);
     for start in (0..len).step_by(COMBINED_BYTES) {
@@ -546,7 +546,7 @@ fn combined_parts(operation: u8, texts: &[&[u8]], len: usize) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// Every part of a short string, in steps of every size, against bits looked at one by one.
+    /// Checks every range of a short string, in steps of every size, against a bit-by-bit model.
     #[test]
     fn bits_are_counted_and_found_as_one_by_one() {
         let texts: [&[u8]; 5] = [

@@ -1,4 +1,4 @@
-//! INCREX: an increment with bounds and a deadline, as a rate limiter needs it.
+//! INCREX: an increment with bounds and an expiry, as a rate limiter needs.
 //!
 //! Floats are [`Decimal`]s, as those of INCRBYFLOAT are.
 
@@ -33,15 +33,15 @@ pub(super) const SPECS: &[Spec] = &[Spec::write(INCREX, "increx", -2, resolve, r
 trait Number: Clone + Ord {
     const ZERO: Self;
     const EVENT: &str;
-    /// What an error calls a valid number.
+    /// The description of a valid number in error messages.
     const EXPECTED: &str;
-    /// The error if the difference of two numbers is no number.
+    /// The error if the difference between two numbers is not representable.
     const TOO_FAR_APART: Refusal;
 
     fn parse(text: &[u8]) -> Option<Self>;
-    /// The number that a key holds.
+    /// Parses the number that a key holds.
     fn stored(text: Text<'_>) -> Result<Self, Refusal>;
-    /// The smallest and the largest number.
+    /// Returns the smallest and the largest number.
     fn limits() -> (Self, Self);
     fn add(&self, other: &Self) -> Option<Self>;
     fn subtract(&self, other: &Self) -> Option<Self>;
@@ -139,7 +139,7 @@ struct Options {
     /// SATURATE: a result beyond a bound becomes that bound. Otherwise nothing changes.
     saturates: bool,
     ends: Ends,
-    /// ENX: a key that has a deadline keeps it.
+    /// ENX: a key that already has a TTL keeps it.
     keeps_deadline: bool,
 }
 
@@ -160,7 +160,7 @@ impl<N: Number> Step<N> {
             .ok_or(BOUNDS_REVERSED)
     }
 
-    /// The sum, or else the bound that it would pass.
+    /// Returns the incremented value, or `Err` with the bound that it would exceed.
     fn after(self, old: &N) -> Result<N, N> {
         match old.add(&self.increment) {
             Some(sum) if sum > self.upper => Err(self.upper),
@@ -172,7 +172,7 @@ impl<N: Number> Step<N> {
     }
 }
 
-/// Parses the arguments behind the key. The order of the errors is that of Redis.
+/// Parses the arguments after the key, with errors in Redis's order.
 fn parse(args: Args<'_>) -> Result<(Steps, Options), Refusal> {
     let (mut integer, mut float, mut lower, mut upper, mut time) = (None, None, None, None, None);
     let (mut saturates, mut keeps_deadline, mut persists) = (false, false, false);
@@ -228,7 +228,7 @@ fn apply(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) ->
     }
 }
 
-/// Replies the key's new number, and by how much it has changed.
+/// Applies INCREX, and replies with the key's new value and the amount by which it changed.
 fn increment<N: Number>(
     keyspace: &mut KeyAccess,
     key: &[u8],

@@ -7,16 +7,16 @@ use kvorum_keyspace::Text;
 
 use crate::types::changes::{Changes, Steps, Stop, digits};
 
-/// A string is compared in pieces of this size. A shorter one is always set whole.
+/// A string is compared in chunks of this size. A shorter string is always set whole.
 const PIECE_BYTES: usize = 64 << 10;
-/// The unit of a change within a piece.
+/// The granularity of a change within a chunk.
 const BLOCK_BYTES: usize = 128;
-/// A longer string is never set whole, since a consumer's transaction has a limited size.
+/// The longest string that is ever sent whole with SET, since the consumer's transaction has a limited size.
 const WHOLE_BYTES_MAX: usize = 8 << 20;
 
 type Deadline = Option<UnixMillis>;
 
-/// Returns the deadline that the key has after the commands.
+/// Writes the commands that update a string. Returns the expiry time that the key has after them.
 pub(crate) fn changes(
     old: Option<(Text<'_>, Deadline)>,
     (new, deadline): (Text<'_>, Deadline),
@@ -72,7 +72,7 @@ pub(crate) fn changes(
     Ok(old_deadline)
 }
 
-/// The ranges to write. SETRANGE fills gaps with zeros, so new zeros count only at the string's end.
+/// Returns the ranges to write. SETRANGE fills gaps with zeros, so new zeros count only at the string's end.
 fn changed_ranges(old: &[u8], new: &[u8], is_end: bool) -> Vec<Range<usize>> {
     let mut ranges: Vec<Range<usize>> = Vec::new();
     for (start, block) in (0..).step_by(BLOCK_BYTES).zip(new.chunks(BLOCK_BYTES)) {

@@ -104,7 +104,7 @@ impl Comparison {
         }
     }
 
-    /// Whether the comparison holds for a key's value. An absent key equals no operand.
+    /// Returns true if the comparison holds for a key's value. An absent key equals no operand.
     pub(crate) fn holds(
         self,
         keyspace: &KeyAccess,

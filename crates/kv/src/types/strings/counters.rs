@@ -55,7 +55,7 @@ const fn counting(spec: Spec) -> Spec {
         .keys(ONE_KEY, READ_WRITE)
 }
 
-/// A command that is logged as INCRBY.
+/// Builds the spec of a command that is logged as INCRBY.
 const fn alias(name: &'static str, arity: i32, resolve: Resolve) -> Spec {
     Spec::write(0, name, arity, resolve, apply_incrby)
 }
@@ -105,7 +105,7 @@ fn apply_incrby(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
 }
 
 fn resolve_incrbyfloat(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    // An infinite one is refused at apply: Redis looks at the old value before.
+    // An infinite increment is refused only at apply, since Redis checks the old value first.
     Decimal::parse(args.get(2)).ok_or(NOT_A_FLOAT)?;
     as_it_is::<INCRBYFLOAT>(args, out)
 }

@@ -1,4 +1,4 @@
-//! The description of strings.
+//! The type descriptor of strings, for generic commands and tools.
 
 use kvorum_rdb::Part;
 use kvorum_resp::answer::Elements;

@@ -69,7 +69,7 @@ fn lcs(keyspace: &KeyAccess, args: Args<'_>) -> Box<dyn Work> {
 struct Table {
     texts: [Bytes; 2],
     options: Options,
-    /// The next pair of bytes: a place in the first string, and one in the second.
+    /// The next pair of bytes to compare: an index into each string.
     next: [usize; 2],
     /// Lengths for each prefix of the second string: the current row up to the next pair, then the previous
     /// row. Allocated in the first step, so that merely beginning the work costs nothing.
@@ -92,7 +92,7 @@ struct Run {
     len: usize,
 }
 
-/// Below this level a table that is too large takes the whole request back.
+/// Below this feature level, an LCS table that is too large rolls the whole request back.
 const LEVEL_LCS_ERROR: u32 = 4;
 
 /// The cost of a pair of bytes, and of a step of backtracking.
@@ -113,7 +113,7 @@ impl Table {
             let refusal = Refusal::new(
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
             );
-            // Redis refuses it too, and goes on with the script or transaction.
+            // Redis refuses this too, and continues the script or transaction.
             return Err(match keyspace.level() >= LEVEL_LCS_ERROR {
                 true => refusal,
                 false => refusal.stopping(keyspace),
@@ -133,7 +133,7 @@ impl Table {
         })
     }
 
-    /// How many pairs of bytes there are.
+    /// Returns how many pairs of bytes there are.
     fn pairs(&self) -> usize {
         self.texts[0].len() * self.texts[1].len()
     }

@@ -184,12 +184,12 @@ const SPECS: &[Spec] = &[
         .complexity("O(N) in the length of the result"),
 ];
 
-/// A command that is logged as SET.
+/// Builds the spec of a command that is logged as SET.
 const fn alias(name: &'static str, arity: i32, resolve: crate::spec::Resolve) -> Spec {
     Spec::write(0, name, arity, resolve, apply_set)
 }
 
-/// The string of a key that was looked up; nothing if it is absent.
+/// Returns the string of a key that was looked up: `None` if it is absent, WRONGTYPE for another type.
 pub(crate) fn text(found: Option<Found<'_>>) -> Result<Option<Text<'_>>, Refusal> {
     match found.map(|found| found.value) {
         None => Ok(None),
@@ -198,7 +198,7 @@ pub(crate) fn text(found: Option<Found<'_>>) -> Result<Option<Text<'_>>, Refusal
     }
 }
 
-/// Looks up a string. A wrong type is answered here, and gives `None`.
+/// As [`text`], but for a wrong type it writes the error reply and returns `None`.
 pub(super) fn text_or_reply<'a>(
     found: Option<Found<'a>>,
     replies: &mut Replies<'_>,
@@ -221,7 +221,7 @@ pub(super) fn put_made(keyspace: &mut KeyAccess, at: Located<'_>, text: Vec<u8>)
     keyspace.put(at, Fresh::Value(&value), Lifetime::Endless);
 }
 
-/// How long a string may grow, with [`Rule::LongStrings`] or without.
+/// Returns the maximum length of a string, with or without [`Rule::LongStrings`].
 pub(crate) fn string_bytes_max(has_long_strings: bool) -> usize {
     if has_long_strings {
         kvorum_keyspace::limits::STRING_BYTES_MAX
@@ -268,7 +268,7 @@ fn getrange(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     replies.bulk(&text.part(part(text.len(), start, end)));
 }
 
-/// The bytes between two positions, both included; negative ones count from the end.
+/// Resolves an inclusive range of byte positions, where negative ones count from the end.
 fn part(len: usize, start: i64, end: i64) -> std::ops::Range<usize> {
     let len = len as i64;
     if start < 0 && end < 0 && start > end {
@@ -300,7 +300,8 @@ mod set_flags {
     pub(super) const TELL_NUMBER: u8 = 8;
 }
 
-/// Key, value, (empty for a plain SET) flags and end; then, if there is one, a comparison and its operand.
+/// Encodes SET for the log: key, value, flags and expiry (empty for a plain SET), then any comparison and
+/// operand.
 fn encode_set(
     out: &mut Encoder<'_>,
     (key, value): (&[u8], &[u8]),
@@ -328,7 +329,7 @@ fn encode_set(
 pub(crate) enum Taker {
     Getex,
     Msetex,
-    /// SET, and whether it knows comparisons.
+    /// SET, and whether the level supports its comparison options.
     Set(bool),
 }
 
@@ -381,7 +382,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// The expiry of the keys that this command writes.
+    /// Returns the expiry of the keys that this command writes.
     pub(crate) fn ends(&self, command: &str) -> Result<Ends, Refusal> {
         match self.time {
             Some((unit, value)) => unit.ends_of(value, command),
@@ -390,7 +391,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Whether keys must be there, or must not.
+    /// Returns `Some(true)` for XX, `Some(false)` for NX, and `None` without either.
     pub(super) fn needs_keys(&self) -> Option<bool> {
         (self.flags & (IF_ABSENT | IF_PRESENT) != 0).then_some(self.flags & IF_PRESENT != 0)
     }
@@ -429,12 +430,12 @@ fn resolve_getset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     )
 }
 
-/// Whether a logged SET replies or compares the old value.
+/// Returns true if a logged SET returns or compares the old value.
 fn reads_old(args: Args<'_>) -> bool {
     args.len() > 3 || (args.get(2).first()).is_some_and(|flags| flags & TELL_OLD != 0)
 }
 
-/// Whether a logged SET has a deadline, which follows its one byte of flags.
+/// Returns true if a logged SET has an expiry, which follows its one byte of flags.
 fn has_deadline(args: Args<'_>) -> bool {
     args.get(2).len() > 1
 }
@@ -504,20 +505,21 @@ pub(crate) fn lifetime(keyspace: &KeyAccess, ends: Ends) -> Lifetime {
     }
 }
 
-/// The actions of a logged GETEX on the deadline.
+/// The actions of a logged GETEX on the key's expiry.
 mod getex {
-    /// Set the deadline, which follows.
+    /// Set the expiry, which follows.
     pub(crate) const CHANGE: u8 = 1;
-    /// The time that was given is no number.
+    /// The given time is not an integer.
     pub(super) const NO_NUMBER: u8 = 2;
 }
 
-/// Logged as the key and the new expiry: empty for no change, `Never` for PERSIST.
+/// Encodes GETEX for the log: the key and the new expiry, which is empty for no change and `Never` for
+/// PERSIST.
 fn resolve_getex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let options = Options::parse(args, 2, Taker::Getex)?;
     let mut change = Vec::new();
     if let Some((unit, value)) = options.time {
-        // Redis looks at the time only if the key is there.
+        // Redis validates the time only if the key exists, so errors are deferred to apply.
         match unit.ends_of(value, "getex") {
             Ok(ends) => {
                 change.push(getex::CHANGE);

@@ -7,9 +7,9 @@
 //! KVORUM.RANGES WALK  database key  the end of the key's range takes one step towards its goal
 //! ```
 //!
-//! SPLIT and JOIN reply once the walk has begun; the shard's primary sends WALK until it is over. These
-//! commands name a *place* and no key: they go to the shard of that place, and no lock holds them up.
-//! [`reading`] has the commands that read in order.
+//! SPLIT and JOIN reply once the boundary has begun to move; the shard's primary sends WALK until it is done.
+//! These commands name a position in key order, not a key: they go to the shard that owns it, and no lock
+//! blocks them. [`reading`] has the commands that read in order.
 
 mod reading;
 
@@ -106,14 +106,14 @@ const fn of_boundary<const OPERATION: u16>(name: &'static str) -> Spec {
     admin(Spec::shard_write(OPERATION, name, 4, resolve, apply))
 }
 
-/// A move of a boundary that a primary proposes by itself.
+/// A step of a range split or join that a primary proposes by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Begin a range at the place.
+    /// Begin a new range at the given key.
     Split,
-    /// Join the ranges that meet at the place.
+    /// Join the two ranges that meet at the given key.
     Join,
-    /// Move up to this number of keys out of the place's range.
+    /// Move up to this many keys out of the range that contains the given key.
     Walk(u64),
 }
 
@@ -129,33 +129,33 @@ impl Step {
     }
 }
 
-/// Whether a command orders a database. It needs all shards.
+/// Returns true for KVORUM.RANGES ORDER, which needs all shards.
 #[inline]
 pub(crate) fn is_order(spec: &Spec) -> bool {
     spec.operation == ORDER
 }
 
-/// Whether a command reads the keys of a range without naming them.
+/// Returns true if a command reads the keys of a range without naming them.
 #[inline]
 pub(crate) fn is_part(spec: &Spec) -> bool {
     spec.operation == PART
 }
 
-/// Whether a command moves a boundary. [`crate::Table::set_leaving`] comes before it.
+/// Returns true if a command moves a range boundary. Call [`crate::Table::set_leaving`] before applying it.
 #[inline]
 #[must_use]
 pub fn moves_boundary(spec: &Spec) -> bool {
     (SPLIT..=WALK).contains(&spec.operation)
 }
 
-/// Whether the front end finds the shard for a command, whatever port it came to.
+/// Returns true if the front end routes this command to its shard itself, whichever port received it.
 #[inline]
 #[must_use]
 pub fn is_routed(spec: &Spec) -> bool {
     (ORDER..=PART).contains(&spec.operation) || spec.is(NodeCommand::Range)
 }
 
-/// The place whose shard is to get a request, if it has one instead of keys.
+/// Returns the position in key order by which a request is routed, if it has one instead of keys.
 #[inline]
 #[must_use]
 pub fn place_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Place<'a>> {
@@ -169,7 +169,7 @@ pub fn place_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Place<'a>> {
     }
 }
 
-/// The error for a database that is not ordered.
+/// Returns the error for a database that is not ordered.
 fn not_ordered(database: u8) -> String {
     format!(
         "ERR database {database} is not ordered: start with 'kvorum up --keys ordered', or run 'kvorum ctl \

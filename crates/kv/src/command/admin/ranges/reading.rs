@@ -11,8 +11,8 @@
 //! all matching keys of the covered slots from its cursor to the next one. The front end asks every shard,
 //! and keeps the keys before the lowest next cursor. The type is `-` for any, or `+` followed by its name.
 //!
-//! With a prefix, a page has all matches up to `PREFIX_KEYS_FEW`, and otherwise goes by `PREFIX_PAGE_KEYS`. A
-//! fixed share of the matches would not keep a turn bounded.
+//! With a prefix, a page has all matches up to `PREFIX_KEYS_FEW`, and otherwise is sized by
+//! `PREFIX_PAGE_KEYS`. A fixed share of the matches would not keep an event-loop turn bounded.
 
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::{Slot, SlotSet};
@@ -36,7 +36,7 @@ use crate::refusal::{
 use crate::state::Keyspace;
 use crate::types::collections::at_least;
 
-/// PAGE, as a command on all keys of some slots.
+/// Describes where the slot arguments of KVORUM.RANGES PAGE are.
 pub(crate) const PAGING: Sweeping = of_slots(PAGE, 6, usize::MAX);
 
 /// The arguments of KVORUM.RANGE.
@@ -48,14 +48,14 @@ pub struct Query<'a> {
     pub to: &'a [u8],
     /// Whether the last key comes first.
     pub is_reversed: bool,
-    /// LIMIT: the most keys to reply.
+    /// LIMIT: the most keys to return.
     pub limit: u64,
     /// Whether each key is followed by its value.
     pub has_values: bool,
 }
 
 impl<'a> Query<'a> {
-    /// Reads both ends and the options behind them.
+    /// Parses the two bounds and the options that follow them.
     pub fn parse(args: Args<'a>) -> Result<Self, Refusal> {
         let mut query = Self {
             from: args.get(0),
@@ -64,7 +64,7 @@ impl<'a> Query<'a> {
             limit: RANGE_KEYS_DEFAULT,
             has_values: false,
         };
-        // A bound may have one more byte than a key, to name the position behind the longest key.
+        // A bound may have one more byte than a key, to name the position after the longest key.
         if query.from.len().max(query.to.len()) > KEY_BYTES_MAX + 1 {
             return Err(key_too_long());
         }
@@ -82,7 +82,7 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// The place where the query begins.
+    /// Returns the position in key order at which the query starts.
     #[must_use]
     pub fn beginning(&self, database: u8) -> Place<'a> {
         match self.is_reversed {
@@ -91,7 +91,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// The rest of the query, after a part that returned `keys` keys up to `reached`.
+    /// Returns the rest of the query, after a part that returned `keys` keys up to `reached`.
     #[must_use]
     pub fn behind(self, keys: u64, reached: &'a [u8]) -> Self {
         let (from, to) = match self.is_reversed {
@@ -107,7 +107,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// The request for the query's first part.
+    /// Returns the request for the query's first part.
     #[must_use]
     pub fn words(&self, database: u8) -> ArgsBuf {
         let (database, limit) = (database.to_string(), self.limit.to_string());
@@ -124,7 +124,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// The keys that one part finds.
+/// The keys that one shard finds for its part of a KVORUM.RANGE query.
 #[derive(Default)]
 struct Part<'a> {
     found: Vec<(&'a [u8], ValueRef<'a>)>,
@@ -249,8 +249,8 @@ pub fn scan_of_ranges(args: Args<'_>) -> Option<(u8, ArgsBuf)> {
 /// The matching keys with their cursors, and the next cursor or 0.
 type Page<'a> = (Vec<(u64, &'a [u8])>, u64);
 
-/// If few keys have the pattern's prefix, they are found in key order and returned in one page. Otherwise
-/// their ranges are scanned, in long pages.
+/// Computes one SCAN page. If few keys have the pattern's prefix, they are found in key order and returned in
+/// one page. Otherwise their ranges are scanned, in long pages.
 fn page_of<'a>(
     keyspace: &'a Keyspace,
     request: &Request<'_>,
@@ -341,7 +341,7 @@ pub(super) fn page(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         Err(refusal) => return refusal.reply(replies),
     };
     if seam.is_none() {
-        // The front end has heard of the order before this shard has applied it.
+        // The front end learnt that the database is ordered before this shard applied that.
         return replies.error(NOT_IN_RANGES);
     }
     sweep::covers_ranges(&slots, seam, replies);

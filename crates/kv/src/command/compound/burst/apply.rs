@@ -4,8 +4,8 @@
 //! in the log: for each member one argument, as for the commands of a transaction; then the scripts
 //! ```
 //!
-//! A burst that rests on trials ([`super::plan`]) also has [`Marker`]s among its members. It runs whole or
-//! not at all, since its lenders will run their parts whole.
+//! A burst that uses the replies of trials ([`super::plan`]) also has [`Marker`]s among its members. It runs
+//! whole or not at all, since its lenders will run their parts whole.
 
 use std::collections::VecDeque;
 
@@ -24,20 +24,20 @@ use crate::refusal::Refusal;
 use crate::spec::{Keys, Spec};
 use crate::state::Keyspace;
 
-/// Stands where a known reply would: a byte with which no reply begins, and a number (4 bytes).
+/// A placeholder in a logged burst, stored like a known reply: a byte that starts no reply, and a `u32`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Marker {
     /// The next reply of the trial with this number.
     Tried = 1,
-    /// The replies of the next `count` members make a list.
+    /// The replies of the next `count` members form one array.
     List = 2,
-    /// The next `count` members each reply a list of one element, and these are joined.
+    /// The next `count` members each reply with a one-element array, and these are concatenated.
     Elements = 3,
-    /// The numbers that the next `count` members reply are added.
+    /// The integer replies of the next `count` members are summed.
     Sum = 4,
-    /// The next `count` members have one reply, OK.
+    /// The next `count` members share one reply, OK.
     Ok = 5,
-    /// In a trial: it holds only until the first deadline of the next command's keys.
+    /// In a trial: the trial is valid only until the first expiry time of the next command's keys.
     Deadlines = 6,
 }
 
@@ -113,7 +113,7 @@ pub(super) fn keys_of_member<'a>(member: &'a Logged<'_>) -> KeysOf<'a> {
     }
 }
 
-/// Logged commands, decoded a group ahead so that their keys are fetched together.
+/// An iterator over logged commands that decodes a group ahead, so that their keys are prefetched together.
 struct Ahead<'a, Rest> {
     group: VecDeque<Logged<'a>>,
     rest: Rest,
@@ -155,7 +155,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repli
     end_reply(replies, (ran, places), &[]);
 }
 
-/// Whether a command replies OK and replaces its keys, whatever they hold.
+/// Returns true if a command replies OK and replaces its keys, whatever they hold.
 pub(super) fn overwrites(command: &Logged<'_>) -> bool {
     matches!(command, Logged::Command(spec, decoded) if (spec.overwrites)(decoded.args()))
 }
@@ -165,9 +165,9 @@ pub(super) fn commands_in(trial: &[u8]) -> impl Iterator<Item = Logged<'_>> {
     std::iter::from_fn(move || reader.block("command").ok().map(Logged::of))
 }
 
-/// Runs a lender's part of a burst. The first run gives the last moment at which it holds (8 bytes) and the
-/// replies, or nothing if the part is too much for one step. The run at the return has no limit: the home has
-/// answered by then.
+/// Runs a lender's part of a burst. The first, tentative run returns the last time at which it is valid (8
+/// bytes) and the replies, or nothing if the part is too large for one step. The final run, at the loan's
+/// return, has no limit: the home shard has answered the client by then.
 pub(crate) fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
     if keyspace.is_undoable() {
         return foresee(trial, keyspace.guard().room_for_trial(), |_| true)
@@ -187,8 +187,8 @@ pub(super) fn run_for_good(keyspace: &mut Keyspace, trial: &[u8]) {
     }
 }
 
-/// The result of a trial that needs no first run: its replies are known, it surely has room, and its keys
-/// are usable.
+/// Predicts a trial's result without running it, if its replies are known, it surely fits, and its keys are
+/// usable.
 pub(super) fn foresee(
     trial: &[u8],
     room: u64,
@@ -218,7 +218,7 @@ pub(super) fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> 
                 continue;
             }
         };
-        // Only a home knows a ceiling. The error could leave half of an MSET.
+        // Only the home shard runs this under a memory limit. An OOM error could leave half of an MSET.
         if keyspace.is_full() && takes_memory(keyspace, spec, decoded.args()) {
             return None;
         }
@@ -238,7 +238,7 @@ pub(super) fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> 
     Some([&until.to_le_bytes(), &all[..]].concat())
 }
 
-/// The home's part of a burst that rests on trials.
+/// Runs the home shard's part of a burst, whose other parts the lenders have run as trials.
 struct AtHome<'a, Rest> {
     members: Ahead<'a, Rest>,
     trials: Vec<Reader<'a>>,
@@ -246,11 +246,11 @@ struct AtHome<'a, Rest> {
 }
 
 impl<'a, Rest: Iterator<Item = Logged<'a>>> AtHome<'a, Rest> {
-    /// Writes one reply. `None`: the burst cannot run whole.
+    /// Runs the next member and writes its reply. Returns `None` if the burst cannot run to its end.
     fn run_next(&mut self, keyspace: &mut Keyspace, replies: &mut Replies<'_>) -> Option<()> {
         match self.members.next(keyspace)? {
             _ if self.budget.is_spent(keyspace, replies.size()) => return None,
-            // Its error could leave half of an MSET.
+            // An out-of-memory error could leave half of an MSET.
             Logged::Command(spec, decoded)
                 if keyspace.is_full() && takes_memory(keyspace, spec, decoded.args()) =>
             {
@@ -311,14 +311,13 @@ impl<'a, Rest: Iterator<Item = Logged<'a>>> AtHome<'a, Rest> {
 }
 
 impl Command<'_> {
-    /// Whether the command is a burst.
     #[must_use]
     #[inline]
     pub fn is_burst(&self) -> bool {
         self.decoded.operation == OPERATION
     }
 
-    /// The number of client commands that this command stands for.
+    /// Returns the number of client commands that this command stands for.
     #[must_use]
     #[inline]
     pub fn count(&self) -> u64 {

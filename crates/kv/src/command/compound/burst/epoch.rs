@@ -1,5 +1,5 @@
-//! A burst for an epoch. Its front end has split it into a *part* for each shard, so that the home can pass
-//! the parts on without decoding them.
+//! Bursts for an epoch, in which one home shard runs the bursts of all front ends as one step. The front end
+//! has split each into a *part* per shard, so that the home can forward the parts without decoding them.
 //!
 //! ```text
 //! KVORUM.LINK EPOCH slot part ... meetings
@@ -32,11 +32,11 @@ use crate::refusal::Refusal;
 use crate::spec::{Flags, Group, Keys, Spec, Split};
 use crate::state::Keyspace;
 
-/// The position of the first part among the words.
+/// The argument index of the first per-shard part.
 const FIRST_PART: usize = 3;
 
-/// A burst for an epoch. It reaches a log only inside the step of its epoch. A home that is out of memory
-/// refuses it.
+/// The spec of a burst for an epoch. It is logged only inside its epoch's step. A home shard that is out of
+/// memory refuses it.
 pub static EPOCH: Spec = Spec::shard_write(
     0,
     "kvorum.epoch",
@@ -46,35 +46,34 @@ pub static EPOCH: Spec = Spec::shard_write(
 )
 .flags(Flags::DENYOOM);
 
-/// How much of a member a piece is.
+/// Which share of a command a piece is, when the command is split by shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Piece {
-    /// All of it.
+    /// The whole command.
     Whole = 0,
-    /// Its keys in one shard. This piece counts as the request.
+    /// The command for its keys in the first shard. This piece counts as the client's request.
     First = 1,
-    /// Its keys in another shard.
+    /// The command for its keys in a further shard.
     Further = 2,
 }
 
-/// The pieces of a burst for one shard.
+/// The pieces (whole or split commands) of a burst that go to one shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Part<'a> {
     /// A slot that the front end believes the shard to serve.
     pub slot: Slot,
-    /// The pieces. Those of several parts may be concatenated.
+    /// The encoded commands. Those of several parts may be concatenated.
     pub pieces: &'a [u8],
 }
 
-/// Whether a request is a burst for an epoch.
 #[must_use]
 #[inline]
 pub fn is_epoch(spec: &Spec) -> bool {
     std::ptr::eq(spec, &raw const EPOCH)
 }
 
-/// Whether a request with this role may be a member of an epoch, if one shard has its keys or it splits by
-/// key. Versions can change under a lock, so a trial that reads them could end otherwise at its return.
+/// Returns true if a request may join an epoch, provided that one shard has its keys or it splits by key.
+/// Versions can change under a lock, so a trial that reads them could give another result in its final run.
 #[must_use]
 pub fn may_join(spec: &Spec, args: Args<'_>, role: Role) -> bool {
     let is_plain = matches!(role, Role::Read | Role::Write) && spec.group != Group::Kvorum;
@@ -95,7 +94,7 @@ pub fn begin_part(slot: Slot) -> Vec<u8> {
     slot.get().to_le_bytes().to_vec()
 }
 
-/// Appends a piece to a part.
+/// Appends one whole or split command (a piece) to a shard's part.
 pub fn put_piece(part: &mut Vec<u8>, piece: Piece, spec: &Spec, args: Args<'_>) {
     let start = part.len();
     part.extend_from_slice(&[0, 0, 0, 0, piece as u8]);
@@ -105,7 +104,7 @@ pub fn put_piece(part: &mut Vec<u8>, piece: Piece, spec: &Spec, args: Args<'_>) 
     part[start..start + 4].copy_from_slice(&len.to_le_bytes());
 }
 
-/// The words of a request to the home that serves `slot`.
+/// Builds the arguments of an epoch request to the home shard that serves `slot`.
 #[must_use]
 pub fn request(slot: Slot, parts: &[Vec<u8>], meetings: &[u8]) -> ArgsBuf {
     let head: [&[u8]; FIRST_PART] = [b"KVORUM.LINK", b"EPOCH", &slot.get().to_le_bytes()];
@@ -116,7 +115,7 @@ pub fn request(slot: Slot, parts: &[Vec<u8>], meetings: &[u8]) -> ArgsBuf {
     request
 }
 
-/// Whether the words of a link have slots, and parts that consist of pieces. All other functions trust that.
+/// Validates the slots and framing of an epoch request from a link. All other functions assume this check.
 #[must_use]
 pub fn is_well_formed(args: Args<'_>) -> bool {
     let has_slot = |word: &[u8]| {
@@ -135,13 +134,13 @@ fn slot_in(word: &[u8]) -> Slot {
     Slot(u16::from_le_bytes([word[0], word[1]]) % SLOT_COUNT)
 }
 
-/// A slot of the home that a request is for.
+/// Returns the slot that selects the request's home shard.
 #[must_use]
 pub fn home_of(args: Args<'_>) -> Slot {
     slot_in(args.get(FIRST_PART - 1))
 }
 
-/// The parts of a request.
+/// Iterates over the per-shard parts of an epoch request.
 pub fn parts(args: Args<'_>) -> impl Iterator<Item = Part<'_>> {
     (FIRST_PART..args.len() - 1).map(move |at| Part {
         slot: slot_in(args.get(at)),
@@ -149,13 +148,13 @@ pub fn parts(args: Args<'_>) -> impl Iterator<Item = Part<'_>> {
     })
 }
 
-/// The slots of each member of a request that has several keys.
+/// Iterates over the burst's multi-key commands, yielding the slots of each.
 pub fn meetings(args: Args<'_>) -> impl Iterator<Item = impl Iterator<Item = Slot>> {
     let mut reader = Reader::new(args.get(args.len() - 1));
     std::iter::from_fn(move || Some(reader.block("slots").ok()?.chunks_exact(2).map(slot_in)))
 }
 
-/// The kind and the encoded member of each piece.
+/// Iterates over the pieces of a shard's part, yielding each one's kind and encoded command.
 fn pieces_in(mut pieces: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (len, rest) = pieces.split_first_chunk()?;
@@ -167,21 +166,21 @@ fn pieces_in(mut pieces: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
 }
 
 impl Part<'_> {
-    /// The number of its pieces, and so of its replies.
+    /// Returns the number of the part's pieces, which is also its number of replies.
     #[must_use]
     pub fn count(self) -> usize {
         pieces_in(self.pieces).count()
     }
 }
 
-/// The commands of the clients' requests in a burst, one for each.
+/// Iterates over the specs of the clients' requests in a burst, once per request even if it is split.
 pub fn specs(args: Args<'_>) -> impl Iterator<Item = &'static Spec> {
     let pieces = parts(args).flat_map(|part| pieces_in(part.pieces));
     let requests = pieces.filter(|(kind, _)| *kind != Piece::Further as u8);
     requests.filter_map(|(_, member)| spec_of(member))
 }
 
-/// The valid pieces of a request.
+/// Iterates over the valid commands in all parts of an epoch request.
 pub fn members(args: Args<'_>) -> impl Iterator<Item = Member<'_>> {
     let pieces = parts(args).flat_map(|part| pieces_in(part.pieces));
     let members = pieces.filter_map(|(_, member)| checked(member));
@@ -195,8 +194,8 @@ fn checked(member: &[u8]) -> Option<Member<'_>> {
     Some(Member { spec, decoded })
 }
 
-/// Makes the trial of some pieces, and lists its keys. `count` is called for each request of a client.
-/// Returns `None` if a piece is invalid, or if its refusal would leave half of a command.
+/// Builds a lender's trial from `pieces`, and lists its keys. `count` is called for each client request.
+/// Returns `None` if a piece is invalid, or if refusing it would leave half of a command.
 pub fn resolve(pieces: &[u8], keyspace: &Keyspace, mut count: impl FnMut(&Spec)) -> Option<Wants> {
     let (mut wants, mut logged) = (Wants::for_burst(), Vec::new());
     wants.trial.reserve(pieces.len());
@@ -225,14 +224,14 @@ pub fn resolve(pieces: &[u8], keyspace: &Keyspace, mut count: impl FnMut(&Spec))
     Some(wants)
 }
 
-/// The number of commands and markers in a burst's trial.
+/// Returns the number of commands and markers in a burst's trial.
 #[must_use]
 pub fn len_of_trial(trial: &[u8]) -> u64 {
     let mut reader = Reader::new(trial_of_burst(trial).unwrap_or_default());
     std::iter::from_fn(|| reader.block("command").ok()).count() as u64
 }
 
-/// The keys of a burst's trial in their order, with repetitions.
+/// Returns the keys of a burst's trial in their order, with repetitions.
 #[must_use]
 pub fn keys_of_trial(trial: &[u8]) -> Vec<&[u8]> {
     let mut keys = Vec::new();
@@ -244,7 +243,7 @@ pub fn keys_of_trial(trial: &[u8]) -> Vec<&[u8]> {
     keys
 }
 
-/// Runs the home's own trial for good, whole or not at all. Returns its result, as a lender sends it.
+/// Runs the home shard's own part permanently, all or nothing. Returns its result as a lender would send it.
 pub fn run_at_home(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
     let commands = trial_of_burst(trial)?;
     let is_trusting = keyspace.has_planted(bugs::EPOCH_TRUSTS_SPLIT);

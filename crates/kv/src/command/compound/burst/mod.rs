@@ -1,22 +1,22 @@
-//! Bursts: many commands of pipelines as one request to a shard.
+//! Bursts: many pipelined commands sent to a shard as one request.
 //!
 //! The *members* of a burst run in their order, at one moment. Unlike a transaction, a burst is not
 //! all-or-nothing: it ends early when it has done enough for one step, and the front end sends the rest
 //! again.
 //!
 //! ```text
-//! KVORUM.LINK BURST home member ... scripts     one place in the log
+//! KVORUM.LINK BURST home member ... scripts     one command in the log
 //! KVORUM.LINK READS home member ... wish        one read
 //! KVORUM.LINK TRY home member ... scripts       a [speculation](super::speculation) at the node that gets it
-//! reply: a place for each member, how many have run, and for reads what they wished to know of their keys
+//! reply: one element per member, the number that have run, and for reads the answer to the wish
 //! ```
 //!
-//! `home` is a key of the shard that runs the burst. A member has the words of its request, encoded like a
-//! logged command. Its operation number saves looking the name up, and may be 0. `scripts` has each script's
-//! text once, as a block, and a member has the offset of its block (8 bytes) in place of the text.
+//! `home` is a key of the shard that runs the burst. A member has the arguments of its request, encoded like
+//! a logged command. Its operation number saves looking the name up, and may be 0. `scripts` has each
+//! script's text once, as a block, and a member has the offset of its block (8 bytes) in place of the text.
 //!
-//! - [`reads`]: a burst of reads, and its wish; [`apply`]: the burst in the log;
-//! - [`plan`]: which members of a burst over several shards go to their keys;
+//! - [`reads`]: a burst of reads, and its *wish* (what to reply); [`apply`]: the burst in the log;
+//! - [`plan`]: which members of a burst over several shards run at their keys' shards;
 //! - [`epoch`]: bursts that a front end has split by shard.
 
 mod apply;
@@ -52,31 +52,31 @@ pub use reads::{Flag, Wish, is_shared, may_tell_time, runs_members, versions};
 
 const OPERATION: u16 = 164;
 
-/// The position of the home among the words. The members follow it.
+/// The argument index of the key that selects the burst's home shard. The member commands follow it.
 const HOME: usize = 2;
 
 /// The number of earlier scripts of a burst that are searched for a duplicate text.
 const SCRIPTS_COMPARED: usize = 16;
 
-/// A builder begins with room for so many members of so many bytes.
+/// The initial capacity of a [`Builder`]: its number of members, and the bytes of each.
 const MEMBERS_FEW: usize = 16;
 const MEMBER_BYTES_FEW: usize = 32;
-/// See [`Role::Transaction`].
+/// The number of commands that still counts as few: see [`Role::Transaction`].
 const COMMANDS_FEW: usize = 4;
 
-/// A burst that goes through the log. No client can name it.
+/// The spec of a burst that goes through the log. Clients cannot send it by name.
 pub static LOGGED: Spec =
     Spec::shard_write(OPERATION, "kvorum.burst", -5, apply::resolve, apply::apply)
         .keys(Keys::Burst, &[])
         .clock(Clock::Unused)
         .needs(Rule::Bursts);
 
-/// A burst of reads, all of one shard.
+/// The spec of a burst of reads that are all for one shard.
 pub static READS: Spec = Spec::shard_read(0, "kvorum.reads", -5, reads::read)
     .keys(Keys::Burst, &[])
     .cost(|_| Cost::Reply);
 
-/// A burst whose members may turn out to only read. A front end runs it, and a shard runs no member.
+/// The spec of a burst that may turn out to only read. A front end runs it speculatively, a shard never.
 pub static TRIED: Spec = Spec::shard_read(0, "kvorum.try", -5, |_, _, replies| {
     tell_answers(&[], &[], replies);
 })
@@ -90,10 +90,10 @@ pub enum Role {
     Read,
     /// Changes the keys that it names.
     Write,
-    /// A transaction of such reads and writes.
+    /// A transaction of reads and writes that name their keys.
     Transaction {
-        /// Whether to send the commands to their keys. A few strings are better borrowed: a home keeps the
-        /// loan of a hot counter, and then needs one commit.
+        /// True to send the commands to their keys' shards. A few strings are better borrowed: a home shard
+        /// keeps the loan of a hot counter, and then needs only one commit.
         splits: bool,
     },
     /// May use keys that it does not name, as a script does.
@@ -101,15 +101,15 @@ pub enum Role {
 }
 
 impl Role {
-    /// The role of a request; `None` if it cannot be a member. Sessions and fences belong to the shard of
-    /// their key, and a long read needs more than one turn.
+    /// Returns the role of a request; `None` if it cannot be a member. Sessions and fences belong to the
+    /// shard of their key, and a long read needs more than one event-loop turn.
     #[must_use]
     pub fn of(spec: &Spec, args: Args<'_>) -> Option<Self> {
         match (spec.keys, spec.run) {
             (Keys::None | Keys::Wrapped { .. } | Keys::Burst, _) => None,
             (Keys::Transaction, _) => Self::of_transaction(&Transaction::parse(args).ok()?),
             _ if Fence::guards(spec) || asks_for_usage(spec) => None,
-            // A node of an earlier release would take such a member for a broken one.
+            // A node of an earlier release would treat such a member as malformed.
             _ if has_overlong_data(spec, args) => None,
             _ if finds_keys(spec) => {
                 (args.get(1).len() <= SCRIPT_TEXT_BYTES_MAX).then_some(Self::Finding)
@@ -136,19 +136,19 @@ impl Role {
     }
 }
 
-/// Makes the request of a burst.
+/// Builds the request for a burst of pipelined commands.
 #[derive(Clone, Debug)]
 pub struct Builder {
     words: ArgsBuf,
     scripts: Vec<u8>,
-    /// Where the block of each script begins, and where its text lies.
+    /// For each script added so far: the offset of its block, and the byte range of its text.
     known: Vec<(u64, Range<usize>)>,
     member: Vec<u8>,
     flags: u8,
 }
 
 impl Builder {
-    /// Begins one of [`LOGGED`], [`READS`] or [`TRIED`].
+    /// Starts a burst. `spec` is one of [`LOGGED`], [`READS`] or [`TRIED`].
     #[must_use]
     pub fn new(spec: &Spec, home: &[u8]) -> Self {
         let kind: &[u8] = match spec.is_write() {
@@ -195,21 +195,21 @@ impl Builder {
         offset
     }
 
-    /// The words of a logged or a tried burst.
+    /// Finishes a [`LOGGED`] or [`TRIED`] burst, and returns its arguments.
     #[must_use]
     pub fn into_logged(mut self) -> ArgsBuf {
         self.words.push(&self.scripts);
         self.words
     }
 
-    /// The words of a burst of reads.
+    /// Finishes a burst of reads, and returns its arguments.
     #[must_use]
     pub fn into_reads(mut self, wish: Wish) -> ArgsBuf {
         self.words.push(&wish.encode(self.flags));
         self.words
     }
 
-    /// The words of a burst of reads whose reply is for [`speculation::Fetched`].
+    /// Finishes a burst of reads whose reply is for [`speculation::Fetched`], and returns its arguments.
     #[must_use]
     pub fn into_fetch(mut self) -> ArgsBuf {
         self.flags |= reads::WISHES_TIMES;
@@ -217,7 +217,7 @@ impl Builder {
     }
 }
 
-/// The reply to a burst, taken apart.
+/// The parsed reply to a burst.
 #[derive(Default, Debug)]
 pub struct Answers<'a> {
     /// The replies of the members that have run, which are the first ones.
@@ -227,7 +227,7 @@ pub struct Answers<'a> {
 }
 
 impl<'a> Answers<'a> {
-    /// `None` if the reply is an error.
+    /// Parses the reply to a burst. Returns `None` if it is an error.
     #[must_use]
     pub fn parse(reply: &'a [u8]) -> Option<Self> {
         let mut elements = Elements::new(reply);
@@ -242,7 +242,7 @@ impl<'a> Answers<'a> {
     }
 }
 
-/// Writes what [`Answers::parse`] reads. The replies have the version of their receiver.
+/// Writes the reply that [`Answers::parse`] reads. `answered` is already in the receiver's RESP version.
 pub fn tell_answers(answered: &[Vec<u8>], versions: &[u8], replies: &mut Replies<'_>) {
     replies.array(answered.len() + 2);
     for reply in answered {
@@ -251,32 +251,32 @@ pub fn tell_answers(answered: &[Vec<u8>], versions: &[u8], replies: &mut Replies
     end_reply(replies, (answered.len(), answered.len()), versions);
 }
 
-/// Ends a reply in which `ran` of `places` members have run.
+/// Ends a burst's reply in which `ran` of `places` members have run, with nulls for the others.
 fn end_reply(replies: &mut Replies<'_>, (ran, places): (usize, usize), versions: &[u8]) {
     (ran..places).for_each(|_| replies.null());
     replies.integer(ran as i64);
     replies.bulk(versions);
 }
 
-/// Whether a request is a burst of any kind: it is tried once, and its members' errors are inside its reply.
+/// Returns true for a burst of any kind. It is tried only once, and its members' errors are inside its reply.
 #[must_use]
 pub fn is_any(spec: &Spec) -> bool {
     spec.keys == Keys::Burst || epoch::is_epoch(spec)
 }
 
-/// Whether the second word of a command is the text of a script.
+/// Returns true if the second argument of a command is the text of a script.
 #[must_use]
 pub fn has_text(spec: &Spec) -> bool {
     spec.script == Some(Script::Text)
 }
 
-/// Whether a command only removes its keys. Front ends before 0.6.0 put it into bursts of reads, where it
-/// counts them instead.
+/// Returns true if a command only removes its keys. Front ends before 0.6.0 put it into bursts of reads,
+/// where it counts them instead.
 fn only_removes(spec: &Spec) -> bool {
     spec.has(Traits::ONLY_REMOVES)
 }
 
-/// The script text at a member's offset.
+/// Returns the script text at a member's offset.
 fn text_at<'a>(args: Args<'a>, offset: &[u8]) -> Option<&'a [u8]> {
     let offset = usize::try_from(u64::from_le_bytes(offset.try_into().ok()?)).ok()?;
     Reader::new(args.get(args.len() - 1).get(offset..)?)
@@ -284,7 +284,7 @@ fn text_at<'a>(args: Args<'a>, offset: &[u8]) -> Option<&'a [u8]> {
         .ok()
 }
 
-/// Which burst a link has sent; `None` if the words are not a valid one. All other functions trust them.
+/// Validates a burst from a link and returns its spec, or `None`. All other functions assume this check.
 #[must_use]
 pub fn checked(args: Args<'_>) -> Option<&'static Spec> {
     let burst = match args.iter().nth(1).filter(|_| LOGGED.takes(args.len()))? {
@@ -318,19 +318,18 @@ fn encoded_members(args: Args<'_>) -> impl ExactSizeIterator<Item = &[u8]> {
 /// One request in a burst.
 #[derive(Debug)]
 pub struct Member<'a> {
-    /// Its command.
     pub spec: &'static Spec,
     decoded: Decoded<'a>,
 }
 
 impl Member<'_> {
-    /// The member's arguments, without a script's text.
+    /// Returns the member's arguments, without a script's text.
     #[must_use]
     pub fn args(&self) -> Args<'_> {
         self.decoded.args()
     }
 
-    /// The member's arguments as its client sent them.
+    /// Returns the member's arguments as its client sent them.
     #[must_use]
     pub fn spelled_out(&self, burst: Args<'_>) -> ArgsBuf {
         match has_text(self.spec) {
@@ -340,7 +339,7 @@ impl Member<'_> {
     }
 }
 
-/// The words of a member, with the text in place of the offset at this position.
+/// Returns a member's arguments, with the script offset at index `position` replaced by the script's text.
 fn with_text(burst: Args<'_>, member: Args<'_>, position: usize) -> ArgsBuf {
     let text = text_at(burst, member.get(position)).expect("the text of a script");
     let words = member.iter().enumerate();
@@ -349,7 +348,7 @@ fn with_text(burst: Args<'_>, member: Args<'_>, position: usize) -> ArgsBuf {
         .collect()
 }
 
-/// The members of a burst's request.
+/// Returns the members of a burst's request.
 ///
 /// # Panics
 /// If the request is neither [`checked`] nor from a [`Builder`].
@@ -363,13 +362,13 @@ pub fn members(args: Args<'_>) -> impl ExactSizeIterator<Item = Member<'_>> {
     })
 }
 
-/// The key of the shard that runs a burst.
+/// Returns the key that selects the shard that runs the burst.
 #[must_use]
 pub fn home_of(args: Args<'_>) -> &[u8] {
     args.get(HOME)
 }
 
-/// The commands of a burst's members. Most need no decoding.
+/// Returns the commands of a burst's members. Most need no decoding.
 pub fn specs(args: Args<'_>) -> impl Iterator<Item = &'static Spec> {
     encoded_members(args).filter_map(spec_of)
 }
@@ -381,7 +380,7 @@ fn spec_of(member: &[u8]) -> Option<&'static Spec> {
     })
 }
 
-/// The home, then the keys of all members.
+/// Returns the key that selects the home shard, then the keys of all members.
 pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     let mut keys = Vec::with_capacity(args.len());
     keys.push(home_of(args));
@@ -391,7 +390,7 @@ pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     keys
 }
 
-/// The scripts of a burst, in a request or in the log.
+/// Returns the scripts of a burst, in a request or in the log.
 pub(crate) fn scripts(args: Args<'_>) -> impl Iterator<Item = &[u8]> {
     let mut scripts = Reader::new(args.get(args.len() - 1));
     std::iter::from_fn(move || scripts.block("script").ok())
@@ -404,7 +403,7 @@ pub(crate) fn names_all_keys(args: Args<'_>) -> bool {
         })
 }
 
-/// Tells when a burst has done enough for one step. Every replica counts alike.
+/// Decides when a burst has done enough work for one step. Every replica counts the same.
 struct Budget {
     units_max: u64,
 }

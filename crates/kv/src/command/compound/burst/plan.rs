@@ -1,14 +1,14 @@
-//! The commands of a burst go to their keys: each lender gets those whose keys are all its own, as one trial.
-//! MSET, DEL and their like are split by key for that, and a transaction without WATCH by command.
+//! Sends the commands of a burst to their keys: each lender gets those whose keys are all its own, as one
+//! trial. MSET, DEL and the like are split by key for that, and a transaction without WATCH by command.
 //!
-//! A key is tried or travels to the home, never both. Otherwise:
+//! A key's commands either run at its lender, or the key is sent to the home shard, never both. Otherwise:
 //!
 //! 1. A burst has `SET b 1`, `COPY b a` and `INCR b`. The lender of `b` tries the first and the last.
 //! 2. The COPY runs at the home, and reads the `b` from before the burst.
 //!
-//! A trial runs at the lender's clock, a moment before the home's part. A member that is split must not show
-//! that. So its trials hold only until the first deadline of its keys, and a transaction that uses the clock
-//! for several keys is not split.
+//! A trial runs at the lender's clock, a moment before the home's part. A member that is split must not
+//! reveal that. So its trials are valid only until the first expiry time of its keys, and a transaction that
+//! uses the clock for several keys is not split.
 //!
 //! A burst with scripts has trials only for remote keys. A script may reach any key, and would see it from
 //! before the trial.
@@ -36,17 +36,17 @@ pub struct Plan {
     pub trials: Vec<(GroupId, Wants)>,
 }
 
-/// The commands and markers that stand for the members of a burst.
+/// The members of a burst, split into single commands and the markers that reassemble their replies.
 #[derive(Default)]
 struct Parts {
     all: ArgsBuf,
-    /// For each, whether it is a part of a member with several keys.
+    /// For each part, whether it belongs to a member that was split by key.
     are_shared: Vec<bool>,
     next: Vec<u8>,
 }
 
 impl Parts {
-    /// Together they make the whole reply of the burst.
+    /// Splits a logged burst into parts, whose replies together form the burst's whole reply.
     fn of(burst: Args<'_>) -> Self {
         let (mut parts, count) = (Self::default(), logged_members(burst).len());
         parts.push(|out| Marker::List.put(count + 2, out));
@@ -122,7 +122,7 @@ fn may_split(transaction: Args<'_>) -> bool {
     number(transaction.get(0)) == 0 && !are_several(timed.iter().flat_map(keys_of_member))
 }
 
-/// The lender that tries each part; `None` for those that run at the home.
+/// Returns the lender that tries each part, or `None` for a part that runs at the home shard.
 fn lenders(
     parts: &[Logged<'_>],
     lender_of: &dyn Fn(&[u8]) -> Option<GroupId>,
@@ -142,8 +142,8 @@ fn lenders(
     if travelling.is_empty() {
         return lenders;
     }
-    // A part that joins a travelling key takes its other keys along. To follow such chains would take
-    // quadratic time, so then all parts with several keys run at the home.
+    // A part that shares a key with a borrowed one makes its other keys borrowed too. Following such chains
+    // would take quadratic time, so then all parts with several keys run at the home.
     let several = parts.iter().zip(&lenders);
     let several =
         several.filter(|(part, lender)| lender.is_some() && keys_of_member(part).nth(1).is_some());
@@ -158,8 +158,8 @@ fn lenders(
 }
 
 impl Command<'_> {
-    /// Plans a burst that names all of its keys; `None` if no lender has anything to try. `lender_of` gives
-    /// no lender for a key that the home has or will get.
+    /// Plans a burst that names all of its keys; `None` if no lender has anything to try. `lender_of` returns
+    /// `None` for a key that the home shard has or will get.
     #[must_use]
     pub fn plan(&self, lender_of: &dyn Fn(&[u8]) -> Option<GroupId>) -> Option<Plan> {
         let Parts {

@@ -1,7 +1,7 @@
-//! SCAN, KEYS, DBSIZE and RANDOMKEY in a run. They reply as in the log ([`everywhere`]).
+//! SCAN, KEYS, DBSIZE and RANDOMKEY in a speculative run. They reply as in the log ([`everywhere`]).
 //!
-//! They depend on keys that no reply shows, so the run notes whole slots. A page of SCAN needs only the slots
-//! that it covers, and those are mostly in one shard.
+//! They depend on keys that no reply shows, so the run records whole slots as read. A page of SCAN needs only
+//! the slots that it covers, and those are mostly in one shard.
 
 use kvorum_base::Slot;
 use kvorum_base::name::{name_of, parts_of};
@@ -43,7 +43,7 @@ pub(super) fn read(
     }
 }
 
-/// `None`, and no reply, if the run cannot go on.
+/// Answers a command on all keys from the local replicas. Returns `None`, with no reply, if it cannot.
 fn read_shards(
     reader: &Reader<'_>,
     job: AllKeys,
@@ -103,7 +103,7 @@ fn each_shard<'a>(
     while slot.get() < SLOT_COUNT && Position::first_of(slot).cursor() < end {
         let replica = reader.replica_at(slot)?;
         if replica.is_away {
-            // A long run waits for the keys.
+            // Another thread has the keys. A run off the event loop waits for them.
             reader.stop(Stop::Long);
             return None;
         }
@@ -116,7 +116,7 @@ fn each_shard<'a>(
     Some(visited)
 }
 
-/// The first keys of a listing, in the order of their cursors.
+/// Returns the first keys of a listing, in the order of their cursors.
 fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
     let mut page = Page {
         keys: Vec::new(),
@@ -133,7 +133,7 @@ fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
             if keyspace.len_of(listing.database, keyspace.served()) == 0 {
                 return Some(page.next);
             }
-            // The listing cannot be interrupted, and each byte of a key may meet each of the pattern.
+            // The listing cannot be interrupted, and matching costs up to key length times pattern length.
             let steps = listing.pattern.len().saturating_sub(1) as u64;
             let units = (keyspace.logical_bytes().saturating_mul(steps))
                 .saturating_add(keyspace.table().stored_len() * 3 * ELEMENT_UNITS);

@@ -1,13 +1,13 @@
-//! Runs requests over several shards without the log, as long as they only read.
+//! Speculation: runs multi-shard requests optimistically, outside the log, as long as they only read.
 //!
 //! The request runs in a [blank](Keyspace::blank) keyspace, which has its interpreter and its guard. Each
-//! command goes to the [`Replica`] in this process that serves its keys, or gets a reply that was
-//! [`Fetched`] from another node. Replicas may lag, so a [`Run`] proves nothing by itself: it lists what it
-//! has read, and the front end confirms that (`crates/front/src/pipeline/speculation/mod.rs`).
+//! command goes to the [`Replica`] in this process that serves its keys, or gets a reply that was [`Fetched`]
+//! from another node. Replicas may lag, so a [`Run`] proves nothing by itself: it lists what it has read, and
+//! the front end validates that (`crates/front/src/pipeline/speculation/mod.rs`).
 //!
 //! - [`reader`]: where each command runs; [`all_keys`]: SCAN, KEYS, DBSIZE and RANDOMKEY;
 //! - [`spanning`]: commands with keys of several shards;
-//! - [`read_set`]: what a run has read, and whether that still holds.
+//! - [`read_set`]: the keys and versions that a run has read, and their validation.
 
 mod all_keys;
 mod read_set;
@@ -38,61 +38,60 @@ pub(crate) use read_set::Times;
 pub use read_set::{Fetch, Fetched, LocalReads, ReadSet};
 pub(crate) use reader::Reader;
 
-/// A placeholder read. Once a round has proved a replica current, the front end checks a run against it.
+/// A no-op read. Once it has proved a replica current, the front end validates a speculative run there.
 pub static CONFIRM: Spec =
     Spec::read(0, "kvorum.confirm", 1, |_, _, replies| replies.null()).flags(Flags::FAST);
 
 /// A replica in this process, whose state may lag.
 #[derive(Clone, Copy, Debug)]
 pub struct Replica<'a> {
-    /// Its shard.
     pub group: GroupId,
-    /// Its state. While the replica `is_away`, only level, catalog and slots are right.
+    /// The replica's state. While `is_away` is set, only its level, catalog and slots are valid.
     pub keyspace: &'a Keyspace,
-    /// The last entry that it has applied.
+    /// The index of the last log entry that the replica has applied.
     pub applied: Index,
-    /// Only a primary tells the time, so that time does not go back between two requests.
+    /// True for a primary. Only a primary reports the time, so that it never goes back between two requests.
     pub is_primary: bool,
-    /// Another thread has its keys.
+    /// True while another thread has the replica's keys.
     pub is_away: bool,
-    /// If the state is a view, which has no index of deadlines: the first one.
+    /// The earliest expiry time, if the state is a view, which has no expiry index.
     pub deadline_of_view: Option<UnixMillis>,
 }
 
-/// The replicas that a run may read.
+/// The replicas in this process that a speculative run may read.
 pub trait Replicas {
-    /// The slot of a key, as well as this process knows it.
+    /// Returns the slot of a key, to the best of this process's knowledge.
     fn slot_of(&self, name: &[u8]) -> Slot;
 
-    /// The replica that serves a slot.
+    /// Returns the replica that serves a slot.
     fn at(&self, slot: Slot) -> Option<Replica<'_>>;
 
-    /// Whether two slots are known to lie in one shard.
+    /// Returns true if two slots are known to lie in one shard.
     fn share_shard(&self, one: Slot, other: Slot) -> bool {
         one == other
     }
 }
 
-/// The requests of one client that run together.
+/// The requests of one client that run together in a speculation.
 #[derive(Clone, Default, Debug)]
 pub struct Requests {
     /// Each is a [candidate](is_candidate) or a [plain read](is_plain_read).
     pub all: Vec<(&'static Spec, ArgsBuf)>,
-    /// The version of the replies.
+    /// The RESP version of the replies.
     pub version: Version,
-    /// They are a cluster client's, and have only the shard of the first key.
+    /// True if the requests come from a cluster client, and may use only the shard of the first key.
     pub has_one_shard: bool,
-    /// They may still be sent to the primary of the first key.
+    /// True if the requests may still be forwarded to the primary of the first key.
     pub may_move: bool,
-    /// Sets their random numbers apart from those of all other requests.
+    /// The seed of the requests' random numbers, which differs from that of all other requests.
     pub seed: u64,
     /// The free memory for replies, if it is limited.
     pub reply_room: Option<usize>,
-    /// No shard here refuses commands that add data.
+    /// True if no shard in this process is refusing commands that add data.
     pub may_grow: bool,
 }
 
-/// Why a run has no reply to a request.
+/// Why a speculative run has no reply to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stop {
     /// The request writes or publishes, or needs something else that only the log offers.
@@ -103,20 +102,20 @@ pub enum Stop {
     Long,
 }
 
-/// One run of some requests.
+/// The result of one speculative run of some requests.
 #[derive(Debug)]
 pub struct Run {
     /// The replies to the first requests. There is at least one, unless the run has a `stop`.
     pub replies: Vec<Vec<u8>>,
     /// Why the first request has no reply.
     pub stop: Option<Stop>,
-    /// What the replies and the stop rest on.
+    /// The reads that the replies and `stop` depend on, for validation.
     pub reads: ReadSet,
     /// The work that the run took.
     pub units: u64,
 }
 
-/// Whether a request goes through the log or borrows keys, and yet may turn out to only read.
+/// Returns true if a request normally needs the log or a loan, but may turn out to only read.
 #[must_use]
 #[inline]
 pub fn is_candidate(spec: &Spec, args: Args<'_>) -> bool {
@@ -140,7 +139,7 @@ fn may_only_read(transaction: &Transaction<'_>) -> bool {
         && transaction.parts.len() <= TRANSACTION_COMMANDS_MAX
 }
 
-/// Whether a command only reads the keys that it names, and any replica can answer it.
+/// Returns true if a command only reads the keys that it names, and any replica can answer it.
 #[must_use]
 pub fn is_plain_read(spec: &Spec) -> bool {
     spec.is_read()
@@ -159,7 +158,7 @@ impl Requests {
     }
 
     /// Runs the first request, and further ones while there is time. `blank` is kept between runs, since its
-    /// interpreter is costly to make.
+    /// interpreter is costly to create.
     pub fn run(
         &self,
         blank: &mut Option<Box<Keyspace>>,
@@ -197,7 +196,7 @@ impl Requests {
             });
             stop = match (reader.take_stop(), result) {
                 (None, Ok(())) => (is_cut || out.len() > room).then_some(Stop::NeedsLog),
-                // The log's way makes no copies, so it may stay within the limit.
+                // The logged path copies no keys, so it may stay within the limit.
                 (None, Err(TakenBack::Limit(_))) if reader.has_copied() => Some(Stop::NeedsLog),
                 (None, Err(TakenBack::Limit(limit))) => {
                     out = OutBuf::new();
@@ -225,7 +224,7 @@ impl Requests {
         }
     }
 
-    /// Whether a shard's level and catalog let the requests run.
+    /// Returns true if a shard's level and catalog let the requests run.
     fn suit(&self, home: &Keyspace) -> bool {
         let is_known = |(spec, args): &(&'static Spec, ArgsBuf)| {
             let operation = Operation::parse(spec, args.as_args());
@@ -245,7 +244,7 @@ impl Run {
         }
     }
 
-    /// The first keys that the run has used and its requests do not name.
+    /// Returns the keys that the run used but its requests do not name, up to `LEARNT_BYTES_MAX`.
     #[must_use]
     pub fn learnt_keys(&self, requests: &Requests) -> ArgsBuf {
         let named = (requests.all.iter()).flat_map(|(spec, args)| keys_of(spec, args.as_args()));
@@ -286,7 +285,7 @@ impl Reader<'_> {
             let mut elements = Elements::new(&reply);
             is_untouched &= elements.array().and_then(|_| elements.integer()) == Some(*version);
         }
-        // After a miss the run goes on only to find more commands.
+        // After a miss (a read that needs another node) the run continues only to find more.
         if !is_untouched && self.misses() == 0 {
             return replies.null_array();
         }

@@ -1,4 +1,4 @@
-//! What a run has read, and whether that still holds.
+//! The read set of a speculative run, and its validation.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,30 +13,29 @@ use crate::command::keys_of;
 use crate::spec::Spec;
 use crate::state::Keyspace;
 
-/// All that the replies of a run depend on.
+/// Everything that the replies of a speculative run depend on.
 #[derive(Default, Debug)]
 pub struct ReadSet {
-    /// One for each replica in this process that was read.
+    /// The reads at each replica in this process.
     pub local: Vec<LocalReads>,
     /// The commands that no replica here could answer.
     pub remote: BTreeSet<Fetch>,
-    /// How many of them were not fetched yet. With any, the run has only served to find them.
+    /// The number of `remote` commands not fetched yet. If there are any, the run only served to find them.
     pub misses: u64,
     /// The requests to other nodes whose replies were used.
     pub(super) fetches: BTreeSet<u32>,
-    /// The keys of the write that has ended the run.
+    /// The keys of the write that ended the run.
     pub(super) written: ArgsBuf,
     pub(super) times: Times,
-    /// The time that TIME has told.
+    /// The time that TIME has returned, if it was called.
     pub(super) told: Option<UnixMillis>,
-    /// A command about all keys has met a lock.
+    /// True if a command on all keys has met a locked key.
     pub(super) has_met_lock: bool,
 }
 
-/// What a run has read at one replica in this process.
+/// The reads of a speculative run at one replica in this process.
 #[derive(Debug)]
 pub struct LocalReads {
-    /// The replica's shard.
     pub group: GroupId,
     /// A slot that the replica served.
     pub slot: Slot,
@@ -44,13 +43,13 @@ pub struct LocalReads {
     versions: Vec<u64>,
     /// The slots whose keys were listed or counted, and the sum of their versions. Versions only grow.
     slots: Option<(Box<SlotSet>, u64)>,
-    /// The level and the version of the catalog by which the run went.
+    /// The feature level and the catalog version that the run used.
     rules: (u32, u64),
-    /// The hits and misses of the run. They count only with its replies.
+    /// The run's keyspace hits and misses. They are counted only if its replies are used.
     pub(super) lookups: (u64, u64),
 }
 
-/// The clocks of the shards that were read, and the first deadline among the keys that were alive.
+/// The clocks of the shards that were read, and the earliest expiry time among the live keys that were read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
     logged: UnixMillis,
@@ -58,14 +57,14 @@ pub(crate) struct Times {
     deadline: UnixMillis,
 }
 
-/// A read for another node.
+/// A read that a speculative run must fetch from another node.
 #[derive(Clone, Debug)]
 pub struct Fetch {
-    /// The version of its reply.
+    /// The RESP version of the reply.
     pub version: Version,
-    /// Its command, which the words name too.
+    /// The spec of the command in `words`.
     pub spec: &'static Spec,
-    /// Its words, with the names of the keys.
+    /// The command's arguments, with full names (database and key) in place of keys.
     pub words: ArgsBuf,
 }
 
@@ -73,7 +72,7 @@ pub struct Fetch {
 #[derive(Default, Debug)]
 pub struct Fetched {
     replies: BTreeMap<Fetch, FetchedReply>,
-    /// For each request of the round.
+    /// The clocks and the earliest expiry time that each request of the round returned.
     times: Vec<Times>,
 }
 
@@ -85,13 +84,13 @@ struct FetchedReply {
 }
 
 impl ReadSet {
-    /// The number of separate moments at which the run has seen shards.
+    /// Returns the number of independent shard states (local replicas and fetches) that the run has read.
     #[must_use]
     pub fn sources(&self) -> usize {
         self.local.len() + self.fetches.len()
     }
 
-    /// Whether the run can count at all: it has met no lock, and its shards agree on what has expired.
+    /// Returns true if the run can be valid at all: it met no lock, and its shards agree on what has expired.
     #[must_use]
     pub fn is_coherent(&self) -> bool {
         !self.has_met_lock
@@ -105,7 +104,7 @@ impl ReadSet {
         self.written.as_args().iter().chain(local).chain(remote)
     }
 
-    /// The reads at a replica. `blank` is the keyspace in which the run goes on.
+    /// Returns the reads at a replica, adding a record if needed. `blank` is the run's scratch keyspace.
     pub(super) fn at(
         &mut self,
         replica: Replica<'_>,
@@ -129,7 +128,7 @@ impl ReadSet {
         &mut self.local[place]
     }
 
-    /// Notes the version and the deadline of a key that the run reads at a replica.
+    /// Records the version and expiry time of a key that the run reads at a replica.
     pub(super) fn note_key(
         &mut self,
         (replica, slot): (Replica<'_>, Slot),
@@ -145,7 +144,7 @@ impl ReadSet {
         self.times.add(Times::until(keyspace, deadline));
     }
 
-    /// The fetched reply to a command, which then is a part of this set.
+    /// Returns the fetched reply to a command, and adds its request to this read set.
     pub(super) fn use_fetched<'a>(
         &mut self,
         fetched: &'a Fetched,
@@ -160,7 +159,7 @@ impl ReadSet {
 }
 
 impl LocalReads {
-    /// Notes that the run has seen which keys the replica has from one slot to another.
+    /// Records that the run has listed or counted the replica's keys in the slots `first..=last`.
     pub(super) fn note_slots(&mut self, keyspace: &Keyspace, (first, last): (u16, u16)) {
         let (slots, sum) = self.slots.get_or_insert_default();
         if slots.covers(first, last) {
@@ -174,7 +173,7 @@ impl LocalReads {
         }
     }
 
-    /// Whether a state of the shard serves all that was read, at the same versions.
+    /// Returns true if `keyspace` still serves everything that was read, at the same versions.
     #[must_use]
     pub fn is_unchanged_in(&self, keyspace: &Keyspace) -> bool {
         let ignores_owner = keyspace.has_planted(bugs::SPECULATION_IGNORES_OWNER);
@@ -195,7 +194,7 @@ impl LocalReads {
         keys.all(is_same) && self.slots.as_ref().is_none_or(has_same_slots)
     }
 
-    /// Whether a current state of the shard would let the run read the same.
+    /// Returns true if the run would read the same from `keyspace`, an up-to-date state of the shard.
     #[must_use]
     pub fn holds_in(&self, keyspace: &Keyspace) -> bool {
         let mut names = self.names.as_args().iter();
@@ -204,7 +203,7 @@ impl LocalReads {
         !has_lock && self.has_rules_of(keyspace) && self.is_unchanged_in(keyspace)
     }
 
-    /// Whether the run has gone by a level and a catalog that are no older than those of this state.
+    /// Returns true if `keyspace` is not closed, and its level and catalog are no newer than the run's.
     #[must_use]
     pub fn has_rules_of(&self, keyspace: &Keyspace) -> bool {
         keyspace.level() <= self.rules.0
@@ -247,7 +246,7 @@ impl Default for Times {
 impl Times {
     const BYTES: usize = 3 * size_of::<u64>();
 
-    /// The times of a shard and some of its keys.
+    /// Returns a shard's clocks, with the earliest expiry time among the keys `names`.
     pub(crate) fn of<'a>(keyspace: &Keyspace, names: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let deadlines = names
             .into_iter()
@@ -255,7 +254,7 @@ impl Times {
         Self::until(keyspace, deadlines.min())
     }
 
-    /// The times of a shard, with a deadline of one of its keys. In a standby no deadline passes.
+    /// Returns a shard's clocks with the expiry time `deadline`. A standby ignores it: nothing expires.
     fn until(keyspace: &Keyspace, deadline: Option<UnixMillis>) -> Self {
         let deadline = deadline.filter(|_| {
             !keyspace.is_standby() && !keyspace.has_planted(bugs::SPECULATION_IGNORES_DEADLINES)
@@ -267,7 +266,7 @@ impl Times {
         }
     }
 
-    /// The same with the first deadline of any key, also one that has passed and is still counted.
+    /// As [`Self::of`], with the earliest expiry time of any key, even an expired one that is still counted.
     pub(super) fn of_all_keys(replica: Replica<'_>) -> Self {
         let (keyspace, none) = (replica.keyspace, Self::of(replica.keyspace, []));
         let deadline = replica
@@ -315,7 +314,7 @@ impl Fetch {
         }
     }
 
-    /// The names of its keys.
+    /// Returns the names of the read's keys.
     pub fn names(&self) -> impl Iterator<Item = &[u8]> {
         keys_of(self.spec, self.words.as_args())
     }
@@ -347,8 +346,8 @@ impl PartialEq for Fetch {
 impl Eq for Fetch {}
 
 impl Fetched {
-    /// Takes in a shard's reply to a burst of these reads. `None` if it lacks a reply, a version or the
-    /// times, which nodes before level 5 do not tell.
+    /// Adds a shard's reply to a burst of `fetches`. Returns `None` if it lacks a reply, a version or the
+    /// times, which nodes before level 5 do not send.
     pub fn add(&mut self, fetches: Vec<Fetch>, reply: &[u8]) -> Option<()> {
         let Answers {
             replies,
@@ -367,7 +366,6 @@ impl Fetched {
         Some(())
     }
 
-    /// Whether nothing was fetched.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.replies.is_empty()
@@ -377,7 +375,7 @@ impl Fetched {
         self.replies.contains_key(fetch)
     }
 
-    /// Whether all keys of this round had the same versions in an earlier one.
+    /// Returns true if all keys of this round had the same versions in an earlier one.
     #[must_use]
     pub fn agrees_with(&self, earlier: &Self) -> bool {
         self.replies.iter().all(|(fetch, now)| {

@@ -1,8 +1,8 @@
-//! Decides where each command of a run is answered, and notes what it has read.
+//! Decides where each command of a speculative run is answered, and records what it has read.
 //!
-//! A command that needs another node is a *miss*. The run goes on as if its keys were absent, so that one run
-//! finds many such commands. The key of a miss may also be here: if it is lent, or the replica is busy, the
-//! request to its primary does the waiting.
+//! A command that needs another node is a *miss*. The run continues as if its keys were absent, so that one
+//! run finds many such commands. The key of a miss may also be here: if it is lent, or the replica is busy,
+//! the request to its primary does the waiting.
 
 use std::cell::{Cell, RefCell};
 
@@ -22,10 +22,10 @@ use crate::spec::{Flags, Group, Keys, Script, Spec, Split};
 use crate::state::Keyspace;
 use crate::types::streams;
 
-/// What a noted key or a word of a fetch counts for beside its bytes.
+/// The memory overhead that is counted for each recorded key or fetched argument, beyond its bytes.
 const NOTED_WORD_BYTES: usize = 32;
 
-/// The state of a run.
+/// The state of one speculative run: routes its commands to replicas, and records its read set.
 pub(crate) struct Reader<'a> {
     blank: &'a Keyspace,
     replicas: &'a dyn Replicas,
@@ -39,7 +39,7 @@ pub(crate) struct Reader<'a> {
     /// Whether the running script was sent as one that may write.
     may_write: Cell<bool>,
     calls_function: Cell<bool>,
-    /// The reading of the meter at the first miss.
+    /// The value of the work meter at the first miss (a command that needs another node).
     missed_at: Cell<Option<u64>>,
     draws: Cell<u64>,
     noted_bytes: Cell<usize>,
@@ -98,7 +98,7 @@ impl<'a> Reader<'a> {
         self.reads.borrow().misses
     }
 
-    /// Ends the running request. No script can catch that.
+    /// Aborts the running request. A script cannot catch this.
     pub(crate) fn stop(&self, stop: Stop) {
         if !self.blank.guard().is_stopped() {
             self.stop.set(Some(stop));
@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
         self.stop.take()
     }
 
-    /// A run that rests on the catalog alone has it confirmed at its home.
+    /// Returns the read set. A run that depends only on the catalog is validated at its first key's shard.
     pub(super) fn into_reads(self) -> ReadSet {
         let mut reads = self.reads.into_inner();
         if reads.local.is_empty() && (reads.remote.is_empty() || self.calls_function.get()) {
@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
         reads
     }
 
-    /// The reply of TIME: milliseconds, and the microseconds within the last.
+    /// Returns the time for TIME: Unix milliseconds, and the microseconds within that millisecond.
     pub(crate) fn time(&self) -> (UnixMillis, u64) {
         let (home, slot) = self.home;
         if !home.is_primary || home.is_away {
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
         (now, home.keyspace.table().slot_version(slot) % 1000)
     }
 
-    /// Answers a command whose keys have their names. A fetched reply comes in `version`.
+    /// Answers a command whose keys include their database. A fetched reply comes in RESP `version`.
     pub(crate) fn read(
         &self,
         spec: &'static Spec,
@@ -168,7 +168,7 @@ impl<'a> Reader<'a> {
         self.read_keys(first, (spec, args), version, replies);
     }
 
-    /// Answers a plain read where its keys are.
+    /// Answers a plain read from the replica that has its keys, or from a fetched reply.
     fn read_keys(
         &self,
         first: &[u8],
@@ -185,7 +185,7 @@ impl<'a> Reader<'a> {
         if !is_whole && let Some(Split::Each(merge)) = spec.split {
             return self.read_each(merge, (spec, args), version, replies);
         }
-        // A fetched reply comes first: its key may be lent again by now.
+        // Prefer a fetched reply, since its key may be lent again by now.
         if !self.fetched.is_empty() && self.replay(Fetch::new(version, spec, args), replies) {
             return;
         }
@@ -223,18 +223,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether the log would let a poll run: it may refuse one for memory, or for a cluster client's
-    /// destination in another shard.
+    /// Returns true if the logged path would also run this poll (a pop that may find nothing). It may refuse
+    /// one for memory, or because a cluster client's destination key is in another shard.
     fn may_poll(&self, spec: &Spec, args: Args<'_>) -> bool {
         let is_here = |name| self.replica_for(spec, name).is_some();
         (self.requests.may_grow || !spec.flags.has(Flags::DENYOOM))
             && (!self.has_one_shard() || keys_of(spec, args).all(is_here))
     }
 
-    /// Whether the source of a poll is missing. The run then rests on that. A write counts no miss.
+    /// Returns true if a poll's source key is missing, and records that as read. Counts no keyspace miss.
     fn lacks(&self, spec: &Spec, name: &[u8]) -> bool {
         let words = [b"EXISTS", name];
-        // A fetched reply comes first, as for a read.
+        // Prefer a fetched reply, as for a read.
         let is_fetched = || !self.fetched.is_empty() && self.fetched.has(&fetch_of(&words));
         let here = self.replica_for(spec, name).filter(|_| !is_fetched());
         let Some(at @ (Replica { keyspace, .. }, _)) = here else {
@@ -252,7 +252,7 @@ impl<'a> Reader<'a> {
         first.is_some_and(|first| slots.any(|slot| !self.replicas.share_shard(first, slot)))
     }
 
-    /// Each run draws the same members: one may name a remote key, whose reply the next run must use.
+    /// Runs a read with the same random draws in every run: a drawn member may name a key that gets fetched.
     fn read_repeatably(
         &self,
         spec: &Spec,
@@ -272,7 +272,7 @@ impl<'a> Reader<'a> {
         cost::void(replies);
     }
 
-    /// The reply to a command, as a client of this version gets it.
+    /// Runs a command and returns its reply, encoded in the RESP `version`.
     pub(super) fn reply_to(
         &self,
         spec: &'static Spec,
@@ -284,13 +284,13 @@ impl<'a> Reader<'a> {
         out.to_vec()
     }
 
-    /// The reply to a read that the run needs for itself.
+    /// Runs a read for the run's own use, not for the client, and returns its reply.
     pub(super) fn ask(&self, words: &[&[u8]]) -> Vec<u8> {
         let own = fetch_of(words);
         self.reply_to(own.spec, own.words.as_args(), own.version)
     }
 
-    /// The replica here that serves a slot, if the requests may use it.
+    /// Returns the replica here that serves a slot, if the requests may use it.
     pub(super) fn replica_at(&self, slot: Slot) -> Option<Replica<'a>> {
         self.replicas.at(slot).filter(|replica| {
             replica.keyspace.served().contains(slot)
@@ -302,7 +302,7 @@ impl<'a> Reader<'a> {
         self.requests.has_one_shard
     }
 
-    /// The replica here that can answer a command about a key now, and the key's slot.
+    /// Returns the replica here that can answer a command about a key now, and the key's slot.
     pub(super) fn replica_for(&self, spec: &Spec, name: &[u8]) -> Option<(Replica<'a>, Slot)> {
         let slot = self.replicas.slot_of(name);
         let replica = self.replica_at(slot).filter(|replica| {
@@ -314,14 +314,14 @@ impl<'a> Reader<'a> {
         Some((replica?, slot))
     }
 
-    /// Whether the requests should move to the primary that would else be asked for a key's time to live.
+    /// Returns true if the requests should move to the primary, which would otherwise be asked for a TTL.
     fn is_better_at_primary(&self, name: &[u8]) -> bool {
         let (home, _) = self.home;
         self.requests.may_move && !home.is_primary && home.keyspace.serves(name)
     }
 
-    /// A fetched reply stands for each call with the same words, and serves only if the next run has them
-    /// too. Words that follow from TIME may differ in each run.
+    /// Returns true if a command's reply may be fetched from another node. A fetched reply is reused only if
+    /// the next run has the same arguments, and arguments derived from TIME may differ in each run.
     fn may_fetch(&self, spec: &Spec, args: Args<'_>) -> bool {
         Role::of(spec, args) == Some(Role::Read)
             && !self.requests.has_one_shard
@@ -329,24 +329,24 @@ impl<'a> Reader<'a> {
             && (self.fetched.is_empty() || self.reads.borrow().told.is_none())
     }
 
-    /// Whether the run goes on with a command. After a miss it may never end by itself.
+    /// Returns true if the run may continue with a command. After a miss it might never end by itself.
     fn may_begin(&self, args: Args<'_>) -> bool {
         let now = self.blank.meter().certain();
         if (self.missed_at.get()).is_some_and(|at| now - at > UNITS_AFTER_MISS_MAX) {
             self.stop(Stop::NeedsLog);
         }
-        // Each word may be a key, whose version and deadline are looked up.
+        // Each argument may be a key, whose version and expiry time are looked up.
         self.blank.affords(0) && self.blank.has_time_for(args.len() as u64 * 2 * PLACE_UNITS)
     }
 
-    /// A random number. Each run of the same requests draws the same ones.
+    /// Returns a random number. Each run of the same requests draws the same ones.
     pub(crate) fn draw(&self) -> u64 {
         self.draws.update(|draws| draws + 1);
         let seed = [self.requests.seed, self.draws.get()].map(u64::to_le_bytes);
         self.blank.locator().draw(seed.as_flattened())
     }
 
-    /// Notes the deadlines of keys that a replica has listed; with `None`, of all its keys.
+    /// Records the expiry times of keys that a replica has listed; with `None`, of all its keys.
     pub(super) fn note_deadlines(&self, replica: Replica<'_>, names: Option<&ArgsBuf>) {
         let times = match names {
             Some(names) => Times::of(replica.keyspace, names.as_args().iter()),
@@ -390,7 +390,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Notes that the run has seen which keys a replica has from one slot to another.
+    /// Records that the run has listed or counted a replica's keys in the slots `first..=last`.
     pub(super) fn note_slots(&self, replica: Replica<'_>, (first, last): (u16, u16)) {
         let keyspace = replica.keyspace;
         let slot = keyspace.served().next_from(first);
@@ -404,7 +404,7 @@ impl<'a> Reader<'a> {
         self.blank.meter().add(keyspace.spent() - before);
     }
 
-    /// Does work at a replica. Its hits and misses are kept for later.
+    /// Runs `work` at a replica. Its keyspace hits and misses go to the read set, to be counted later.
     pub(super) fn run_at(
         &self,
         (replica, slot): (Replica<'_>, Slot),
@@ -420,7 +420,7 @@ impl<'a> Reader<'a> {
         (*hits, *misses) = (*hits + after.0 - before.0, *misses + after.1 - before.1);
     }
 
-    /// Does work in another keyspace, under the guard of the request.
+    /// Runs `work` in another keyspace, under the request's limits.
     pub(super) fn run_in(&self, keyspace: &Keyspace, work: impl FnOnce(&Keyspace)) {
         let (guard, before) = (self.blank.guard(), keyspace.meter().certain());
         let pace = match self.pace {

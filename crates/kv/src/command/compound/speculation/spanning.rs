@@ -1,4 +1,4 @@
-//! Commands of a run whose keys lie in several shards. They split by key, or run on copies of their keys.
+//! Multi-shard commands in a speculative run. They are split by key, or run on copies of their keys.
 
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, Replies, Version};
@@ -11,7 +11,7 @@ use crate::spec::{Merge, Spec};
 use crate::state::Keyspace;
 
 impl Reader<'_> {
-    /// MGET or EXISTS over several shards, key by key.
+    /// Runs MGET or EXISTS over several shards, key by key.
     pub(super) fn read_each(
         &self,
         merge: Merge,
@@ -40,7 +40,7 @@ impl Reader<'_> {
         }
     }
 
-    /// XREAD, stream by stream. A stream with entries gives a table of one row.
+    /// Runs XREAD stream by stream. Each stream with entries contributes one row to the reply.
     pub(super) fn read_streams(
         &self,
         (spec, args): (&'static Spec, Args<'_>),
@@ -57,7 +57,7 @@ impl Reader<'_> {
                 }
                 _ => {}
             }
-            // As in one shard, the other entries wait for the next request.
+            // As on a single shard, entries beyond the size limit are left for the next request.
             if rows.len() >= VALUE_BYTES_MAX {
                 break;
             }
@@ -69,7 +69,7 @@ impl Reader<'_> {
         self.blank().check_reply(replies);
     }
 
-    /// A command that combines its keys, such as SINTER.
+    /// Runs a command that combines its keys, such as SINTER, on copies of those keys.
     pub(super) fn read_copies(
         &self,
         spec: &'static Spec,
@@ -100,8 +100,8 @@ impl Reader<'_> {
         self.copied_bytes.get() > 0
     }
 
-    /// Copies a key of another node; `None` if the run has no room for it. Its size comes first, in a round
-    /// of its own: a large key would else be dumped in vain.
+    /// Copies a key from another node; `None` if the run lacks the memory. Its size is fetched first, in a
+    /// separate round, so that a large key is not dumped in vain.
     fn fetch_copy(&self, name: &[u8], copies: &mut Keyspace) -> Option<()> {
         let size = self.ask(&[b"MEMORY", b"USAGE", name]);
         let Some(bytes) = Elements::new(&size).integer() else {

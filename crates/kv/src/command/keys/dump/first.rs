@@ -1,4 +1,4 @@
-//! The payloads of the first level. DUMP produces them at that level, and RESTORE accepts them at all levels.
+//! The DUMP format of the first feature level. DUMP produces it only there; RESTORE always accepts it.
 //!
 //! ```text
 //! payload      "kvorum" 6 | version 1 | type 1 | value | CRC32C of all before it, 4 LE
@@ -30,7 +30,7 @@ const MARK: &[u8] = b"kvorum";
 const VERSION: u8 = 1;
 const CRC_BYTES: usize = 4;
 const SCORE_BYTES: usize = 8;
-/// A payload lacks an element's hash and deadline, and may save some of its lengths.
+/// The most bytes per element that a payload saves: it omits the hash, the expiry time and some lengths.
 const OMITTED_BYTES_MAX: u64 = 16;
 
 /// Bytes of a payload besides its value.
@@ -40,7 +40,7 @@ const OF_REDIS: Refusal = fixed(
     "ERR this is a payload of Redis, which kvorum does not read: 'kvorum ctl import' copies a running Redis",
 );
 
-/// The payload of a value; `None` if it is more than RESTORE takes.
+/// Returns the payload of a value, or `None` if it is larger than RESTORE accepts.
 pub(super) fn dumped(keyspace: &KeyAccess, value: ValueRef<'_>) -> Option<Vec<u8>> {
     let sealed = |bytes: &[u8]| {
         keyspace.meter().on_bytes(2 * bytes.len());
@@ -68,7 +68,7 @@ fn payload_of(kind: u8, value: &[u8]) -> Vec<u8> {
     payload
 }
 
-/// The bytes of a collection with these encoded elements.
+/// Converts a collection's encoded elements to the value bytes of a payload.
 fn bytes_of(kind: Kind, encoded: &[u8]) -> Vec<u8> {
     let mut elements: Vec<(&[u8], Record<'_>)> = Records::new(encoded)
         .map(|element| match kind {
@@ -95,13 +95,13 @@ fn bytes_of(kind: Kind, encoded: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The collection of a type number; `None` for a string, and for a type that the first level lacks.
+/// Returns the collection of a type number; `None` for a string, and for a type that the first level lacks.
 fn collection_of(kind: u8) -> Option<Kind> {
     Kind::of_number(kind.checked_sub(1)?).filter(|kind| ValueType::stored_as(*kind).rule.is_none())
 }
 
-/// Validates a payload, and returns its type and the bytes of its value. A level that accepts no Redis
-/// payloads distinguishes them from corruption, since their sender is trying to migrate.
+/// Validates a payload, and returns its type and value bytes. With `names_redis`, a Redis payload gets its
+/// own error instead of a corruption error, since its sender is trying to migrate.
 pub(super) fn checked(payload: &[u8], names_redis: bool) -> Result<(u8, &[u8]), Refusal> {
     let content = payload.strip_prefix(MARK).and_then(|rest| {
         let (content, crc) = rest.split_last_chunk::<CRC_BYTES>()?;
@@ -125,13 +125,13 @@ pub(super) fn checked(payload: &[u8], names_redis: bool) -> Result<(u8, &[u8]), 
 
 /// Whether bytes end as Redis's payloads do: with the version of the format, then eight bytes of checksum.
 fn looks_like_redis(payload: &[u8]) -> bool {
-    /// The first and the last version that a Redis or one of its forks had or will have soon.
+    /// The range of RDB versions that Redis or one of its forks has used or will use soon.
     const VERSIONS: std::ops::RangeInclusive<u16> = 5..=99;
     let version = payload.len().checked_sub(10).map(|at| &payload[at..at + 2]);
     version.is_some_and(|bytes| VERSIONS.contains(&u16::from_le_bytes([bytes[0], bytes[1]])))
 }
 
-/// The value of a type and bytes that were [`checked`].
+/// Builds the value from a type number and bytes that have passed [`checked`].
 pub(super) fn restored<'a>(keyspace: &KeyAccess, kind: u8, value: &'a [u8]) -> Restored<'a> {
     let keeps_order = keyspace.follows(Rule::MembersInOrder);
     collection_of(kind).map_or(Restored::String(value.into()), |kind| {
@@ -157,7 +157,7 @@ fn read<'a>(kind: Kind, reader: &mut Reader<'a>) -> Result<(&'a [u8], &'a [u8]),
     Ok((member, more))
 }
 
-/// Whether bytes are those of a collection of this kind.
+/// Returns true if `bytes` are a valid payload value for a collection of this kind.
 fn is_valid(kind: Kind, bytes: &[u8]) -> bool {
     let (mut reader, mut last, mut count) = (Reader::new(bytes), None, 0);
     while !reader.is_empty() {
@@ -175,7 +175,7 @@ fn is_valid(kind: Kind, bytes: &[u8]) -> bool {
     is_collection && (kind != Kind::Stream || is_stream(bytes))
 }
 
-/// Whether ordered elements form a consistent stream: its parts refer to each other.
+/// Returns true if ordered elements form a consistent stream: its parts refer to each other.
 fn is_stream(bytes: &[u8]) -> bool {
     let locator = Locator::new([0; 16]);
     let encoded = elements(Kind::Stream, bytes, &locator, false);
@@ -274,8 +274,7 @@ mod tests {
             (5, b"\x01a"),
             (6, b"\x01a"),
             (7, b"\x01a"),
-            // A stream that has made as many groups as can be counted, and one whose last id is below an
-            // entry.
+            // A stream whose group counter is at its maximum, and one whose last id is below an entry.
             (
                 6,
                 b"\x01\x01\x0e\0\0\0\0\0\x08\xff\xff\xff\xff\xff\xff\xff\xff",
@@ -296,7 +295,7 @@ mod tests {
         let mut prng = kvorum_base::Prng::new(1);
         for _ in 0..20_000 {
             let len = prng.below(30) as usize;
-            // Small numbers are lengths that fit.
+            // Small bytes are more likely to be valid lengths.
             let most = [4, 256][prng.index(2)];
             let rest: Vec<u8> = (0..len).map(|_| prng.below(most) as u8).collect();
             let mut data = [MARK, &[VERSION, prng.below(8) as u8], &rest].concat();

@@ -1,8 +1,8 @@
 //! DUMP and RESTORE: serialising a key's value.
 //!
-//! A payload has the format of Redis ([`redis`]); at the first level it has kvorum's own ([`first`]). The
-//! proposer checks only the checksum of a payload of Redis and logs it as it came. Apply reads it: there the
-//! work is counted, and a compressed value stays short in the log.
+//! A payload has the format of Redis ([`redis`]); at the first feature level it has kvorum's own ([`first`]).
+//! The proposer checks only the checksum of a payload of Redis and logs it as it came. Apply parses it: there
+//! the work is counted, and a compressed value stays short in the log.
 
 mod first;
 mod redis;
@@ -64,8 +64,8 @@ enum Restored<'a> {
     Collection(Kind, Vec<u8>),
 }
 
-/// The most bytes of a value that DUMP or RESTORE takes; `None` if its step was stopped. A value that may be
-/// large needs a guard, and working memory.
+/// Returns the largest value that DUMP or RESTORE accepts, or `None` if the step was stopped. A value that
+/// may be large needs a guard, and scratch memory.
 fn bytes_max_of(keyspace: &KeyAccess, is_small: bool) -> Option<usize> {
     if is_small || !keyspace.follows(Rule::LargeValues) || !keyspace.guard().is_on() {
         return Some(VALUE_BYTES_MAX);
@@ -116,7 +116,7 @@ fn dump(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 
 /// The flags of a logged RESTORE.
 mod restore {
-    /// Whatever the key holds is replaced.
+    /// An existing key is replaced.
     pub(crate) const REPLACE: u8 = 1;
     /// The request has an error that Redis reports only if the key is absent; its text replaces the value.
     pub(crate) const REFUSED: u8 = 2;
@@ -128,7 +128,7 @@ fn is_payload_known(_: &Spec, level: u32, args: Args<'_>) -> bool {
     Rule::PayloadsOfRedis.holds_at(level) || !kvorum_rdb::is_payload(args.get(3))
 }
 
-/// Logged as: key; flags, type and deadline; value.
+/// Encodes RESTORE for the log as: key; flags, type and expiry; value.
 fn resolve_restore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let (replaces, is_absolute) = parse_options(args)?;
     let flags = if replaces { restore::REPLACE } else { 0 };
@@ -207,7 +207,7 @@ fn apply_restore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
         keyspace.guard().exceeds(Limit::Scratch);
         return BAD_DATA.reply(replies);
     }
-    // Bad data is refused even if the key would expire at once.
+    // Bad data is refused even if the key would expire immediately.
     let of_redis =
         (flags & restore::OF_REDIS != 0).then(|| redis::restored(keyspace, args.get(2), bytes_max));
     if matches!(of_redis, Some(None)) {

@@ -1,4 +1,4 @@
-//! Values as payloads of Redis. [`kvorum_rdb`] knows the bytes; each type turns elements into parts and back.
+//! DUMP payloads in Redis's format. [`kvorum_rdb`] has the encoding; each type converts its own elements.
 //!
 //! Payloads are untrusted, and every replica reads one in a single step. So DUMP and RESTORE count the same
 //! [`Size`] and stop at the same limits: RESTORE accepts every output of DUMP. Both also count their work
@@ -38,7 +38,7 @@ impl Size {
             | Part::Chunk(_, text) => (1, text.len()),
             Part::Field(field, value, _) => (1, field.len() + value.len()),
             Part::Entry(_, words) => (1, words.iter().map(|word| word.len() + 1).sum()),
-            // A stream keeps each of these twice.
+            // A stream stores each of these as two elements.
             Part::Consumer(name, _) => (2, name.len()),
             Part::Pending { consumer, .. } => (2, consumer.map_or(0, <[u8]>::len)),
             Part::Request(producer, name, _) => (2, producer.len() + name.len()),
@@ -53,7 +53,7 @@ impl Size {
     }
 }
 
-/// The payload of a value; `None` if it is more than RESTORE takes.
+/// Returns the payload of a value, or `None` if it is larger than RESTORE accepts.
 pub(super) fn dumped(
     keyspace: &KeyAccess,
     value: ValueRef<'_>,
@@ -70,7 +70,7 @@ pub(super) fn dumped(
             keyspace.meter().on_places(groups * SEARCHES_PER_GROUP);
         }
     }
-    // The oldest version that holds the value.
+    // Use the oldest RDB version that can represent the value.
     let version = match is_timed(value, clock) {
         true => Version::Redis74,
         false if is_extended(value, clock) => Version::Redis88,
@@ -85,7 +85,7 @@ pub(super) fn dumped(
     payload.ok().filter(|payload| payload.len() <= bytes_max)
 }
 
-/// A payload holds no value that kvorum takes. Redis has one text for all reasons.
+/// The error for a payload without a value that kvorum accepts. Redis has one error text for all reasons.
 struct Unsound;
 
 impl From<rdb::Error> for Unsound {
@@ -122,7 +122,7 @@ pub(super) fn restored(
         });
         read.ok()
     });
-    // The reader passes over words that no part shows, such as those of a stream's deleted entries.
+    // Also charge for data that the reader skips, such as a stream's deleted entries.
     let bytes = value.len() as u64 + bytes_max as u64 - allowance;
     match kind {
         rdb::Kind::String => meter.on_bytes(bytes as usize),
@@ -134,8 +134,8 @@ pub(super) fn restored(
     restored
 }
 
-/// Takes a part at a level whose streams have no extension. A released entry goes to the consumer with the
-/// empty name; `has_nameless` says whether the last group has that consumer.
+/// Passes a stream's part to `take` at a level without XNACK and idempotent XADD. A released entry goes to
+/// the consumer with the empty name; `has_nameless` says whether the last group has that consumer.
 fn take_simplified(mut part: Part<'_>, has_nameless: &mut bool, take: Sink<'_>) -> Option<()> {
     match &mut part {
         Part::Retention(..) | Part::Request(..) | Part::RequestCounters(..) => return Some(()),

@@ -16,18 +16,18 @@ fn row_name(kind: u8, name: &[u8]) -> Bytes {
     [&[kind], name].concat().into()
 }
 
-/// The names and texts of all libraries.
+/// Returns the names and texts of all libraries.
 pub(super) fn all(rows: &Rows) -> impl Iterator<Item = (&[u8], &[u8])> {
     rows_of(rows, LIBRARY_ROW)
 }
 
-/// The text of a library.
+/// Returns the text of a library.
 pub(super) fn text<'a>(rows: &'a Rows, library: &[u8]) -> Option<&'a [u8]> {
     rows.get(&row_name(LIBRARY_ROW, library))
         .map(|text| &text[..])
 }
 
-/// All functions, each with the name of its library.
+/// Returns all functions, each with the name of its library.
 pub(super) fn functions(rows: &Rows) -> impl Iterator<Item = (&[u8], Function)> {
     rows_of(rows, FUNCTION_ROW).filter_map(|(_, row)| read_function(row))
 }

@@ -117,7 +117,7 @@ const fn changing(name: &'static str, arity: i32) -> Spec {
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
 }
 
-/// Applies LOAD, DELETE, FLUSH or RESTORE to the original of the catalog: all of it or nothing.
+/// Applies FUNCTION LOAD, DELETE, FLUSH or RESTORE to the authoritative catalog, all or nothing.
 pub(crate) fn change(
     keyspace: &mut Keyspace,
     args: Args<'_>,
@@ -189,9 +189,9 @@ fn restore(
     add_all(keyspace, rows, &texts, (replaces, may_be_done))
 }
 
-/// The texts of the libraries in a payload of Redis.
+/// Returns the texts of the libraries in a payload of Redis.
 fn texts_in(keyspace: &Keyspace, payload: &[u8]) -> Result<Vec<Vec<u8>>, Vec<u8>> {
-    // An empty text has two bytes, and compressed ones may fill the catalog.
+    // Charge for the most libraries possible: an empty text takes two bytes, and texts may be compressed.
     keyspace.meter().on_elements(payload.len() as u64 / 2);
     keyspace.meter().on_bytes(CATALOG_BYTES_MAX);
     if !kvorum_rdb::is_payload(payload) {
@@ -251,7 +251,7 @@ fn fcall_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     call_outside_log(keyspace, None, args, replies);
 }
 
-/// Runs a request of FCALL_RO, or in a speculation one of FCALL too.
+/// Runs FCALL_RO outside the log, or FCALL in a speculative run.
 pub(crate) fn call_outside_log(
     keyspace: &Keyspace,
     reader: Option<&Reader<'_>>,
@@ -269,7 +269,7 @@ pub(crate) fn call_outside_log(
     }
 }
 
-/// Runs a request, from the name of its function on.
+/// Runs a function call. `args` start at the function's name.
 fn call(
     (access, reader): (Access<'_>, Option<&Reader<'_>>),
     rows: &Rows,
@@ -325,7 +325,7 @@ fn stats(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
     replies.integer(libraries::functions(rows).count() as i64);
 }
 
-/// FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE].
+/// Answers FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE].
 fn list(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let (mut pattern, mut has_code, mut words) = (None, false, args.words_from(2));
     while let Some(option) = words.keyword() {

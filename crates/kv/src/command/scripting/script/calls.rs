@@ -1,8 +1,8 @@
 //! The Lua table `redis`.
 //!
-//! A script can run the same commands as a transaction, on any key, since programs compute key names in their
-//! scripts. A cluster client's script has only the keys of its shard. Another key is refused as in a Redis
-//! Cluster, and so is a command about all keys, unless one shard has them all.
+//! A script can run the same commands as a transaction, on any key, since applications compute key names in
+//! their scripts. A cluster client's script has only the keys of its shard. Another key is refused as in a
+//! Redis Cluster, and so is a command about all keys, unless one shard has them all.
 
 use std::collections::BTreeSet;
 
@@ -32,10 +32,10 @@ use crate::spec::{AllKeys, Flags, Group, Keys, NodeCommand, Run, Spec, Traits};
 use crate::state::Keyspace;
 use crate::types::timeouts::wait_numbers;
 
-/// The memory of a script's message beside its words.
+/// The memory overhead of a message that a script publishes, beyond its arguments.
 const MESSAGE_OVERHEAD_BYTES: usize = 80;
 
-/// The functions, by their numbers.
+/// The functions of the Lua table `redis`, indexed by their host-function number.
 pub(super) const FUNCTIONS: &[&str] = &[
     "call",
     "pcall",
@@ -63,7 +63,7 @@ const CONSTANTS: &[(&str, f64)] = &[
     ("REPL_ALL", 3.0),
 ];
 
-/// Commands that scripts may run only under [`Rule::ScriptsOf72`]. They do not wait there.
+/// Commands that scripts may run only under [`Rule::ScriptsOf72`]. They do not block there.
 const BLOCKING: &[&str] = &[
     "blpop",
     "brpop",
@@ -74,10 +74,10 @@ const BLOCKING: &[&str] = &[
     "wait",
 ];
 
-/// Work with which the interpreter ends a script at its next call or loop. No script can catch that.
+/// An amount of work that makes the interpreter abort a script at its next call or loop, uncatchably.
 const BEYOND_ANY_LIMIT: u64 = 1 << 62;
 
-/// The entries of the table `redis`.
+/// Returns the entries of the table `redis`.
 pub(super) fn library(keyspace: &Keyspace) -> Vec<(&'static str, &'static str, Value)> {
     let functions = FUNCTIONS.iter().enumerate();
     let functions = functions.map(|(at, name)| (*name, Value::Native(Native::Host(at as u16))));
@@ -100,7 +100,7 @@ pub(super) fn library(keyspace: &Keyspace) -> Vec<(&'static str, &'static str, V
     all.map(|(name, value)| ("redis", name, value)).collect()
 }
 
-/// The global variables of one script.
+/// Returns the globals `KEYS` and `ARGV` of one script.
 pub(super) fn lists(asked: &Asked<'_>) -> [(&'static str, Vec<Value>); 2] {
     let keys = asked.names.iter().map(|name| Value::text(key_of(name)));
     let arguments = asked.arguments.iter().map(|argument| Value::text(argument));
@@ -113,24 +113,24 @@ pub(super) struct Calls<'a> {
     reader: Option<&'a Reader<'a>>,
     database: u8,
     only_reads: bool,
-    /// `None` if the caller is unrestricted.
+    /// The caller's ACL permissions; `None` if the caller is unrestricted.
     rights: Option<Rights>,
     version: Version,
-    /// The keys that its request names, if it can write.
+    /// The keys that the script's request names, if the script can write.
     named: BTreeSet<&'a [u8]>,
     /// The work of the script's commands so far.
     spent: u64,
-    /// The work that the script had left at its beginning, if it is guarded.
+    /// The work budget at the script's start, if it is guarded.
     units_max: Option<u64>,
-    /// Microseconds within the millisecond of the log's clock. They differ between scripts on one slot, since
-    /// programs derive unique names from the time.
+    /// The microseconds that TIME adds to the logged millisecond. They differ between scripts on one slot,
+    /// since applications derive unique names from the time.
     us: u64,
-    /// Only for a request that was taken back several times, has remote keys, or runs in a speculation.
+    /// Guessed replies, if the request was rolled back several times, has remote keys, or is speculative.
     guesses: Option<Guesses>,
 }
 
 impl<'a> Calls<'a> {
-    /// For a script on keys of this slot.
+    /// Creates the state for a script whose keys are in `slot`.
     pub(super) fn new(access: Access<'a>, asked: &Asked<'a>, only_reads: bool, slot: Slot) -> Self {
         let fixed = access.keyspace().fixed();
         let rights = asked.rights.map(|rights| {
@@ -233,7 +233,7 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// `redis.call`.
+    /// Implements `redis.call`.
     fn call_command(
         &mut self,
         arguments: &[Value],
@@ -263,7 +263,7 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// Runs a command and gives its stored reply.
+    /// Runs a command and returns its stored reply.
     fn run(&mut self, arguments: &[Value], heap: &mut Heap) -> Result<Vec<u8>, Vec<u8>> {
         let is_of_72 = self.keyspace().follows(Rule::ScriptsOf72);
         let words = words_of(self.keyspace(), arguments, is_of_72)?;
@@ -279,14 +279,14 @@ impl<'a> Calls<'a> {
             return Err(text.to_vec());
         }
         let reply = self.run_admitted(spec, &words, heap);
-        // Afterwards, since Redis shows SELECT with the database that it chose.
+        // Record it afterwards, since Redis's MONITOR shows SELECT with the database that it chose.
         self.keyspace()
             .effects()
             .note_call(self.database, words.as_args());
         reply
     }
 
-    /// Whether the caller may run a command.
+    /// Checks that the caller's ACL permissions allow a command.
     fn check_rights(&self, spec: &'static Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
         let Some(rights) = &self.rights else {
             return Ok(());
@@ -304,7 +304,7 @@ impl<'a> Calls<'a> {
         Ok(rights.check_patterns(spec, words)?)
     }
 
-    /// `redis.acl_check_cmd`.
+    /// Implements `redis.acl_check_cmd`.
     fn would_allow(&self, arguments: &[Value], spent: &mut u64) -> Result<Value, Vec<u8>> {
         let words = words_of(self.keyspace(), arguments, true)?;
         let (words, level) = (words.as_args(), self.keyspace().level());
@@ -313,7 +313,7 @@ impl<'a> Calls<'a> {
         if !spec.takes(words.len()) {
             return Err("ERR Wrong number of args for redis.acl_check_cmd()".into());
         }
-        // Rights are carried only for what scripts can call.
+        // A script carries permissions only for the commands that scripts can call.
         let before = self.keyspace().meter().certain();
         let is_allowed =
             self.rights.is_none() || may_call(spec) && self.check_rights(spec, words).is_ok();
@@ -321,7 +321,7 @@ impl<'a> Calls<'a> {
         Ok(is_allowed.into())
     }
 
-    /// Runs a command that this script may call, and gives its stored reply.
+    /// Runs a command that this script may call, and returns its stored reply.
     fn run_admitted(
         &mut self,
         spec: &'static Spec,
@@ -368,12 +368,12 @@ impl<'a> Calls<'a> {
         Ok(reply)
     }
 
-    /// Rises whenever a command lacks a key.
+    /// Returns a counter that rises whenever a command needs a key that is not available here.
     fn lacks(&self) -> u64 {
         (self.reader).map_or_else(|| self.keyspace().current_step().lacks(), Reader::misses)
     }
 
-    /// Runs a command of a shard.
+    /// Runs a command that works on the shard's keys.
     fn run_command(
         &mut self,
         spec: &'static Spec,
@@ -397,7 +397,7 @@ impl<'a> Calls<'a> {
                 let unnamed: Vec<Name> = unnamed.map(Name::from).collect();
                 (unnamed.iter()).for_each(|key| keyspace.guard().keep(key.len()));
                 keyspace.effects_mut().side_effects.touched.extend(unnamed);
-                // Events follow the logged command, not the requested one.
+                // Keyspace events are derived from the logged command, not the requested one.
                 let was_full = keyspace.is_full();
                 command::apply(keyspace, &encoded, replies);
                 // As in Redis, only the first write can be refused for memory.
@@ -410,7 +410,7 @@ impl<'a> Calls<'a> {
         Ok(())
     }
 
-    /// Whether the keys of a command are here.
+    /// Checks that the script may use a command's keys: a cluster client's script is limited to its shard.
     fn check_keys(&self, spec: &Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
         if self.reader.is_some() || self.keyspace().current_step().reach() == Some(Reach::Cluster) {
             return Ok(());
@@ -457,7 +457,7 @@ impl<'a> Calls<'a> {
             }
             NodeCommand::Wait => {
                 wait_numbers(words.as_args())?;
-                // Replicas would count differently.
+                // Reply 0, since each replica would count differently.
                 replies.integer(0);
             }
             NodeCommand::Select => {
@@ -467,7 +467,7 @@ impl<'a> Calls<'a> {
             _ if words.as_args().payload_bytes() > VALUE_BYTES_MAX + KEY_BYTES_MAX
                 && self.keyspace().follows(Rule::LargeValues) =>
             {
-                // Every other node gets a message as one frame.
+                // A published message goes to every other node as one frame.
                 let refusal = Refusal::new("ERR a message has at most 32 MiB");
                 return Err(refusal.stopping(self.keyspace()).into());
             }
@@ -476,13 +476,13 @@ impl<'a> Calls<'a> {
                     reader.stop(Stop::NeedsLog);
                 }
                 if let Access::Everything(keyspace) = &mut self.access {
-                    // The primary copies it for its subscribers.
+                    // The primary copies the message for its subscribers.
                     let bytes = words.as_args().payload_bytes() + MESSAGE_OVERHEAD_BYTES;
                     keyspace.guard().keep(2 * bytes);
                     let messages = &mut keyspace.effects_mut().side_effects.messages;
                     messages.push(words.clone());
                 }
-                // The subscribers are known only after the script has ended.
+                // Reply 0, since the subscribers are known only after the script has ended.
                 replies.integer(0);
             }
         }
@@ -490,7 +490,7 @@ impl<'a> Calls<'a> {
     }
 }
 
-/// The words of a command.
+/// Converts the Lua arguments of `redis.call` to a command's arguments.
 fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
     if arguments.is_empty() {
         return Err(b"ERR Please specify at least one argument for this redis lib call".to_vec());
@@ -513,7 +513,7 @@ fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<
             let text = format!("ERR the arguments are longer than {} MiB", most >> 20);
             return Err(Refusal::new(text).stopping(keyspace).into());
         }
-        // One string may be many of the arguments, and they are copied twice.
+        // One Lua string may be passed as many arguments, and each argument is copied twice.
         if is_large && 2 * (bytes - KEY_BYTES_MAX) as u64 > keyspace.scratch_room() {
             keyspace.guard().exceeds(Limit::Scratch);
             return Err(OUT_OF_MEMORY.into());
@@ -525,7 +525,7 @@ fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<
             Value::Text(text) => words.push(text),
             Value::Number(number) if is_of_72 => {
                 let mut digits = Vec::new();
-                // Plus zero, since minus zero is written as zero.
+                // Adding 0.0 turns -0.0 into 0.0, which is written as 0.
                 put_double(&mut digits, number + 0.0);
                 words.push(&digits);
             }
@@ -539,12 +539,12 @@ fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<
     Ok(words)
 }
 
-/// The command of a request, if scripts may run it.
+/// Returns the command of a request, if scripts may run it.
 fn admitted(words: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8>> {
     let level = keyspace.level();
     let refuse = |text: &str| Err(text.as_bytes().to_vec());
     let is_of_72 = Rule::ScriptsOf72.holds_at(level);
-    // The first release answers these two by itself.
+    // The first release already answers these two, so every level knows them.
     let is_known = |spec: &&Spec| {
         spec.is_known_at(level) || matches!(spec.name, "function|list" | "function|stats")
     };
@@ -559,14 +559,14 @@ fn admitted(words: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u
     if is_too_new || !may_call(spec) {
         return refuse("ERR This Redis command is not allowed from script");
     }
-    // Only a key can still be wrong, by its length.
+    // The only possible error left is a key that is too long.
     if words.payload_bytes() <= KEY_BYTES_MAX {
         return Ok(spec);
     }
     command::find(words).map_err(|refusal| refusal.stopping(keyspace).into())
 }
 
-/// Whether scripts may run a command.
+/// Returns true if scripts may run a command.
 pub(crate) fn may_call(spec: &Spec) -> bool {
     let is_known_here = match spec.run {
         Run::Node(command) => {
@@ -577,14 +577,14 @@ pub(crate) fn may_call(spec: &Spec) -> bool {
                 )
         }
         Run::Container => false,
-        // Other pure commands describe the program, and replicas may run different versions.
+        // Other pure commands describe the binary, and replicas may run different versions.
         Run::Pure(_) => spec.has(Traits::SAME_IN_ALL_RELEASES),
         _ => spec.group != Group::Kvorum,
     };
     is_known_here && !spec.flags.has(Flags::NOSCRIPT)
 }
 
-/// Whether a stream read has BLOCK. An invalid earlier option is left for the command to report.
+/// Returns true if a stream read has BLOCK. An invalid earlier option is left for the command to report.
 fn wants_to_wait(spec: &Spec, words: Args<'_>) -> bool {
     if !matches!(spec.keys, Keys::Streams { .. }) {
         return false;

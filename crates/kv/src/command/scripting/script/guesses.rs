@@ -1,9 +1,9 @@
-//! Replies for a run of a script that will be taken back, so that it finds many keys.
+//! Guessed replies for a script run that will be rolled back, so that one run finds many missing keys.
 //!
 //! A script that adds up a thousand keys fails at the first one that is not here, and would need a thousand
-//! runs. So a command that lacks a key gets the last true reply of the same command: keys of one loop are
-//! much alike. A wrong guess only borrows keys without need. Guesses can make a loop endless, so there are
-//! only a few for each command that came before the first lack.
+//! runs. So a command that lacks a key gets the last real reply of the same command: keys of one loop are
+//! much alike. A wrong guess only borrows keys needlessly. Guesses can make a loop endless, so there are only
+//! a few for each command that came before the first missing key.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ const GUESSES_PER_COMMAND: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct Guesses {
-    /// By the name of the command.
+    /// The last real reply of each command, by command name.
     replies: BTreeMap<&'static str, Vec<u8>>,
     left: u64,
     has_lacked: bool,
 }
 
 impl Guesses {
-    /// Notes the stored reply of a command; or, if it lacked a key, may give another.
+    /// Records a command's stored reply. If the command `lacks` a key, may return a guessed reply instead.
     pub(super) fn instead_of(
         &mut self,
         name: &'static str,

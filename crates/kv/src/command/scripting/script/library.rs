@@ -1,4 +1,4 @@
-//! A library: a text with a name in its first line, which registers functions when it is run.
+//! Function libraries: Lua text with a name in its first line, which registers functions when it runs.
 //!
 //! A library cannot call commands while it registers, so its functions do not depend on keys.
 
@@ -19,7 +19,7 @@ pub(super) const REGISTER: (&str, &str, Value) = (
     Value::Native(Native::Host(FUNCTIONS.len() as u16)),
 );
 
-/// The flags of functions, by their bits. Only the first one matters here.
+/// The flags of functions, in the order of their bits. Only `no-writes` has an effect here.
 pub(crate) const FLAGS: [&str; 5] = [
     "no-writes",
     "allow-oom",
@@ -76,7 +76,7 @@ impl Registry {
             .map_err(|text| error(&text, call.heap))
     }
 
-    /// The Lua callback that was registered for a function.
+    /// Returns the Lua callback that was registered for a function.
     pub(super) fn callback(mut self, function: &Function) -> Value {
         let found = self.0.remove(&function.name.to_ascii_lowercase());
         found.map_or(Value::Nil, |(_, callback)| callback)
@@ -159,7 +159,7 @@ fn named(id: TableId, heap: &Heap) -> Result<(Function, Value), &'static str> {
 }
 
 fn flags_in(list: &Value, heap: &Heap) -> Result<u8, &'static str> {
-    /// Further flags are ignored: a long list could be passed again and again.
+    /// The most flags that are read. More are ignored, since a long list could be passed again and again.
     const LISTED_MAX: usize = 32;
     let Value::Table(id) = list else {
         return Err(
@@ -176,7 +176,7 @@ fn flags_in(list: &Value, heap: &Heap) -> Result<u8, &'static str> {
     })
 }
 
-/// The name in the first line of a library.
+/// Returns the name in the first line of a library.
 pub(crate) fn name_of(text: &[u8]) -> Result<String, String> {
     let text = text
         .strip_prefix(b"#!")
@@ -213,7 +213,7 @@ pub(super) fn parse(text: &[u8]) -> Result<Script, String> {
         .map_err(|error| format!("ERR Error compiling function: {}", error.0))
 }
 
-/// Runs a library, and gives its functions.
+/// Runs a library, and returns the functions that it registers.
 pub(crate) fn functions_of(keyspace: &Keyspace, text: &[u8]) -> Result<Vec<Function>, Vec<u8>> {
     let mut interpreter = keyspace.derived().begin_script();
     let mut registry = Registry::default();

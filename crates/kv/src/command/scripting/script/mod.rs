@@ -11,16 +11,16 @@
 //! - [`values`]: from replies to values of Lua, and from these to a reply.
 //!
 //! Parsed scripts are cached by their text. That cache, like everything else in [`Interpreter`], is no part
-//! of the replicated state. A script that only reads mostly needs no entry
+//! of the replicated state. A script that only reads mostly needs no log entry
 //! ([`speculation`](crate::command::compound::speculation)).
 //!
 //! The alternative is that the primary runs the script and logs its effects. Then all other writes to the
 //! script's keys would have to wait, and the values that it read would have to hold until its writes are
-//! committed. As an entry, a script needs no second kind of write, and its place in the log orders it.
+//! committed. As an entry, a script needs no second kind of write, and its log index orders it.
 //!
-//! A script that reaches for a lent key, or for a key of another shard, is taken back and runs again when
-//! the key is there. A script that passes a limit is taken back too. One that fails by an error of its own
-//! keeps its earlier writes, as in Redis.
+//! A script that uses a lent key, or a key of another shard, is rolled back and runs again when the key is
+//! there. A script that exceeds a limit is rolled back too. One that fails with an error of its own keeps its
+//! earlier writes, as in Redis.
 
 mod calls;
 mod guesses;
@@ -58,7 +58,7 @@ pub const REDIS_VERSION: &str = "8.4.0";
 /// The cost of finding an element of a reply, writing it and reading it again.
 const REPLIED_ELEMENT_UNITS: u64 = 200;
 
-/// The room that a reply begins with, so that a short one takes one allocation.
+/// The initial capacity of a reply buffer, so that a short reply takes one allocation.
 const SHORT_REPLY_BYTES: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -68,7 +68,7 @@ enum Form {
 }
 
 impl Form {
-    /// The chunk's name in error messages.
+    /// Returns the Lua chunk name that error messages show.
     fn chunk(self) -> &'static str {
         match self {
             Self::Script => "user_script",
@@ -80,20 +80,20 @@ impl Form {
 /// A client's request to run a script.
 pub(crate) struct Asked<'a> {
     pub(crate) text: &'a [u8],
-    /// The encoded rights of a caller who may not do everything.
+    /// The caller's encoded ACL permissions; `None` if the caller is unrestricted.
     pub(crate) rights: Option<&'a [u8]>,
     /// The function to call, if the text is a library.
     pub(crate) function: Option<&'a Function>,
-    /// The names of its keys.
+    /// The script's KEYS, as full names (database and key).
     pub(crate) names: Vec<&'a [u8]>,
     pub(crate) arguments: Vec<&'a [u8]>,
     pub(crate) database: u8,
-    /// Answers the script's commands, if it runs in a speculation.
+    /// The reader that answers the script's commands, if it runs speculatively outside the log.
     pub(crate) reader: Option<&'a Reader<'a>>,
 }
 
 impl Asked<'_> {
-    /// Whether a write is an error. In a speculation it may instead end the run.
+    /// Returns true if a write is an error. In a speculation it may instead end the run.
     pub(crate) fn forbids_writes(&self, access: &Access<'_>) -> bool {
         matches!(access, Access::Reads(_)) && !self.reader.is_some_and(Reader::may_write)
     }
@@ -121,7 +121,7 @@ impl Interpreter {
         if let Some(kept) = read[form as usize].get(text) {
             return Ok(kept.clone());
         }
-        // Another replica may have the script cached.
+        // Count it as local work, since another replica may have the script cached.
         keyspace.meter().on_own_copy(text.len() * 100);
         let (script, only_reads) = match form {
             Form::Script => parse(text)?,
@@ -178,7 +178,7 @@ pub fn check_script(text: &[u8]) -> Result<(), String> {
     parse(text).map(drop)
 }
 
-/// The hash by which clients name a script, in hexadecimal digits.
+/// Returns the SHA1 of a script in hexadecimal, as EVALSHA uses it.
 #[must_use]
 pub fn digest(text: &[u8]) -> String {
     let hash = Sha1::digest(text);
@@ -239,7 +239,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
         }
     };
     let machine = interpreter.machine(access.keyspace(), form);
-    // A speculation takes chance and time from its reader.
+    // A speculative run takes its random numbers and its time from its reader.
     let slot = (asked.names.iter())
         .find(|name| asked.reader.is_none() && !is_overlong(name))
         .map_or(Slot::default(), |name| access.keyspace().slot_of(name));
@@ -259,7 +259,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
         .meter()
         .add(spent.saturating_sub(by_commands).min(limits.units + 1));
     keyspace.derived().end_script(interpreter);
-    // Work first: whatever else stopped the script, a longer run may end otherwise.
+    // Check the work limit first: whatever else stopped the script, a longer run may end differently.
     if keyspace.affords(0) {
         match reply {
             Err(Failed::Limit(_))
@@ -283,8 +283,8 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     }
 }
 
-/// Gives the stored reply or the text of the error, and the work. A library runs anew for each call of a
-/// function, so no variable outlives a call: replicas that began with a snapshot would not have it.
+/// Runs a script, and returns its stored reply or its error, and its work. A library is run again for each
+/// function call, so no variable outlives a call: replicas that started from a snapshot would not have it.
 fn execute(
     machine: &mut Machine,
     (script, asked): (&Script, &Asked<'_>),
@@ -341,7 +341,7 @@ fn execute(
     machine.run_and_call((script, &call), limits, &mut host, finish)
 }
 
-/// The error text for the value that a script has thrown.
+/// Returns the error text for the value that a script has thrown.
 fn thrown(failure: &Failure, heap: &Heap) -> Vec<u8> {
     match &failure.value {
         Value::Table(id) => match heap.table(*id).get_text(b"err").to_text() {
@@ -355,7 +355,7 @@ fn thrown(failure: &Failure, heap: &Heap) -> Vec<u8> {
     }
 }
 
-/// The error reply of a failed script: the thrown value, the script, and the line.
+/// Returns the error reply of a failed script: the thrown value, the script, and the line.
 fn text_of(failure: &Failure, heap: &Heap, asked: &Asked<'_>) -> Vec<u8> {
     let mut told = thrown(failure, heap);
     if failure.is_limit {

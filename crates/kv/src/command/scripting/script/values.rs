@@ -50,7 +50,7 @@ impl<'a> Reader<'a> {
         Value::Table(id)
     }
 
-    /// A table in which the keys of a map have their values, or the elements of a set are true.
+    /// Builds a Lua table from a RESP3 map (key to value) or set (element to `true`).
     fn keyed(&mut self, count: usize, is_map: bool) -> Value {
         let id = self.heap.new_table();
         for _ in 0..count {
@@ -85,7 +85,7 @@ impl<'a> Reader<'a> {
                 self.cut(2);
                 self.text(*kind, text)
             }
-            // A shape for each version.
+            // The stored reply has one form for RESP2 and one for RESP3.
             (b'V', is_new) => {
                 let old = self.value();
                 let _framing = [self.line(), self.line()];
@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
             }
             (b'(', true) => self.heap.new_record("big_number", Value::text(line)),
             (b',' | b'(', false) => Value::text(line),
-            // A pair of its own, and one that is a part of the list around it.
+            // A pair that is a nested two-element array in this RESP version.
             (b'p', true) | (b't', false) => self.list(2),
             (b'P', false) => {
                 let id = self.heap.new_table();
@@ -166,7 +166,7 @@ pub(super) enum Failed {
 }
 
 impl Failed {
-    /// The error reply, unless the step is taken back.
+    /// Returns the error reply, which is used unless the step is rolled back.
     pub(super) fn text(self) -> Vec<u8> {
         match self {
             Self::Error(text) | Self::Limit(text) => text,
@@ -284,7 +284,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// A map, or the keys of a set.
+    /// Writes a Lua table as a map reply, or its keys as a set reply.
     fn keyed(
         &mut self,
         id: TableId,
@@ -350,7 +350,7 @@ pub(super) fn as_own(text: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The text for a single-line reply, which receivers read as a whole.
+/// Returns the text for a single-line reply, which receivers read as a whole.
 fn on_one_line(text: &[u8]) -> Result<String, Failed> {
     if text.len() > SCRIPT_LINE_BYTES_MAX {
         let text =
