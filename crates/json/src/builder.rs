@@ -1,4 +1,4 @@
-//! Cuts canonical text into the [blocks](crate::layout) of new nodes.
+//! Splits canonical text into the [blocks](crate::layout) of new nodes.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -11,7 +11,7 @@ use crate::limits::{INLINE_BYTES_MAX, ROOT_BYTES_MAX, RUN_BYTES, RUN_ITEMS_MAX, 
 use crate::parse::Text;
 use crate::text::{children, inside, offset_in};
 
-/// The encoded elements of a collection that holds this document.
+/// Returns the encoded elements of a collection that holds this document.
 #[must_use]
 pub fn elements_of(text: &Text<'_>, locator: &Locator) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.bytes().len() + 8);
@@ -48,7 +48,7 @@ impl<'t> Builder<'t> {
         }
     }
 
-    /// The item that stands for a text in its parent.
+    /// Returns the item for a value in its parent: the text itself if short, else a reference to a new node.
     pub(crate) fn item(&mut self, text: &'t [u8], parent: Id) -> Cow<'t, [u8]> {
         if text.len() <= INLINE_BYTES_MAX {
             return text.into();
@@ -138,7 +138,7 @@ impl Runs {
         }
     }
 
-    /// `label` is a member's name with its colon.
+    /// Appends a child to the last run, or starts a new run. `label` is a member's name with its colon.
     pub(crate) fn push(&mut self, label: &[u8], item: &[u8]) {
         match self.bodies.last_mut().zip(self.counts.last_mut()) {
             Some((body, count))

@@ -13,7 +13,7 @@ use crate::limits::{DOCUMENT_BYTES_MAX, PATH_BYTES_MAX};
 use crate::text::{Child, children, inside, unescape};
 use crate::value::{Document, Node};
 
-/// The bytes of a command beside its path and its values.
+/// The overhead of a patch command, beyond its path and its values.
 const PATCH_BYTES: usize = 48;
 /// The most items that one patch inserts or deletes.
 const ITEMS_AT_ONCE: usize = 512;
@@ -31,7 +31,7 @@ pub enum Patch {
     Append(Vec<u8>),
 }
 
-/// The paths and patches that turn one version into the other; `None` if the whole text is better.
+/// Returns the paths and patches that turn one version into the other; `None` if the whole text is better.
 #[must_use]
 pub fn difference(old: &Document<'_>, new: &Document<'_>) -> Option<Vec<(Vec<u8>, Patch)>> {
     Id::of_item(new.root().item)?;
@@ -41,7 +41,7 @@ pub fn difference(old: &Document<'_>, new: &Document<'_>) -> Option<Vec<(Vec<u8>
         dirty: dirty_nodes(old, new),
         path: b"$".to_vec(),
         patches: Vec::new(),
-        // No state on the way may be too large.
+        // No intermediate state of the document may exceed the size limit.
         bytes_left: new
             .text_len()
             .min(DOCUMENT_BYTES_MAX.saturating_sub(old.text_len())) as usize,
@@ -78,7 +78,7 @@ struct Comparison<'a> {
     bytes_left: usize,
 }
 
-/// Each method returns `None` to give up.
+/// Each method returns `None` to abandon the diff and send the whole text.
 impl Comparison<'_> {
     fn is_unchanged(&self, old: &[u8], new: &[u8]) -> bool {
         old == new && Id::of_item(new).is_none_or(|id| !self.dirty.contains(&id))
@@ -105,7 +105,7 @@ impl Comparison<'_> {
         let [olds, news] = [old, new].map(|node| Vec::from_iter(node.runs(0).map(|(_, run)| run)));
         let addresses = BTreeMap::from_iter(olds.iter().map(|run| run.as_ptr()).zip(0..));
         let is_array = new.header.opening == b'[';
-        // The runs and items before the stretch that is compared next.
+        // The numbers of runs and items before the range that is compared next.
         let (mut old_from, mut new_from, mut index) = (0, 0, 0);
         for new_at in 0..=news.len() {
             let old_at = match news.get(new_at).map(|run| addresses.get(&run.as_ptr())) {
@@ -184,7 +184,7 @@ impl Comparison<'_> {
                 None => self.patch(&selector(old.name), Patch::Delete)?,
             }
         }
-        // A command adds members only at the end.
+        // JSON.SET can add a member only at the end of an object.
         new.try_for_each(|new| {
             is_last.then(|| self.patch(&selector(new.name), Patch::Set(self.text(new.item))))?
         })
@@ -223,7 +223,7 @@ impl Comparison<'_> {
     }
 }
 
-/// A member's name in brackets, with only the escapes that every server reads in a path.
+/// Returns a member's name in brackets, with only the escapes that every server reads in a path.
 fn selector(name: &[u8]) -> Vec<u8> {
     let mut out = b"[\"".to_vec();
     for byte in unescape(name).iter() {

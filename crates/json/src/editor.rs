@@ -19,7 +19,7 @@ use crate::value::{Document, Step, Value};
 pub(crate) enum Change<'t> {
     /// Sets a member, or removes it.
     Member(&'t [u8], Option<&'t [u8]>),
-    /// Replaces a range of items by the items in a body.
+    /// Replaces a range of array items with those in a body (comma-separated items).
     Items(Range<u64>, &'t [u8]),
 }
 
@@ -32,7 +32,7 @@ impl<'t> Change<'t> {
         }
     }
 
-    /// The text of a small value after the change; `None` if the change does not suit it.
+    /// Returns the text of a small value after the change; `None` if the change does not fit its type.
     fn applied_to(&self, text: &[u8]) -> Option<Vec<u8>> {
         let body = match (self, text[0]) {
             (Self::Member(name, item), b'{') => with_member(inside(text), name, *item),
@@ -49,7 +49,7 @@ impl<'t> Change<'t> {
     }
 }
 
-/// The body of an object with a member set or removed.
+/// Returns the body of an object with a member set or removed.
 fn with_member(body: &[u8], name: &[u8], item: Option<&[u8]>) -> Vec<u8> {
     let Some(item) = item else {
         let others = children(body).filter(|member| member.name != name);
@@ -65,7 +65,7 @@ fn with_member(body: &[u8], name: &[u8], item: Option<&[u8]>) -> Vec<u8> {
 /// The effect of a node's change on the rest of the document.
 #[derive(Default)]
 struct Effect {
-    /// The growth of the text.
+    /// The growth of the document's text, in bytes.
     bytes: i64,
     /// The nodes that have lost their references.
     orphans: Vec<Id>,
@@ -112,7 +112,7 @@ impl Editor<'_, '_> {
         change: &Change<'_>,
     ) -> Option<()> {
         let document = self.document();
-        // The last node on the way, and its child that has the location.
+        // The last node on the path, and its child that contains the location.
         let (mut holder, mut held, mut value) = (None, document.root(), document.root());
         for step in location {
             let child = value.child(step)?;
@@ -287,7 +287,7 @@ impl Editor<'_, '_> {
             bucket.extend_from_slice(old);
             put_bucket_entry(&mut bucket, (fingerprint, run));
         } else {
-            // Two members may have equal entries, and only one goes.
+            // Two members may have equal bucket entries, so remove only one.
             let mut gone = Some((fingerprint, run));
             let kept =
                 bucket_entries(old).filter(|entry| gone.take_if(|gone| gone == entry).is_none());

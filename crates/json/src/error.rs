@@ -4,11 +4,11 @@ use std::fmt;
 
 use crate::limits::{DEPTH_MAX, DOCUMENT_BYTES_MAX, MATCHES_MAX, OUTPUT_BYTES_MAX};
 
-/// A refusal. Its text lacks the code of an error reply.
+/// The reason for refusing a JSON text, path or change. Its message has no error code such as `ERR`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the texts below explain the variants")]
 pub enum Error {
-    /// Lines and columns count from 1.
+    /// A syntax error. Lines and columns count from 1.
     Syntax {
         what: &'static str,
         line: usize,

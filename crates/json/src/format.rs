@@ -11,11 +11,11 @@ use crate::text::item_len;
 /// The white space that JSON.GET adds.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Indentation<'a> {
-    /// Begins a line, once for each level.
+    /// INDENT: written at the start of a line, once per nesting level.
     pub indent: &'a [u8],
-    /// Ends a line.
+    /// NEWLINE: written at the end of a line.
     pub newline: &'a [u8],
-    /// Follows a colon.
+    /// SPACE: written after a colon.
     pub space: &'a [u8],
 }
 
@@ -57,7 +57,7 @@ impl Indentation<'_> {
     }
 }
 
-/// Takes a scalar, an empty container or one sign off a text.
+/// Consumes and returns the next token: a scalar, an empty container, or one punctuation character.
 fn next_token<'a>(text: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = match text {
         [] => return None,
@@ -68,7 +68,7 @@ fn next_token<'a>(text: &mut &'a [u8]) -> Option<&'a [u8]> {
     text.split_off(..len)
 }
 
-/// The types of the option FPHA of JSON.SET that lose digits.
+/// The lossy float types of JSON.SET's option FPHA.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the names are standard")]
 pub enum Precision {
@@ -116,7 +116,7 @@ impl Precision {
             Self::Bfloat16 => bf16::from_f32(single).to_f32(),
             Self::Float32 => single,
         };
-        // By way of the text, 0.1 does not become 0.10000000149011612.
+        // Convert through text, so that 0.1 does not become 0.10000000149011612.
         Some(Number::parse(format!("{single:e}").as_bytes())?.spelled())
     }
 }

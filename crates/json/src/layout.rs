@@ -12,7 +12,7 @@
 //! | run of an object | id, 1, run number | members |
 //! | bucket of an object | id, 2, bucket number | for each member: fingerprint 1, run number as varint |
 //!
-//! A number in a name is its length and its big-endian bytes, so the blocks of a node lie together and in
+//! A number in a name is its length and its big-endian bytes, so the blocks of a node are adjacent and in
 //! this order. The tail of a string is its text. That of an array has one byte for each run, the number of
 //! its items: so an insertion renames no run. Buckets are a hash index from names to runs.
 
@@ -38,18 +38,18 @@ impl Id {
         Self(self.0 + 1)
     }
 
-    /// The node that a block belongs to.
+    /// Returns the node that a block belongs to.
     pub(crate) fn of_block(mut name: &[u8]) -> Self {
         Self(take_number(&mut name))
     }
 
-    /// The node that an item refers to, unless it is text.
+    /// Returns the node that an item refers to, unless it is text.
     #[inline]
     pub(crate) fn of_item(item: &[u8]) -> Option<Self> {
         (item[0] == REFERENCE).then(|| Self(decimal(&item[1..])))
     }
 
-    /// The nodes that a run refers to.
+    /// Returns the nodes that a run refers to.
     pub(crate) fn all_in(run: &[u8]) -> impl Iterator<Item = Self> {
         memchr::memchr_iter(REFERENCE, run).filter_map(|at| Self::of_item(&run[at..]))
     }
@@ -117,18 +117,18 @@ fn take_number(name: &mut &[u8]) -> u64 {
         .fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// The number that a text begins with.
+/// Parses the decimal number at the start of `text`.
 fn decimal(text: &[u8]) -> u64 {
     let digits = text.iter().take_while(|byte| byte.is_ascii_digit());
     digits.fold(0, |number, digit| number * 10 + u64::from(digit - b'0'))
 }
 
-/// The root block of a document with nodes.
+/// Encodes the root block of a document that has nodes.
 pub(crate) fn root_of(reference: &[u8], text_len: u64) -> Vec<u8> {
     [reference, b",", text_len.to_string().as_bytes()].concat()
 }
 
-/// The top item and the length of the document's text.
+/// Decodes a root block into the top item and the length of the document's text.
 #[inline]
 pub(crate) fn read_root(root: &[u8]) -> (&[u8], u64) {
     match Id::of_item(root).and_then(|_| memchr::memchr(b',', root)) {
@@ -140,7 +140,7 @@ pub(crate) fn read_root(root: &[u8]) -> (&[u8], u64) {
 /// The first block of a node, without its tail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
-    /// A bracket, a brace or a quote.
+    /// The first byte of the node's text: `[`, `{` or `"`.
     pub(crate) opening: u8,
     pub(crate) parent: Id,
     pub(crate) children: u64,
@@ -159,7 +159,7 @@ impl Header {
         out
     }
 
-    /// Returns the tail too.
+    /// Decodes a header block. Also returns the tail that follows the header.
     pub(crate) fn decode(block: &[u8]) -> (Self, &[u8]) {
         let mut reader = Reader::new(block);
         let mut number = || reader.varint("header").expect("the header of a node");
@@ -173,7 +173,7 @@ impl Header {
         (header, reader.rest())
     }
 
-    /// The bits that an index of this object should have. It grows fourfold, to be rebuilt less often.
+    /// Returns the bucket bits for this object's index. It grows fourfold, to be rebuilt less often.
     pub(crate) fn wanted_bucket_bits(self) -> u8 {
         let bits = self
             .children
@@ -183,7 +183,7 @@ impl Header {
         (bits.next_multiple_of(2) as u8).min(BUCKET_BITS_MAX)
     }
 
-    /// The bucket and the fingerprint of a member's name.
+    /// Returns the bucket and the fingerprint of a member's name.
     pub(crate) fn hash(self, locator: &Locator, name: &[u8]) -> (u64, u8) {
         let hash = u64::from(locator.member_hash(name));
         (hash >> (32 - self.bucket_bits), hash as u8)
@@ -195,13 +195,13 @@ pub(crate) fn put_bucket_entry(bucket: &mut Vec<u8>, (fingerprint, run): (u8, u6
     put_varint(bucket, run);
 }
 
-/// The fingerprints and run numbers in a bucket.
+/// Returns the fingerprints and run numbers in a bucket.
 pub(crate) fn bucket_entries(bucket: &[u8]) -> impl Iterator<Item = (u8, u64)> {
     let mut reader = Reader::new(bucket);
     std::iter::from_fn(move || Some((reader.u8("fingerprint").ok()?, reader.varint("run").ok()?)))
 }
 
-/// The run of an array that has an index, and the items before that run. Past the end, it is the last run.
+/// Finds the run that holds an array's item `index`, or the last run. Also returns the items before that run.
 pub(crate) fn run_with(counts: &[u8], index: u64) -> (usize, u64) {
     let (mut run, mut before) = (0, 0);
     for stride in [64, 1] {

@@ -1,7 +1,7 @@
 //! JSON documents: their text, their storage in a collection, paths, and edits. The crate knows no command.
 //!
 //! A document is stored as *canonical text*: without white space or repeated names, and with one spelling for
-//! each string and number. So a read copies bytes, and equal scalars have equal bytes. A long text is cut
+//! each string and number. So a read copies bytes, and equal scalars have equal bytes. A long text is split
 //! into blocks, and a write replaces a few of them.
 //!
 //! ```text
@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Every replica runs this code in apply. Spellings, thresholds, counted work and error texts are therefore
-//! replicated state, and change only with a level. That is why no JSON library is used.
+//! replicated state, and change only with a new feature level. That is why no JSON library is used.
 //!
 //! | modules | job |
 //! |---|---|
@@ -18,9 +18,9 @@
 //! | `editor`, `path` | changing blocks; finding values |
 //! | `value`, `builder` | reading blocks; cutting text into blocks |
 //! | `layout` | the bytes of blocks |
-//! | `parse`, `format` | text from clients, and for them |
+//! | `parse`, `format` | parsing clients' text; formatting it for replies |
 //! | `text`, `number` | walking over canonical text |
-//! | `error`, `limits` | the ground |
+//! | `error`, `limits` | basic types and constants |
 
 mod builder;
 mod difference;
@@ -47,7 +47,7 @@ pub use plan::Plan;
 pub use text::{put_string, unescape};
 pub use value::{Document, Step, Type, Value};
 
-/// Fuzz target: panics unless the input is refused, or is a stable text or a path that can be followed.
+/// Fuzz target: panics unless the input is refused, or is a text that reparses unchanged, or a usable path.
 pub fn fuzz(data: &[u8]) {
     if let Ok(text) = parse(data) {
         let again = parse(text.bytes()).expect("canonical text");

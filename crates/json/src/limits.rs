@@ -1,4 +1,4 @@
-//! Every limit and threshold, with its reason. All of them decide replicated state.
+//! Every limit and threshold, with its reason. All of them affect the replicated state.
 
 /// The longest canonical text of a document. With its framing it fits one argument of a request, so DUMP,
 /// imports and the journal carry any document whole.
@@ -16,29 +16,29 @@ pub const PATH_BYTES_MAX: usize = 64 << 10;
 /// The deepest nesting of filters, brackets and negations in a path, which are evaluated by recursion.
 pub(crate) const FILTER_DEPTH_MAX: usize = 16;
 
-/// The deepest recursion while a path is followed. Each filter may start again at the root, and the stack of
+/// The deepest recursion while a path is evaluated. Each filter may start again at the root, and the stack of
 /// a thread must hold all of it.
 pub(crate) const WALK_DEPTH_MAX: usize = DEPTH_MAX + 32;
 
 /// The most values that a path selects. A write holds the location of each.
 pub const MATCHES_MAX: usize = 2_000_000;
 
-/// The work that any command may do on a document, in units of about a nanosecond.
+/// The work that any command may do on a document, however small, in units of about a nanosecond.
 pub(crate) const WORK_UNITS_MIN: u64 = 50_000_000;
 
 /// The further work for each byte of the document: enough for a few passes with a filter.
 pub(crate) const WORK_UNITS_PER_BYTE: u64 = 128;
 
-/// The work of looking at a value, beside its bytes.
+/// The work of visiting a value, apart from its bytes.
 pub(crate) const VISIT_UNITS: u64 = 20;
 
-/// The work of one change, beside the bytes that it adds.
+/// The work of one change, apart from the bytes that it adds.
 pub(crate) const CHANGE_UNITS: u64 = 4000;
 
-/// The memory of a match, with its result and its part of the reply, and of each step of its location.
+/// The memory of a match with its result and reply, and the memory of each step of its location.
 pub(crate) const MATCH_BYTES: (u64, u64) = (256, 16);
 
-/// The memory of a change, and of each step of its location beside the name.
+/// The memory of a planned change, and the memory of each step of its location apart from the name.
 pub(crate) const CHANGE_BYTES: (u64, u64) = (224, 40);
 
 /// The longest regular expression. Each Unicode class in it takes kilobytes before its size is known.
@@ -48,16 +48,16 @@ pub(crate) const PATTERN_BYTES_MAX: usize = 4096;
 /// about half a microsecond for each.
 pub(crate) const PATTERN_RANGES_MAX: u64 = 300_000;
 
-/// The work of compiling the regular expressions of one path.
+/// The limit on the work of compiling the regular expressions of one path.
 pub const PATTERN_UNITS_MAX: u64 = 200_000_000;
 
 /// The longest document that is one block. Below this, a tree costs more time and memory than a scan.
 pub(crate) const ROOT_BYTES_MAX: usize = 4096;
 
-/// The longest value that lies inside a run of its parent. The journal sends such a value whole.
+/// The longest value that is stored inline in its parent's block. The journal sends such a value whole.
 pub(crate) const INLINE_BYTES_MAX: usize = 1024;
 
-/// A run takes no child that would make it longer. Two runs then fill a leaf of the tree.
+/// The size limit of a run (a block of consecutive children). Two runs then fill a leaf of the tree.
 pub(crate) const RUN_BYTES: usize = 1000;
 
 /// The most items in a run of an array: its header has one byte for that count.

@@ -22,7 +22,7 @@ impl Number {
         (integer.and_then(Self::integer)).or_else(|| Self::double(text.parse().ok()?))
     }
 
-    /// `None` beyond 64 bits.
+    /// Creates an integer. Returns `None` if it does not fit 64 bits.
     #[must_use]
     pub fn integer(value: i128) -> Option<Self> {
         (i64::MIN.into()..=u64::MAX.into())
@@ -30,13 +30,13 @@ impl Number {
             .then_some(Self::Integer(value))
     }
 
-    /// `None` unless the value is finite.
+    /// Creates a double. Returns `None` unless the value is finite.
     #[must_use]
     pub fn double(value: f64) -> Option<Self> {
         value.is_finite().then_some(Self::Double(value))
     }
 
-    /// The nearest double.
+    /// Returns the nearest double.
     #[must_use]
     pub fn to_f64(self) -> f64 {
         match self {
@@ -52,7 +52,7 @@ impl Number {
         }
     }
 
-    /// The canonical text.
+    /// Returns the canonical text.
     #[must_use]
     pub fn spelled(self) -> String {
         match self {
@@ -66,8 +66,8 @@ impl Number {
     }
 }
 
-/// Whether a number with these digits around its point, and no exponent, is certainly canonical. A double
-/// keeps any 15 digits.
+/// Returns true if a number with these digits around its point, and no exponent, is certainly canonical. A
+/// double keeps any 15 digits.
 #[inline]
 pub(crate) fn is_canonical(is_negative: bool, whole: &[u8], fraction: &[u8]) -> bool {
     match fraction {

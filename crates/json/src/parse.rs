@@ -1,7 +1,7 @@
 //! Checks a client's JSON (RFC 8259) and makes it canonical, in one pass.
 //!
-//! Stretches that are canonical already are copied late, so a wholly canonical text is not copied at all. Of
-//! a repeated name, the first position and the last value count.
+//! Parts that are already canonical are copied lazily, so a wholly canonical text is not copied at all. A
+//! repeated member name keeps its first position and its last value.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,18 +17,17 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 #[derive(Clone, Debug)]
 pub struct Text<'a> {
     pub(crate) bytes: Cow<'a, [u8]>,
-    /// The nesting of arrays and objects; 0 for a scalar.
+    /// The nesting depth of arrays and objects; 0 for a scalar.
     pub(crate) depth: usize,
 }
 
 impl Text<'_> {
-    /// The canonical bytes.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// The same text, without a copy.
+    /// Returns the same text, without a copy.
     #[must_use]
     pub fn borrowed(&self) -> Text<'_> {
         Text {
@@ -77,7 +76,7 @@ pub fn parse(input: &[u8]) -> Result<Text<'_>, Error> {
 
 type Parsed<T = ()> = Result<T, &'static str>;
 
-/// The canonical text so far is `out`, followed by `input[copied..at]`.
+/// A JSON parser. The canonical text so far is `out`, followed by `input[copied..at]`.
 #[derive(Default)]
 struct Parser<'a> {
     input: &'a [u8],
@@ -116,7 +115,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Drops the input from `start` to the position. The caller may append a replacement.
+    /// Omits the input from `start` to the current position. The caller may append a replacement.
     #[inline]
     fn cut(&mut self, start: usize) {
         self.out.reserve(self.input.len() - self.copied);
@@ -140,7 +139,7 @@ impl<'a> Parser<'a> {
         is_next
     }
 
-    /// Drops white space, and shows the next byte.
+    /// Skips white space, and returns the next byte without consuming it.
     #[inline]
     fn token(&mut self) -> Option<u8> {
         if *self.input.get(self.at)? <= b' ' {
@@ -210,7 +209,7 @@ impl<'a> Parser<'a> {
         self.take(b'}').then_some(()).ok_or("expected `,` or `}`")
     }
 
-    /// Rewrites the members from this offset of the canonical text on.
+    /// Removes duplicate member names from the object whose body starts at offset `body` of the output.
     #[cold]
     fn drop_repeated_names(&mut self, body: usize) {
         self.cut(self.at);
@@ -221,7 +220,7 @@ impl<'a> Parser<'a> {
         self.out.extend(Vec::from_iter(members).join(&b','));
     }
 
-    /// Returns the canonical text of the string.
+    /// Parses a string, and returns its canonical text.
     #[inline]
     fn string(&mut self) -> Parsed<&[u8]> {
         let (start, mut is_canonical) = (self.at, true);
@@ -278,7 +277,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// FNV-1a. A collision only costs an exact comparison.
+/// Hashes a member name with FNV-1a. A collision only costs an exact comparison.
 #[inline]
 fn fingerprint(name: &[u8]) -> u64 {
     (name.iter()).fold(0xcbf2_9ce4_8422_2325, |hash, byte| {

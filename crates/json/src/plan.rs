@@ -1,6 +1,6 @@
 //! The changes of one command. All are checked against the old document before the first one is made.
 //!
-//! They are applied in falling order of their locations: children before their parents, and high indexes
+//! They are applied in descending order of their locations: children before their parents, and high indexes
 //! first. So no change moves the location of a later one.
 
 use std::borrow::Cow;
@@ -16,12 +16,12 @@ use crate::path::Match;
 use crate::text::inside;
 use crate::value::{Document, Step, Type, Value};
 
-/// Changes that borrow their new texts, but nothing of the document.
+/// The planned changes of one command. They borrow their new texts, but nothing from the document.
 #[derive(Default, Debug)]
 pub struct Plan<'t> {
     actions: Vec<(Vec<Step<Vec<u8>>>, Action<'t>)>,
     added_bytes: u64,
-    /// A lower bound: the items that a splice removes do not count.
+    /// A lower bound on the removed bytes: the items that a splice removes do not count.
     removed_bytes: u64,
 }
 
@@ -29,14 +29,14 @@ pub struct Plan<'t> {
 enum Action<'t> {
     /// Replaces or removes the value at the location.
     Set(Option<Cow<'t, [u8]>>),
-    /// Adds a name and a text to the object at the location.
+    /// Adds a member (name and value) to the object at the location.
     Add(Vec<u8>, Cow<'t, [u8]>),
-    /// Replaces items of the array at the location by those in a body.
+    /// Replaces a range of items of the array at the location with comma-separated new items.
     Splice(Range<u64>, &'t [u8]),
 }
 
 impl Text<'_> {
-    /// An array of these items.
+    /// Returns an array of these items.
     #[must_use]
     pub fn array(items: &[Text<'_>]) -> Text<'static> {
         let body = Vec::from_iter(items.iter().map(Text::bytes)).join(&b',');
@@ -46,7 +46,7 @@ impl Text<'_> {
         }
     }
 
-    /// One string behind the other; `None` for other types.
+    /// Concatenates two JSON strings. Returns `None` for other types.
     #[must_use]
     pub fn joined(front: Value<'_>, back: Value<'_>) -> Option<Text<'static>> {
         let bytes = [
@@ -66,7 +66,7 @@ impl Text<'_> {
 /// Each method fails if the document would get too deep or too large, or the plan too large for its
 /// [memory](Document::holding_at_most).
 impl<'t> Plan<'t> {
-    /// Makes a new document, whatever the old one is.
+    /// Creates a plan that replaces the whole document.
     pub fn of_document(text: Text<'t>) -> Result<Self, Error> {
         let mut plan = Self::default();
         plan.grow(text.bytes.len(), text.depth)?;
@@ -116,8 +116,8 @@ impl<'t> Plan<'t> {
         }
     }
 
-    /// Applies a merge patch (RFC 7396) to values. One inside another is left to the patch of the outer one,
-    /// if that patch reaches it.
+    /// Applies a merge patch (RFC 7396) to the matches. A nested match is skipped if the outer one's patch
+    /// reaches it.
     pub fn merge(
         &mut self,
         document: &Document<'_>,
@@ -165,7 +165,7 @@ impl<'t> Plan<'t> {
         Ok(())
     }
 
-    /// Checks that a document may have `text_len` bytes of text.
+    /// Checks that a document of `text_len` bytes stays within the size limit after these changes.
     pub fn check_size(&self, text_len: u64) -> Result<(), Error> {
         match (text_len + self.added_bytes).saturating_sub(self.removed_bytes) {
             ..=DOCUMENT_BYTES_MAX => Ok(()),
@@ -173,13 +173,12 @@ impl<'t> Plan<'t> {
         }
     }
 
-    /// The most that the text grows, also if other changes come first.
+    /// Returns the most bytes by which the text can grow, even if other changes are applied first.
     #[must_use]
     pub fn added_bytes(&self) -> u64 {
         self.added_bytes
     }
 
-    /// Whether nothing changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.actions.is_empty()
@@ -191,7 +190,7 @@ impl<'t> Plan<'t> {
         self.actions.len() as u64 * CHANGE_UNITS + 4 * self.added_bytes
     }
 
-    /// Makes the changes. One whose location is gone, because another plan came first, is left out.
+    /// Applies the changes. A change is skipped if an earlier plan has removed its location.
     pub fn apply(mut self, edit: &mut Edit<'_>) {
         self.actions.sort_by(|one, other| other.0.cmp(&one.0));
         let (mut editor, mut actions) = (Editor(edit), self.actions.iter().peekable());
@@ -199,7 +198,7 @@ impl<'t> Plan<'t> {
             let (container, change) = match (action, &location[..]) {
                 (Action::Set(text), []) => return editor.set_root(text.as_deref()),
                 (Action::Set(None), [array @ .., Step::Index(last)]) => {
-                    // Neighbours go in one splice.
+                    // Adjacent items are removed in one splice.
                     let mut first = *last;
                     while let Some((next, Action::Set(None))) = actions.peek()
                         && next.split_last() == Some((&Step::Index(first.wrapping_sub(1)), array))
@@ -228,7 +227,7 @@ impl<'t> Plan<'t> {
         }
     }
 
-    /// Each change copies the names of its location, which may be far longer than the change.
+    /// Adds a change and counts its memory, including its copy of the location's possibly long names.
     fn push(&mut self, at: &Match<'_>, action: Action<'t>) -> Result<(), Error> {
         let bytes = at.location.iter().map(|step| match step {
             Step::Name(name) => CHANGE_BYTES.1 + name.len() as u64,
@@ -252,7 +251,7 @@ fn borrowed(step: &Step<Vec<u8>>) -> Step<&[u8]> {
     }
 }
 
-/// Whether a merge patch leaves the value at this location alone.
+/// Returns true if a merge patch leaves the value at this location alone.
 fn spares(patch: Value<'_>, location: &[Step<&[u8]>]) -> bool {
     match location {
         [step @ Step::Name(_), rest @ ..] if patch.kind() == Type::Object => {
@@ -262,7 +261,7 @@ fn spares(patch: Value<'_>, location: &[Step<&[u8]>]) -> bool {
     }
 }
 
-/// The result of a merge patch on an absent value. The patch's depth is checked already.
+/// Returns a merge patch without its nulls: its result on an absent value. Its depth is already checked.
 fn without_nulls(patch: Value<'_>) -> Text<'_> {
     fn put_object(object: Value<'_>, out: &mut Vec<u8>) {
         out.push(b'{');

@@ -1,4 +1,4 @@
-//! Walks over canonical text, which needs no checks.
+//! Iterates over canonical JSON text, which needs no validation.
 //!
 //! An *item* is the text of a value, or a reference to a large one. The *body* of an array or object is its
 //! children with commas between them.
@@ -11,11 +11,11 @@ pub(crate) struct Child<'a> {
     /// A member's name with its quotes; empty in an array.
     pub(crate) name: &'a [u8],
     pub(crate) item: &'a [u8],
-    /// Name, colon and item.
+    /// The child's whole text: name, colon and item.
     pub(crate) whole: &'a [u8],
 }
 
-/// The children in a body.
+/// Returns the children in a body.
 pub(crate) fn children(mut body: &[u8]) -> impl Iterator<Item = Child<'_>> {
     std::iter::from_fn(move || {
         body.first()?;
@@ -34,23 +34,23 @@ pub(crate) fn children(mut body: &[u8]) -> impl Iterator<Item = Child<'_>> {
     })
 }
 
-/// An array, object or string without its first and last byte.
+/// Returns an array, object or string without its first and last byte.
 pub(crate) fn inside(text: &[u8]) -> &[u8] {
     &text[1..text.len() - 1]
 }
 
-/// Where a part of a text begins in it.
+/// Returns the offset of `part`, which must be a slice of `text`.
 pub(crate) fn offset_in(text: &[u8], part: &[u8]) -> usize {
     part.as_ptr().addr() - text.as_ptr().addr()
 }
 
-/// A copy of a text in which `fresh` replaces one of its parts.
+/// Returns a copy of a text in which `fresh` replaces one of its parts.
 pub(crate) fn replaced(text: &[u8], part: &[u8], fresh: &[u8]) -> Vec<u8> {
     let at = offset_in(text, part);
     [&text[..at], fresh, &text[at + part.len()..]].concat()
 }
 
-/// The length of the first item.
+/// Returns the length of the first item.
 #[inline]
 pub(crate) fn item_len(text: &[u8]) -> usize {
     match text[0] {
@@ -89,8 +89,8 @@ fn string_len(text: &[u8]) -> usize {
     }
 }
 
-/// The number of bytes before the first quote, backslash or control character. It looks at eight at a time:
-/// most strings are too short to pay for a call of `memchr`.
+/// Returns the number of bytes before the first quote, backslash or control character. It checks eight at a
+/// time: most strings are too short to pay for a call of `memchr`.
 #[inline]
 pub(crate) fn plain_len(text: &[u8]) -> usize {
     const EACH: u64 = u64::MAX / 255;
@@ -111,7 +111,7 @@ pub(crate) fn plain_len(text: &[u8]) -> usize {
     .count()
 }
 
-/// The letters behind a backslash, and the characters that they stand for.
+/// The escape letters that follow a backslash, and the characters that they stand for.
 const ESCAPES: [(u8, u8); 8] = [
     (b'"', b'"'),
     (b'\\', b'\\'),
@@ -123,7 +123,7 @@ const ESCAPES: [(u8, u8); 8] = [
     (b'/', b'/'),
 ];
 
-/// The character and the length of the escape sequence that begins a text; `None` if it is invalid.
+/// Decodes the escape sequence at the start of `text` into its character and length; `None` if it is invalid.
 pub(crate) fn escaped_char(text: &[u8]) -> Option<(char, usize)> {
     let letter = *text.get(1)?;
     if let Some((_, byte)) = ESCAPES.iter().find(|escape| escape.0 == letter) {
@@ -156,7 +156,7 @@ pub fn put_string(mut string: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// The UTF-8 bytes of a string in quotes. An unknown escape stays as it is, since paths have regular
+/// Returns the UTF-8 bytes of a string in quotes. An unknown escape stays as it is, since paths have regular
 /// expressions in strings.
 #[must_use]
 pub fn unescape(quoted: &[u8]) -> Cow<'_, [u8]> {

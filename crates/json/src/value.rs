@@ -24,7 +24,7 @@ pub struct Document<'a> {
     top: &'a [u8],
     text_len: u64,
     pub(crate) row: Row<'a>,
-    /// Finds the members of large objects.
+    /// The keyed hasher for looking up the members of large objects.
     locator: Option<&'a Locator>,
     spent: Cell<u64>,
     units_max: u64,
@@ -40,7 +40,7 @@ pub struct Value<'a> {
     pub(crate) document: Option<&'a Document<'a>>,
 }
 
-/// The types that JSON.TYPE tells apart.
+/// The types that JSON.TYPE distinguishes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the names say it all")]
 pub enum Type {
@@ -53,7 +53,7 @@ pub enum Type {
     Object,
 }
 
-/// The way from a value to one of its children.
+/// One step of a location: from a value to one of its children.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Step<N> {
     /// The canonical text of a member's name, with its quotes.
@@ -62,7 +62,7 @@ pub enum Step<N> {
     Index(u64),
 }
 
-/// A large value.
+/// A large value that is stored in blocks of its own.
 #[derive(Clone, Copy)]
 pub(crate) struct Node<'a> {
     pub(crate) id: Id,
@@ -82,7 +82,7 @@ pub(crate) struct Member<'a> {
 }
 
 impl Type {
-    /// The reply of JSON.TYPE.
+    /// Returns the reply of JSON.TYPE.
     #[must_use]
     pub fn name(self) -> &'static str {
         [
@@ -101,7 +101,7 @@ impl<'a> Document<'a> {
         })
     }
 
-    /// The canonical text of the document in a collection.
+    /// Returns the canonical text of the document in a collection.
     #[must_use]
     pub fn text_of(collection: CollectionRef<'a>) -> Vec<u8> {
         Self::unindexed(collection)
@@ -134,7 +134,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// Lowers the limit of work.
+    /// Lowers the work limit to at most `units`.
     #[must_use]
     pub fn within(self, units: u64) -> Self {
         Self {
@@ -152,8 +152,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// The memory that they have asked for so far. It is a function of the document and the
-    /// command.
+    /// Returns the memory counted for matches, changes and output. It depends only on document and command.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {
         self.held_bytes.get()
@@ -178,7 +177,7 @@ impl<'a> Document<'a> {
         self.text_len
     }
 
-    /// The work so far, in units of about a nanosecond.
+    /// Returns the work so far, in units of about a nanosecond.
     #[must_use]
     pub fn spent(&self) -> u64 {
         self.spent.get()
@@ -210,7 +209,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// The place and the bytes of a block.
+    /// Looks up a block by name. Returns its index and its bytes.
     fn block(&self, name: &[u8]) -> Option<(u64, &'a [u8])> {
         self.count(PLACE_UNITS);
         let (place, block) = self.row.seek(Rank::None, name).ok()?;
@@ -235,14 +234,14 @@ impl<'a> Document<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// The names and bodies of the runs from an index on.
+    /// Returns the names and bodies of the runs from an index on.
     pub(crate) fn runs(self, first: u64) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         let (row, start) = (self.document.row, self.place + 1);
         let runs = row.range(start + first, start + self.header.runs);
         runs.map(|run| (run.name.text(), run.value.text()))
     }
 
-    /// The place and the bytes of a bucket.
+    /// Returns the index and the bytes of a bucket of the object's member index.
     pub(crate) fn bucket(self, number: u64) -> (u64, &'a [u8]) {
         let place = self.place + 1 + self.header.runs + number;
         let bucket = self.document.row.get(place);
@@ -272,7 +271,7 @@ impl<'a> Node<'a> {
 }
 
 impl Text<'_> {
-    /// The value that the text spells.
+    /// Returns the text as a [`Value`].
     #[must_use]
     pub fn value(&self) -> Value<'_> {
         Value::of_text(self.bytes())
@@ -310,25 +309,25 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// `None` for another type.
+    /// Returns the value as a boolean; `None` for another type.
     #[must_use]
     pub fn as_bool(self) -> Option<bool> {
         matches!(self.item[0], b't' | b'f').then_some(self.item[0] == b't')
     }
 
-    /// `None` for another type.
+    /// Returns the value as a number; `None` for another type.
     #[must_use]
     pub fn as_number(self) -> Option<Number> {
         matches!(self.item[0], b'-' | b'0'..=b'9').then(|| Number::parse(self.item))?
     }
 
-    /// The UTF-8 bytes of a string; `None` for another type.
+    /// Returns the UTF-8 bytes of a string; `None` for another type.
     #[must_use]
     pub fn as_string(self) -> Option<Cow<'a, [u8]>> {
         self.quoted().map(unescape)
     }
 
-    /// The canonical text of a string.
+    /// Returns the canonical text of a string.
     pub(crate) fn quoted(self) -> Option<&'a [u8]> {
         let (opening, text) = (self.node()).map_or((self.item[0], self.item), |node| {
             (node.header.opening, node.tail)
@@ -346,12 +345,12 @@ impl<'a> Value<'a> {
         )
     }
 
-    /// The items of an array or the members of an object, in order. A scalar has none.
+    /// Returns the items of an array or the members of an object, in order. A scalar has none.
     pub fn children(self) -> impl Iterator<Item = (Step<&'a [u8]>, Self)> {
         self.children_from(0)
     }
 
-    /// The children from an index on.
+    /// Returns the children from an index on.
     pub fn children_from(self, index: u64) -> impl Iterator<Item = (Step<&'a [u8]>, Self)> {
         let node = self.node();
         let (run, before) = match node {
@@ -407,7 +406,7 @@ impl<'a> Value<'a> {
         children(body)
     }
 
-    /// Deep equality. The order of members does not count, but 1 differs from 1.0.
+    /// Compares two values deeply. The order of members does not matter, but 1 differs from 1.0.
     #[must_use]
     pub fn equals(self, other: Value<'_>) -> bool {
         match (self.kind(), other.kind()) {
@@ -429,7 +428,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The canonical text.
+    /// Returns the canonical text.
     #[must_use]
     pub fn text(self) -> Cow<'a, [u8]> {
         if Id::of_item(self.item).is_none() {

@@ -17,16 +17,16 @@ pub(super) enum Filter {
     All(Vec<Filter>),
     Not(Box<Filter>),
     Exists(Term),
-    /// The function says which orders satisfy the comparison.
+    /// A comparison of two terms. The function says which orderings satisfy it.
     Compare(Term, fn(Ordering) -> bool, Term),
     Matches(Term, Pattern),
-    /// The regular expression is a string in the document.
+    /// A regex match whose regular expression is a string in the document.
     MatchesValue(Term, Term),
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Term {
-    /// Canonical text.
+    /// A literal, as canonical text.
     Literal(Vec<u8>),
     FromCurrent(Vec<Segment>),
     FromRoot(Vec<Segment>),
@@ -79,7 +79,7 @@ impl Filter {
 }
 
 impl Term {
-    /// The last value, and the number of values.
+    /// Evaluates the term. Returns the last value that it selects, and the number of values.
     fn evaluate<'a>(
         &'a self,
         walk: &Walk<'a, '_>,

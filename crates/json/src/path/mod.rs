@@ -22,7 +22,7 @@ pub struct Path {
 
 #[derive(Clone, Debug)]
 enum Segment {
-    /// The value itself and all below it, parents first.
+    /// `..`: the value itself and all its descendants, parents first.
     Descendants,
     Select(Selector),
     Union(Vec<Selector>),
@@ -30,9 +30,9 @@ enum Segment {
 
 #[derive(Clone, Debug)]
 enum Selector {
-    /// Canonical text, with its quotes.
+    /// A member name, as canonical text with its quotes.
     Name(Vec<u8>),
-    /// A negative index counts from the end.
+    /// An array index. A negative one counts from the end.
     Index(i64),
     Slice {
         start: i64,
@@ -48,7 +48,6 @@ enum Selector {
 pub struct Match<'a> {
     /// The steps from the root.
     pub location: Vec<Step<&'a [u8]>>,
-    /// The value there.
     pub value: Value<'a>,
 }
 
@@ -62,39 +61,39 @@ impl Path {
         parser::parse(text)
     }
 
-    /// Whether the text of a path has none of the signs that select several values.
+    /// Returns true if a path's text has none of the characters that can select several values.
     #[must_use]
     pub fn is_surely_definite(text: &[u8]) -> bool {
         !text.iter().any(|byte| b"*?,:".contains(byte))
             && !text.windows(2).any(|pair| pair == b"..")
     }
 
-    /// Whether the path lacks the `$`.
+    /// Returns true if the path lacks the `$`.
     #[must_use]
     pub fn is_legacy(&self) -> bool {
         self.is_legacy
     }
 
-    /// Whether the path is `$` or `.`.
+    /// Returns true if the path is `$` or `.`.
     #[must_use]
     pub fn is_root(&self) -> bool {
         self.segments.is_empty()
     }
 
-    /// Whether the path has only single names and indexes, and so selects at most one value.
+    /// Returns true if the path has only single names and indexes, and so selects at most one value.
     #[must_use]
     pub fn is_definite(&self) -> bool {
         (self.segments.iter())
             .all(|one| matches!(one, Segment::Select(Selector::Name(_) | Selector::Index(_))))
     }
 
-    /// The work that parsing took, mostly for regular expressions.
+    /// Returns the work that parsing took, mostly for regular expressions.
     #[must_use]
     pub fn parse_units(&self) -> u64 {
         self.parse_units
     }
 
-    /// The canonical name at the end of the path, if it ends with one.
+    /// Returns the member name that ends the path, as canonical text, if it ends with one.
     #[must_use]
     pub fn last_name(&self) -> Option<&[u8]> {
         match self.segments.last()? {
@@ -103,17 +102,17 @@ impl Path {
         }
     }
 
-    /// The selected values, in order.
+    /// Returns the selected values, in order.
     pub fn values<'a>(&'a self, document: &'a Document<'a>) -> Result<Vec<Value<'a>>, Error> {
         collect(document, &self.segments, |_, value| Ok(value))
     }
 
-    /// The selected values with their locations, in order.
+    /// Returns the selected values with their locations, in order.
     pub fn matches<'a>(&'a self, document: &'a Document<'a>) -> Result<Vec<Match<'a>>, Error> {
         locate(document, &self.segments)
     }
 
-    /// The matches that lie inside no other one, each once.
+    /// Returns the matches that are not nested in another match, without duplicates.
     pub fn outermost<'a>(&'a self, document: &'a Document<'a>) -> Result<Vec<Match<'a>>, Error> {
         let mut matches = self.matches(document)?;
         matches.sort_by(|one, other| one.location.cmp(&other.location));
@@ -121,7 +120,7 @@ impl Path {
         Ok(matches)
     }
 
-    /// The matches of the path without its last segment.
+    /// Returns the matches of the path without its last segment.
     pub fn parents<'a>(&'a self, document: &'a Document<'a>) -> Result<Vec<Match<'a>>, Error> {
         locate(
             document,
@@ -178,7 +177,7 @@ type Found<'a, 'f> = &'f mut dyn FnMut(&[Step<&'a [u8]>], Value<'a>) -> Result<(
 struct Walk<'a, 'f> {
     document: &'a Document<'a>,
     location: Vec<Step<&'a [u8]>>,
-    /// The open calls of `follow`, also those of the walks around a filter.
+    /// The recursion depth of `follow`, including that of the enclosing searches if this is a filter's.
     depth: usize,
     found: Found<'a, 'f>,
 }

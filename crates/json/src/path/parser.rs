@@ -53,7 +53,7 @@ pub(super) fn parse(text: &[u8]) -> Result<Path, Error> {
 
 struct Parser<'a> {
     rest: &'a [u8],
-    /// The nesting of tests; 0 outside filters.
+    /// The nesting depth of filter tests; 0 outside filters.
     depth: usize,
     units: u64,
 }
@@ -173,7 +173,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A string with its single or double quotes, if one comes next.
+    /// Consumes a single- or double-quoted string if one comes next, and returns it with its quotes.
     fn string(&mut self) -> Parsed<Option<&'a [u8]>> {
         self.rest = self.rest.trim_ascii_start();
         let [quote @ (b'"' | b'\''), ..] = self.rest else {

@@ -15,9 +15,9 @@ use crate::value::Document;
 /// The work of parsing a byte of an expression, and of compiling one range.
 const BYTE_UNITS: u64 = 2000;
 const RANGE_UNITS: u64 = 500;
-/// The work of adding the other case to a class of all characters.
+/// The work of case-folding a class of all characters.
 const FOLD_UNITS: u64 = 8_000_000;
-/// The nesting of groups, which are compiled by recursion.
+/// The deepest nesting of groups, which are compiled by recursion.
 const NESTING_MAX: u32 = 32;
 
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// Returns the work too. The pattern is `None` if it is invalid or too large.
+    /// Compiles a regular expression. Returns it (`None` if invalid or too large), and the work done.
     pub(super) fn compile(source: &[u8]) -> (Option<Self>, u64) {
         let fold_units = wide_folds(&source[..source.len().min(PATTERN_BYTES_MAX)]) * FOLD_UNITS;
         if fold_units > PATTERN_UNITS_MAX {
@@ -77,7 +77,7 @@ impl Pattern {
     }
 }
 
-/// The characters and classes of an expression with its repetitions written out.
+/// Counts the characters and classes of an expression, with its repetitions expanded.
 fn size_of(tree: &Hir, counts_ranges: bool) -> u64 {
     let parts = tree
         .kind()
@@ -95,7 +95,7 @@ fn size_of(tree: &Hir, counts_ranges: bool) -> u64 {
     }
 }
 
-/// At most so often the parser folds the case of a class that may reach beyond ASCII.
+/// Returns an upper bound on how often the parser case-folds a class that may reach beyond ASCII.
 fn wide_folds(source: &[u8]) -> u64 {
     let count = |texts: &[&str]| {
         texts
