@@ -1,20 +1,20 @@
-//! Things that are known by numbers. The number of a freed thing is given out again.
+//! An arena of objects that are addressed by number. The number of a freed object is reused.
 
 use std::ops::{Index, IndexMut};
 
-/// For how many things there is room when a script has ended.
+/// The capacity, in objects, that an arena keeps after a script has ended.
 const KEPT_MAX: usize = 1000;
 
-/// The birth of a place that is free.
+/// The value in `births` that marks a free slot.
 const FREE: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(crate) struct Arena<T> {
     things: Vec<T>,
-    /// For each thing, how many the heap had made by then.
+    /// For each object, the heap's allocation count when it was created.
     births: Vec<u64>,
     free: Vec<u32>,
-    /// How many belong to the libraries. They are never freed, and scripts cannot change them.
+    /// The number of leading objects that belong to the libraries. They are never freed, and are read-only.
     permanent: usize,
 }
 
@@ -42,7 +42,7 @@ impl<T> Arena<T> {
         self.permanent = self.things.len();
     }
 
-    /// Frees all that is not permanent.
+    /// Frees all objects that are not permanent.
     pub(crate) fn reset(&mut self) {
         self.things.truncate(self.permanent);
         self.things.shrink_to(KEPT_MAX);
@@ -51,7 +51,7 @@ impl<T> Arena<T> {
         self.free = Vec::new();
     }
 
-    /// A flag for each place. Those of permanent things are set.
+    /// Returns the initial mark bits for a collection: one per slot, set for the permanent objects.
     pub(crate) fn marks(&self) -> Vec<bool> {
         (0..self.things.len())
             .map(|id| id < self.permanent)
@@ -64,7 +64,7 @@ impl<T> Arena<T> {
             .filter_map(move |(id, born)| (*born <= birth).then_some(id))
     }
 
-    /// Frees what is not marked, and puts `empty()` in its place. `keep` gets the others.
+    /// Frees unmarked objects by replacing them with `empty()`. Calls `keep` for the marked ones.
     pub(crate) fn sweep(&mut self, marks: &[bool], empty: impl Fn() -> T, keep: impl Fn(&mut T)) {
         for (id, is_marked) in marks.iter().enumerate().skip(self.permanent) {
             if *is_marked {

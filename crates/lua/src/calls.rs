@@ -1,12 +1,12 @@
-//! Calls: their frames, how deep they may lie, and what they cost.
+//! Function calls: their frames, depth limits and costs.
 //!
-//! A function stands on the stack with its arguments behind it, and its results take their place. When one
-//! function of the script calls another, the caller's [`Frame`] waits in a [`Chain`], and the thread's stack
-//! does not grow. A chain can therefore be long, and can be put aside: that is a coroutine.
+//! A function is on the stack with its arguments after it, and its results replace them. When one Lua
+//! function calls another, the caller's [`Frame`] waits in a [`Chain`], and the thread's stack does not grow.
+//! A chain can therefore be long, and can be suspended: that is a coroutine.
 //!
-//! A call by a library, for a metatable or by a `for` is *nested*: Rust waits for it, and it has a chain of
-//! its own. C's Lua 5.1 draws the line at the same place, so in both only 200 such calls lie in each other,
-//! and no coroutine yields across one.
+//! A call from a library, a metamethod or a `for` iterator is *nested*: Rust waits for it, and it has a chain
+//! of its own. C Lua 5.1 draws the line at the same place, so in both such calls nest only 200 deep, and no
+//! coroutine yields across one.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -22,37 +22,37 @@ use crate::{Dialect, HostCall};
 
 const CALL_UNITS: usize = 40;
 
-/// What it takes to move a result to the caller.
+/// The work of moving one result to the caller, in units.
 const RESULT_UNITS: usize = 2;
 
-/// How many levels a call costs beside those of the function.
+/// The stack levels that a call uses in addition to those of its function's body.
 const CALL_LEVELS: u32 = 2;
 
-/// What a chain takes of the thread's stack, as levels.
+/// The stack levels that a chain of calls uses of the thread's stack.
 const CHAIN_LEVELS: u32 = 3;
 
-/// What is counted for a frame. Its true size may change with the compiler, and replicas must agree.
+/// The memory counted for a call frame. Its real size may change with the compiler, and replicas must agree.
 const FRAME_BYTES: usize = 64;
 
-/// A call of a function of the script.
+/// The call frame of a running Lua function.
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) code: Arc<Code>,
     pub(crate) shared: Arc<[SharedId]>,
     /// The address of the next instruction.
     next: Cell<usize>,
-    /// Where the function stands on the stack. The arguments behind its parameters follow.
+    /// The stack index of the function. Its extra arguments (`...`) follow it.
     at: usize,
-    /// Where its slots begin, behind those.
+    /// The stack index of the frame's first slot, after the extra arguments.
     base: usize,
     wanted: Wanted,
 }
 
-/// Why the instructions of a call do not go on.
+/// Why the interpreter loop leaves a function's instructions.
 pub(crate) enum Exit {
-    /// It calls the function of the script that stands here.
+    /// The function calls the Lua function at this stack index.
     Call(ClosureId, usize, Wanted),
-    /// Its results stand on the stack from here on.
+    /// The function returns. Its results are on the stack from this index on.
     Return(usize),
     Yield(Yield),
 }
@@ -60,29 +60,29 @@ pub(crate) enum Exit {
 /// A call of `coroutine.yield` that has not returned.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Yield {
-    /// Where its arguments stand on the stack, and later its results.
+    /// The stack index of the yield's arguments, and later of its results.
     pub(crate) at: usize,
     wanted: Wanted,
 }
 
-/// Calls of functions of the script, each made by the one before.
+/// A stack of Lua calls, each made by the one before, that runs without recursion in Rust.
 #[derive(Default, Debug)]
 pub(crate) struct Chain {
-    /// All but the one that runs.
+    /// The frames of all calls but the running one.
     waiting: Vec<Frame>,
-    /// Where its part of the stack begins.
+    /// The stack index at which the chain's values begin.
     bottom: usize,
-    /// Up to how many bytes its frames and their slots need not be counted again.
+    /// The bytes of frames and slots that are already counted, or exempt, as the script's memory.
     counted: usize,
 }
 
 impl Frame {
-    /// Where a slot is on the stack.
+    /// Returns the stack index of a slot.
     pub(crate) fn place(&self, slot: Slot) -> usize {
         self.base + slot as usize
     }
 
-    /// Where `...` is on the stack.
+    /// Returns the stack range of `...`.
     pub(crate) fn rest(&self) -> Range<usize> {
         self.at + 1..self.base
     }
@@ -91,7 +91,7 @@ impl Frame {
         &self.code.constants[constant as usize]
     }
 
-    /// Goes to the next instruction, and gives its address.
+    /// Returns the address of the next instruction, and advances past it.
     pub(crate) fn advance(&self) -> usize {
         self.next.replace(self.next.get() + 1)
     }
@@ -102,12 +102,12 @@ impl Frame {
         }
     }
 
-    /// The line of the instruction that runs.
+    /// Returns the source line of the running instruction.
     pub(crate) fn line(&self) -> u32 {
         self.code.instructions[self.next.get() - 1].line
     }
 
-    /// What the script calls an operand of the instruction that runs.
+    /// Returns the source name of an operand of the running instruction, for error messages.
     pub(crate) fn name_of(&self, operand: usize) -> Option<String> {
         self.code.name_of(self.next.get() - 1, operand)
     }
@@ -116,7 +116,7 @@ impl Frame {
 impl Run<'_> {
     // Nested calls.
 
-    /// Calls a function for a library, which is no place in the script.
+    /// Calls a function on behalf of a library, so without a source line. Returns all results.
     pub(crate) fn call_with(
         &mut self,
         function: &Value,
@@ -128,7 +128,7 @@ impl Run<'_> {
         done.map(|()| self.stack.split_off(at))
     }
 
-    /// The first result alone.
+    /// As [`Self::call_with`], but returns only the first result.
     pub(crate) fn call_for_one(&mut self, function: &Value, arguments: &[Value]) -> Outcome<Value> {
         let line = self.line;
         let done = self.ask(function, arguments, 0);
@@ -136,7 +136,7 @@ impl Run<'_> {
         done
     }
 
-    /// The same from a line of the script, for a metatable.
+    /// Calls a metamethod from source line `line`, and returns its first result.
     pub(crate) fn ask(
         &mut self,
         function: &Value,
@@ -162,7 +162,7 @@ impl Run<'_> {
         self.call(at, wanted)
     }
 
-    /// Calls the function that stands here, and waits for its results.
+    /// Calls the function at stack index `at` as a nested call, and waits for its results.
     pub(crate) fn call(&mut self, at: usize, wanted: Wanted) -> Outcome<()> {
         self.nest(|run| {
             let Some(id) = run.begin_call(at)? else {
@@ -181,7 +181,7 @@ impl Run<'_> {
         })
     }
 
-    /// Does something as a nested call.
+    /// Runs `call` as a nested call: checks the depth limits, and opens a scope for the garbage collector.
     #[inline(always)]
     pub(crate) fn nest<T>(&mut self, call: impl FnOnce(&mut Self) -> Outcome<T>) -> Outcome<T> {
         let levels = self.levels;
@@ -216,7 +216,7 @@ impl Run<'_> {
         self.drive(chain, frame)
     }
 
-    /// Goes on with a chain that has yielded. The results of that call stand on the stack.
+    /// Resumes a chain that has yielded. The results of the `yield` call are on the stack.
     pub(crate) fn go_on(&mut self, chain: &mut Chain, from: Yield) -> Outcome<Option<Yield>> {
         self.keep(from.at, from.wanted);
         let frame = chain.waiting.pop().expect("the call that has yielded");
@@ -242,7 +242,7 @@ impl Run<'_> {
                         return Ok(None);
                     };
                     if self.dialect == Dialect::Full {
-                        // The way back through thousands of calls is as long as a loop.
+                        // Check limits here too: returning through thousands of calls is as slow as a loop.
                         self.spend(RESULT_UNITS * (self.stack.len() - frame.at))?;
                     }
                     frame = caller;
@@ -250,7 +250,7 @@ impl Run<'_> {
                 Exit::Yield(yielded) => {
                     chain.waiting.push(frame);
                     self.count_chain(chain)?;
-                    // Temporary values were not counted, so a chain that rests keeps no room for them.
+                    // Temporaries were not counted as memory, so a suspended chain keeps no room for them.
                     self.stack.shrink_to(2 * chain.counted / size_of::<Value>());
                     return Ok(Some(yielded));
                 }
@@ -289,7 +289,7 @@ impl Run<'_> {
         })
     }
 
-    /// Makes room for the local variables of a function whose arguments stand from here on, and says where.
+    /// Reserves slots for the locals of a function with arguments from `first` on. Returns the frame's base.
     #[inline(always)]
     fn lay_out(&mut self, code: &Code, first: usize) -> usize {
         let (parameters, locals) = (code.parameters, code.is_shared.len());
@@ -300,7 +300,7 @@ impl Run<'_> {
             self.stack[first..].rotate_left(parameters);
             base += more;
         }
-        // Surplus arguments may stay in these slots: each variable is set when it begins.
+        // Surplus arguments may stay in these slots: each variable is set when it is declared.
         self.resize(base + locals);
         for place in 0..parameters {
             if code.is_shared[place] {
@@ -311,7 +311,7 @@ impl Run<'_> {
         base
     }
 
-    /// Counts the memory by which a chain is larger than ever.
+    /// Counts a chain's growth beyond its previous peak as the script's memory.
     #[inline(always)]
     fn count_chain(&mut self, chain: &mut Chain) -> Outcome<()> {
         let slots = self.stack.len() - chain.bottom;
@@ -335,7 +335,7 @@ impl Run<'_> {
         self.give_levels_back(frame);
     }
 
-    /// Keeps what is wanted of the results that stand from here on.
+    /// Trims the results from stack index `at` on to the `wanted` number.
     #[inline(always)]
     fn keep(&mut self, at: usize, wanted: Wanted) {
         match wanted {
@@ -357,9 +357,9 @@ impl Run<'_> {
         }
     }
 
-    // What is called.
+    // Dispatch on the called value.
 
-    /// Makes the call of an instruction. Says nothing if the results are there already.
+    /// Performs an instruction's call. Returns `None` if the results are already on the stack.
     #[inline(always)]
     pub(crate) fn invoke(
         &mut self,
@@ -395,7 +395,7 @@ impl Run<'_> {
         }
     }
 
-    /// Gives the function that stands here if it is one of the script, and runs it if not.
+    /// Returns the Lua function at stack index `at`. Runs a native function instead, and returns `None`.
     #[inline(always)]
     fn begin_call(&mut self, at: usize) -> Outcome<Option<ClosureId>> {
         let native = loop {
@@ -415,7 +415,7 @@ impl Run<'_> {
         self.call_native(native, at).map(|()| None)
     }
 
-    /// Puts the function of its metatable before a value that is called.
+    /// Inserts the `__call` metamethod before a called value that is not a function.
     #[inline(never)]
     fn refer_call(&mut self, at: usize) -> Outcome<()> {
         let function = self.metamethod(&self.stack[at], "__call");
@@ -429,14 +429,14 @@ impl Run<'_> {
     fn call_native(&mut self, native: Native, at: usize) -> Outcome<()> {
         let levels = self.levels;
         self.take_levels(CALL_LEVELS)?;
-        // It has the arguments in its hands while it may call again.
+        // The native function borrows its arguments while it may make calls, so move the stack aside.
         let stack = std::mem::take(&mut self.stack);
         let values = &stack[at + 1..];
         let results = match native {
             Native::Standard(library, function) => {
                 let (name, body) = library::function(library, function);
                 let arguments = Arguments {
-                    // A library that calls gives it no name.
+                    // A function that a library calls has no name in errors.
                     name: if self.line == 0 { "?" } else { name },
                     is_method: std::mem::take(&mut self.is_method),
                     values,

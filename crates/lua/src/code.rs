@@ -1,4 +1,4 @@
-//! A function as instructions for a machine with a stack.
+//! A compiled function: instructions for a stack machine.
 //!
 //! A call has *slots* on the stack: first its local variables, then temporary values. The compiler knows how
 //! many temporary values there are at each instruction. The exception is a list that ends with a call or with
@@ -9,48 +9,48 @@ use std::sync::Arc;
 use crate::syntax::{Arithmetic, Binding, Comparison};
 use crate::value::{Text, Value};
 
-/// A function, or a script as a whole.
+/// A compiled function, or a whole script.
 #[derive(Default, Debug)]
 pub(crate) struct Code {
-    /// How many of the first variables are parameters.
+    /// The number of parameters, which are the first local variables.
     pub(crate) parameters: usize,
-    /// Whether it takes more arguments than those (`...`).
+    /// True if the function takes variable arguments (`...`).
     pub(crate) is_open: bool,
-    /// For each local variable, whether functions inside share it.
+    /// For each local variable, whether an inner function captures it as an upvalue.
     pub(crate) is_shared: Vec<bool>,
-    /// Where the function around it has the variables that it shares.
+    /// For each upvalue, where the enclosing function has that variable.
     pub(crate) shares: Vec<Binding>,
-    /// How deep its expressions and blocks lie in each other.
+    /// The nesting depth of the function's expressions and blocks.
     pub(crate) levels: u32,
-    /// The last one returns.
+    /// The instructions. The last one is always a return.
     pub(crate) instructions: Vec<Instruction>,
     pub(crate) constants: Vec<Value>,
     pub(crate) functions: Vec<Arc<Code>>,
-    /// In the order of instructions and operands.
+    /// The names of operands for error messages, sorted by instruction and operand.
     pub(crate) names: Vec<Name>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Instruction {
-    /// The work that is counted before it runs.
+    /// The work that is counted before the instruction runs.
     pub(crate) units: u32,
-    /// The line for its errors, if it has any.
+    /// The source line for the instruction's errors, if it can fail.
     pub(crate) line: u32,
     pub(crate) action: Action,
 }
 
-/// A place on the stack, counted from a call's first local variable.
+/// A stack index, relative to a call's first local variable.
 pub(crate) type Slot = u32;
 
-/// The number of an instruction.
+/// The index of an instruction.
 pub(crate) type Address = u32;
 
 /// Where an instruction finds an operand.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Source {
-    /// It stays there.
+    /// The operand is in this slot, and stays there.
     Kept(Slot),
-    /// It is among the last on the stack, and the instruction takes it off.
+    /// The operand is a temporary near the top of the stack, and the instruction pops it.
     Temporary(Slot),
     Constant(u32),
 }
@@ -59,7 +59,7 @@ pub(crate) enum Source {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Target {
     Top,
-    /// A variable that no functions share.
+    /// A local variable that is not captured as an upvalue.
     Local(u16),
 }
 
@@ -69,74 +69,75 @@ pub(crate) enum Wanted {
     None,
     One,
     All,
-    /// All, to return them: a function of the script takes the place of its caller.
+    /// All, for a tail call: a called Lua function replaces its caller's frame.
     Tail,
 }
 
-/// What an instruction does. A result without a target goes on top of the stack.
-// A tag of its own is read faster than one that hides in an operand's.
+/// The operation of an instruction. A result without a target is pushed onto the stack.
+// An explicit tag is faster to read than one that is packed into an operand's tag.
 #[derive(Debug)]
 #[repr(u8)]
 pub(crate) enum Action {
-    /// Carries work that only one of the ways to the next instruction has.
+    /// Does nothing. It carries work that only one of the paths to the next instruction has done.
     Nothing,
-    /// Ends the script if it is beyond a limit.
+    /// Stops the script if it has exceeded a limit.
     Check,
     Move(Source, Target),
-    /// Drops values or adds nils, until the call has so many slots.
+    /// Drops values or pushes nils until the frame has this many slots.
     Resize(Slot),
-    /// Begins a variable that functions share.
+    /// Declares a local variable that is captured as an upvalue.
     Share(u16, Source),
     Shared(Binding),
     SetShared(Binding, Source),
-    /// By the constant that is its name.
+    /// Pushes the global variable whose name is this constant.
     Global(u32),
     SetGlobal(u32, Source),
-    /// All of `...`.
+    /// Pushes all of `...`.
     Rest,
     FirstOfRest,
-    /// Makes one of the functions inside.
+    /// Creates a closure of the inner function with this index.
     Closure(u32),
     NewTable,
-    /// Puts a key and a value into the new table below them.
+    /// Sets a key and a value in the table under construction below them.
     Field(Source, Source),
-    /// Moves all values behind the new table in this slot into its list.
+    /// Moves all values above the new table in this slot into its array part.
     Fill(Slot),
-    /// Table and key.
+    /// Reads `table[key]`.
     Get(Source, Source, Target),
-    /// Table, key and value.
+    /// Sets `table[key] = value`.
     Put(Source, Source, Source),
-    /// Gives an object's function that this constant names, and the object.
+    /// Pushes the object's method that this constant names, and then the object.
     Method(Source, u32),
     Not(Source),
     Negate(Source),
     Length(Source),
     Compute(Arithmetic, Source, Source, Target),
     Compare(Comparison, Source, Source),
-    /// Joins all values from this slot on.
+    /// Concatenates all values from this slot on.
     Join(Slot),
     Jump(Address),
     JumpUnless(Source, Address),
     JumpUnlessCompared(Comparison, Source, Source, Address),
-    /// Jumps if the last value has this truth, and drops it if not: `and`, `or`.
+    /// Jumps if the top value has this truth value, and pops it otherwise: `and`, `or`.
     Decide(bool, Address),
-    /// Makes a number of the last value, which is this part of a `for`.
+    /// Converts the top value to a number. The text names that part of a numeric `for`, for errors.
     ToNumber(&'static str),
-    /// Jumps to the body if the last three values (counter, limit, step) allow another round.
+    /// Numeric `for`: jumps to the body if the top three values (counter, limit, step) allow it.
     Count {
         is_first: bool,
         variable: u16,
         body: Address,
     },
-    /// The same for a function, its state and the last key; with the first variable and how many there are.
+    /// Generic `for`: likewise with iterator, state and last key. Has the first variable, their number, and
+    /// the body.
     Each(u16, u16, Address),
-    /// Calls the function in this slot with all values behind it, and says whether a colon found it.
+    /// Calls the function in this slot with all values above it. The flag marks a method call (`a:b()`).
     Call(Slot, Wanted, bool),
     /// Returns all values from this slot on.
     Return(Slot),
 }
 
-/// What errors call an operand of an instruction.
+/// The source name of an instruction's operand, for error messages.
 #[derive(Debug)]
 pub(crate) struct Name {
     pub(crate) address: Address,
@@ -145,7 +146,7 @@ pub(crate) struct Name {
     pub(crate) text: Text,
 }
 
-/// What a name is the name of.
+/// The kind of variable or field that a [`Name`] refers to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Local,
@@ -156,7 +157,7 @@ pub(crate) enum Kind {
 }
 
 impl Code {
-    /// What the script calls an operand of an instruction.
+    /// Returns the description of an instruction's operand for error messages, such as `local 'x'`.
     pub(crate) fn name_of(&self, address: usize, operand: usize) -> Option<String> {
         let place = |name: &Name| (name.address as usize, usize::from(name.operand));
         let found = self.names.binary_search_by_key(&(address, operand), place);

@@ -1,11 +1,11 @@
-//! The garbage collector: mark and sweep, at moments that follow from the script alone.
+//! The garbage collector: mark and sweep, at moments that depend only on the script.
 //!
 //! It runs between two instructions, when the counted bytes have doubled. Then every value of the running
-//! calls is on the stack. Rust may hold others, but only while it waits for a nested call
-//! ([`crate::calls`]). So all that was made before the innermost nested call began is a root too.
+//! calls is on the stack. Rust may hold others, but only while it waits for a nested call ([`crate::calls`]).
+//! So everything that was created before the innermost nested call began is a root too.
 //!
-//! Strings are counted references and free themselves. The collector only finds out how many bytes are left.
-//! Sizes are constants, since replicas must agree on them whatever compiled them.
+//! Strings are reference-counted and free themselves. The collector only counts how many bytes remain. Sizes
+//! are constants, since replicas must agree on them whichever compiler built them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,30 +16,30 @@ use crate::run::Run;
 use crate::table::Table;
 use crate::value::{ClosureId, Native, SharedId, TableId, Value};
 
-/// A script takes at least so many bytes between two collections. Most never do.
+/// The fewest bytes that a script allocates between two collections. Most scripts never get that far.
 const GROWTH_BYTES_MIN: usize = 8 << 20;
 
-/// What a value or an instruction counts for.
+/// The memory that is counted for a value or an instruction.
 const SLOT_BYTES: usize = 24;
 
-/// A shorter string counts for each reference to it, a longer one once.
+/// A string of at least this length is counted once. A shorter one is counted for each reference to it.
 const SHARED_TEXT_BYTES_MIN: usize = 256;
 
-/// What it takes to look at a value or to sweep a place.
+/// The work of tracing a value or sweeping a slot, in units.
 const VISIT_UNITS: u64 = 10;
 
 /// The collector's view of the innermost nested call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scope {
-    /// How many things and bytes were counted when it began.
+    /// The heap's allocation count when the nested call began; `bytes` is its counted memory then.
     things: u64,
     bytes: usize,
-    /// At how many bytes the next collection is due.
+    /// The heap size at which the next collection is due.
     due_bytes: usize,
 }
 
 impl Scope {
-    /// Nothing is ever collected.
+    /// The scope in which nothing is ever collected.
     pub(crate) const NEVER: Self = Self {
         things: u64::MAX,
         bytes: 0,
@@ -68,14 +68,14 @@ impl Run<'_> {
                 .min(self.limits.bytes.saturating_sub(taken) / 2)
     }
 
-    /// The script asks for a collection.
+    /// Schedules a collection, because the script has requested one.
     pub(crate) fn collect_soon(&mut self) {
         if self.limits.collects {
             self.scope.due_bytes = 0;
         }
     }
 
-    /// Only between two instructions.
+    /// Collects garbage if a collection is due. Call it only between two instructions.
     #[inline]
     pub(crate) fn maybe_collect(&mut self) {
         if self.heap.taken > self.scope.due_bytes {
@@ -121,22 +121,22 @@ impl Run<'_> {
         let bytes = tracer.bytes + self.coroutines.bytes();
         heap.taken = match self.nested {
             1 => bytes,
-            // Strings that only Rust holds were not seen.
+            // Strings that only Rust holds were not traced, so keep counting the bytes from before the call.
             _ => heap.taken.min(self.scope.bytes + bytes),
         };
         self.scope.due_bytes = self.due_bytes();
     }
 }
 
-/// Marks what can be reached, and adds up its bytes.
+/// Marks the reachable objects, and sums their bytes.
 #[derive(Default)]
 struct Tracer {
     tables: Vec<bool>,
     closures: Vec<bool>,
     shared: Vec<bool>,
-    /// Marked, and not looked into yet.
+    /// Values that are marked but not traversed yet.
     pending: Vec<Value>,
-    /// The addresses of long strings and of code.
+    /// The addresses of the long strings and the code that are already counted.
     counted: BTreeSet<usize>,
     bytes: usize,
     visits: u64,

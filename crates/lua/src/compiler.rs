@@ -1,8 +1,8 @@
-//! From the tree of a function to its instructions.
+//! Compiles the syntax tree of a function to instructions.
 //!
 //! Work is defined on the tree: a statement or an expression is counted when it begins, before its parts. An
-//! instruction carries what has begun since the one before it. So the count is exact wherever a script can
-//! fail or be stopped, and the choice of instructions can change without a new level.
+//! instruction carries the work of all that has begun since the previous one. So the count is exact wherever
+//! a script can fail or be stopped, and the choice of instructions can change without a new level.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use crate::value::{Text, Value};
 
 const STATEMENT_UNITS: u32 = 15;
 
-/// For an expression of which exactly one value is wanted.
+/// The work counted for an expression that yields exactly one value.
 const EXPRESSION_UNITS: u32 = 10;
 
-/// Where a jump leads until [`Compiler::land`] knows.
+/// The target of a forward jump until [`Compiler::land`] patches it.
 const UNKNOWN: Address = Address::MAX;
 
 struct Compiler<'f> {
@@ -24,11 +24,11 @@ struct Compiler<'f> {
     code: Code,
     /// How many slots are in use at the next instruction.
     height: Slot,
-    /// The work that the next instruction carries.
+    /// The work that will be charged to the next instruction.
     units: u32,
-    /// The jumps out of the loops that are open.
+    /// The unpatched `break` jumps of the open loops.
     breaks: Vec<Address>,
-    /// Expressions that wait for their left part, the innermost last.
+    /// Expressions whose left operand is still being compiled, the innermost last.
     chain: Vec<&'f Expression>,
 }
 
@@ -157,7 +157,7 @@ impl<'f> Compiler<'f> {
             let value = self.value(value);
             return self.store(target, place, value);
         }
-        // All is computed before anything changes, so that values can change places.
+        // Evaluate everything before assigning anything, so that `a, b = b, a` swaps.
         let height = self.height;
         let copy = |compiler: &mut Self, part| Source::Kept(compiler.push(part));
         let places = targets.iter().map(|target| self.place(target, copy));
@@ -170,7 +170,7 @@ impl<'f> Compiler<'f> {
         self.drop_to(height);
     }
 
-    /// The table and the key of what is assigned to, if it has them.
+    /// Compiles the table and the key of an assignment's target, if it is an indexed one.
     fn place(
         &mut self,
         target: &'f Expression,
@@ -263,7 +263,7 @@ impl<'f> Compiler<'f> {
         self.emit(count(false));
     }
 
-    /// Ends a loop that began with so many breaks and slots.
+    /// Ends a loop: patches its `break` jumps from index `breaks` on, and drops the slots above `height`.
     fn end_loop(&mut self, breaks: usize, height: Slot) {
         for out in self.breaks.split_off(breaks) {
             self.land(out);
@@ -273,7 +273,7 @@ impl<'f> Compiler<'f> {
 
     // Expressions.
 
-    /// Puts values on the stack, all of the last one's if it gives several.
+    /// Pushes the values of `expressions`, including all values of a final call or `...`.
     fn list(&mut self, expressions: &'f [Expression]) {
         for (place, expression) in expressions.iter().enumerate() {
             let is_last = place + 1 == expressions.len();
@@ -285,7 +285,7 @@ impl<'f> Compiler<'f> {
         }
     }
 
-    /// The same, cut or filled to so many.
+    /// As [`Self::list`], but truncates or pads with nils to exactly `count` values.
     fn exactly(&mut self, count: usize, expressions: &'f [Expression]) {
         let height = self.height + count as Slot;
         self.list(expressions);
@@ -296,7 +296,7 @@ impl<'f> Compiler<'f> {
         self.height = height;
     }
 
-    /// Puts one value on the stack.
+    /// Compiles an expression, and pushes its one value.
     fn push(&mut self, expression: &'f Expression) -> Slot {
         let value = self.value(expression);
         self.on_top(value)
@@ -310,7 +310,7 @@ impl<'f> Compiler<'f> {
         self.height - 1
     }
 
-    /// Puts one value into a variable that no functions share.
+    /// Compiles an expression into a local variable that is not captured as an upvalue.
     fn value_to(&mut self, local: u16, expression: &'f Expression) {
         let value = self.value(expression);
         if let Expression::Compute(..) | Expression::Index(..) = expression
@@ -323,7 +323,7 @@ impl<'f> Compiler<'f> {
         }
     }
 
-    /// One value. It follows [`Expression::left`] in a loop, since the thread's stack is too small for that.
+    /// Compiles an expression to one value. Follows [`Expression::left`] in a loop, to save stack.
     fn value(&mut self, mut expression: &'f Expression) -> Source {
         let (slot, waiting) = (self.height, self.chain.len());
         self.units += EXPRESSION_UNITS;
@@ -342,7 +342,7 @@ impl<'f> Compiler<'f> {
         value
     }
 
-    /// An expression that has no left part.
+    /// Compiles an expression that has no left operand.
     fn leftmost(&mut self, expression: &'f Expression) -> Source {
         let slot = self.height;
         let (line, action) = match expression {
@@ -353,7 +353,7 @@ impl<'f> Compiler<'f> {
             Expression::Text(text) => return Source::Constant(self.text(text)),
             Expression::Single(inner) => return self.value(inner),
             Expression::Variable(binding) => match self.unshared(*binding) {
-                // No expression can change it, so it may be read later.
+                // No expression can change an uncaptured local, so it may be read later.
                 Some(local) => return Source::Kept(local.into()),
                 None => (0, Action::Shared(*binding)),
             },
@@ -385,7 +385,7 @@ impl<'f> Compiler<'f> {
         self.result_in(slot)
     }
 
-    /// The rest of an expression whose left part has this value.
+    /// Compiles the rest of an expression whose left operand is already in `left`.
     fn link(&mut self, left: Source, expression: &'f Expression) {
         match expression {
             Expression::Call(call) => self.call_of(left, call, Wanted::One),
@@ -481,14 +481,14 @@ impl<'f> Compiler<'f> {
         self.code.constants.len() as u32 - 1
     }
 
-    /// The only operand of the next instruction.
+    /// Compiles the only operand of the next instruction, and records its name for errors.
     fn named_value(&mut self, expression: &'f Expression) -> Source {
         let value = self.value(expression);
         self.name(0, expression);
         value
     }
 
-    /// Notes what errors call an operand of the next instruction.
+    /// Records the source name of an operand of the next instruction, for error messages.
     fn name(&mut self, operand: u16, expression: &Expression) {
         let Function { locals, shares, .. } = self.function;
         let (kind, text) = match expression {
@@ -518,7 +518,7 @@ impl<'f> Compiler<'f> {
 
     // Instructions.
 
-    /// That of the next instruction.
+    /// Returns the address of the next instruction.
     fn address(&self) -> Address {
         self.code.instructions.len() as Address
     }
@@ -543,7 +543,7 @@ impl<'f> Compiler<'f> {
         }
     }
 
-    /// An address for jumps. They must not pay for what began before it.
+    /// Returns an address for jumps. Pending work is emitted first, so that jumps do not pay for it.
     fn label(&mut self) -> Address {
         if self.units > 0 {
             self.emit(Action::Nothing);
@@ -551,7 +551,7 @@ impl<'f> Compiler<'f> {
         self.address()
     }
 
-    /// Makes a jump lead here.
+    /// Patches a forward jump to target the next instruction.
     fn land(&mut self, jump: Address) {
         let here = self.label();
         match &mut self.code.instructions[jump as usize].action {

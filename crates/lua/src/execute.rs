@@ -1,6 +1,6 @@
-//! The instructions of one call, up to where another call has to go on.
+//! The interpreter loop: runs the instructions of one function until it calls another or returns.
 //!
-//! Numbers are read in place. What operators do with other values is in [`operators`](crate::operators).
+//! Numbers are read in place. Operators on other values are in [`operators`](crate::operators).
 
 use std::sync::Arc;
 
@@ -89,7 +89,7 @@ impl Run<'_> {
         }
     }
 
-    /// Is done with an operand that was read in place.
+    /// Pops an operand that was read in place, if it is a temporary.
     #[inline(always)]
     fn release(&mut self, operand: Source) {
         if let Source::Temporary(_) = operand {
@@ -147,7 +147,7 @@ impl Run<'_> {
         self.deliver(frame, to, value);
     }
 
-    /// Begins a local variable: another one each time, if functions share it.
+    /// Declares a local variable. One that closures capture gets a new heap cell each time.
     #[inline(always)]
     fn declare(&mut self, frame: &Frame, local: u16, value: Value) {
         let place = frame.place(local.into());
@@ -212,7 +212,7 @@ impl Run<'_> {
         self.stack.push(first.unwrap_or_default());
     }
 
-    /// Makes a function with the variables around it that it uses.
+    /// Creates a closure, capturing its upvalues.
     #[inline(never)]
     fn closure(&mut self, frame: &Frame, function: u32) {
         let code = &frame.code.functions[function as usize];
@@ -357,7 +357,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Begins a round of a loop that counts, and says whether there is one.
+    /// Begins an iteration of a numeric `for` loop. Returns false if the loop is finished.
     #[inline(always)]
     fn count(&mut self, frame: &Frame, is_first: bool, variable: u16) -> Outcome<bool> {
         use Value::Number;
@@ -377,7 +377,7 @@ impl Run<'_> {
         Ok(goes_on)
     }
 
-    /// The same for a loop that asks a function.
+    /// Begins an iteration of a generic `for` loop. Returns false if the loop is finished.
     #[inline(never)]
     fn each(&mut self, frame: &Frame, first: u16, count: u16) -> Outcome<bool> {
         self.maybe_collect();
@@ -388,7 +388,7 @@ impl Run<'_> {
         self.line = frame.line();
         let (function, state) = (&self.stack[place - 2], &self.stack[place - 1]);
         match library::step(function, state, &control, self.heap) {
-            // The usual ones need no call.
+            // The usual iterators (of `pairs` and `ipairs`) need no call.
             Some((key, value, passed)) => {
                 self.spend(passed)?;
                 self.stack.extend([key, value]);

@@ -1,6 +1,6 @@
-//! Where the tables and functions of a script are.
+//! The heap, which holds the tables and functions of a script.
 //!
-//! All of them go when the script ends. Before that, [`crate::collector`] may free some.
+//! All of them are freed when the script ends. Before that, [`crate::collector`] may free some.
 
 use std::sync::Arc;
 
@@ -9,15 +9,15 @@ use crate::code::Code;
 use crate::table::{Secret, Table};
 use crate::value::{ClosureId, Native, SharedId, TableId, Value};
 
-/// What a table or a function takes at least, in bytes.
+/// The least memory that is counted for a table or a function, in bytes.
 pub(crate) const THING_BYTES: usize = 160;
 
-/// A function with what belongs to it.
+/// A function with its captured state.
 #[derive(Clone, Debug)]
 pub(crate) enum Closure {
-    /// One of the script, with the variables that it shares with others.
+    /// A Lua function, with its upvalues.
     Function(Arc<Code>, Arc<[SharedId]>),
-    /// One that is not written in Lua, with its first argument.
+    /// A native function, with its first argument bound.
     Bound(Native, Value),
 }
 
@@ -30,9 +30,9 @@ pub struct Heap {
     pub(crate) shared: Arena<Value>,
     /// The metatable of strings.
     pub(crate) text_metatable: Option<TableId>,
-    /// The bytes that the last collection left, and all that were asked for since.
+    /// The bytes that survived the last collection, plus all that were allocated since.
     pub(crate) taken: usize,
-    /// How many tables and functions it has made, and how often it has put something into a table.
+    /// The allocation count: the tables and functions created, plus the insertions into tables.
     pub(crate) things: u64,
 }
 
@@ -49,7 +49,7 @@ impl Heap {
         }
     }
 
-    /// What is here now outlives every script.
+    /// Makes all current objects permanent, so that they outlive every script.
     pub(crate) fn make_permanent(&mut self) {
         self.tables.make_permanent();
         self.closures.make_permanent();
@@ -57,7 +57,7 @@ impl Heap {
         self.reset();
     }
 
-    /// Frees what a script has made.
+    /// Frees everything that a script has created.
     pub(crate) fn reset(&mut self) {
         self.tables.reset();
         self.closures.reset();
@@ -65,30 +65,29 @@ impl Heap {
         (self.taken, self.things) = (0, 0);
     }
 
-    /// Counts bytes that are asked for. The host does so for what it makes.
+    /// Counts an allocation of `bytes`. The host calls this for the values that it creates.
     pub fn take(&mut self, bytes: usize) {
         self.taken = self.taken.saturating_add(bytes);
     }
 
-    /// The bytes of all values, including those that no collection has freed yet.
+    /// Returns the bytes of all values, including those that no collection has freed yet.
     #[must_use]
     pub fn taken(&self) -> usize {
         self.taken
     }
 
-    /// Counts something that is made, and its bytes.
+    /// Counts a new object and its bytes.
     fn make(&mut self, bytes: usize) {
         self.things += 1;
         self.take(bytes);
     }
 
-    /// An empty table.
     pub fn new_table(&mut self) -> TableId {
         self.make(THING_BYTES);
         TableId(self.tables.add(Table::new(self.secret), self.things))
     }
 
-    /// A table with these values under 1, 2, 3 and so on.
+    /// Creates a table with `values` at the indexes 1, 2, 3 and so on.
     pub fn new_list(&mut self, values: impl IntoIterator<Item = Value>) -> Value {
         let id = self.new_table();
         for value in values {
@@ -97,17 +96,17 @@ impl Heap {
         Value::Table(id)
     }
 
-    /// A table with one value under a name.
+    /// Creates a table with one field.
     pub fn new_record(&mut self, name: &str, value: Value) -> Value {
         let id = self.new_table();
         self.set_text(id, name, value);
         Value::Table(id)
     }
 
-    /// A table.
+    /// Returns the table with this id.
     ///
     /// # Panics
-    /// If it is none of this heap.
+    /// If the id is not from this heap.
     #[must_use]
     pub fn table(&self, id: TableId) -> &Table {
         &self.tables[id.0]
@@ -117,19 +116,19 @@ impl Heap {
         &mut self.tables[id.0]
     }
 
-    /// Puts a value under a key, whatever the table says to that. Says whether the key could be one.
+    /// Sets a key, ignoring the metatable and the read-only flag. Returns false if the key is nil or NaN.
     pub fn set(&mut self, id: TableId, key: &Value, value: Value) -> bool {
         self.make(size_of::<Value>());
         self.table_mut(id).set(key, value)
     }
 
-    /// The same under a name.
+    /// As [`Self::set`], for a string key.
     pub(crate) fn set_text(&mut self, id: TableId, name: &str, value: Value) {
         self.make(size_of::<Value>());
         self.table_mut(id).set_text(name, value);
     }
 
-    /// Puts a value behind the last one of a list.
+    /// Appends a value to a table's array part.
     pub fn push(&mut self, id: TableId, value: Value) {
         self.make(size_of::<Value>());
         self.table_mut(id).push(value);

@@ -1,4 +1,4 @@
-//! From the bytes of a script to its tokens.
+//! The lexer, which splits the bytes of a script into tokens.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::number;
 use crate::value::Text;
 
-/// Words that cannot be names, and signs. The longer ones come first, so that the first match is right.
+/// The operators and punctuation. Longer ones come first, so that the first match is the right one.
 const SIGNS: &[&str] = &[
     "...", "..", "==", "~=", "<=", ">=", "+", "-", "*", "/", "%", "^", "#", "<", ">", "=", "(",
     ")", "{", "}", "[", "]", ";", ":", ",", ".",
@@ -16,10 +16,10 @@ const WORDS: &[&str] = &[
     "nil", "not", "or", "repeat", "return", "then", "true", "until", "while",
 ];
 
-/// What the parser looks at.
+/// A token of Lua source.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Token {
-    /// A word of the language, or a sign.
+    /// A keyword, an operator or a punctuation mark.
     Mark(&'static str),
     Name(Text),
     Number(f64),
@@ -27,24 +27,24 @@ pub(crate) enum Token {
     End,
 }
 
-/// Why a text is no script, as Lua says it, with the chunk's name and the line.
+/// A syntax error in Lua's wording, with the chunk's name and the line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SyntaxError(pub String);
 
-/// Cuts a script into tokens.
+/// Splits a script into tokens.
 #[derive(Debug)]
 pub(crate) struct Lexer<'a> {
     source: &'a [u8],
     chunk: &'a str,
     at: usize,
     pub(crate) line: u32,
-    /// Where the token is that was read last.
+    /// The byte range of the last token that was read.
     read: Range<usize>,
 }
 
 impl<'a> Lexer<'a> {
     pub(crate) fn new(source: &'a [u8], chunk: &'a str) -> Self {
-        // A first line for the system's shell is none of the script.
+        // Skip a shebang line.
         let at = match source.first() {
             Some(b'#') => line_end(source, 0),
             _ => 0,
@@ -58,7 +58,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// An error near the token that was read last.
+    /// Builds a syntax error that quotes the last token read.
     pub(crate) fn error_near(&self, what: &str) -> SyntaxError {
         self.error_at(what, self.read.clone())
     }
@@ -75,7 +75,7 @@ impl<'a> Lexer<'a> {
         SyntaxError(format!("{}:{}: {what}", self.chunk, self.line))
     }
 
-    /// The next token.
+    /// Reads the next token.
     pub(crate) fn token(&mut self) -> Result<Token, SyntaxError> {
         self.skip_blanks()?;
         let begin = self.at;
@@ -190,7 +190,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// What follows a backslash.
+    /// Decodes the escape sequence after a backslash, and appends it to `text`.
     fn escaped(&mut self, begin: usize, text: &mut Vec<u8>) -> Result<(), SyntaxError> {
         let rest = self.rest();
         let Some(&first) = rest.first() else {
@@ -230,7 +230,7 @@ impl<'a> Lexer<'a> {
         Ok(())
     }
 
-    /// A text in long brackets, if one begins here. The first line end in it is left out.
+    /// Reads a long string (`[[...]]`), if one begins here. A newline right after the opening is dropped.
     fn long_text(&mut self, what: &str) -> Result<Option<Text>, SyntaxError> {
         let rest = self.rest();
         let level = rest

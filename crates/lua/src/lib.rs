@@ -1,23 +1,23 @@
-//! Lua 5.1, for scripts that every replica runs and that must come out the same on each.
+//! A deterministic Lua 5.1 interpreter, for scripts that must have the same result on every replica.
 //!
-//! A script that writes is an entry of the log, and each replica runs it when the entry's turn comes. So
-//! nothing in it may hang on the machine: not the order in which a table is gone over (C's Lua goes by the
-//! places of things in memory), not the last digit of a sine (the system's library may be another), not how
-//! much memory is free. That is why this is an interpreter of its own, in safe Rust:
+//! A script that writes is a log entry, and each replica runs it at apply. So nothing in it may depend on the
+//! machine: not the iteration order of a table (C Lua's depends on memory addresses), not the last digit of a
+//! sine (system libraries differ), not the amount of free memory. That is why kvorum has its own interpreter,
+//! in safe Rust:
 //!
-//! - [`parse`](Script::parse) makes a tree of a text, and instructions of the tree;
-//! - [`Machine::run`] runs them. All that a script may do is counted, and bounded: its work, its memory, and
-//!   how deep its calls lie in each other. Where a bound is reached is the same on every replica, too;
-//! - tables go over their keys in the order in which these came, and the few functions that C leaves to the
-//!   system are taken from one library;
+//! - [`parse`](Script::parse) turns a text into a syntax tree, and the tree into instructions;
+//! - [`Machine::run`] runs them. A script's work, memory and call depth are all counted and bounded. A limit
+//!   is reached at the same point on every replica, too;
+//! - tables iterate in insertion order, and the few functions that C takes from the system come from one
+//!   fixed library;
 //! - garbage is collected by counted bytes, so at the same instruction everywhere.
 //!
-//! The language is that of the Lua 5.1 reference manual without files and compiled chunks, with
-//! the libraries that scripts of Redis find: `string`, `table`, `math`, `bit`, `struct`, `cjson`,
-//! `cmsgpack` and `coroutine`. Errors have the texts of C's Lua, since programs look at them.
+//! The language is that of the Lua 5.1 reference manual without files and compiled chunks, with the libraries
+//! that Redis offers to scripts: `string`, `table`, `math`, `bit`, `struct`, `cjson`, `cmsgpack` and
+//! `coroutine`. Errors have the texts of C Lua, since applications check them.
 //!
-//! Calls have their frames outside the thread's stack (`calls.rs`). From the keyspace's level 2 on, that
-//! allows coroutines and 16,383 open calls.
+//! Call frames are kept off the thread's stack (`calls.rs`). From the keyspace's level 2 on, that allows
+//! coroutines and a call depth of 16,383.
 
 #![forbid(unsafe_code)]
 
@@ -51,43 +51,43 @@ pub use crate::lexer::SyntaxError;
 pub use crate::table::Table;
 pub use crate::value::{ClosureId, CoroutineId, Native, TableId, Text, Value};
 
-/// How much of the language a machine has. All replicas must run a script in the same dialect.
+/// The subset of Lua that a machine supports. All replicas must run a script in the same dialect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// No coroutines. Each call takes as many of [`Limits::levels`] as its function's blocks and expressions
-    /// are deep, and a call of a table is never a tail call.
+    /// No coroutines. Each call uses as many [`Limits::levels`] as its function's blocks and expressions are
+    /// nested, and calling a table is never a tail call.
     Shallow,
     /// Coroutines, and calls as deep as in Redis. Their frames count as memory.
     Full,
 }
 
-/// How much a script may do.
+/// The resource limits and the random seed of one script run.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Its work, in units of about a nanosecond. What the host does for it counts, too.
+    /// The work limit, in units of about a nanosecond. The host's work for the script counts too.
     pub units: u64,
-    /// How many bytes it may have.
+    /// The memory limit, in bytes.
     pub bytes: usize,
-    /// Whether garbage is collected. If not, all that it has ever asked for counts. If so, the host must keep
-    /// no table or function.
+    /// Whether garbage is collected. If not, every allocation counts against `bytes`. If so, the host must
+    /// not keep any table or function.
     pub collects: bool,
-    /// How deep libraries, metatables and coroutines may call each other; see also [`Dialect::Shallow`]. Each
-    /// level takes up to a kilobyte of the thread's stack.
+    /// The deepest nesting of calls through libraries, metatables and coroutines; see also
+    /// [`Dialect::Shallow`]. Each level takes up to a kilobyte of the thread's stack.
     pub levels: u32,
-    /// How many arguments and results one call of `unpack` or `string.byte` has together, if that is limited.
+    /// The most arguments plus results of one call of `unpack` or `string.byte`, if that is limited.
     pub call_values: Option<usize>,
-    /// Where `math.random` begins: 48 bits.
+    /// The 48-bit seed of `math.random`.
     pub seed: u64,
 }
 
 impl Limits {
-    /// Whether a call has no room for so many arguments and results.
+    /// Returns true if `values` arguments and results exceed [`Self::call_values`].
     fn overflows(&self, values: usize) -> bool {
         self.call_values.is_some_and(|most| values > most)
     }
 }
 
-/// A script that can be run.
+/// A compiled script.
 #[derive(Clone, Debug)]
 pub struct Script {
     code: Arc<Code>,
@@ -95,10 +95,10 @@ pub struct Script {
 }
 
 impl Script {
-    /// Reads a script. The chunk's name stands before the line in errors.
+    /// Parses and compiles a script. Error messages show the name `chunk` before the line number.
     ///
     /// # Errors
-    /// If it is none.
+    /// If the script has a syntax error.
     pub fn parse(source: &[u8], chunk: &str) -> Result<Self, SyntaxError> {
         Ok(Self {
             code: compiler::compile(&parser::parse(source, chunk, &mut 0)?),
@@ -107,48 +107,47 @@ impl Script {
     }
 }
 
-/// A call of a function of the host.
+/// A script's call of a host function, such as `redis.call`.
 #[derive(Debug)]
 pub struct HostCall<'a> {
-    /// Which function: the number in [`Native::Host`].
+    /// The called function's number, as in [`Native::Host`].
     pub function: u16,
-    /// What it was called with.
     pub arguments: &'a [Value],
-    /// Where tables are.
+    /// The heap that holds the script's tables.
     pub heap: &'a mut Heap,
-    /// What the script has done so far, in the units of [`Limits::units`]. The host adds what it does.
+    /// The script's work so far, in the units of [`Limits::units`]. The host adds its own work.
     pub spent: &'a mut u64,
 }
 
-/// The functions of the host. The error is thrown as it is, as by `error`.
+/// The callback that runs the host's functions. An `Err` value is thrown unchanged, as by `error`.
 pub type Host<'a> = dyn FnMut(HostCall<'_>) -> Result<Value, Value> + 'a;
 
-/// Names a function and makes its arguments, once a script has come to its end.
+/// A callback that returns the function to call, and its arguments, once a script has finished.
 pub type Call<'a> = &'a dyn Fn(&mut Heap) -> (Value, Vec<Value>);
 
-/// Why a script did not come to its end.
+/// The error with which a script failed.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Failure {
-    /// What it threw: mostly a text with the place in front.
+    /// The thrown value: usually a message prefixed with chunk name and line.
     pub value: Value,
     /// The line that was being run, if it is known.
     pub line: Option<u32>,
-    /// Whether it was ended because it had reached one of its limits.
+    /// True if the script was stopped because it reached one of its limits.
     pub is_limit: bool,
 }
 
-/// A script at its end, with all that it has made.
+/// The result of a finished script, with the heap that its values refer to.
 #[derive(Debug)]
 pub struct Ended<'a> {
-    /// What it gave back.
+    /// The script's return value, or its error.
     pub result: Result<Value, Failure>,
-    /// Where its tables are.
+    /// The heap that holds the script's tables.
     pub heap: &'a mut Heap,
-    /// What it has done, in the units of [`Limits::units`], the host's part included.
+    /// The script's work, including the host's, in the units of [`Limits::units`].
     pub spent: u64,
 }
 
-/// Runs scripts, one after the other. They share nothing but the libraries, which none can change.
+/// Runs scripts, one after the other. They share nothing but the libraries, which are read-only.
 #[derive(Debug)]
 pub struct Machine {
     heap: Heap,
@@ -157,14 +156,14 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine of [`Dialect::Shallow`].
+    /// Creates a machine for [`Dialect::Shallow`].
     #[must_use]
     pub fn new(secret: [u8; 16], host: &[(&str, &str, Value)]) -> Self {
         Self::of_dialect(Dialect::Shallow, secret, host)
     }
 
-    /// A machine with the usual libraries and those of the host: for each value the library and the name in
-    /// it. The secret keeps others from making keys that fall together in tables. No result depends on it.
+    /// Creates a machine with the standard libraries and the `host` values, each given as (library, name,
+    /// value). `secret` keys the hash of tables against collision attacks. No result depends on it.
     #[must_use]
     pub fn of_dialect(dialect: Dialect, secret: [u8; 16], host: &[(&str, &str, Value)]) -> Self {
         let mut heap = Heap::new(Secret(secret));
@@ -177,7 +176,7 @@ impl Machine {
         }
     }
 
-    /// Runs a script and has somebody look at what came out, before all that it made is freed. The lists are
+    /// Runs a script, and calls `finish` with the result before the script's heap is freed. `lists` are
     /// global variables while it runs.
     pub fn run<T>(
         &mut self,
@@ -199,7 +198,7 @@ impl Machine {
         finished
     }
 
-    /// Runs a script, and then a function that it has given to the host. Both share the limits.
+    /// Runs a script, and then a function that it has registered with the host. Both share the limits.
     pub fn run_and_call<T>(
         &mut self,
         (script, call): (&Script, Call<'_>),
@@ -229,7 +228,7 @@ impl Machine {
             limits,
             host,
         );
-        // The host keeps the functions that it is given.
+        // No garbage collection then: the host holds on to the registered functions.
         run.limits.collects &= call.is_none();
         let mut done = run.call_for_one(&function, &[]);
         run.limits = limits;

@@ -1,6 +1,6 @@
-//! Numbers as text, and back: what `strtod` and `printf` do in C, the same on every machine.
+//! Parses and formats numbers as C's `strtod` and `printf` do, with the same result on every machine.
 
-/// A longer text is no number.
+/// The longest text that is parsed as a number.
 pub(crate) const DIGITS_MAX: usize = 1000;
 
 /// Reads a number as `tonumber` does: decimal or hexadecimal, with blanks around it.
@@ -28,7 +28,7 @@ pub fn parse(text: &[u8]) -> Option<f64> {
     Some(if is_negative { -number } else { number })
 }
 
-/// Reads a whole number in a base of 2 to 36.
+/// Parses an integer in a base from 2 to 36.
 pub(crate) fn parse_in(digits: &str, base: u32) -> Option<f64> {
     let mut number = 0.0;
     for digit in digits.chars() {
@@ -37,7 +37,7 @@ pub(crate) fn parse_in(digits: &str, base: u32) -> Option<f64> {
     (!digits.is_empty()).then_some(number)
 }
 
-/// A number as `tostring` writes it: with at most 14 digits.
+/// Formats a number as `tostring` does: with at most 14 significant digits.
 #[must_use]
 pub fn text_of(number: f64) -> String {
     if number == number.trunc() && number.abs() < 1e14 {
@@ -52,15 +52,15 @@ pub fn text_of(number: f64) -> String {
     general(number, 14, false)
 }
 
-/// `%.*g`: so many digits at most, with an exponent where the number is very large or small. The alternate
-/// form keeps zeros at the end.
+/// Formats as `%.*g`: at most `digits` digits, with an exponent for very large or small numbers. The
+/// alternate form keeps trailing zeros.
 #[must_use]
 pub fn general(number: f64, digits: usize, is_alternate: bool) -> String {
     if !number.is_finite() {
         return not_finite(number);
     }
     let digits = digits.max(1);
-    // Rounded to so many digits it may have one more in front of the point.
+    // Rounding may carry into a new leading digit, so take the exponent from the rounded text.
     let scientific = format!("{number:.*e}", digits - 1);
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
@@ -82,7 +82,7 @@ pub fn general(number: f64, digits: usize, is_alternate: bool) -> String {
     }
 }
 
-/// `%.*e`.
+/// Formats as `%.*e`.
 #[must_use]
 pub fn scientific(number: f64, places: usize) -> String {
     if !number.is_finite() {
@@ -93,7 +93,7 @@ pub fn scientific(number: f64, places: usize) -> String {
     with_exponent(mantissa, exponent.parse().unwrap_or(0))
 }
 
-/// `%.*f`.
+/// Formats as `%.*f`.
 #[must_use]
 pub fn fixed(number: f64, places: usize) -> String {
     match number.is_finite() {
@@ -107,7 +107,7 @@ fn with_exponent(mantissa: &str, exponent: i32) -> String {
     format!("{mantissa}e{sign}{:02}", exponent.abs())
 }
 
-/// What is no number has no sign here: processors choose it as they like.
+/// Formats an infinity or NaN. NaN is always `-nan`, since CPUs differ in the sign that they give it.
 fn not_finite(number: f64) -> String {
     let text = match number {
         f64::INFINITY => "inf",
@@ -117,7 +117,7 @@ fn not_finite(number: f64) -> String {
     text.to_owned()
 }
 
-/// The same bits for what is no number, whatever the processor has made of it.
+/// Normalizes NaN to one bit pattern, whichever the CPU has produced.
 pub(crate) fn settled(number: f64) -> f64 {
     match number.is_nan() {
         true => f64::from_bits(0xfff8_0000_0000_0000),

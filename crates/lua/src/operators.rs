@@ -1,17 +1,17 @@
-//! What operators make of values, with the help of metatables, and their errors.
+//! The operators on Lua values, with their metamethods and errors.
 
 use crate::calls::Frame;
 use crate::run::{Outcome, Run, Thrown};
 use crate::syntax::{Arithmetic, Comparison};
 use crate::value::{TableId, Value};
 
-/// How many tables may refer to one another for what they lack.
+/// The longest chain of `__index` or `__newindex` tables.
 const REFERRALS_MAX: usize = 100;
 
 impl Run<'_> {
-    // Errors that name what was wrong.
+    // Errors that name the faulty operand.
 
-    /// The error for an operand of the instruction that runs.
+    /// Builds the type error for an operand of the running instruction.
     #[cold]
     pub(crate) fn wrong_operand(
         &self,
@@ -38,16 +38,16 @@ impl Run<'_> {
         self.error(line, &format!("attempt to {verb} {what}"))
     }
 
-    /// Counts the work to look at all of a text: to find it in a table, or to compare it.
+    /// Counts the work of reading a whole string, to hash or compare it.
     pub(crate) fn count_text(&mut self, value: &Value) {
         if let Value::Text(text) = value {
             self.spent += text.len() as u64 / 2;
         }
     }
 
-    // Tables and what they say about themselves.
+    // Tables and metatables.
 
-    /// What a value's metatable has under a name.
+    /// Returns the metamethod `name` of a value, or nil.
     pub(crate) fn metamethod(&self, value: &Value, name: &str) -> Value {
         match self.metatable(value) {
             Some(id) => self.heap.table(id).get_text(name.as_bytes()),
@@ -63,7 +63,7 @@ impl Run<'_> {
         }
     }
 
-    /// `of[key]`, where `of` is the first operand of an instruction.
+    /// Evaluates `of[key]`, where `of` is the first operand of an instruction.
     #[inline(always)]
     pub(crate) fn get(&mut self, frame: &Frame, of: &Value, key: &Value) -> Outcome<Value> {
         if let Value::Table(id) = of {
@@ -79,7 +79,7 @@ impl Run<'_> {
         self.index(of, key, frame.line())
     }
 
-    /// `of[key]`.
+    /// Evaluates `of[key]`, following `__index`.
     pub(crate) fn index(&mut self, of: &Value, key: &Value, line: u32) -> Outcome<Value> {
         let mut of = of.clone();
         self.count_text(key);
@@ -103,7 +103,7 @@ impl Run<'_> {
         Err(self.error(line, "loop in gettable"))
     }
 
-    /// `of[key] = value`.
+    /// Performs `of[key] = value`, following `__newindex`.
     pub(crate) fn set(&mut self, of: &Value, key: &Value, value: Value, line: u32) -> Outcome<()> {
         let mut of = of.clone();
         self.count_text(key);
@@ -129,7 +129,7 @@ impl Run<'_> {
         Err(self.error(line, "loop in settable"))
     }
 
-    /// Puts a value into a table, whatever its metatable says.
+    /// Sets a key in a table, ignoring its metatable (`rawset`).
     pub(crate) fn set_raw(
         &mut self,
         id: TableId,
@@ -178,7 +178,7 @@ impl Run<'_> {
         Err(self.wrong_operand(frame, operand, "perform arithmetic on", culprit))
     }
 
-    /// Has the metatable of one of two values say what comes out of them.
+    /// Calls the binary metamethod `name` of the left operand, or else of the right; `None` without one.
     fn ask_either(
         &mut self,
         name: &str,
@@ -218,7 +218,7 @@ impl Run<'_> {
         if values.iter().all(is_text) {
             return self.join(&values);
         }
-        // From the right, as far as strings go at once.
+        // Concatenate from the right, joining each run of strings in one go.
         let mut right = values.pop().unwrap_or_default();
         while let Some(left) = values.pop() {
             right = if is_text(&left) && is_text(&right) {
@@ -287,7 +287,7 @@ impl Run<'_> {
         Ok(is_equal.is_some_and(|value| value.is_true()))
     }
 
-    /// Has the metatables of two values say how they compare, if both say it in the same way.
+    /// Calls the comparison metamethod `name`, if both operands have the same one.
     fn ask_both(
         &mut self,
         name: &str,
@@ -303,7 +303,7 @@ impl Run<'_> {
             .map(Some)
     }
 
-    /// Whether a value comes before another.
+    /// Evaluates `left < right`.
     pub(crate) fn is_less(&mut self, left: &Value, right: &Value, line: u32) -> Outcome<bool> {
         match (left, right) {
             (Value::Number(left), Value::Number(right)) => Ok(left < right),
@@ -346,7 +346,7 @@ impl Run<'_> {
     }
 }
 
-/// Said where a script wants to change what all scripts share.
+/// The error for writing to a table that all scripts share.
 pub(crate) const READ_ONLY: &str = "Attempt to modify a readonly table";
 
 pub(crate) fn no_key(key: &Value) -> &'static str {
@@ -364,7 +364,7 @@ pub(crate) fn compute(operator: Arithmetic, left: f64, right: f64) -> f64 {
         Arithmetic::Multiply => left * right,
         Arithmetic::Divide => left / right,
         Arithmetic::Modulo => left - (left / right).floor() * right,
-        // The system's may differ in the last digit from machine to machine.
+        // Use `libm`: the system's `pow` may differ in the last digit between machines.
         Arithmetic::Power => libm::pow(left, right),
     }
 }

@@ -1,4 +1,4 @@
-//! From tokens to the tree of a script, by recursive descent.
+//! A recursive-descent parser from tokens to the syntax tree of a script.
 
 use std::sync::Arc;
 
@@ -8,23 +8,23 @@ use crate::syntax::{
 };
 use crate::value::Text;
 
-/// How deep blocks and expressions may lie in each other.
+/// The deepest nesting of blocks and expressions.
 const LEVELS_MAX: u32 = 200;
 
-/// How many local variables a function may have, those of all its blocks counted.
+/// The most local variables in a function, over all its blocks.
 const LOCALS_MAX: usize = 1000;
 
-/// How many variables may be seen at one place. Each name is looked for among them.
+/// The most variables in scope at one point. Each name is looked up among them linearly.
 const SEEN_MAX: usize = 1000;
 
-/// How many variables may be looked at until a script is read: a tenth of a second's worth. Those of
-/// programs take a hundredth of it.
+/// The most variable comparisons for name lookups while parsing a script: a tenth of a second. Real scripts
+/// need a hundredth of that.
 const LOOKS_MAX: usize = 50_000_000;
 
 type Parsed<T> = Result<T, SyntaxError>;
 
-/// Reads a script. The chunk's name stands in errors. Says how many variables were looked at, since that may
-/// be far more than the script has bytes.
+/// Parses a script; `chunk` names it in errors. Adds the number of variable comparisons to `looks`, since
+/// that may far exceed the script's length.
 pub(crate) fn parse(source: &[u8], chunk: &str, looks: &mut usize) -> Parsed<Function> {
     let mut parser = Parser {
         lexer: Lexer::new(source, chunk),
@@ -43,17 +43,17 @@ pub(crate) fn parse(source: &[u8], chunk: &str, looks: &mut usize) -> Parsed<Fun
     Ok(parser.close_function(0, body))
 }
 
-/// A function that is being read.
+/// The parser's state for a function that is being parsed.
 struct Scope {
     locals: Vec<Text>,
     is_shared: Vec<bool>,
-    /// Which variables are seen just now, the innermost last.
+    /// The local variables that are currently in scope, the innermost last.
     seen: Vec<u16>,
     shares: Vec<Share>,
     is_open: bool,
-    /// How many loops are open in it.
+    /// The number of loops that are open in the function.
     loops: u32,
-    /// The level at which it begins, and the deepest one in it.
+    /// The nesting level at which the function begins; `deepest` is the deepest level in it.
     begins: u32,
     deepest: u32,
 }
@@ -76,18 +76,18 @@ impl Scope {
 struct Parser<'a> {
     lexer: Lexer<'a>,
     token: Token,
-    /// The token behind it, if somebody had to look.
+    /// The lookahead token and its line, if it was already read.
     ahead: Option<(Token, u32)>,
-    /// The line of the token.
+    /// The line of the current token.
     line: u32,
     levels: u32,
-    /// From the script itself to the function that is being read.
+    /// The enclosing functions, from the script itself to the one that is being parsed.
     functions: Vec<Scope>,
-    /// How many variables were looked at so far.
+    /// The number of variable comparisons so far.
     looks: &'a mut usize,
 }
 
-/// What binds how strongly, to its left and to its right.
+/// Returns a binary operator's left and right precedence.
 fn strength(operator: &'static str) -> Option<(u8, u8)> {
     Some(match operator {
         "or" => (1, 1),
@@ -101,7 +101,7 @@ fn strength(operator: &'static str) -> Option<(u8, u8)> {
     })
 }
 
-/// That of `not`, `-` and `#`.
+/// The precedence of `not`, unary `-` and `#`.
 const UNARY: u8 = 8;
 
 impl Parser<'_> {
@@ -120,7 +120,7 @@ impl Parser<'_> {
         self.token == Token::Mark(mark)
     }
 
-    /// Goes on if the token is this one.
+    /// Consumes the current token if it is `mark`. Returns true if it was.
     fn took(&mut self, mark: &'static str) -> Parsed<bool> {
         let is_it = self.is(mark);
         if is_it {
@@ -140,7 +140,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What closes something that was opened in a line.
+    /// Consumes `mark`, which closes the `open` token from `line`, or fails with an error that names both.
     fn expect_close(&mut self, mark: &'static str, open: &str, line: u32) -> Parsed<()> {
         if self.took(mark)? {
             return Ok(());
@@ -165,7 +165,7 @@ impl Parser<'_> {
         self.functions.last_mut().expect("a function is open")
     }
 
-    /// What was read so far lies one level deeper than it did.
+    /// Increases the nesting level by one, and fails beyond the limit.
     fn sink(&mut self) -> Parsed<()> {
         self.levels += 1;
         if self.levels > LEVELS_MAX {
@@ -177,7 +177,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Reads something that lies one level deeper.
+    /// Runs `read` one nesting level deeper.
     fn deeper<T>(&mut self, read: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         let levels = self.levels;
         self.sink()?;
@@ -188,7 +188,7 @@ impl Parser<'_> {
 
     // Variables.
 
-    /// Makes a local variable that nothing sees yet.
+    /// Declares a local variable that is not in scope yet.
     fn declare(&mut self, name: Text) -> Parsed<u16> {
         let count = self.scope().locals.len();
         if count >= LOCALS_MAX {
@@ -209,7 +209,7 @@ impl Parser<'_> {
         self.scope().seen.extend(locals);
     }
 
-    /// Finds a variable by its name, from a function outwards; `None` if it is global.
+    /// Resolves a variable name, from `function` outwards. Returns `None` if it is global.
     fn find(&mut self, function: usize, name: &Text) -> Option<Binding> {
         let scope = &mut self.functions[function];
         *self.looks += scope.seen.len() + scope.shares.len();
@@ -253,7 +253,7 @@ impl Parser<'_> {
 
     // Statements.
 
-    /// Statements up to the end of a block, and what they declare is forgotten.
+    /// Parses a block, and then takes its local variables out of scope.
     fn block(&mut self) -> Parsed<Block> {
         let seen = self.scope().seen.len();
         let block = self.open_block()?;
@@ -261,7 +261,7 @@ impl Parser<'_> {
         Ok(block)
     }
 
-    /// The same, and what they declare is still seen.
+    /// Parses a block, but leaves its local variables in scope.
     fn open_block(&mut self) -> Parsed<Block> {
         self.deeper(|parser| {
             let mut block = Vec::new();
@@ -362,7 +362,7 @@ impl Parser<'_> {
         let seen = self.scope().seen.len();
         let body = self.loop_body(Self::open_block)?;
         self.expect_close("until", "repeat", line)?;
-        // The condition sees what the block has declared.
+        // The condition can use the block's local variables.
         let condition = self.expression()?;
         self.scope().seen.truncate(seen);
         Ok(Statement::Repeat(body, condition))
@@ -446,7 +446,7 @@ impl Parser<'_> {
             true => self.expressions()?,
             false => Vec::new(),
         };
-        // Their values do not see them.
+        // The new variables are not in scope in their own initializers.
         let first = self.scope().locals.len() as u16;
         let count = names.len() as u16;
         for name in names {
@@ -490,7 +490,7 @@ impl Parser<'_> {
         self.bound_by(0)
     }
 
-    /// An expression of what binds more strongly than this.
+    /// Parses an expression whose operators have a higher precedence than `limit`.
     fn bound_by(&mut self, limit: u8) -> Parsed<Expression> {
         self.deeper(|parser| {
             let levels = parser.levels;
@@ -544,7 +544,7 @@ impl Parser<'_> {
         Ok(value)
     }
 
-    /// A name or something in brackets, with all that is done to it: `a.b[c]:d(e)`.
+    /// Parses a name or a parenthesized expression, with all its suffixes: `a.b[c]:d(e)`.
     fn suffixed(&mut self) -> Parsed<Expression> {
         let line = self.line;
         let mut value = match &self.token {
@@ -660,7 +660,7 @@ impl Parser<'_> {
         Ok(matches!(&self.ahead, Some((Token::Mark("="), _))))
     }
 
-    /// The parameters and the body of a function, from the opening bracket on.
+    /// Parses the parameters and the body of a function, from the opening parenthesis on.
     fn function(&mut self, is_method: bool, line: u32) -> Parsed<Box<Function>> {
         let mut scope = Scope::new(false);
         scope.begins = self.levels;
@@ -689,7 +689,7 @@ impl Parser<'_> {
     }
 }
 
-/// Whether it can be assigned to.
+/// Returns true if the expression can be assigned to.
 fn is_target(target: &Expression) -> bool {
     use Expression::{Global, Index, Variable};
     matches!(target, Variable(_) | Global(..) | Index(..))
@@ -708,7 +708,7 @@ fn binary(mark: &'static str, left: Expression, mut right: Expression, line: u32
     let compute = |operator| move |both| Expression::Compute(operator, both, line);
     let compare = |operator| move |both| Expression::Compare(operator, both, line);
     if mark == ".." {
-        // They are joined all at once.
+        // A chain of `..` becomes one concatenation.
         let mut parts = vec![left];
         match &mut right {
             Expression::Join(more, _) => parts.append(more),

@@ -1,4 +1,4 @@
-//! A run of a script: its state, its errors, and the count of what it uses.
+//! One run of a script: its state, its errors, and the accounting of its work and memory.
 
 use crate::collector::Scope;
 use crate::heap::Heap;
@@ -6,31 +6,31 @@ use crate::library::{self, Coroutines};
 use crate::value::{TableId, Value};
 use crate::{Dialect, Host, Limits};
 
-/// What is thrown in the way of a script.
+/// An error that is propagating through a script.
 #[derive(Debug)]
 pub(crate) struct Thrown {
     pub(crate) value: Value,
-    /// Where, as far as that is known: 0 if not.
+    /// The source line of the error; 0 if unknown.
     pub(crate) line: u32,
-    /// Whether no script can catch it.
+    /// True if the script cannot catch the error.
     pub(crate) is_final: bool,
 }
 
 pub(crate) type Outcome<T> = Result<T, Box<Thrown>>;
 
-/// Memory that is longer than this comes from the system each time.
+/// The size above which an allocation needs fresh pages from the system each time.
 const LONG_BYTES: usize = 256 << 10;
 
-/// What it takes to make a table or a function, and to put something into a table under a new key.
+/// The work of creating a table or a function, or of inserting a new key into a table, in units.
 const THING_UNITS: u64 = 60;
 
-/// What it takes to begin a round of a loop.
+/// The work of beginning a loop iteration, in units.
 pub(crate) const ROUND_UNITS: usize = 10;
 
-/// For how many values the stack has room at first: enough for a short script.
+/// The initial capacity of the value stack: enough for a short script.
 const STACK_VALUES: usize = 32;
 
-/// A script on its way.
+/// The state of a running script.
 pub(crate) struct Run<'a> {
     pub(crate) heap: &'a mut Heap,
     pub(crate) globals: TableId,
@@ -38,19 +38,19 @@ pub(crate) struct Run<'a> {
     pub(crate) host: &'a mut Host<'a>,
     chunk: &'a str,
     pub(crate) stack: Vec<Value>,
-    /// The line of the script that is being run; 0 while something else calls.
+    /// The source line that is running; 0 during a call from a library or the host.
     pub(crate) line: u32,
-    /// The lines where the calls were made that are open.
+    /// The source lines of the open calls.
     pub(crate) callers: Vec<u32>,
-    /// How many of [`Limits::levels`] are taken.
+    /// The number of [`Limits::levels`] in use.
     pub(crate) levels: u32,
     /// How many nested calls are open.
     pub(crate) nested: u32,
     pub(crate) scope: Scope,
     pub(crate) coroutines: Coroutines,
-    /// Whether the function that is called was found by a colon.
+    /// True if the current call is a method call (`a:b()`).
     pub(crate) is_method: bool,
-    /// What was done so far, in units of about a nanosecond.
+    /// The work so far, in units of about a nanosecond.
     pub(crate) spent: u64,
     pub(crate) limits: Limits,
     pub(crate) settings: library::Settings,
@@ -87,7 +87,7 @@ impl<'a> Run<'a> {
 
     // Errors and limits.
 
-    /// The place in the script that messages begin with.
+    /// Returns the `chunk:line: ` prefix of error messages; empty for line 0.
     pub(crate) fn position(&self, line: u32) -> String {
         match line {
             0 => String::new(),
@@ -95,7 +95,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// An error at a line.
+    /// Builds a catchable error with `message`, at a source line.
     pub(crate) fn error(&self, line: u32, message: &str) -> Box<Thrown> {
         Box::new(Thrown {
             value: format!("{}{message}", self.position(line)).into(),
@@ -104,7 +104,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// The line where the function was called that called: 1 is the one that runs, 2 the one before it.
+    /// Returns the source line at a call level, as for `error`: 1 is the running function, 2 its caller.
     pub(crate) fn line_of(&self, level: usize) -> u32 {
         match level {
             0 => 0,
@@ -128,7 +128,7 @@ impl<'a> Run<'a> {
         thrown
     }
 
-    /// Ends the script if it has done or taken more than it may.
+    /// Stops the script if it has exceeded its work or memory limit.
     #[inline]
     pub(crate) fn check(&self) -> Outcome<()> {
         if self.spent() > self.limits.units {
@@ -140,33 +140,33 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// What was done so far, with the work that tables and functions are to make.
+    /// Returns the work so far, including that of creating tables and functions.
     pub(crate) fn spent(&self) -> u64 {
         self.spent.saturating_add(self.heap.things * THING_UNITS)
     }
 
-    /// Counts some work.
+    /// Counts work, and checks the limits.
     #[inline]
     pub(crate) fn spend(&mut self, units: usize) -> Outcome<()> {
         self.spent = self.spent.saturating_add(units as u64);
         self.check()
     }
 
-    /// Counts memory, before it is taken, and the work to fill it.
+    /// Counts memory before it is allocated, and the work to fill it.
     pub(crate) fn take(&mut self, bytes: usize) -> Outcome<()> {
         self.heap.take(bytes);
-        // The system has to find and empty pages for what is long.
+        // A large allocation costs more, since the system has to find and zero pages.
         let at_once = if bytes > LONG_BYTES { 1 } else { 8 };
         self.spend(bytes / at_once)
     }
 
-    /// The same for small pieces that pile up, so that they need new pages too.
+    /// As [`Self::take`], for small allocations that pile up, and so need fresh pages too.
     pub(crate) fn take_new(&mut self, bytes: usize) -> Outcome<()> {
         self.heap.take(bytes);
         self.spend(bytes)
     }
 
-    /// Counts a text that somebody else has made.
+    /// Counts the memory of a string that was created elsewhere.
     pub(crate) fn take_text(&mut self, value: &Value) -> Outcome<()> {
         match value {
             Value::Text(text) => self.take(text.len()),
@@ -174,7 +174,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Makes sure that so much of the thread's stack is left.
+    /// Fails with a stack overflow unless `levels` more levels of the thread's stack are left.
     pub(crate) fn room_for(&self, levels: u32) -> Outcome<()> {
         match self.levels + levels > self.limits.levels {
             true => Err(self.overflow()),
@@ -182,7 +182,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// All keys of a table with their values, as they are now.
+    /// Returns a copy of a table's current key-value pairs.
     pub(crate) fn pairs_of(&mut self, id: TableId) -> Outcome<Vec<(Value, Value)>> {
         self.take(2 * size_of::<Value>() * self.heap.table(id).size())?;
         let pairs = self.heap.table(id).pairs();
@@ -196,7 +196,7 @@ impl<'a> Run<'a> {
         self.stack.pop().expect("a value on the stack")
     }
 
-    /// Drops values or adds nils.
+    /// Resizes the stack, dropping values or pushing nils.
     #[inline(always)]
     pub(crate) fn resize(&mut self, len: usize) {
         if len != self.stack.len() {

@@ -1,34 +1,34 @@
-//! A script as a tree, with each name resolved to the place of its variable.
+//! The syntax tree of a script, with each name resolved to its variable.
 
 use crate::value::Text;
 
 /// A function, or a script as a whole.
 #[derive(Debug)]
 pub(crate) struct Function {
-    /// How many of the first variables are parameters.
+    /// The number of parameters, which are the first local variables.
     pub(crate) parameters: usize,
-    /// Whether it takes more arguments than those (`...`).
+    /// True if the function takes variable arguments (`...`).
     pub(crate) is_open: bool,
-    /// The names of its local variables. Each has a place of its own.
+    /// The names of the function's local variables. Each has a slot of its own.
     pub(crate) locals: Vec<Text>,
-    /// Which of them functions inside share.
+    /// For each local variable, whether an inner function captures it as an upvalue.
     pub(crate) is_shared: Vec<bool>,
-    /// The variables of functions around it that it shares.
+    /// The function's upvalues: the variables that it captures from enclosing functions.
     pub(crate) shares: Vec<Share>,
     pub(crate) body: Block,
-    /// How deep its expressions and blocks lie in each other.
+    /// The nesting depth of the function's expressions and blocks.
     pub(crate) levels: u32,
 }
 
-/// A variable of a function around this one.
+/// An upvalue: a variable captured from an enclosing function.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Share {
     pub(crate) name: Text,
-    /// A local variable of the next one around, or one that it shares itself.
+    /// The variable in the directly enclosing function: one of its locals, or one of its own upvalues.
     pub(crate) from: Binding,
 }
 
-/// Where a variable is.
+/// A resolved variable: the index of a local, or of an upvalue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Binding {
     Local(u16),
@@ -39,23 +39,23 @@ pub(crate) type Block = Vec<Statement>;
 
 #[derive(Debug)]
 pub(crate) enum Statement {
-    /// A call whose results nobody wants.
+    /// A call whose results are discarded.
     Call(Expression),
-    /// Variables from this place on, as many as are said.
+    /// `local`: the index of the first variable, the number of variables, and their initializers.
     Local(u16, u16, Vec<Expression>),
     Assign(Vec<Expression>, Vec<Expression>),
-    /// Conditions with what is done if they are the first that is true, and what if none is.
+    /// The `if` and `elseif` conditions with their blocks, and the `else` block.
     If(Vec<(Expression, Block)>, Block),
     While(Expression, Block),
     Repeat(Block, Expression),
-    /// The variable, from where to where by which steps.
+    /// A numeric `for`: the variable; start, limit and step; the body; the line.
     Count(u16, Box<[Expression; 3]>, Block, u32),
-    /// The first variable and how many there are; what gives their values.
+    /// A generic `for`: first variable, number of variables, iterator expressions, body and line.
     Each(u16, u16, Vec<Expression>, Block, u32),
     Do(Block),
     Return(Vec<Expression>),
     Break,
-    /// A local function, which knows itself.
+    /// `local function`, which is in scope in its own body.
     Function(u16, Box<Function>),
 }
 
@@ -66,7 +66,7 @@ pub(crate) enum Expression {
     False,
     Number(f64),
     Text(Text),
-    /// All arguments behind the parameters.
+    /// `...`: all arguments after the parameters.
     Rest,
     Variable(Binding),
     Global(Text, u32),
@@ -80,10 +80,10 @@ pub(crate) enum Expression {
     Length(Box<Expression>, u32),
     Compute(Arithmetic, Box<(Expression, Expression)>, u32),
     Compare(Comparison, Box<(Expression, Expression)>, u32),
-    /// Strings, one behind the other.
+    /// A concatenation with `..`.
     Join(Vec<Expression>, u32),
     Table(Box<Fields>),
-    /// One value at most (`(...)`).
+    /// A parenthesized expression, which yields one value at most.
     Single(Box<Expression>),
 }
 
@@ -110,13 +110,13 @@ pub(crate) enum Comparison {
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) function: Expression,
-    /// For `value:name(...)`.
+    /// The method name in `value:name(...)`.
     pub(crate) method: Option<Text>,
     pub(crate) arguments: Vec<Expression>,
     pub(crate) line: u32,
 }
 
-/// What a table is made of.
+/// The fields of a table constructor.
 #[derive(Debug, Default)]
 pub(crate) struct Fields {
     pub(crate) keyed: Vec<(Expression, Expression)>,
@@ -125,10 +125,11 @@ pub(crate) struct Fields {
 }
 
 impl Expression {
-    /// The part that was read before the parser knew of this expression: `a + b` in `a + b + c`.
+    /// Returns the left operand of a left-associative expression: `a + b` in `a + b + c`.
     ///
-    /// The parser bounds each such chain, and how deep all other parts lie. But a chain in brackets can begin
-    /// the next one, so a tree can be tens of thousands deep on this side. Nothing may recurse along it.
+    /// The parser bounds each such chain, and the nesting of all other parts. But a chain in parentheses can
+    /// begin the next one, so a tree can be tens of thousands deep on this side. Nothing may recurse along
+    /// it.
     pub(crate) fn left(&self) -> Option<&Self> {
         match self {
             Self::Index(both, _)
@@ -141,7 +142,7 @@ impl Expression {
         }
     }
 
-    /// Takes that part out, if the chain goes on in it.
+    /// Takes the left operand out, if the chain of left operands continues in it.
     fn take_chain(&mut self) -> Option<Self> {
         let left = match self {
             Self::Index(both, _)

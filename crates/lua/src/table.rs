@@ -1,7 +1,7 @@
-//! Tables: a list of what stands under 1, 2, 3, and a map of the rest.
+//! Lua tables: an array part (the *list*) for the keys 1, 2, 3 and so on, and a hash map for the rest.
 //!
-//! The map goes over its keys in the order in which they came. C's Lua goes by the places of things in
-//! memory, so that two machines go over one table in two orders.
+//! The map iterates in insertion order. C Lua's order depends on memory addresses, so two machines could
+//! iterate over one table in different orders.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, Hash};
@@ -11,7 +11,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::value::{ClosureId, CoroutineId, Native, TableId, Text, Value};
 
-/// What hashes are keyed with, so that nobody can send keys that all have the same.
+/// The key of the tables' hash function, so that no client can craft colliding keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Secret(pub(crate) [u8; 16]);
 
@@ -23,11 +23,11 @@ impl BuildHasher for Secret {
     }
 }
 
-/// A value as a key.
+/// A value used as a table key.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Key {
     Text(Text),
-    /// By its bits; zero has no sign.
+    /// A number, by its bits. Negative zero is stored as zero.
     Number(u64),
     Boolean(bool),
     Null,
@@ -37,12 +37,12 @@ enum Key {
     Coroutine(CoroutineId),
 }
 
-/// The same text, borrowed.
+/// A borrowed string that hashes and compares like `Key::Text`.
 struct TextKey<'a>(&'a [u8]);
 
 impl Hash for TextKey<'_> {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
-        // As the derived one of `Key::Text`.
+        // Must match the derived hash of `Key::Text`.
         std::mem::discriminant(&Key::Text(Text::default())).hash(state);
         self.0.hash(state);
     }
@@ -55,7 +55,7 @@ impl Equivalent<Key> for TextKey<'_> {
 }
 
 impl Key {
-    /// `None` for what cannot be one: nil, and what is no number.
+    /// Converts a value to a key. Returns `None` for nil and NaN, which cannot be keys.
     fn of(value: &Value) -> Option<Self> {
         Some(match value {
             Value::Text(text) => Key::Text(Text::clone(text)),
@@ -85,26 +85,26 @@ impl Key {
     }
 }
 
-/// A table.
+/// A Lua table.
 ///
-/// Invariants: the last value of the list is not nil; no key of the map is a place in the list, or the one
-/// behind it.
+/// Invariants: the last value of the list is not nil; no key of the map is an index of the list, or the next
+/// one.
 #[derive(Clone, Debug)]
 pub struct Table {
     list: Vec<Value>,
-    /// What is nil was taken out and may still be passed by somebody who goes over the table.
+    /// The hash part. A nil value is a tombstone of a removed key, which an ongoing iteration may still pass.
     map: IndexMap<Key, Value, Secret>,
-    /// How many of those there are.
+    /// The number of tombstones in `map`.
     gone: usize,
     /// Where strings were last found in the map, by their length and first byte. A right hint saves the keyed
     /// hash, and a wrong one changes no result.
     hints: [Cell<u8>; 16],
     pub(crate) metatable: Option<TableId>,
-    /// Scripts cannot change it.
+    /// True if the table is read-only to scripts.
     pub(crate) is_fixed: bool,
 }
 
-/// The place that a number is in a list.
+/// Converts a Lua number to a 0-based index of the list, if it is a positive integer.
 fn place(number: f64) -> Option<usize> {
     let place = number as usize;
     (place as f64 == number && place > 0).then(|| place - 1)
@@ -122,7 +122,7 @@ impl Table {
         }
     }
 
-    /// What stands under a key; nil if nothing does.
+    /// Returns the value of a key, or nil.
     #[must_use]
     pub fn get(&self, key: &Value) -> Value {
         match key {
@@ -135,7 +135,7 @@ impl Table {
         }
     }
 
-    /// The same for a string.
+    /// As [`Self::get`], for a string key.
     #[must_use]
     pub fn get_text(&self, key: &[u8]) -> Value {
         (self.index_of_text(key)).map_or(Value::Nil, |at| self.map[at].clone())
@@ -169,7 +169,7 @@ impl Table {
         self.map.get(&key).cloned().unwrap_or_default()
     }
 
-    /// Puts a value under a key. Says whether it could be one.
+    /// Sets the value of a key. Returns false for an invalid key (nil or NaN).
     pub fn set(&mut self, key: &Value, value: Value) -> bool {
         if let Value::Number(number) = key
             && let Some(place) = place(*number)
@@ -205,7 +205,7 @@ impl Table {
         true
     }
 
-    /// The same for a string, which is copied only if it is new.
+    /// As [`Self::set`], for a string key, which is copied only if it is new.
     pub(crate) fn set_text(&mut self, key: &str, value: Value) {
         match self.index_of_text(key.as_bytes()) {
             Some(at) => self.replace(at, value),
@@ -218,14 +218,14 @@ impl Table {
         self.gone -= usize::from(std::mem::replace(&mut self.map[at], value) == Value::Nil);
     }
 
-    /// Puts a value behind the last one of the list.
+    /// Appends a value to the list.
     pub fn push(&mut self, value: Value) {
         self.list.push(value);
         self.adopt();
     }
 
-    /// What stands behind the list now was in the map until now. It leaves it, or whoever goes over the table
-    /// would look for the next key behind its old place.
+    /// Moves the integer keys that now follow the list from the map into the list. They leave no tombstone,
+    /// or an iteration would resume from their old position in the map.
     fn adopt(&mut self) {
         while self.map.len() > self.gone {
             let next = Key::Number(((self.list.len() + 1) as f64).to_bits());
@@ -237,32 +237,32 @@ impl Table {
         }
     }
 
-    /// Keeps the list from ending with nil.
+    /// Removes trailing nils from the list.
     fn trim(&mut self) {
         while let Some(Value::Nil) = self.list.last() {
             self.list.pop();
         }
     }
 
-    /// A number of values that has no nil behind it (`#`).
+    /// Returns the length that `#` reports: that of the list, whose last value is never nil.
     #[must_use]
     pub fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// How many places it has, those included that were taken out: what it costs to go over all.
+    /// Returns the number of slots, including tombstones: the cost of a full iteration.
     pub(crate) fn size(&self) -> usize {
         self.list.len() + self.map.len()
     }
 
-    /// Whether there is nothing under 1.
+    /// Returns true if the list is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// The key behind this one that has a value, with it, and how many without one were passed; the first one
-    /// behind nil. `Err` if the key is none of this table.
+    /// Implements `next`: returns the key and value after `key` (the first for nil), and the number of empty
+    /// slots skipped. Returns `Err` if `key` is not in the table.
     pub(crate) fn next(&self, key: &Value) -> Result<Option<(Value, Value, usize)>, ()> {
         let listed = match key {
             Value::Nil => Some(0),
@@ -275,7 +275,7 @@ impl Table {
                 let at = Key::of(key).and_then(|key| self.map.get_index_of(&key));
                 let behind = match at {
                     Some(at) => at + 1,
-                    // It was the last of the list, and was taken out.
+                    // The key was the last of the list, and has been removed.
                     None if listed.is_some() => 0,
                     None => return Err(()),
                 };
@@ -298,7 +298,7 @@ impl Table {
         Ok(None)
     }
 
-    /// All keys that have a value, with it.
+    /// Iterates over all keys with a non-nil value.
     pub fn pairs(&self) -> impl Iterator<Item = (Value, &Value)> {
         let listed = self.list.iter().enumerate();
         let listed = listed.map(|(place, value)| ((place + 1).into(), value));
@@ -308,21 +308,21 @@ impl Table {
             .filter(|(_, value)| **value != Value::Nil)
     }
 
-    /// Puts a value at a place of the list, or behind it, and moves what is there on by one.
+    /// Inserts a value into the list at index `place`, shifting later values up.
     pub(crate) fn insert(&mut self, place: usize, value: Value) {
         self.list.insert(place, value);
         self.trim();
         self.adopt();
     }
 
-    /// Takes out what stands at a place of the list, and moves what is behind it there.
+    /// Removes the value at index `place` of the list, shifting later values down.
     pub(crate) fn remove(&mut self, place: usize) -> Value {
         let value = self.list.remove(place);
         self.trim();
         value
     }
 
-    /// Calls `each` for all that it refers to. A key that was taken out counts: it still has its place.
+    /// Calls `each` for every value that the table references, including the keys of tombstones.
     pub(crate) fn each_held(&self, mut each: impl FnMut(&Value)) {
         self.list.iter().for_each(&mut each);
         for (key, value) in &self.map {
@@ -334,18 +334,17 @@ impl Table {
             .for_each(|id| each(&Value::Table(id)));
     }
 
-    /// Gives back the room of what was taken out.
+    /// Releases spare capacity after removals.
     pub(crate) fn shrink(&mut self) {
         self.list.shrink_to(2 * self.list.len() + 4);
         self.map.shrink_to(2 * self.map.len() + 4);
     }
 
-    /// The values of the list.
     pub(crate) fn list(&self) -> &[Value] {
         &self.list
     }
 
-    /// Puts values under 1, 2, 3 and so on, whatever stands there.
+    /// Sets the keys 1, 2, 3 and so on to `values`, overwriting existing values.
     pub(crate) fn fill(&mut self, values: impl IntoIterator<Item = Value>) {
         for (place, value) in values.into_iter().enumerate() {
             match self.list.get_mut(place) {
@@ -431,7 +430,7 @@ mod tests {
     #[test]
     fn strings_that_share_a_hint_keep_their_values() {
         let mut table = Table::new(Secret([0; 16]));
-        // More than a hint can count. The removals close the map up, and so outdate the hints.
+        // More keys than a one-byte hint can index. Removals compact the map, and so invalidate the hints.
         for round in 0..3 {
             let name = |number: u32| format!("k{:04}", 600 * round + number);
             (0..600).for_each(|number| table.set_text(&name(number), f64::from(number).into()));

@@ -1,78 +1,73 @@
-//! What a script computes with.
+//! The values of Lua.
 
 use std::sync::Arc;
 
 /// The bytes of a string.
 pub type Text = Arc<[u8]>;
 
-/// Any value.
+/// A Lua value.
 ///
-/// Tables and functions are known by numbers: they lie in the [`Heap`](crate::heap::Heap) and all go with it.
+/// Tables and functions are referenced by id: they live in the [`Heap`](crate::heap::Heap), and are freed
+/// with it.
 #[derive(Clone, PartialEq, Default, Debug)]
 pub enum Value {
-    /// Nothing.
     #[default]
     Nil,
-    /// What stands for nothing where a table cannot hold that, such as in JSON.
+    /// A null that a table can hold, unlike nil: `cjson.null`.
     Null,
-    /// A truth value.
     Boolean(bool),
-    /// A number. There are no others than these.
+    /// A number. Lua 5.1 has only doubles.
     Number(f64),
-    /// A string of any bytes.
     Text(Text),
-    /// A table.
     Table(TableId),
-    /// A function of the script.
+    /// A function with captured state, usually written in Lua.
     Closure(ClosureId),
-    /// A function of a library.
+    /// A function of a library or of the host.
     Native(Native),
-    /// A coroutine.
     Coroutine(CoroutineId),
-    /// In the place of a local variable: where it is, since functions share it. No script sees this.
+    /// In a local variable's slot: the heap cell of a variable that closures capture. No script sees this.
     #[doc(hidden)]
     Shared(SharedId),
 }
 
-/// The number of a table.
+/// The id of a table in the heap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct TableId(pub(crate) u32);
 
-/// The number of a function of the script.
+/// The id of a closure in the heap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ClosureId(pub(crate) u32);
 
-/// The number of a coroutine.
+/// The id of a coroutine.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct CoroutineId(pub(crate) u32);
 
-/// The number of a variable that functions share.
+/// The id of a heap cell that holds an upvalue (a variable that closures capture).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct SharedId(pub(crate) u32);
 
 /// A function that is not written in Lua.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Native {
-    /// One of the libraries here: which library, and which function of it.
+    /// A standard library function: the index of its library, and its index in that library.
     Standard(u8, u8),
-    /// One of the host, by the number that it gave.
+    /// A host function, by the number that the host gave it.
     Host(u16),
 }
 
 impl Value {
-    /// A string.
     #[must_use]
     pub fn text(bytes: &[u8]) -> Self {
         Self::Text(Arc::from(bytes))
     }
 
-    /// Whether a condition takes it for true: all but nil and false.
+    /// Returns true if the value is truthy: anything but nil and false.
     #[must_use]
     pub fn is_true(&self) -> bool {
         !matches!(self, Value::Nil | Value::Boolean(false))
     }
 
-    /// The name of its type.
+    /// Returns the name that Lua's `type` reports.
     #[must_use]
     pub fn type_name(&self) -> &'static str {
         match self {
@@ -87,7 +82,7 @@ impl Value {
         }
     }
 
-    /// The number that it is, or is the text of.
+    /// Returns the value as a number, parsing a string if necessary.
     #[must_use]
     pub fn to_number(&self) -> Option<f64> {
         match self {
@@ -97,7 +92,7 @@ impl Value {
         }
     }
 
-    /// The string that it is, or that its number is written as.
+    /// Returns the value as a string, formatting a number if necessary.
     #[must_use]
     pub fn to_text(&self) -> Option<Text> {
         match self {

@@ -1,4 +1,4 @@
-//! The functions that are global.
+//! Lua's base library: the global functions.
 
 use crate::compiler;
 use crate::heap::{Closure, Heap};
@@ -9,14 +9,14 @@ use crate::parser;
 use crate::run::Run;
 use crate::value::{Native, Value};
 
-/// How many values a list may give at once.
+/// The most values that one `unpack` may return.
 const UNPACKED_MAX: usize = 1_000_000;
 
-/// What it takes of the stack to read a script, as levels of one.
+/// The stack levels that parsing a script needs.
 const PARSING_LEVELS: u32 = 500;
 
 pub(super) const FUNCTIONS: &[(&str, Body)] = &[
-    // Its place is known to `step`.
+    // `step` depends on this function's index.
     ("next", next),
     ("assert", assert),
     ("collectgarbage", collect_garbage),
@@ -54,7 +54,7 @@ pub(super) const FUNCTIONS: &[(&str, Body)] = &[
 
 const NEXT: Native = Native::Standard(0, 0);
 
-/// One step over a table for the functions that are mostly used for it; `None` if it takes a call.
+/// Advances a `pairs` or `ipairs` iteration without a call. Returns `None` if a real call is needed.
 pub(crate) fn step(
     function: &Value,
     state: &Value,
@@ -102,7 +102,7 @@ pub(super) fn next_in_list(
     }
 }
 
-/// What is said of a global variable that nobody has set.
+/// Raises Redis's error for reading a global variable that does not exist.
 pub(super) fn no_global(_: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure> {
     let name = arguments.get(1).to_text().unwrap_or_default();
     let name = String::from_utf8_lossy(&name);
@@ -239,7 +239,7 @@ fn compile(run: &mut Run<'_>, source: &[u8], chunk: &[u8]) -> Result<Results, Fa
     }
 }
 
-/// How a chunk is called in errors: by its name behind `=` or `@`, or else by its first line.
+/// Returns a chunk's name for errors: the text after a leading `=` or `@`, or else its first line.
 fn chunk_name(chunk: &[u8]) -> String {
     if let [b'=' | b'@', name @ ..] = chunk {
         return String::from_utf8_lossy(name).into_owned();
@@ -262,7 +262,7 @@ fn pcall(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failur
         }
         Err(thrown) if thrown.is_final => Err(thrown.into()),
         Err(thrown) => {
-            // Errors of the host are tables with a text. Scripts of Redis know only the text here.
+            // Host errors are tables with an `err` field. Redis scripts expect only that text here.
             let text = match &thrown.value {
                 Value::Table(id) => run.heap.table(*id).get_text(b"err"),
                 _ => Value::Nil,
@@ -352,7 +352,7 @@ fn to_number(_: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Fail
     Ok(Results::One(number.map_or(Value::Nil, Value::Number)))
 }
 
-/// A value as `tostring` writes it.
+/// Returns a value as `tostring` writes it.
 pub(super) fn text_of(run: &mut Run<'_>, value: &Value) -> Result<Value, Failure> {
     let function = run.metamethod(value, "__tostring");
     if function != Value::Nil {

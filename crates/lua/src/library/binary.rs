@@ -1,4 +1,4 @@
-//! `struct`: values as the fields of a C structure and back.
+//! `struct`: packs values into C structures, and unpacks them.
 
 use crate::library::{Arguments, Body, Failure, Results};
 use crate::number;
@@ -7,10 +7,10 @@ use crate::value::Value;
 
 pub(super) const FUNCTIONS: &[(&str, Body)] = &[("pack", pack), ("unpack", unpack), ("size", size)];
 
-/// How many bytes a whole number may have.
+/// The largest size of an integer field, in bytes.
 const INTEGER_BYTES_MAX: usize = 32;
 
-/// What a letter of a format stands for.
+/// The field that one letter of a format stands for.
 #[derive(Clone, Copy)]
 enum Field {
     Integer {
@@ -19,16 +19,16 @@ enum Field {
     },
     Float,
     Double,
-    /// A byte that says nothing.
+    /// A padding byte.
     Pad,
-    /// So many characters; 0 stands for all, or for as many as the number before says.
+    /// A fixed-length string. 0 means the whole string when packing, and the preceding number when unpacking.
     Characters(usize),
-    /// Characters up to a zero.
+    /// A zero-terminated string.
     Text,
 }
 
 impl Field {
-    /// How long it is, if that is known from the format.
+    /// Returns the field's size in bytes, or 0 if the format does not determine it.
     fn len(self) -> usize {
         match self {
             Field::Integer { len, .. } | Field::Characters(len) => len,
@@ -40,7 +40,7 @@ impl Field {
     }
 }
 
-/// A format on its way, with what it has set.
+/// The unparsed rest of a format, with its current endianness and alignment.
 struct Format<'a> {
     rest: &'a [u8],
     is_big: bool,
@@ -83,7 +83,7 @@ impl<'a> Format<'a> {
         Ok(len)
     }
 
-    /// The next field, and how many bytes are left out before it.
+    /// Returns the next field, and the number of padding bytes before it.
     fn next(
         &mut self,
         arguments: &Arguments<'_>,
@@ -160,7 +160,7 @@ fn pack(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure
                 } else {
                     number as u64
                 };
-                // What is longer than the number has nothing in front.
+                // In a field wider than 64 bits, the extra high bytes are zero.
                 let mut bytes = [0; INTEGER_BYTES_MAX];
                 bytes[..8].copy_from_slice(&number.to_le_bytes());
                 add(&mut bytes[..len]);
@@ -248,7 +248,7 @@ fn unpack(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failu
     Ok(Results::Many(values))
 }
 
-/// The lowest 64 bits.
+/// Decodes an integer field, keeping its lowest 64 bits.
 fn read_bits(bytes: &[u8], is_big: bool) -> u64 {
     let join = |number: u64, byte: &u8| number << 8 | u64::from(*byte);
     match is_big {

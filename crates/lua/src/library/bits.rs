@@ -1,4 +1,4 @@
-//! `bit`: numbers as 32 bits.
+//! `bit`: bitwise operations on numbers as 32-bit integers.
 
 use crate::library::{Arguments, Body, Failure, Results};
 use crate::run::Run;
@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: &[(&str, Body)] = &[
     }),
 ];
 
-/// The lowest 32 bits of a number, rounded to a whole one.
+/// Rounds an argument to an integer, and returns its lowest 32 bits.
 fn bits(arguments: &Arguments<'_>, place: usize) -> Result<u32, Failure> {
     let number = arguments.number(place)?.round_ties_even();
     let range = f64::from(u32::MAX) + 1.0;

@@ -12,13 +12,13 @@ use crate::library::{Arguments, Body, Failure, RESUME_WRAPPED, Results};
 use crate::run::{Outcome, Run};
 use crate::value::{ClosureId, CoroutineId, Value};
 
-/// What a coroutine takes beside its frames and their slots, in bytes.
+/// The memory counted for a coroutine apart from its frames and their slots, in bytes.
 const COROUTINE_BYTES: usize = 512;
 
-/// What is left of a dead one.
+/// The memory that stays counted for a dead coroutine.
 const PLACE_BYTES: usize = 16;
 
-/// What it takes to go into a coroutine and to come back.
+/// The work of resuming a coroutine and returning from it, in units.
 const RESUME_UNITS: usize = 60;
 
 pub(super) const FUNCTIONS: &[(&str, Body)] = &[
@@ -45,7 +45,7 @@ pub(super) const FUNCTIONS: &[(&str, Body)] = &[
 #[derive(Default, Debug)]
 pub(crate) struct Coroutines {
     all: Vec<State>,
-    /// The one that runs, and how many nested calls are open while its own chain runs.
+    /// The running coroutine, and the depth of nested calls at which its own chain runs.
     running: Option<(CoroutineId, u32)>,
     /// Set by `yield` for the instruction that called it.
     pub(crate) is_yielding: bool,
@@ -54,7 +54,7 @@ pub(crate) struct Coroutines {
 #[derive(Debug)]
 enum State {
     Suspended(Box<Suspended>),
-    /// It runs, or waits for one that it has resumed.
+    /// The coroutine is running, or waits for one that it has resumed.
     Active,
     Dead,
 }
@@ -62,7 +62,7 @@ enum State {
 #[derive(Debug)]
 struct Suspended {
     function: ClosureId,
-    /// `None` before it has begun.
+    /// The pending `yield` call; `None` before the coroutine has started.
     yielded: Option<Yield>,
     chain: Chain,
     stack: Vec<Value>,
@@ -81,12 +81,12 @@ impl Coroutines {
         })
     }
 
-    /// What the suspended ones hold. They live until the script ends.
+    /// Iterates over the values that suspended coroutines hold. These live until the script ends.
     pub(crate) fn values(&self) -> impl Iterator<Item = &Value> {
         self.suspended().flat_map(|suspended| &suspended.stack)
     }
 
-    /// What they take beside that.
+    /// Returns the memory of all coroutines, apart from their values.
     pub(crate) fn bytes(&self) -> usize {
         self.len() * PLACE_BYTES + self.suspended().count() * COROUTINE_BYTES
     }
@@ -144,7 +144,7 @@ fn resume(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failu
     }
 }
 
-/// What `wrap` gives out. It throws the coroutine's error again, with its own place in front.
+/// Resumes a coroutine from `coroutine.wrap`. Rethrows its error, with the caller's position prefixed.
 pub(super) fn resume_wrapped(
     run: &mut Run<'_>,
     arguments: &Arguments<'_>,
@@ -171,7 +171,7 @@ fn suspend(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Fail
     Ok(Results::Many(arguments.values.to_vec()))
 }
 
-/// Runs a coroutine, and gives what it yields or returns.
+/// Resumes a coroutine, and returns the values that it yields or returns.
 fn visit(run: &mut Run<'_>, id: CoroutineId, values: &[Value]) -> Outcome<Vec<Value>> {
     run.spend(RESUME_UNITS)?;
     run.take(size_of_val(values))?;

@@ -5,7 +5,7 @@ use crate::number;
 use crate::run::Run;
 use crate::value::Value;
 
-/// What stands between `%` and the letter.
+/// The flags, width and precision between `%` and the conversion letter.
 #[derive(Default)]
 struct Shape {
     is_left: bool,
@@ -18,7 +18,7 @@ struct Shape {
 }
 
 impl Shape {
-    /// Reads one, and gives what is behind it.
+    /// Parses flags, width and precision. Also returns the rest of the format.
     fn read(mut format: &[u8]) -> Result<(Self, &[u8]), Failure> {
         let mut shape = Self::default();
         loop {
@@ -43,7 +43,7 @@ impl Shape {
         Ok((shape, format))
     }
 
-    /// Puts blanks or zeros around what was written.
+    /// Appends `text`, padded to the width with spaces or zeros.
     fn pad(&self, text: &[u8], is_number: bool, out: &mut Vec<u8>) {
         let missing = self.width.saturating_sub(text.len());
         if self.is_left {
@@ -70,7 +70,7 @@ impl Shape {
         format!("{sign}{digits}")
     }
 
-    /// With zeros up to the precision.
+    /// Pads an integer's digits with leading zeros up to the precision.
     fn whole(&self, digits: String) -> String {
         let digits = if self.precision == Some(0) && digits == "0" {
             String::new()
@@ -81,7 +81,7 @@ impl Shape {
     }
 }
 
-/// At most two digits.
+/// Parses a width or precision of at most two digits.
 fn digits(format: &mut &[u8]) -> Result<usize, Failure> {
     let mut number = 0;
     for count in 0.. {
@@ -194,7 +194,7 @@ fn write(
     Ok(())
 }
 
-/// What C makes of a number that may be less than nothing.
+/// Converts a possibly negative number to an unsigned integer, as a C cast does.
 fn unsigned(number: f64) -> u64 {
     match number < 0.0 {
         true => (number as i64).cast_unsigned(),
@@ -202,7 +202,7 @@ fn unsigned(number: f64) -> u64 {
     }
 }
 
-/// A string as a script would write it.
+/// Appends a string as a quoted Lua literal (`%q`).
 fn quote(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     for byte in text {

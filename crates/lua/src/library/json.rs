@@ -1,4 +1,4 @@
-//! `cjson`: values as JSON (RFC 8259) and back, with the choices that scripts of Redis know.
+//! `cjson`: encodes and decodes JSON (RFC 8259), with the conventions that Redis scripts expect.
 
 use crate::library::{Arguments, Body, Failure, Results};
 use crate::number;
@@ -41,18 +41,18 @@ pub(super) const FUNCTIONS: &[(&str, Body)] = &[
         }
         Ok(run.settings.json.takes_invalid_numbers.into())
     }),
-    // How memory is kept changes no result, and what JSON cannot write is read all the same.
+    // No-ops: buffer reuse changes no result, and numbers that JSON lacks are decoded anyway.
     ("encode_keep_buffer", |_, _| Ok(true.into())),
     ("decode_invalid_numbers", |_, _| Ok(true.into())),
 ];
 
-/// What a script may set.
+/// The `cjson` settings that a script may change.
 #[derive(Debug)]
 pub(super) struct Settings {
     makes_sparse_objects: bool,
-    /// A list with more places than this often the number of its values is sparse,
+    /// An array is sparse if its largest index exceeds this multiple of its number of values.
     sparse_ratio: i64,
-    /// unless it has no more places than these.
+    /// An array whose largest index is at most this is never sparse.
     sparse_free: i64,
     encode_depth_max: usize,
     decode_depth_max: usize,
@@ -74,10 +74,10 @@ impl Default for Settings {
     }
 }
 
-/// How deep lists and objects may lie in each other.
+/// The deepest nesting of arrays and objects.
 const DEPTH_MAX: usize = 1000;
 
-/// What reading and writing take of the stack, as levels of a script.
+/// The stack levels that decoding and encoding need.
 const READING_LEVELS: u32 = 700;
 const WRITING_LEVELS: u32 = 500;
 
@@ -149,7 +149,7 @@ fn write_text(run: &mut Run<'_>, text: &[u8], out: &mut Vec<u8>) -> Result<(), F
     Ok(())
 }
 
-/// How many places a table has as a list; `None` if it is none.
+/// Returns a table's length as a JSON array, or `None` if it must be encoded as an object.
 fn places(run: &Run<'_>, id: TableId) -> Result<Option<usize>, Failure> {
     let (mut most, mut count) = (0.0_f64, 0_u32);
     for (key, _) in run.heap.table(id).pairs() {
@@ -237,7 +237,7 @@ enum Token {
     Number(f64),
     Constant(Value),
     End,
-    /// What, and where.
+    /// A malformed token: the error message, and its offset.
     Wrong(&'static str, usize),
 }
 
@@ -268,7 +268,7 @@ fn expected(what: &str, found: &Token, mut at: usize) -> Failure {
 }
 
 impl Reader<'_> {
-    /// Where the next token begins.
+    /// Skips white space, and returns the offset of the next token.
     fn skip_blanks(&mut self) -> usize {
         let rest = &self.text[self.at..];
         let is_blank = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\n' | b'\r');
@@ -329,7 +329,7 @@ impl Reader<'_> {
         }
     }
 
-    /// What follows a backslash, which is where an error is.
+    /// Decodes the escape sequence after a backslash. An error is reported at the backslash.
     fn escaped(&mut self, text: &mut Vec<u8>) -> Result<(), &'static str> {
         let begin = self.at - 1;
         let escape = self.text.get(self.at).ok_or("unexpected end of string")?;
@@ -357,7 +357,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// What follows `\u`: one code, or two that are one character.
+    /// Decodes the digits after `\u`: one code unit, or a surrogate pair.
     fn unicode(&mut self) -> Option<char> {
         let mut code = self.code()?;
         if (0xd800..0xdc00).contains(&code) && self.text[self.at..].starts_with(b"\\u") {
@@ -409,7 +409,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Whether a mark comes next, which is passed then.
+    /// Consumes `mark` if it is the next token, and returns true if it was.
     fn passes(&mut self, mark: u8) -> bool {
         let at = self.skip_blanks();
         let is_it = self.text.get(at) == Some(&mark);

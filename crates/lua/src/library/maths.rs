@@ -1,5 +1,5 @@
-//! `math`. Square roots and roundings are exact everywhere; the rest comes from one library, not the
-//! system's.
+//! `math`. Square roots and roundings are exact everywhere; the rest comes from `libm`, not the system's
+//! library.
 
 use crate::library::{Arguments, Body, Failure, Results};
 use crate::run::Run;
@@ -82,17 +82,17 @@ fn most(arguments: &Arguments<'_>, is_more: fn(f64, f64) -> bool) -> Result<Resu
     Ok(most.into())
 }
 
-/// Numbers that look like chance, and are the same on all replicas: those of `lrand48` in POSIX.
+/// The generator of `math.random`: POSIX `lrand48`, so the same on all replicas.
 #[derive(Debug)]
 pub(super) struct Chance(u64);
 
 impl Chance {
-    /// With 48 bits of a seed.
+    /// Creates a generator from a 48-bit seed.
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// At least 0 and below 1.
+    /// Returns the next random number in `[0, 1)`.
     fn next(&mut self) -> f64 {
         let next = self.0.wrapping_mul(0x5_deec_e66d).wrapping_add(0xb);
         self.0 = next & 0xffff_ffff_ffff;

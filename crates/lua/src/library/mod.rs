@@ -1,4 +1,4 @@
-//! What scripts find beside the language.
+//! The standard libraries that scripts can use.
 
 mod base;
 mod binary;
@@ -20,10 +20,10 @@ use crate::value::{Native, TableId, Text, Value};
 pub(crate) use base::step;
 pub(crate) use coroutines::Coroutines;
 
-/// A function of a library.
+/// The implementation of a library function.
 type Body = fn(&mut Run<'_>, &Arguments<'_>) -> Result<Results, Failure>;
 
-/// What a function gives back.
+/// The return values of a library function.
 pub(crate) enum Results {
     None,
     One(Value),
@@ -36,13 +36,13 @@ impl<T: Into<Value>> From<T> for Results {
     }
 }
 
-/// Why a function does not.
+/// The error that a library function raises.
 pub(crate) enum Failure {
-    /// A message, before which the place in the script is put.
+    /// A message, which gets the script's position as a prefix.
     Message(String),
     /// A value that is thrown as it is.
     Value(Value),
-    /// What somebody threw whom the function had called.
+    /// An error from a function that the library function had called.
     Thrown(Box<Thrown>),
 }
 
@@ -64,7 +64,7 @@ impl From<&str> for Failure {
     }
 }
 
-/// What a script can set for the libraries while it runs.
+/// The library settings that a script can change while it runs.
 #[derive(Debug)]
 pub(crate) struct Settings {
     json: json::Settings,
@@ -80,11 +80,11 @@ impl Settings {
     }
 }
 
-/// What a function was called with.
+/// The arguments of a call of a library function.
 pub(crate) struct Arguments<'a> {
-    /// How the function is called in errors.
+    /// The function's name in error messages.
     pub(crate) name: &'static str,
-    /// Whether the first one stood before a colon. It is not counted then.
+    /// True for a method call (`a:b()`). Errors then do not count the first argument.
     pub(crate) is_method: bool,
     pub(crate) values: &'a [Value],
 }
@@ -106,7 +106,7 @@ impl Arguments<'_> {
         self.wrong(place, &format!("{expected} expected, got {got}"))
     }
 
-    /// Any value, even nil, but one there must be.
+    /// Returns the argument at index `place`, which may be nil but must be present.
     fn any(&self, place: usize) -> Result<&Value, Failure> {
         let value = self.values.get(place);
         value.ok_or_else(|| self.wrong(place, "value expected"))
@@ -117,7 +117,7 @@ impl Arguments<'_> {
         number.ok_or_else(|| self.wrong_type(place, "number"))
     }
 
-    /// A number without what is behind its point: a place, a count. Those far beyond any are less far, so
+    /// Returns an argument truncated to an integer, such as an index or a count. Huge values are clamped, so
     /// that the sum and the difference of two still fit.
     fn integer(&self, place: usize) -> Result<i64, Failure> {
         const FAR: f64 = 4e18;
@@ -151,10 +151,10 @@ impl Arguments<'_> {
     }
 }
 
-/// A library: its name, and its functions with theirs. Those of the first one are global.
+/// A library: its name, and its named functions. The functions of the first library are global.
 type Library = (&'static str, &'static [(&'static str, Body)]);
 
-/// `tostring` shows the places of libraries and functions, so new ones go to the end.
+/// All libraries. `tostring` shows the indexes of libraries and functions, so new ones go at the end.
 const LIBRARIES: &[Library] = &[
     ("_G", base::FUNCTIONS),
     ("string", strings::FUNCTIONS),
@@ -164,7 +164,7 @@ const LIBRARIES: &[Library] = &[
     ("struct", binary::FUNCTIONS),
     ("cjson", json::FUNCTIONS),
     ("cmsgpack", msgpack::FUNCTIONS),
-    // Those that others give out.
+    // Functions that only other functions return, such as iterators.
     ("", HIDDEN),
     ("coroutine", coroutines::FUNCTIONS),
 ];
@@ -185,7 +185,7 @@ pub(crate) fn function(library: u8, function: u8) -> (&'static str, Body) {
     LIBRARIES[usize::from(library)].1[usize::from(function)]
 }
 
-/// Makes all libraries and gives the table of the global variables. No script can change any of it.
+/// Creates all libraries, and returns the table of global variables. All of it is read-only to scripts.
 pub(crate) fn install(heap: &mut Heap, dialect: Dialect, host: &[(&str, &str, Value)]) -> TableId {
     let globals = heap.new_table();
     let mut all = vec![globals];

@@ -1,4 +1,4 @@
-//! `cmsgpack`: values as MessagePack and back.
+//! `cmsgpack`: encodes and decodes MessagePack.
 
 use crate::library::{Arguments, Body, Failure, Results};
 use crate::number;
@@ -19,13 +19,13 @@ pub(super) const FUNCTIONS: &[(&str, Body)] = &[
     }),
 ];
 
-/// Tables that lie deeper in each other are written as nil.
+/// The deepest nesting of tables that is encoded. Deeper tables are written as nil.
 const DEPTH_MAX: usize = 16;
 
-/// How deep what is read may lie in itself.
+/// The deepest nesting that is decoded.
 const READ_DEPTH_MAX: usize = 1000;
 
-/// What reading and writing take of the stack, as levels of a script.
+/// The stack levels that decoding and encoding need.
 const READING_LEVELS: u32 = 700;
 const WRITING_LEVELS: u32 = 50;
 
@@ -42,7 +42,7 @@ fn pack(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure
     Ok(Value::Text(out.into()).into())
 }
 
-/// Writes a length behind the first mark that has room for it: 8, 16 or 32 bits.
+/// Writes a length with the first type byte in `marks` that is wide enough: 8, 16 or 32 bits.
 fn write_len(len: usize, marks: [Option<u8>; 3], out: &mut Vec<u8>) {
     match (marks, len) {
         ([Some(mark), ..], ..=0xff) => out.extend([mark, len as u8]),
@@ -140,8 +140,7 @@ fn write_table(
     Ok(())
 }
 
-/// Reads all values, or at most so many from a place on. Then where to go on stands before them: -1 at the
-/// end.
+/// Decodes all values, or with `part` a limited number from an offset, preceded by the next offset or -1.
 fn unpack(
     run: &mut Run<'_>,
     arguments: &Arguments<'_>,

@@ -1,29 +1,29 @@
-//! The patterns of `string.find` and its kin (Lua 5.1 reference manual, 5.4.1).
+//! Lua patterns, for `string.find` and related functions (Lua 5.1 reference manual, 5.4.1).
 
 use std::ops::Range;
 
-/// How many parts of a pattern may be captured.
+/// The most captures in a pattern.
 const CAPTURES_MAX: usize = 32;
 
-/// How many parts of a pattern may be open in each other.
+/// The deepest recursion of the pattern matcher.
 const DEPTH_MAX: u32 = 200;
 
 /// A part of the text that a pattern captured.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Capture {
     Text(Range<usize>),
-    /// `()`: where it stood.
+    /// `()`: a position capture.
     Position(usize),
     Open(usize),
 }
 
-/// Looks for one pattern in one text.
+/// Matches one pattern against one text.
 pub(super) struct Matcher<'a> {
     text: &'a [u8],
     pattern: &'a [u8],
     pub(super) captures: Vec<Capture>,
     depth: u32,
-    /// How many steps are left, and how many were made.
+    /// The number of steps that the matcher has taken; `steps_max` is the limit.
     pub(super) steps: usize,
     steps_max: usize,
 }
@@ -42,14 +42,14 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Where a match ends that begins at this place.
+    /// Matches the pattern at offset `at`, and returns the end of the match.
     pub(super) fn match_at(&mut self, at: usize) -> Found<usize> {
         self.captures.clear();
         self.depth = 0;
         self.go(at, 0)
     }
 
-    /// The first match from this place on.
+    /// Returns the first match at or after offset `from`.
     pub(super) fn find(&mut self, from: usize) -> Found<Range<usize>> {
         let mut begin = from;
         let is_anchored = self.pattern.first() == Some(&b'^');
@@ -196,7 +196,7 @@ impl<'a> Matcher<'a> {
         Ok(self.text[at..].starts_with(text).then_some(at + text.len()))
     }
 
-    /// As often as it goes, and less often if the rest does not match then.
+    /// Matches a greedy repetition: as many as possible, backtracking if the rest does not match.
     fn most(&mut self, at: usize, least: usize, part: usize, end: usize) -> Found<usize> {
         let mut count = 0;
         while self.is_one(at + count, part, end) {
@@ -215,7 +215,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// As rarely as the rest allows.
+    /// Matches a lazy repetition (`-`): as few as the rest allows.
     fn fewest(&mut self, mut at: usize, part: usize, end: usize) -> Found<usize> {
         loop {
             if let Some(end) = self.go(at, end + 1)? {
@@ -228,7 +228,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Where a part of one character ends, without what says how often.
+    /// Returns the end of the single-character class that starts at `part`, without any quantifier.
     fn part_end(&mut self, part: usize) -> Result<usize, &'static str> {
         match &self.pattern[part..] {
             [b'%'] => Err("malformed pattern (ends with '%')"),
@@ -238,7 +238,7 @@ impl<'a> Matcher<'a> {
                 if self.pattern.get(at) == Some(&b'^') {
                     at += 1;
                 }
-                // A bracket that comes first stands for itself.
+                // A `]` that comes first in a set is a literal.
                 loop {
                     at += match &self.pattern[at.min(self.pattern.len())..] {
                         [] => return Err("malformed pattern (missing ']')"),
@@ -267,7 +267,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Whether a character is in a set, from its bracket to behind the other.
+    /// Returns true if `byte` is in the set `[...]` that spans `part..end` of the pattern.
     fn is_in(&mut self, byte: u8, part: usize, end: usize) -> bool {
         self.steps += (end - part) / 4;
         let mut set = &self.pattern[part + 1..end - 1];

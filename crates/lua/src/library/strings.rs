@@ -53,7 +53,7 @@ fn changed(
     Ok(Value::Text(text.into()).into())
 }
 
-/// From one character to another, counted from 1, or from the end if less than 0.
+/// Converts inclusive 1-based string positions to a range. Negative positions count from the end.
 fn range(begin: i64, end: i64, len: usize) -> Range<usize> {
     let from_end = |place: i64| {
         if place < 0 {
@@ -95,7 +95,7 @@ fn repeat(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failu
     Ok(Value::Text(text.repeat(count).into()).into())
 }
 
-/// What a match gives: its captures, or all of it if there are none.
+/// Returns the values of a match: its captures, or the whole match if there are none.
 fn captured(
     run: &mut Run<'_>,
     text: &[u8],
@@ -122,7 +122,7 @@ fn captured(
     }
 }
 
-/// How many steps a pattern may still take.
+/// Returns the matcher steps that the script's remaining work allows.
 fn steps_left(run: &Run<'_>) -> usize {
     (run.limits.units.saturating_sub(run.spent()) / 4) as usize
 }
@@ -175,7 +175,7 @@ fn matches(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Fail
     ))
 }
 
-/// One step of `gmatch`: its state is the text, the pattern and the place to go on from.
+/// Advances a `gmatch` iterator, whose state is the text, the pattern and the next offset.
 pub(super) fn next_match(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure> {
     let state = arguments.table(0)?;
     let part = |place: usize| run.heap.table(state).get(&place.into());
@@ -188,7 +188,7 @@ pub(super) fn next_match(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result
         return Ok(Results::One(Value::Nil));
     }
     let mut matcher = Matcher::new(&text, &pattern, steps_left(run));
-    // Here an anchor stands for itself.
+    // In `gmatch`, `^` is a literal and not an anchor.
     let mut begin = from;
     let found = loop {
         match matcher.match_at(begin) {
@@ -258,7 +258,7 @@ fn replace(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Fail
     Ok(Results::Many(vec![Value::Text(out.into()), count.into()]))
 }
 
-/// Writes what a match is replaced by: itself, if the table or the function has nothing for it.
+/// Writes the replacement of a match, or the match itself if the table or function gives none.
 fn put_replacement(
     run: &mut Run<'_>,
     by: &Value,
@@ -286,7 +286,7 @@ fn put_replacement(
     Ok(())
 }
 
-/// Writes a text in which `%1` stands for the first capture, and `%0` for all.
+/// Writes a replacement string in which `%1` stands for the first capture, and `%0` for the whole match.
 fn put_text(
     run: &mut Run<'_>,
     by: &Text,
@@ -303,7 +303,7 @@ fn put_text(
             continue;
         }
         let Some((byte, behind)) = rest.split_first() else {
-            // As C does, which finds the end of the string there.
+            // Like C Lua, which reads the string's terminating zero here.
             out.push(0);
             break;
         };

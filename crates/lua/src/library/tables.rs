@@ -133,7 +133,7 @@ fn remove(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failu
     ))
 }
 
-/// Merges ever longer runs. Whatever a script's function says of the order, this ends, and keeps all values.
+/// Implements `table.sort` as a merge sort, which ends and keeps all values even with a bad comparator.
 fn sort(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure> {
     let id = arguments.table(0)?;
     let function = match arguments.get(1) {
