@@ -45,26 +45,15 @@ pub enum Event<'a> {
         name: &'a str,
     },
     /// A client has disconnected, and must be sent nothing more. Its requests in flight continue.
-    Closed {
-        conn: ConnId,
-    },
+    Closed { conn: ConnId },
     /// A client has half-closed its connection. The front end closes it once all its requests are answered.
-    Ended {
-        conn: ConnId,
-    },
+    Ended { conn: ConnId },
     /// The bytes of one read from a client's socket. They may end in the middle of a request.
-    Bytes {
-        conn: ConnId,
-        data: &'a [u8],
-    },
+    Bytes { conn: ConnId, data: &'a [u8] },
     /// A client's output, once blocked, has been written out whole.
-    Drained {
-        conn: ConnId,
-    },
+    Drained { conn: ConnId },
     /// An outgoing connection to a node is established.
-    LinkUp {
-        link: LinkId,
-    },
+    LinkUp { link: LinkId },
     /// A link to a node has broken, or could not be established.
     LinkDown {
         link: LinkId,
@@ -72,14 +61,9 @@ pub enum Event<'a> {
         reason: &'a str,
     },
     /// The bytes of one read from a link's socket. They may end in the middle of a reply.
-    LinkBytes {
-        link: LinkId,
-        data: &'a [u8],
-    },
+    LinkBytes { link: LinkId, data: &'a [u8] },
     /// A link's output, once blocked, has been written out whole.
-    LinkDrained {
-        link: LinkId,
-    },
+    LinkDrained { link: LinkId },
     /// The result of [`Effect::ReadUsers`] or [`Effect::WriteUsers`].
     UsersFile {
         conn: ConnId,
@@ -115,10 +99,7 @@ pub enum Effect {
     /// Read from this client again.
     Resume(ConnId),
     /// Connect to a node; then [`Event::LinkUp`] or [`Event::LinkDown`].
-    Dial {
-        link: LinkId,
-        address: String,
-    },
+    Dial { link: LinkId, address: String },
     /// The link has output: write it (`Front::link_output`).
     LinkOutput(LinkId),
     /// Close the link at once. No [`Event::LinkDown`] is expected for it.

@@ -4,7 +4,6 @@
 //! Time to live is decided by the store's logged clock, which follows real clocks within a slack. Around its
 //! expiry time the key may be seen either way, but it never comes back: seeing it gone is a change of the
 //! state.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};

@@ -6,7 +6,6 @@ use crate::limits::{DEPTH_MAX, DOCUMENT_BYTES_MAX, MATCHES_MAX, OUTPUT_BYTES_MAX
 
 /// The reason for refusing a JSON text, path or change. Its message has no error code such as `ERR`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the texts below explain the variants")]
 pub enum Error {
     /// A syntax error. Lines and columns count from 1.
     Syntax {

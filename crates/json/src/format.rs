@@ -70,7 +70,6 @@ fn next_token<'a>(text: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// The lossy float types of JSON.SET's option FPHA.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the names are standard")]
 pub enum Precision {
     Float16,
     Bfloat16,

@@ -2,7 +2,6 @@
 //!
 //! A document counts the work of its readers. The count follows from the blocks alone, so every replica
 //! refuses the same paths.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -42,7 +41,6 @@ pub struct Value<'a> {
 
 /// The types that JSON.TYPE distinguishes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the names say it all")]
 pub enum Type {
     Null,
     Boolean,

@@ -3,7 +3,6 @@
 //! A command need not know where a key is stored, or whether its step may be rolled back. A read finds a
 //! borrowed key in its loan. A [write](mod@write) first fills the [undo log](undo), and reports the key to
 //! the node as changed.
-#![allow(missing_docs, reason = "some names say it all")]
 
 mod expiry;
 mod undo;

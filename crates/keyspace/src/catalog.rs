@@ -8,7 +8,6 @@
 //! ```text
 //! | version, varint | for each row, by rising names: name, block | value, block |
 //! ```
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 use std::num::NonZero;

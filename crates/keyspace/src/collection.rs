@@ -22,7 +22,6 @@
 //!
 //! A small collection is a single leaf, stored inline with its key like a short string. See [`kind`] to add a
 //! type.
-#![allow(missing_docs, reason = "some names say it all")]
 
 mod comparison;
 mod edit;

@@ -6,7 +6,6 @@
 //!
 //! A borrowed key is reported as changed at its home shard, where the change commits, and as used at its
 //! lender, which may evict it.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::cell::{Cell, RefCell};
 

@@ -5,7 +5,6 @@
 //!
 //! Only keys of served slots become dirty. Borrowed and staged keys are in hidden slots, and a slot becomes
 //! dirty as a whole when it starts or stops being served.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

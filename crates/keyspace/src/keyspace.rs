@@ -15,7 +15,6 @@
 //! The files beside this one call the parts in order. The replicated state is a function of the applied
 //! commands and their clocks. Replicas may differ in how buckets are split and in their garbage, but that
 //! never shows in a reply, a version or the hash.
-#![allow(missing_docs, reason = "some names say it all")]
 
 mod blank;
 mod databases;

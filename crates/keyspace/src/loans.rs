@@ -17,7 +17,6 @@
 //! 1. Loan 7 adds 1 to `k` and returns. A client sets `k` to 50.
 //! 2. A late copy of the request for loan 7 locks `k` again.
 //! 3. A late copy of its return writes the old sum over 50.
-#![allow(missing_docs, reason = "some names say it all")]
 
 mod borrows;
 mod locks;

@@ -4,7 +4,6 @@
 //! slot is one contiguous range of positions. The hash is keyed with a cluster-wide secret, so a cursor means
 //! the same on every replica and shard. With a constant key, anybody could craft a hundred thousand keys with
 //! one position: a bucket that cannot be split, and an unbounded copy under every view.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::Slot;
 use siphasher::sip::SipHasher13;

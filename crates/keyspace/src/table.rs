@@ -2,7 +2,6 @@
 //!
 //! Only the table changes this data, and each write keeps all sums and indexes in sync. The table knows no
 //! clock, no running step and no borrowed key.
-#![allow(missing_docs, reason = "some names say it all")]
 
 mod check;
 mod databases;

@@ -1,5 +1,4 @@
 //! The values that a key can hold: a string, or a collection.
-#![allow(missing_docs, reason = "some names say it all")]
 
 pub(crate) mod chunks;
 

@@ -9,7 +9,6 @@
 //! the view by name, lacks its keys, and reports that. Other replicas have them.
 //!
 //! A view expires by the logged clock, so that an abandoned view is not kept for ever.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

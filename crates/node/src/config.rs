@@ -1,5 +1,4 @@
 //! A node's startup configuration.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,7 +3,6 @@
 //!
 //! A vote, acknowledgement or reply that depends on an fsync becomes an effect only after `Event::Synced`;
 //! until then it waits inside the core. So the shell cannot get the order wrong.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::fmt;
 

@@ -1,6 +1,5 @@
 //! The events: all input to a node. They are coarse on purpose, such as one socket read or one peer frame. An
 //! event per command would cost more than the command.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
 //! A node's status as plain data, for INFO, the HTTP interface and the simulator.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 

@@ -49,7 +49,6 @@ pub struct Header {
 
 /// A Bloom filter of a fixed size.
 #[derive(Clone, Copy, PartialEq, Debug)]
-#[allow(missing_docs, reason = "the names say it all")]
 pub struct Layer {
     pub bytes: u64,
     pub bits: u64,

@@ -25,7 +25,6 @@
 //!
 //! Staged data lies in hidden slots of B's keyspace: so it is in snapshots and counted as memory, and making
 //! it visible costs nothing.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 

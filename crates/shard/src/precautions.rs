@@ -3,7 +3,6 @@
 //! A process that the kernel kills has no time to carry out an effect. So this is the one place where a core
 //! calls its shell directly, through a [`Recorder`]. The callback returns nothing, so it cannot affect the
 //! state.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

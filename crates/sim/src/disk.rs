@@ -16,7 +16,6 @@
 //!
 //! It knows nothing of what the bytes mean, and does not keep time: how long an operation takes is
 //! asked of it ([`Disk::sync_time`]) and waited for by the host.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -87,7 +87,10 @@ pub(crate) enum Owner {
 pub(super) enum Stage {
     Due,
     /// At a back end: handed over (`is_handed`), or still queued for its link.
-    Sent { via: Via, is_handed: bool },
+    Sent {
+        via: Via,
+        is_handed: bool,
+    },
     /// Refused, and backing off until this tick.
     Parked(u64),
 }

@@ -10,7 +10,6 @@
 //! starts with those two bytes, so elements without a TTL pay nothing for it.
 //!
 //! Apply never depends on the packed form in memory, so packing can change without a new feature level.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::cursor::put_varint;
 use kvorum_base::{Reader, UnixMillis};

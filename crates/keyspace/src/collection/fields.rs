@@ -5,7 +5,6 @@
 //! One search in it counts the expired fields, so replies omit them long before they are removed.
 //!
 //! Apply removes a few expired fields with each entry. The key expires with its last field.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::UnixMillis;
 

@@ -26,7 +26,6 @@
 //! and a present-day id takes eight bytes.
 //!
 //! Auto-generated ids (`*`) and all consumer timestamps come from the logged clock.
-#![allow(missing_docs, reason = "some names say it all")]
 
 mod assembly;
 mod edit;

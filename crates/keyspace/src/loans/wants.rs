@@ -2,7 +2,6 @@
 //!
 //! Encoding: the number of keys (varint), each as a block and a byte (1: with its value); the number of
 //! questions, each as a block. Both are in ascending order. Then the trial, as a block.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,6 @@
 //! An interval of the keys of one database, in byte order.
 //!
 //! Encoding: the database (1), then both ends as blocks.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use bytes::Bytes;
 use kvorum_base::cursor::put_block;

@@ -15,7 +15,6 @@
 //! below that edge is refused, never executed: its answer is forgotten, but it was given.
 //!
 //! Reads are not recorded, since repeating one is harmless.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -19,7 +19,6 @@
 //! taken, and the two sides can be compared exactly. The key stays expired: the target adopts the source's
 //! clock before it serves the slots. Until then the slots are hidden there, so nothing expires and no command
 //! sees the key.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::borrow::Cow;
 use std::collections::VecDeque;

@@ -8,7 +8,6 @@
 //! The items hold everything that apply can see. The rest (expiry index, order of removal, sums) is rebuilt
 //! by [`Loader`](crate::Loader). The contents of pinned views are left out: each would be another copy of the
 //! state.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
 //! Read-only handles on stored keys, for commands that iterate over them.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::UnixMillis;
 use triomphe::Arc;

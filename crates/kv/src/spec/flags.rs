@@ -42,7 +42,6 @@ macro_rules! bits {
         }
     };
     (@consts $name:ident, $number:expr; $(#[$one:meta])* $bit:ident, $($rest:tt)*) => {
-        #[allow(missing_docs, reason = "most names are those of Redis")]
         impl $name {
             $(#[$one])*
             pub const $bit: Self = Self(1 << ($number));

@@ -172,7 +172,6 @@ pub enum Spread {
 
 /// A command's group in the manual and in COMMAND DOCS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the names are those of Redis's manual")]
 pub enum Group {
     Generic,
     String,

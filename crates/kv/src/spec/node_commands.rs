@@ -1,7 +1,6 @@
 //! Commands that do not involve the keyspace. The front end, which owns the connections, answers them.
 
 /// The commands that the front end answers: those about connections, the node and the cluster.
-#[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum NodeCommand {
     Ping,
@@ -76,7 +75,6 @@ pub enum NodeCommand {
 }
 
 /// The Pub/Sub commands: subscribing, publishing and introspection.
-#[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ListenCommand {
     Subscribe,
@@ -115,7 +113,6 @@ impl ListenCommand {
 }
 
 /// The FT.* commands.
-#[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum SearchCommand {
     Create,
@@ -140,7 +137,6 @@ pub enum SearchCommand {
 }
 
 /// The subcommands of ACL.
-#[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum AclCommand {
     Deluser,
@@ -168,7 +164,6 @@ impl AclCommand {
 }
 
 /// The subcommands of SLOWLOG.
-#[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum SlowCommand {
     Get,
@@ -177,7 +172,6 @@ pub enum SlowCommand {
 }
 
 /// The subcommands of LATENCY.
-#[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum LatencyCommand {
     Doctor,
@@ -189,7 +183,6 @@ pub enum LatencyCommand {
 }
 
 /// The subcommands of SCRIPT.
-#[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ScriptCommand {
     Exists,

@@ -96,7 +96,6 @@ pub enum Merge {
 }
 
 /// The operation of a client's command that covers all keys. A front end must query every shard.
-#[allow(missing_docs, reason = "the names say it all")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AllKeys {
     Count,
@@ -108,7 +107,6 @@ pub enum AllKeys {
 }
 
 /// How the first argument of a command names the Lua code to run.
-#[allow(missing_docs, reason = "the names say it all")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Script {
     Text,

@@ -19,7 +19,6 @@
 //! | 10 | state changes | from level 4 on: newness of the old state, of the new; block, as in `changes` |
 //! | 11 | wants state | from level 4 on: nothing |
 //! | 12 | load | from level 5 on: as in `load` |
-#![allow(missing_docs, reason = "some names say it all")]
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};

@@ -63,7 +63,6 @@
 //!
 //! Entries and chunks carry their own checksums, so the frame's checksum covers only the rest. The bytes of
 //! an entry are sent exactly as they are in the log, shared by all followers.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
 

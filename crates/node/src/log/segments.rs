@@ -27,7 +27,6 @@
 //! and its end only elections, membership changes and cleaning. A retry changes nothing of that; only a
 //! created segment does. Creating one takes time on any disk, and writers that are faster than that have to
 //! wait ([`Room::Soon`]), but nobody is refused.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

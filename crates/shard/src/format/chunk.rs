@@ -35,7 +35,6 @@
 //! hashes while it loads, which proves that the state is the right one.
 //!
 //! The format assumes nothing of the disk: a file is read back in full before the log refers to it.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
 

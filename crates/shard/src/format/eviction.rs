@@ -16,7 +16,6 @@
 //! | 4 | usage | group, count; for each: hash, idle ticks, uses |
 //! | 5 | backlog of expired data, from level 4 on | group |
 //! | 6 | headroom, from level 6 on | bytes |
-#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Malformed, Reader};

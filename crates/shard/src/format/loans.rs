@@ -30,7 +30,6 @@
 //! | 7 | returned | lock |
 //! | 8 | more | stream, offset |
 //! | 9 | large | count, per key: name block, bytes |
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -41,7 +41,6 @@
 //! | floor | move |
 //! | given: count, per slot | slot 2, move, group |
 //! | sealed before? | 1 byte |
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 

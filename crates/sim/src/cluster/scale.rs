@@ -2,7 +2,6 @@
 //!
 //! The nodes form a ring. Shard *n* is led by node *n*, and has replicas on the next two. The shard manager
 //! lives on the first three nodes.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -4,7 +4,6 @@
 //! Stricter than the original in three ways: every applied command and every installed snapshot is
 //! compared with one log of the whole cluster; a command must follow the last one that the same life
 //! of the server applied; and the replicas' own invariants are checked after every step.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -6,7 +6,6 @@
 //! In the labs a message is a call and the response to it that call's reply. Consensus here sends
 //! plain messages, each request of which has at most one reply; the host pairs them again, so that
 //! the labs' network can lose a request and its reply separately.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! Changes to a stream. Each takes only a few splices, however long the stream is.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use super::packing::PackedFields;
 use super::{

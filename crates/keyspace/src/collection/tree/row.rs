@@ -1,5 +1,4 @@
 //! Reading a tree: by index, by sort key, by name, and as encoded chunks.
-#![allow(missing_docs, reason = "some names say it all")]
 
 use super::{Child, Elements, Form, Part, Sums, beginning_of, child_at};
 use crate::collection::element::{Element, Rank};

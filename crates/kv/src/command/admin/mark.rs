@@ -84,13 +84,9 @@ const fn beginning<const OPERATION: u16>(name: &'static str) -> Spec {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
     /// Stop lending and borrowing keys, for at most `ms` milliseconds.
-    NoLoans {
-        ms: u64,
-    },
+    NoLoans { ms: u64 },
     /// Stop proposing commands, for at most `ms` milliseconds.
-    NoWrites {
-        ms: u64,
-    },
+    NoWrites { ms: u64 },
     /// Resume loans and writes.
     GoOn,
 }

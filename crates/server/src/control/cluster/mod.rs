@@ -4,8 +4,6 @@
 //! forwarded to the shard manager's primary. After a timeout its outcome is unknown, but an order with an
 //! issuer can be retried, and is executed only once.
 
-#![allow(missing_docs, reason = "some names say it all")]
-
 pub mod balancing;
 pub mod paused;
 pub mod recover;

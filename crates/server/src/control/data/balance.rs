@@ -2,8 +2,6 @@
 //!
 //! Every caller gets the figures. The name of a hot key goes only to a user who may read that key.
 
-#![allow(missing_docs, reason = "some names say it all")]
-
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;

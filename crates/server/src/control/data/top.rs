@@ -46,7 +46,6 @@ pub struct Top {
 }
 
 /// A key with an estimate of its requests.
-#[allow(missing_docs, reason = "the names say it all")]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct HotKey {
     pub database: u8,
@@ -56,7 +55,6 @@ pub struct HotKey {
 }
 
 /// A key with its accounted size.
-#[allow(missing_docs, reason = "the names say it all")]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LargeKey {
     pub database: u8,
@@ -68,7 +66,6 @@ pub struct LargeKey {
 }
 
 /// A prefix with estimates of its keys and their bytes.
-#[allow(missing_docs, reason = "the names say it all")]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Prefix {
     pub database: u8,

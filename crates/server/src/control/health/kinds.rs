@@ -15,7 +15,6 @@ pub enum Severity {
 macro_rules! kinds {
     ($($kind:ident, $name:literal, $severity:ident, $remedy:expr;)*) => {
         /// A kind of fault. The worst comes first.
-        #[allow(missing_docs, reason = "docs/operate/alerts.md explains each")]
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
         pub enum Kind {
             $(#[serde(rename = $name)] $kind,)*

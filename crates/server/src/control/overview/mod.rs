@@ -4,8 +4,6 @@
 //! Nodes and routers report the actual state: leaders, lag and silence. Neither is enough: a dead node
 //! reports nothing, and the shard manager declares it dead only after minutes.
 
-#![allow(missing_docs, reason = "some names say it all")]
-
 pub(super) mod poller;
 mod routers;
 pub(super) mod timeline;
@@ -132,7 +130,6 @@ pub struct NodeView {
 }
 
 /// A node's resource usage and limits. A limit is 0 if there is none, or if it is not known.
-#[allow(missing_docs, reason = "the fields are those of the node's status")]
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {

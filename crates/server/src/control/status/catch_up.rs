@@ -7,7 +7,6 @@ use kvorum_transfer::units::{amount, time};
 use serde::{Deserialize, Serialize};
 
 /// The progress of a replica that is behind. Primaries report it from 0.4.0 on.
-#[allow(missing_docs, reason = "the fields are those of `CatchUpStatus`")]
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CatchUp {

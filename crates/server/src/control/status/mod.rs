@@ -1,7 +1,5 @@
 //! A node's report on itself: the JSON of `/api/v1/status`.
 
-#![allow(missing_docs, reason = "some names say it all")]
-
 pub mod catch_up;
 pub mod load;
 pub mod ranges;
