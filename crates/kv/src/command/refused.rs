@@ -28,7 +28,7 @@ const fn refused(
     }
 }
 
-const BY_CTL: &str = "the cluster looks after its replicas itself; see 'kvorum ctl'";
+const BY_CTL: &str = "the cluster manages its replicas itself; see 'kvorum ctl'";
 const DURABLE: &str = "every acknowledged write is on the disks of a majority already";
 
 /// All unsupported commands.
@@ -46,7 +46,7 @@ pub const REFUSED: &[Refused] = &[
     refused(
         "scripting",
         &["script|debug"],
-        "a script runs on all replicas at once, so a client cannot stop it",
+        "a script runs on every replica, so a client cannot pause it",
     ),
     refused(
         Group::Server.name(),
@@ -71,7 +71,7 @@ pub const REFUSED: &[Refused] = &[
     refused(
         Group::Server.name(),
         &["shutdown"],
-        "stop a node with SIGTERM, and it first hands its primaries over; 'kvorum ctl nodes drain' empties it",
+        "stop a node with SIGTERM, which first hands over its primaries; 'kvorum ctl nodes drain' empties it",
     ),
     refused(
         Group::Server.name(),
@@ -269,12 +269,12 @@ pub const REFUSED: &[Refused] = &[
     refused(
         Group::Cluster.name(),
         &["clusterscan"],
-        "SCAN at a router walks over all shards",
+        "SCAN at a router covers all shards",
     ),
     refused(
         Group::Connection.name(),
         &["client|capa", "client|import-source"],
-        "a client has no such modes here",
+        "kvorum has no such client modes",
     ),
     refused(
         Group::Server.name(),
@@ -289,29 +289,32 @@ pub const REFUSED: &[Refused] = &[
     refused(
         "scripting",
         &["script|show"],
-        "kvorum may forget a script's text at any time, so the client must keep it",
+        "kvorum may evict a script from its cache at any time, so the client must keep its text",
     ),
 ];
 
 const SPLIT: &str = "Atomic over any keys, up to 32 MiB of short arguments and 16 MiB of keys. A larger \
      command is split by slot, and so is every command during an upgrade from 0.1.0. \
      If a part fails, the reply is `-UNKNOWN` and names the keys.";
-const IN_STEPS: &str = "On a long string the command runs in steps beside other commands, and answers \
-     for the moment when it began.";
+const IN_STEPS: &str = "On a long string the command runs in steps between other commands. Its reply \
+     reflects the value at its start.";
 
 /// Supported commands that differ from Redis, and how.
 pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["del", "unlink", "exists", "touch", "mget", "mset"], SPLIT),
     (
         &["rename", "renamenx", "copy"],
-        "Between shards the value travels; see [Limits](limits.md).",
+        "Between shards the value is transferred; see [Limits](limits.md).",
     ),
     (&["bitcount", "bitpos"], IN_STEPS),
     (
         &["json.get"],
         "`FORMAT EXPAND` is refused. See [Documents](documents.md).",
     ),
-    (&["json.debug|memory"], "The bytes of the compact text."),
+    (
+        &["json.debug|memory"],
+        "Returns the size of the compact JSON text.",
+    ),
     (
         &["ft.create", "ft.search", "ft.aggregate", "ft.hybrid"],
         "[Search](search.md) lists the options.",
@@ -322,13 +325,13 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["set", "append", "setrange"],
-        "A string grows to 512 MiB, whatever `proto-max-bulk-len` says.",
+        "A string can grow to 512 MiB, regardless of `proto-max-bulk-len`.",
     ),
     (
         &["hgetall", "hkeys", "hvals", "hscan", "smembers", "sscan"],
-        "Up to 512 members and 64 KiB come in the order in which they were added; a set of integers comes \
-         sorted. A larger collection has an order of the cluster's own, and keeps it when it shrinks. \
-         A scan that returns pages does not follow this order.",
+        "Up to 512 members and 64 KiB are returned in insertion order; a set of integers is sorted. A \
+         larger collection has a cluster-specific order, and keeps it when it shrinks. So has a scan that \
+         returns pages.",
     ),
     (
         &[
@@ -337,8 +340,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "zlexcount",
             "zremrangebylex",
         ],
-        "Scores may differ if the members rise with them. If they do not, the range is one run of members: \
-         up to 128 members the one that Redis finds.",
+        "Scores may differ if the members ascend with them. Otherwise the result is one contiguous run of \
+         members; in a set of up to 128, the same run as in Redis.",
     ),
     (
         &["ttl", "pttl", "httl", "hpttl"],
@@ -348,8 +351,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["cluster|slots", "cluster|nodes", "cluster|shards"],
         "A node that is silent for two election timeouts is marked `fail` in `NODES` and `SHARDS`, and \
-         `SLOTS` leaves its replicas out. `SHARDS` has one entry for each primary, with the slots of all \
-         shards that it leads.",
+         `SLOTS` omits its replicas. `SHARDS` has one entry for each primary, with the slots of all shards \
+         that it leads.",
     ),
     (
         &["cluster|getkeysinslot"],
@@ -369,28 +372,29 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "hgetex",
             "hsetex",
         ],
-        "Takes the options and times that Redis or Valkey takes. A field that has ended is gone in every \
-         answer, `HLEN` too.",
+        "Accepts the options and times that Redis or Valkey accepts. An expired field is missing from every \
+         reply, including `HLEN`.",
     ),
     (
         &["lcs"],
-        "On long strings the command runs in steps beside other commands, and is refused in `MULTI` or a \
+        "On long strings the command runs in steps between other commands, and is refused in `MULTI` or a \
          session.",
     ),
     (
         &["incrbyfloat", "increx"],
-        "Adds decimal digits exactly, where Redis shows the error of binary ones. No hexadecimal operands.",
+        "Adds in exact decimal arithmetic, where Redis shows binary rounding errors. No hexadecimal \
+         operands.",
     ),
     (
         &["keys"],
-        "Returns the keys of one moment for each shard, and runs in steps beside other commands. More \
-         than 128 MiB of keys are refused: use `SCAN`.",
+        "Returns a point-in-time list for each shard, and runs in steps between other commands. More than \
+         128 MiB of keys are refused: use `SCAN`.",
     ),
     (
         &["scan"],
-        "The cursor has 53 bits and outlives failovers and moves of slots; no key comes twice. `COUNT` is \
-         at most 10000. A pattern that starts with fixed text, such as `user:17:*`, passes over other keys \
-         quickly. If few keys have that text, a page holds up to 128 keys more than `COUNT`.",
+        "The cursor has 53 bits and survives failovers and slot moves; no key is returned twice. `COUNT` is \
+         at most 10000. A pattern with a literal prefix, such as `user:17:*`, skips other keys quickly. If \
+         few keys have that prefix, a page holds up to 128 keys more than `COUNT`.",
     ),
     (
         &["dbsize"],
@@ -399,23 +403,24 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["flushall"],
-        "A node empties the shards that it is primary of, a router all; over several shards it is not one step.",
+        "A node flushes the shards that it is primary of, and a router all shards. It is not atomic across \
+         shards.",
     ),
     (
         &["flushdb"],
-        "As `FLUSHALL`. One database among others is emptied key by key, by a router in steps; a node \
-         refuses it for a shard with more than 20000 keys in its slots.",
+        "As `FLUSHALL`. If other databases have keys, it deletes key by key. A router does that in steps; a \
+         node refuses it for a shard with more than 20000 keys in its slots.",
     ),
     (
         &["dump", "restore"],
-        "Payloads go to and from Redis and Valkey; see [Export](../operate/export.md#dump-and-restore). A value has at \
-         most 2000000 elements.",
+        "Payloads are compatible with Redis and Valkey; see \
+         [Export](../operate/export.md#dump-and-restore). A value has at most 2000000 elements.",
     ),
     (
         &["sort", "sort_ro"],
-        "For a cluster client a pattern of `BY` or `GET` has the sorted key's `{tag}` before its `*`. \
-         Texts are sorted by their bytes, and no number is hexadecimal. `SORT` goes through the log even if \
-         it keeps nothing; `SORT_RO` does not.",
+        "For a cluster client, a `BY` or `GET` pattern must have the sorted key's `{tag}` before its `*`. \
+         Strings are compared bytewise, and hexadecimal numbers are refused. `SORT` goes through the Raft \
+         log even without `STORE`; `SORT_RO` does not.",
     ),
     (
         &["pfcount"],
@@ -431,15 +436,15 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "zunionstore",
             "zinterstore",
         ],
-        "No score is minus zero: it is zero.",
+        "A score of -0 becomes 0.",
     ),
     (
         &["bitfield"],
-        "`OVERFLOW SAT` keeps the smallest number for one that is below it, however far.",
+        "`OVERFLOW SAT` saturates to the minimum for any value below it, however far below.",
     ),
     (
         &["georadius", "georadiusbymember"],
-        "Goes through the log even if it keeps nothing; `GEOSEARCH` and the forms with `_RO` do not.",
+        "Goes through the Raft log even if it stores nothing; `GEOSEARCH` and the `_RO` variants do not.",
     ),
     (
         &["xadd", "xtrim"],
@@ -453,25 +458,25 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["xidmprecord"],
-        "Also takes an entry that was removed, and a later entry replaces an earlier one.",
+        "Also accepts the id of a deleted entry, and a later entry replaces an earlier one.",
     ),
     (
         &["xread", "xreadgroup"],
         "One request returns at most 10000 entries or 32 MiB; the next request returns more. If memory is \
-         full, a new consumer is refused. `CLAIM` looks at the 100000 pending entries with the smallest \
+         full, a new consumer is refused. `CLAIM` examines the 100000 pending entries with the smallest \
          ids, shared among the streams of a request. With `BLOCK` it finds an idle entry up to a second \
          late. A [blocking read over shards](queues.md) has these limits for each shard.",
     ),
     (
         &["xclaim", "xautoclaim"],
-        "One request claims at most 32 MiB of entries; `COUNT` is at most 10000. Where memory is full a new \
+        "One request claims at most 32 MiB of entries; `COUNT` is at most 10000. If memory is full, a new \
          consumer is refused.",
     ),
     (
         &["xinfo|stream"],
-        "The tree's keys and nodes are those that Redis would have for small entries. `FULL` tells at most \
-         10000 of each kind. The fields of Redis 8.8 appear once `IDMP`, `XCFGSET` or `XNACK` was used \
-         on the stream. With over 1000 producers, `iids-tracked` may count expired ids.",
+        "The radix tree's keys and nodes are those that Redis would have for small entries. `FULL` lists at \
+         most 10000 items of each kind. The fields of Redis 8.8 appear once `IDMP`, `XCFGSET` or `XNACK` \
+         was used on the stream. With over 1000 producers, `iids-tracked` may count expired ids.",
     ),
     (
         &["object|encoding"],
@@ -479,7 +484,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["object|idletime"],
-        "[An estimate](caching.md#idle-times) unless a policy evicts. Refused in `MULTI` and scripts.",
+        "[An estimate](caching.md#idle-times) unless an eviction policy is set. Refused in `MULTI` and \
+         scripts.",
     ),
     (
         &["object|freq"],
@@ -488,25 +494,25 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["object|refcount"], "Always 1."),
     (
         &["memory|usage", "memory|stats"],
-        "The bytes before packing; the same on every replica.",
+        "Reports logical bytes, before in-memory packing; the same on every replica.",
     ),
     (
         &["select"],
-        "At the nodes of a cluster, too. `SCAN` and `KEYS` of one database go over \
-         the keys of all.",
+        "Works in cluster mode too. `SCAN` and `KEYS` on one database iterate over the keys of all \
+         databases.",
     ),
-    (&["swapdb"], "Refused, as in a cluster."),
+    (&["swapdb"], "Refused, as in Redis Cluster."),
     (
         &["wait", "waitaof"],
-        "Every acknowledged write is on the disks of a majority already. The reply counts how many more \
-         replicas have it on disk: at a one-Redis port, the least over all shards.",
+        "Every acknowledged write is on the disks of a majority already. The reply counts the other \
+         replicas that have it on disk: at a one-Redis port, the minimum over all shards.",
     ),
     (
         &["config|get", "config|set"],
-        "CONFIG SET changes a setting for the whole cluster. It outlives restarts and is stronger than \
-         files and flags; the value `default` takes it back. Not inside MULTI. See \
-         [the settings](../reference/settings.md#config-set). \
-         For `notify-keyspace-events` see [Messages](messages.md#keyspace-events).",
+        "CONFIG SET changes a setting for the whole cluster. It survives restarts and overrides files and \
+         flags; the value `default` undoes it. Not inside MULTI. See [the \
+         settings](../reference/settings.md#config-set). For `notify-keyspace-events` see \
+         [Messages](messages.md#keyspace-events).",
     ),
     (
         &[
@@ -516,21 +522,22 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "acl|save",
             "acl|log",
         ],
-        "Users belong to the whole cluster and outlive restarts; see [Who may connect](../operate/access.md#users). \
-         Changes are refused inside MULTI. ACL LOG is of the process that answers, and has \
-         only those denials of scripts that end a script outside MULTI.",
+        "Users belong to the whole cluster and survive restarts; see [Who may \
+         connect](../operate/access.md#users). Changes are refused inside MULTI. ACL LOG covers only the \
+         process that answers. It has a script's denial only if that ends a script outside MULTI.",
     ),
     (
         &["config|resetstat"],
-        "For INFO and LATENCY HISTOGRAM of the process that gets it. The metrics keep growing.",
+        "Resets INFO and LATENCY HISTOGRAM of the process that receives it. The metrics are not reset.",
     ),
     (
         &["client|pause", "client|unpause"],
-        "Concerns the clients of this node or router. Requests that arrive over links continue.",
+        "Affects the clients of this node or router. Requests that routers or other nodes forward continue.",
     ),
     (
         &["slowlog|get"],
-        "The time runs from request to reply. A one-Redis port lists the requests of the whole cluster.",
+        "The duration is measured from request to reply. A one-Redis port lists the requests of the whole \
+         cluster.",
     ),
     (
         &[
@@ -540,18 +547,18 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "latency|latest",
             "latency|reset",
         ],
-        "No events are watched, so there are none: see `LATENCY HISTOGRAM`, `SLOWLOG` and the metrics over HTTP.",
+        "No latency events are recorded: see `LATENCY HISTOGRAM`, `SLOWLOG` and the metrics over HTTP.",
     ),
     (&["client|no-evict", "client|no-touch"], "Has no effect."),
     (
         &["client|tracking"],
-        "`REDIRECT` names a connection to the same process: see [Caching](caching.md).",
+        "`REDIRECT` must name a connection to the same process: see [Caching](caching.md).",
     ),
     (
         &["multi", "exec", "watch"],
         "`WATCH` on a missing key can report a false conflict if another key in its slot is deleted. \
-         Commands about all keys (`DBSIZE`, `KEYS`, `FLUSHDB`) may lock all shards, and a cluster client \
-         cannot queue them. At [a limit](limits.md) nothing is written.",
+         Commands on all keys (`DBSIZE`, `KEYS`, `FLUSHDB`) may lock all shards, and a cluster client \
+         cannot queue them. A transaction that exceeds [a limit](limits.md) writes nothing.",
     ),
     (
         &[
@@ -606,17 +613,16 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["eval", "eval_ro", "evalsha", "evalsha_ro"],
-        "Each replica runs a script that writes, with the same result; one that only reads takes no commit. \
-         A script that passes \
-         [a limit](limits.md) writes nothing. It may use undeclared keys; a cluster client's \
-         script only those of its shard. `TIME` is the clock of the log, whose microseconds only tell \
-         scripts apart. `PUBLISH` and `WAIT` reply 0, blocking commands do not wait, and commands about \
-         the node or the connection (`INFO`) are missing. An error that begins like a node's (`MOVED`, \
-         `TRYAGAIN`, `NOAUTH` and the like) gets `ERR` in front.",
+        "A script that writes runs on every replica, with the same result; one that only reads needs no \
+         commit. A script that exceeds [a limit](limits.md) writes nothing. It may use undeclared keys; a \
+         cluster client's script only those of its shard. `TIME` returns the log's clock, whose \
+         microseconds only distinguish scripts. `PUBLISH` and `WAIT` return 0, blocking commands do not \
+         block, and commands about the node or the connection (`INFO`) are unavailable. An error that \
+         begins like a node's (`MOVED`, `TRYAGAIN`, `NOAUTH` and the like) is prefixed with `ERR`.",
     ),
     (
         &["fcall", "fcall_ro"],
-        "Runs as `EVAL` does. Each call runs the library anew, so no variable outlives a call. Of a \
+        "Runs as `EVAL` does. Each call runs the library's code again, so no variable outlives a call. Of a \
          function's flags only `no-writes` has an effect.",
     ),
     (
@@ -630,7 +636,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["script|exists", "script|flush", "script|load"],
-        "Scripts are known to all nodes and their routers, as long as these run.",
+        "The script cache is shared by all nodes and their routers, and lasts as long as they run.",
     ),
     (
         &["lastsave"],
@@ -639,11 +645,11 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["client|unblock"],
-        "Unblocks clients that wait for keys, wherever `CLIENT LIST` finds them.",
+        "Unblocks clients that are blocked on keys, at any node or router that `CLIENT LIST` covers.",
     ),
     (
         &["readonly"],
-        "Replicas answer reads as fresh as the primary's.",
+        "Reads at replicas are as fresh as reads at the primary.",
     ),
 ];
 

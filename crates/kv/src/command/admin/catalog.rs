@@ -46,7 +46,7 @@ pub(super) const INSTALLING: Sweeping = sweep::of_slots(INSTALL, 3, usize::MAX);
 pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.catalog", CATALOG)
     .traits(Traits::GRANTS_RIGHTS)
     .docs(Group::Kvorum, "kvorum")
-    .summary("Commands on what belongs to the whole cluster.")];
+    .summary("Commands on the cluster's catalog of functions, users and settings.")];
 
 const CATALOG: &[Spec] = &[
     Spec::shard_write(
@@ -60,7 +60,7 @@ const CATALOG: &[Spec] = &[
     .needs(Rule::Functions)
     .traits(Traits::GRANTS_RIGHTS)
     .docs(Group::Kvorum, "kvorum")
-    .summary("For front ends: changes the shard manager's libraries of functions."),
+    .summary("For front ends: changes the function libraries at the shard manager."),
     Spec::shard_write(
         INSTALL,
         "kvorum.catalog|install",
@@ -72,7 +72,7 @@ const CATALOG: &[Spec] = &[
     .needs(Rule::Functions)
     .traits(Traits::GRANTS_RIGHTS)
     .docs(Group::Kvorum, "kvorum")
-    .summary("For front ends: gives the shards of some slots a copy of them."),
+    .summary("For front ends: installs a copy of the catalog at the shards of some slots."),
     Spec::shard_write(PUT, "kvorum.catalog|put", -2, resolve_put, apply_put)
         .flags(Flags::ADMIN)
         .needs(Rule::Users)
@@ -86,7 +86,7 @@ const CATALOG: &[Spec] = &[
         })
         .traits(Traits::GRANTS_RIGHTS)
         .docs(Group::Kvorum, "kvorum")
-        .summary("For front ends: changes the shard manager's users and settings."),
+        .summary("For front ends: changes users and settings at the shard manager."),
 ];
 
 /// Returns true if the shard manager's group runs a command.

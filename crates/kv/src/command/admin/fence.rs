@@ -33,13 +33,13 @@ pub(super) const RAISING: Sweeping = sweep::of_slots(RAISE, 5, usize::MAX);
 pub(crate) const SPECS: &[Spec] = &[
     Spec::container("kvorum.fence", FENCE)
         .docs(Group::Kvorum, "kvorum")
-        .summary("Commands on fences, which keep out writers that were replaced."),
+        .summary("Commands on fencing tokens, which stop writers that were replaced."),
     Spec::shard_write(SET, "kvorum.fencedset", 6, resolve_set, apply_set)
         .flags(Flags::DENYOOM)
         .categories(Categories::STRING)
         .keys(ONE_KEY, &["OW", "update"])
         .docs(Group::Kvorum, "kvorum")
-        .summary("Sets a string, if the fence stands at the writer's number."),
+        .summary("Sets a string if the writer's fencing token is current."),
 ];
 
 const FENCE: &[Spec] =
@@ -48,7 +48,7 @@ const FENCE: &[Spec] =
             .flags(Flags::ADMIN)
             .categories(Categories::KEYSPACE)
             .docs(Group::Kvorum, "kvorum")
-            .summary("Keeps out the writers of lower numbers."),
+            .summary("Raises a fence, so that writers with lower tokens are refused."),
     ];
 
 /// A fence, and the number at which a writer expects it.

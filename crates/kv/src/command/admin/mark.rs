@@ -53,19 +53,19 @@ pub(super) const ENDING: Sweeping = of_slots(END, 2, usize::MAX);
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.mark", MARKS)
     .docs(Group::Kvorum, "kvorum")
-    .summary("Commands that take views of all shards at one moment.")];
+    .summary("Commands that take a consistent snapshot of all shards.")];
 
 const MARKS: &[Spec] = &[
     mark(Spec::shard_read(CALM, "kvorum.mark|calm", -5, calm))
-        .summary("For backups: holds requests over shards back for a moment."),
+        .summary("For backups: briefly pauses multi-shard requests."),
     beginning::<BEGIN>("kvorum.mark|begin")
-        .summary("For backups: takes a view, and holds writes back for a moment."),
+        .summary("For backups: pins a view, and briefly pauses writes."),
     beginning::<FORCE>("kvorum.mark|force")
-        .summary("For backups: begins although keys are lent, and names their slots."),
+        .summary("For backups: as BEGIN, but reports slots with lent keys instead of waiting."),
     mark(Spec::shard_read(CHECK, "kvorum.mark|check", -5, check))
-        .summary("For backups: tells whether nothing was written since the view."),
+        .summary("For backups: checks that nothing was written since the view."),
     mark(Spec::shard_read(END, "kvorum.mark|end", -4, end))
-        .summary("For backups: lets all requests go on."),
+        .summary("For backups: resumes all paused requests."),
 ];
 
 const fn mark(spec: Spec) -> Spec {

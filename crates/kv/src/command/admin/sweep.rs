@@ -101,7 +101,7 @@ pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.slots", SWEEPS)
 
 const SWEEPS: &[Spec] = &[
     sweep(Spec::shard_read(COUNT, "kvorum.slots|count", -4, count))
-        .summary("Counts the keys of slots.")
+        .summary("Counts the keys in the given slots.")
         .complexity("O(N) in the number of slots"),
     sweep(Spec::shard_read(
         DATABASES,
@@ -109,7 +109,7 @@ const SWEEPS: &[Spec] = &[
         -4,
         count_databases,
     ))
-    .summary("Counts the keys of slots by database.")
+    .summary("Counts the keys in the given slots by database.")
     .complexity("O(N) in the number of slots"),
     sweep(Spec::shard_write(
         FLUSH,
@@ -119,16 +119,16 @@ const SWEEPS: &[Spec] = &[
         apply_flush,
     ))
     .categories(Categories::DANGEROUS)
-    .summary("Removes all keys of slots.")
+    .summary("Removes all keys in the given slots.")
     .complexity("O(N) in the number of keys; in that of slots where nothing else is held"),
     sweep(Spec::long(KEYS, "kvorum.slots|keys", -5, keys))
-        .summary("Lists the keys of slots that match a pattern.")
+        .summary("Lists the keys in the given slots that match a pattern.")
         .complexity("O(N) in the number of all keys"),
     sweep(Spec::shard_read(RANDOM, "kvorum.slots|random", -5, random))
-        .summary("Counts the keys of slots and tells some one of them.")
+        .summary("Counts the keys in the given slots and returns a random one.")
         .complexity("O(N) in the number of slots"),
     sweep(Spec::shard_read(SCAN, "kvorum.slots|scan", -5, scan_slots))
-        .summary("Walks over the keys of slots, some at a time.")
+        .summary("Scans the keys in the given slots with a cursor.")
         .complexity("O(COUNT) for a call"),
 ];
 

@@ -58,7 +58,7 @@ pub(crate) const PINNING: Sweeping = sweep::of_slots(PIN, 4, usize::MAX);
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.view", VIEWS)
     .docs(Group::Kvorum, "kvorum")
-    .summary("Commands on the keys of slots as they were at one moment.")];
+    .summary("Commands on views: named point-in-time snapshots of slots.")];
 
 const VIEWS: &[Spec] = &[
     view(Spec::shard_write(
@@ -69,14 +69,14 @@ const VIEWS: &[Spec] = &[
         apply_pin,
     ))
     .flags(Flags::DENYOOM)
-    .summary("Keeps the keys of slots as they are now, under a name."),
+    .summary("Pins a named snapshot of the given slots."),
     view(Spec::node("kvorum.view|read", -6, NodeCommand::ViewRead))
         .flags(Flags::READONLY)
-        .summary("Walks over keys and values of a view, some at a time.")
+        .summary("Scans the keys and values of a view with a cursor.")
         .complexity("O(COUNT) for a call"),
     view(Spec::node("kvorum.view|dump", -7, NodeCommand::ViewRead))
         .flags(Flags::READONLY)
-        .summary("For backups: tells the keys of a view, or what differs from an earlier view."),
+        .summary("For backups: returns a view's keys, or its changes since an earlier view."),
     view(Spec::node("kvorum.view|changes", 8, NodeCommand::ViewRead))
         .flags(Flags::READONLY)
         .summary("For journals: returns the commands that turn an earlier view into this one."),
@@ -94,7 +94,7 @@ const VIEWS: &[Spec] = &[
         resolve_keep,
         apply_keep,
     ))
-    .summary("Has a view end later."),
+    .summary("Extends the lifetime of a view."),
     view(Spec::shard_write(
         DROP,
         "kvorum.view|drop",
@@ -102,7 +102,7 @@ const VIEWS: &[Spec] = &[
         resolve_drop,
         apply_drop,
     ))
-    .summary("Lets a view go."),
+    .summary("Releases a view."),
 ];
 
 const fn view(spec: Spec) -> Spec {

@@ -49,7 +49,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .flags(Flags::FAST.with(Flags::DENYOOM))
     .traits(Traits::UNPRIVILEGED)
     .docs(Group::Kvorum, "kvorum")
-    .summary("Opens a session for KVORUM.ONCE and replies its token."),
+    .summary("Opens a session for KVORUM.ONCE and returns its token."),
     Spec::shard_write(ONCE, "kvorum.once", -4, resolve_once, apply_once)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .keys(
@@ -57,7 +57,7 @@ pub(crate) const SPECS: &[Spec] = &[
             &["RW", "access", "update"],
         )
         .docs(Group::Kvorum, "kvorum")
-        .summary("Runs a command at most once in a session, and repeats its reply.")
+        .summary("Runs a command at most once in a session; a retry gets the same reply.")
         .complexity("That of the command"),
     Spec::shard_read(VERSIONS, "kvorum.versions", -2, versions)
         .flags(Flags::FAST)
@@ -66,7 +66,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .reads_values(|_| false)
         .split(Split::Each(Merge::Values))
         .docs(Group::Kvorum, "kvorum")
-        .summary("Tells the versions of keys, present or absent.")
+        .summary("Returns the versions of keys, whether or not they exist.")
         .complexity("O(N) in the number of keys"),
 ];
 

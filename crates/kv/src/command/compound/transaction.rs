@@ -67,32 +67,33 @@ pub(crate) const SPECS: &[Spec] = &[
     transaction(Spec::node("exec", 1, NodeCommand::Exec))
         .flags(Flags::SKIP_SLOWLOG)
         .docs(Group::Transactions, "1.2.0")
-        .summary("Runs the commands since MULTI in one step.")
+        .summary("Atomically runs the commands queued since MULTI.")
         .complexity("That of the commands"),
     transaction(Spec::node("discard", 1, NodeCommand::Discard))
         .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
         .docs(Group::Transactions, "2.0.0")
-        .summary("Forgets the commands since MULTI.")
+        .summary("Drops the commands queued since MULTI.")
         .complexity("O(N) in the number of commands"),
     transaction(Spec::node("watch", -2, NodeCommand::Watch))
         .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
         .keys(ALL_KEYS, &["RO"])
         .docs(Group::Transactions, "2.2.0")
-        .summary("Has the next EXEC do nothing if one of the keys changes before.")
+        .summary("Makes the next EXEC fail if one of the keys changes first.")
         .complexity("O(N) in the number of keys"),
     transaction(Spec::node("unwatch", 1, NodeCommand::Unwatch))
         .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
         .docs(Group::Transactions, "2.2.0")
-        .summary("Forgets the watched keys."),
+        .summary("Stops watching all keys."),
     Spec::shard_write(EXEC, "kvorum.exec", -3, resolve_exec, apply_exec)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .categories(Categories::TRANSACTION)
         .keys(Keys::Transaction, &["RW", "access", "update"])
         .docs(Group::Kvorum, "kvorum")
         .summary(
-            "A whole transaction: runs commands in one step, if the watched keys have the \
-             versions that KVORUM.VERSIONS told. Arguments: how many keys are watched, each with \
-             its version; how many commands, each as the number of its words and the words.",
+            "Runs a whole transaction atomically, if the watched keys still have the versions that \
+             KVORUM.VERSIONS returned. Arguments: the number of watched keys, each key with its \
+             version, the number of commands, and each command preceded by its number of \
+             arguments.",
         )
         .complexity("That of the commands"),
 ];

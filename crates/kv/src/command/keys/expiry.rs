@@ -24,47 +24,47 @@ pub(crate) const SPECS: &[Spec] = &[
         .clock(Clock::Used)
         .event(Event::Deadline)
         .docs(Group::Generic, "1.0.0")
-        .summary("Lets a key end so many seconds from now."),
+        .summary("Sets a key's TTL in seconds."),
     expire(0, "pexpire", resolve_pexpire)
         .docs(Group::Generic, "2.6.0")
-        .summary("Lets a key end so many milliseconds from now."),
+        .summary("Sets a key's TTL in milliseconds."),
     expire(0, "expireat", resolve_expireat)
         .docs(Group::Generic, "1.2.0")
-        .summary("Lets a key end at a Unix time in seconds."),
+        .summary("Makes a key expire at a Unix time in seconds."),
     expire(0, "pexpireat", resolve_pexpireat)
         .docs(Group::Generic, "2.6.0")
-        .summary("Lets a key end at a Unix time in milliseconds."),
+        .summary("Makes a key expire at a Unix time in milliseconds."),
     keyspace(Spec::verbatim::<PERSIST>("persist", 2, apply_persist))
         .keys(ONE_KEY, &["RW", "update"])
         .clock(Clock::Unused)
         .docs(Group::Generic, "2.2.0")
-        .summary("Lets a key no longer end."),
+        .summary("Removes a key's TTL."),
     keyspace(Spec::read(TTL, "ttl", 2, ttl))
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
         .clock(Clock::Told)
         .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "1.0.0")
-        .summary("Tells in how many seconds a key ends."),
+        .summary("Returns a key's remaining TTL in seconds."),
     keyspace(Spec::read(PTTL, "pttl", 2, pttl))
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
         .clock(Clock::Told)
         .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "2.6.0")
-        .summary("Tells in how many milliseconds a key ends."),
+        .summary("Returns a key's remaining TTL in milliseconds."),
     keyspace(Spec::read(EXPIRETIME, "expiretime", 2, expiretime))
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Used)
         .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "7.0.0")
-        .summary("Tells the Unix time in seconds at which a key ends."),
+        .summary("Returns the Unix time in seconds at which a key expires."),
     keyspace(Spec::read(PEXPIRETIME, "pexpiretime", 2, pexpiretime))
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Used)
         .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "7.0.0")
-        .summary("Tells the Unix time in milliseconds at which a key ends."),
+        .summary("Returns the Unix time in milliseconds at which a key expires."),
 ];
 
 const fn keyspace(spec: Spec) -> Spec {

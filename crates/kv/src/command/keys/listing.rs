@@ -49,7 +49,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .all_keys(AllKeys::Random)
         .docs(Group::Generic, "1.0.0")
-        .summary("Tells some key."),
+        .summary("Picks a key at random."),
 ];
 
 fn keys(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {

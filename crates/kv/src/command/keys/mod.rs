@@ -67,7 +67,7 @@ pub(super) const SPECS: &[Spec] = &[
         .split(Split::Each(Merge::Sum))
         .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "1.0.0")
-        .summary("Counts how many of the keys are there.")
+        .summary("Counts how many of the given keys exist.")
         .complexity("O(N) in the number of keys"),
     Spec::shard_read(TOUCH, "touch", -2, exists)
         .categories(Categories::KEYSPACE)
@@ -78,7 +78,7 @@ pub(super) const SPECS: &[Spec] = &[
         .reads_values(|_| false)
         .split(Split::Each(Merge::Sum))
         .docs(Group::Generic, "3.2.1")
-        .summary("Counts how many of the keys are there.")
+        .summary("Counts how many of the given keys exist.")
         .complexity("O(N) in the number of keys"),
     Spec::shard_read(TYPE, "type", 2, type_of)
         .categories(Categories::KEYSPACE)
@@ -87,7 +87,7 @@ pub(super) const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "1.0.0")
-        .summary("Tells the type of what a key holds."),
+        .summary("Returns the type of a key's value."),
     Spec::shard_read(DBSIZE, "dbsize", 1, dbsize)
         .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)

@@ -32,7 +32,7 @@ const EMBEDDED_BYTES_MAX: usize = 44;
 pub(crate) const SPECS: &[Spec] = &[
     Spec::container("object", OBJECT)
         .docs(Group::Generic, "2.2.3")
-        .summary("Commands about how values are kept."),
+        .summary("Commands that inspect how values are stored."),
     Spec::container("memory", MEMORY)
         .docs(Group::Server, "4.0.0")
         .summary("Commands about memory."),
@@ -41,10 +41,10 @@ pub(crate) const SPECS: &[Spec] = &[
 const OBJECT: &[Spec] = &[
     object(Spec::read(ENCODING, "object|encoding", 3, encoding))
         .docs(Group::Generic, "2.2.3")
-        .summary("Tells the form in which Redis would keep a value."),
+        .summary("Returns the encoding that Redis would use for a value."),
     object(Spec::read(FREQ, "object|freq", 3, freq))
         .docs(Group::Generic, "4.0.0")
-        .summary("Tells how often a key is used, under an LFU policy."),
+        .summary("Returns a key's access frequency, under an LFU policy."),
     Spec::pure("object|help", 2, help)
         .flags(Flags::LOADING.with(Flags::STALE))
         .categories(Categories::KEYSPACE)
@@ -52,10 +52,10 @@ const OBJECT: &[Spec] = &[
         .summary("Lists the subcommands."),
     object(Spec::read(IDLETIME, "object|idletime", 3, idletime))
         .docs(Group::Generic, "2.2.3")
-        .summary("Tells for how many seconds a key was not used, unless the policy is LFU."),
+        .summary("Returns the seconds since a key was last used, unless the policy is LFU."),
     object(Spec::read(REFCOUNT, "object|refcount", 3, refcount))
         .docs(Group::Generic, "2.2.3")
-        .summary("Tells how many share a value: always one."),
+        .summary("Returns a value's reference count, which is always 1."),
 ];
 
 const fn object(spec: Spec) -> Spec {
@@ -71,7 +71,7 @@ const MEMORY: &[Spec] = &[
     Spec::pure("memory|doctor", 2, doctor)
         .tips(PER_SHARD)
         .docs(Group::Server, "4.0.0")
-        .summary("Tells where to look."),
+        .summary("Points to where memory problems can be diagnosed."),
     Spec::pure("memory|help", 2, help)
         .flags(Flags::LOADING.with(Flags::STALE))
         .docs(Group::Server, "4.0.0")
@@ -79,22 +79,22 @@ const MEMORY: &[Spec] = &[
     Spec::pure("memory|malloc-stats", 2, malloc_stats)
         .tips(PER_SHARD)
         .docs(Group::Server, "4.0.0")
-        .summary("Says that the allocator has none to tell."),
+        .summary("Replies that the allocator has no statistics."),
     Spec::pure("memory|purge", 2, |_, replies| replies.ok())
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .docs(Group::Server, "4.0.0")
-        .summary("Does nothing: the allocator gives memory back by itself."),
+        .summary("Does nothing: the allocator releases memory by itself."),
     Spec::node("memory|stats", 2, NodeCommand::MemoryStats)
         .tips(PER_SHARD)
         .docs(Group::Server, "4.0.0")
-        .summary("Tells what memory is used for."),
+        .summary("Returns a breakdown of memory use."),
     Spec::read(USAGE, "memory|usage", -3, usage)
         .keys(SECOND_KEY, &["RO"])
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .traits(Traits::NO_TOUCH)
         .docs(Group::Server, "4.0.0")
-        .summary("Tells the bytes that a key and its value count for."),
+        .summary("Returns the bytes that a key and its value count for."),
 ];
 
 fn encoding(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -32,7 +32,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(TWO_KEYS, &["OW", "insert"])
         .first_key(&["RW", "access", "delete"])
         .docs(Group::Generic, "1.0.0")
-        .summary("Gives a key another name if no key has it."),
+        .summary("Renames a key unless the new name is taken."),
     Spec::shard_write(0, "copy", -3, resolve_copy, apply_rename)
         .categories(Categories::KEYSPACE)
         .flags(Flags::DENYOOM)
@@ -40,7 +40,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .first_key(&["RO", "access"])
         .traits(Traits::HIDES_TARGET)
         .docs(Group::Generic, "6.2.0")
-        .summary("Makes another key hold the same.")
+        .summary("Copies a key's value to another key.")
         .complexity("O(N) in the size of what it holds"),
     Spec::shard_write(0, "move", 3, resolve_move, apply_rename)
         .categories(Categories::KEYSPACE)
@@ -48,12 +48,12 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "access", "update"])
         .traits(Traits::HIDES_TARGET)
         .docs(Group::Generic, "1.0.0")
-        .summary("Gives a key to another database if no key there has its name."),
+        .summary("Moves a key to another database, unless it exists there."),
     Spec::pure("swapdb", 3, refuse_swapdb)
         .flags(Flags::WRITE.with(Flags::FAST))
         .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
         .docs(Group::Server, "4.0.0")
-        .summary("Refused, as in a cluster."),
+        .summary("Refused, as in Redis Cluster."),
 ];
 
 fn refuse_swapdb(_: Args<'_>, replies: &mut Replies<'_>) {

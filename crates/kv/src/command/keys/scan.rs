@@ -42,7 +42,7 @@ pub(crate) const SPECS: &[Spec] = &[Spec::shard_read(SCAN, "scan", -2, scan)
     .clock(Clock::Unused)
     .all_keys(AllKeys::Scan)
     .docs(Group::Generic, "2.8.0")
-    .summary("Walks over the keys, some at a time.")
+    .summary("Scans the keys with a cursor.")
     .complexity("O(COUNT) for a call")];
 
 /// The arguments of SCAN.

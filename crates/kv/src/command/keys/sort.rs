@@ -83,12 +83,12 @@ pub(crate) const SPECS: &[Spec] = &[
     .event(Event::Named("sortstore"))
     .traits(Traits::ONLY_DEL_EVENT)
     .docs(Group::Generic, "1.0.0")
-    .summary("Tells or keeps the elements of a key in another order."),
+    .summary("Sorts a key's elements, and returns or stores them."),
     sorting(Spec::shard_read(SORT_RO, "sort_ro", -2, sort_ro))
         .keys(ONE_KEY, TELLS)
         .hints(&[PATTERNS])
         .docs(Group::Generic, "7.0.0")
-        .summary("Tells the elements of a key in another order."),
+        .summary("Sorts a key's elements and returns them; read-only."),
 ];
 
 const fn sorting(spec: Spec) -> Spec {

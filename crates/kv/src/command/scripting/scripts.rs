@@ -69,7 +69,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .access_notes(UNKNOWN_USE)
     .script(Script::Text)
     .docs(Group::Scripting, "2.6.0")
-    .summary("Runs a script in Lua, in one step.")
+    .summary("Runs a Lua script atomically.")
     .complexity(PERHAPS),
     scripting(Spec::shard_write(
         EVALSHA,
@@ -83,7 +83,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .keys(KEYS, &["RW", "access", "update"])
     .script(Script::Digest)
     .docs(Group::Scripting, "2.6.0")
-    .summary("Runs a script that is known by the SHA1 of its text.")
+    .summary("Runs a cached Lua script by its SHA1.")
     .complexity(PERHAPS),
     scripting(Spec::shard_read(EVAL_RO, "eval_ro", -3, eval_to_read))
         .flags(RUNS_A_SCRIPT)
@@ -91,7 +91,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .access_notes(READING_USE)
         .script(Script::Text)
         .docs(Group::Scripting, "7.0.0")
-        .summary("Runs a script that changes nothing.")
+        .summary("Runs a Lua script that only reads.")
         .complexity(PERHAPS),
     scripting(Spec::shard_read(
         EVALSHA_RO,
@@ -105,11 +105,11 @@ pub(crate) const SPECS: &[Spec] = &[
     .keys(KEYS, &["RO", "access"])
     .script(Script::Digest)
     .docs(Group::Scripting, "7.0.0")
-    .summary("Runs a script that changes nothing and is known by the SHA1 of its text.")
+    .summary("Runs a cached Lua script that only reads, by its SHA1.")
     .complexity(PERHAPS),
     Spec::container("script", SCRIPT)
         .docs(Group::Scripting, "2.6.0")
-        .summary("Commands about the scripts that are known."),
+        .summary("Commands about the script cache."),
 ];
 
 const SCRIPT: &[Spec] = &[
@@ -119,23 +119,23 @@ const SCRIPT: &[Spec] = &[
             "response_policy:agg_logical_and",
         ])
         .docs(Group::Scripting, "2.6.0")
-        .summary("Says which scripts are known.")
+        .summary("Checks which scripts are cached, by SHA1.")
         .complexity("O(N) in the number of scripts asked for"),
     about("script|flush", -2, ScriptCommand::Flush)
         .tips(ON_ALL_NODES)
         .docs(Group::Scripting, "2.6.0")
-        .summary("Forgets all scripts.")
+        .summary("Empties the script cache.")
         .complexity("O(N) in the number of scripts"),
     about("script|kill", 2, ScriptCommand::Kill)
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
         .flags(Flags::ALLOW_BUSY)
         .docs(Group::Scripting, "2.6.0")
-        .summary("Ends a script that runs. None runs long enough for that."),
+        .summary("Would stop a running script, but none runs long enough for that."),
     about("script|load", 3, ScriptCommand::Load)
         .tips(ON_ALL_NODES)
         .flags(Flags::STALE)
         .docs(Group::Scripting, "2.6.0")
-        .summary("Makes a script known, and tells its SHA1.")
+        .summary("Caches a script, and returns its SHA1.")
         .complexity("O(N) in the length of the script"),
     scripting(Spec::pure("script|help", 2, help))
         .flags(Flags::LOADING.with(Flags::STALE))

@@ -26,26 +26,27 @@ pub(crate) const SPECS: &[Spec] = &[
         .categories(Categories::CONNECTION)
         .docs(Group::Kvorum, "kvorum")
         .summary(
-            "Tells or sets what keeps its order in this connection's pipelines: CONNECTION or KEY.",
+            "Returns or sets whether pipelined commands keep their order per CONNECTION or per \
+             KEY.",
         ),
     connection(Spec::node("ping", -1, NodeCommand::Ping))
         .flags(Flags::FAST)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .docs(Group::Connection, "1.0.0")
-        .summary("Replies PONG, or the message."),
+        .summary("Replies with PONG, or with the given message."),
     connection(Spec::pure("echo", 2, echo))
         .flags(LOADING_STALE.with(Flags::FAST))
         .traits(Traits::SAME_IN_ALL_RELEASES)
         .docs(Group::Connection, "1.0.0")
-        .summary("Replies the message."),
+        .summary("Replies with the given message."),
     connection(Spec::node("hello", -1, NodeCommand::Hello))
         .flags(BEFORE_AUTH)
         .docs(Group::Connection, "6.0.0")
-        .summary("Chooses the protocol, and tells of the server."),
+        .summary("Selects the RESP version, and describes the server."),
     connection(Spec::node("auth", -2, NodeCommand::Auth))
         .flags(BEFORE_AUTH)
         .docs(Group::Connection, "1.0.0")
-        .summary("Proves who the client is."),
+        .summary("Logs the connection in as a user."),
     connection(Spec::node("select", 2, NodeCommand::Select))
         .flags(LOADING_STALE.with(Flags::FAST))
         .docs(Group::Connection, "1.0.0")
@@ -58,7 +59,7 @@ pub(crate) const SPECS: &[Spec] = &[
     connection(Spec::node("reset", 1, NodeCommand::Reset))
         .flags(BEFORE_AUTH)
         .docs(Group::Connection, "6.2.0")
-        .summary("Makes the connection as new."),
+        .summary("Restores the connection's initial state."),
     Spec::container("client", CLIENT)
         .docs(Group::Connection, "2.4.0")
         .summary("Commands about connections."),
@@ -67,26 +68,26 @@ pub(crate) const SPECS: &[Spec] = &[
         .categories(Categories::DANGEROUS)
         .tips(PER_SHARD)
         .docs(Group::Server, "1.0.0")
-        .summary("Tells of the server, in sections."),
+        .summary("Returns the server's state and statistics, in sections."),
     Spec::container("config", CONFIG)
         .docs(Group::Server, "2.0.0")
         .summary("Commands about settings."),
     Spec::container("slowlog", SLOWLOG)
         .docs(Group::Server, "2.2.12")
-        .summary("Commands about what took long."),
+        .summary("Commands about the log of slow requests."),
     Spec::container("latency", LATENCY)
         .docs(Group::Server, "2.8.13")
-        .summary("Commands about how long things take."),
+        .summary("Commands about latency."),
     Spec::node("time", 1, NodeCommand::Time)
         .flags(LOADING_STALE.with(Flags::FAST))
         .tips(NONDETERMINISTIC)
         .docs(Group::Server, "2.6.0")
-        .summary("Tells the server's time."),
+        .summary("Returns the server's clock."),
     Spec::node("role", 1, NodeCommand::Role)
         .flags(ANYTIME.with(Flags::FAST))
         .categories(Categories::ADMIN.with(Categories::DANGEROUS))
         .docs(Group::Server, "2.8.12")
-        .summary("Tells whether the node is a primary."),
+        .summary("Reports whether the node is a primary."),
     connection(Spec::node("wait", 3, NodeCommand::Wait))
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .docs(Group::Generic, "3.0.0")
@@ -112,18 +113,17 @@ pub(crate) const SPECS: &[Spec] = &[
         .traits(Traits::GRANTS_RIGHTS)
         .docs(Group::Kvorum, "kvorum")
         .summary(
-            "Makes the connection a link of a router or of another node, which proves the \
-             cluster's secret.",
+            "Turns the connection into a link from a router or another node, which must prove that \
+             it knows the cluster's secret.",
         ),
     connection(Spec::node("kvorum.await", -2, NodeCommand::Await))
         .flags(ANYTIME.with(Flags::MOVABLEKEYS))
         .keys(Keys::Wrapped { at: 2 }, &["RW", "access", "update"])
         .docs(Group::Kvorum, "kvorum")
         .summary(
-            "Of a router: a command that waits, under a number. Without a value for it the reply \
-             is no list, and a push says when it is to be sent again. With STILL in place of the \
-             command the reply says whether the number is in line. The number alone takes it \
-             back.",
+            "For routers: runs a blocking command under a number. If it finds nothing, the reply \
+             is a null array, and a push says when to retry. With STILL in place of the command, \
+             the reply says whether the number is still queued. The number alone cancels the wait.",
         )
         .complexity("That of the command"),
     connection(Spec::node("readonly", 1, NodeCommand::Readonly))
@@ -133,30 +133,30 @@ pub(crate) const SPECS: &[Spec] = &[
     connection(Spec::node("readwrite", 1, NodeCommand::Readwrite))
         .flags(LOADING_STALE.with(Flags::FAST))
         .docs(Group::Cluster, "3.0.0")
-        .summary("Takes READONLY back."),
+        .summary("Undoes READONLY."),
 ];
 
 const CLIENT: &[Spec] = &[
     client("client|caching", 3, NodeCommand::ClientCaching)
         .docs(Group::Connection, "6.0.0")
-        .summary("Says whether the keys of the next command are tracked."),
+        .summary("Sets whether the keys of the next command are tracked."),
     client("client|getname", 2, NodeCommand::ClientGetname)
         .docs(Group::Connection, "2.6.9")
-        .summary("Tells the connection's name."),
+        .summary("Returns the connection's name."),
     client("client|getredir", 2, NodeCommand::ClientGetredir)
         .docs(Group::Connection, "6.0.0")
-        .summary("Tells which connection is told of changes."),
+        .summary("Returns the id of the connection that receives invalidations."),
     connection(Spec::pure("client|help", 2, help))
         .flags(LOADING_STALE)
         .docs(Group::Connection, "5.0.0")
         .summary("Lists the subcommands."),
     client("client|id", 2, NodeCommand::ClientId)
         .docs(Group::Connection, "5.0.0")
-        .summary("Tells the connection's number."),
+        .summary("Returns the connection's id."),
     client("client|info", 2, NodeCommand::ClientInfo)
         .tips(NONDETERMINISTIC)
         .docs(Group::Connection, "6.2.0")
-        .summary("Tells all about this connection."),
+        .summary("Describes this connection."),
     client("client|kill", -3, NodeCommand::ClientKill)
         .flags(Flags::ADMIN)
         .docs(Group::Connection, "2.4.0")
@@ -165,39 +165,39 @@ const CLIENT: &[Spec] = &[
         .flags(Flags::ADMIN)
         .tips(NONDETERMINISTIC)
         .docs(Group::Connection, "2.4.0")
-        .summary("Tells all about all connections."),
+        .summary("Describes all connections."),
     client("client|no-evict", 3, NodeCommand::ClientNoEvict)
         .flags(Flags::ADMIN)
         .docs(Group::Connection, "7.0.0")
-        .summary("Keeps the connection when memory is short."),
+        .summary("Accepted, but has no effect."),
     client("client|no-touch", 3, NodeCommand::ClientNoTouch)
         .docs(Group::Connection, "7.2.0")
-        .summary("Lets commands leave the access times of keys alone."),
+        .summary("Accepted, but has no effect."),
     client("client|pause", -3, NodeCommand::ClientPause)
         .flags(Flags::ADMIN)
         .docs(Group::Connection, "3.0.0")
-        .summary("Lets the clients of this node wait for a time, all or those that write."),
+        .summary("Pauses this node's clients for a time: all, or those that write."),
     client("client|reply", 3, NodeCommand::ClientReply)
         .docs(Group::Connection, "3.2.0")
         .summary("Turns replies on or off."),
     client("client|setinfo", 4, NodeCommand::ClientSetinfo)
         .tips(ON_ALL_NODES)
         .docs(Group::Connection, "7.2.0")
-        .summary("Notes the client library's name or version."),
+        .summary("Records the client library's name or version."),
     client("client|setname", 3, NodeCommand::ClientSetname)
         .tips(ON_ALL_NODES)
         .docs(Group::Connection, "2.6.9")
         .summary("Names the connection."),
     client("client|tracking", -3, NodeCommand::ClientTracking)
         .docs(Group::Connection, "6.0.0")
-        .summary("Has the client told when keys change that it may have cached."),
+        .summary("Turns invalidation messages for client-side caching on or off."),
     client("client|trackinginfo", 2, NodeCommand::ClientTrackinginfo)
         .docs(Group::Connection, "6.2.0")
-        .summary("Tells the connection's options of tracking."),
+        .summary("Returns the connection's tracking options."),
     client("client|unblock", -3, NodeCommand::ClientUnblock)
         .flags(Flags::ADMIN)
         .docs(Group::Connection, "5.0.0")
-        .summary("Has a client wait no more for its keys.")
+        .summary("Wakes a client that is blocked on keys.")
         .complexity("O(log N) in the number of connections"),
     client("client|unpause", 2, NodeCommand::ClientUnpause)
         .flags(Flags::ADMIN)
@@ -208,7 +208,7 @@ const CLIENT: &[Spec] = &[
 const CONFIG: &[Spec] = &[
     config("config|get", -3, NodeCommand::ConfigGet)
         .docs(Group::Server, "2.0.0")
-        .summary("Tells the settings that patterns match."),
+        .summary("Returns the settings that match patterns."),
     Spec::pure("config|help", 2, help)
         .flags(LOADING_STALE)
         .docs(Group::Server, "5.0.0")
@@ -221,7 +221,7 @@ const CONFIG: &[Spec] = &[
         .tips(ON_ALL_NODES)
         .flags(ANYTIME.with(Flags::ADMIN))
         .docs(Group::Server, "2.8.0")
-        .summary("Refused: the cluster keeps what CONFIG SET has set."),
+        .summary("Refused: the cluster already persists CONFIG SET."),
     config("config|set", -4, NodeCommand::ConfigSet)
         .tips(ON_ALL_NODES)
         .docs(Group::Server, "2.0.0")
@@ -233,7 +233,7 @@ const SLOWLOG: &[Spec] = &[
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .complexity("O(N) with the number of entries given")
         .docs(Group::Server, "2.2.12")
-        .summary("Lists the newest requests that took long."),
+        .summary("Lists the most recent slow requests."),
     Spec::pure("slowlog|help", 2, help)
         .flags(LOADING_STALE)
         .docs(Group::Server, "6.2.0")
@@ -245,21 +245,21 @@ const SLOWLOG: &[Spec] = &[
             "nondeterministic_output",
         ])
         .docs(Group::Server, "2.2.12")
-        .summary("Counts the entries of that list."),
+        .summary("Counts the entries of the slow log."),
     slowlog("slowlog|reset", 2, SlowCommand::Reset)
         .tips(ON_ALL_NODES)
         .complexity("O(N) with the number of entries")
         .docs(Group::Server, "2.2.12")
-        .summary("Empties it."),
+        .summary("Empties the slow log."),
 ];
 
 const LATENCY: &[Spec] = &[
     latency("latency|doctor", 2, LatencyCommand::Doctor)
         .docs(Group::Server, "2.8.13")
-        .summary("Says where to look."),
+        .summary("Points to where latency can be diagnosed."),
     latency("latency|graph", 3, LatencyCommand::Graph)
         .docs(Group::Server, "2.8.13")
-        .summary("Draws an event: there is none."),
+        .summary("Would graph a latency event, but kvorum records none."),
     Spec::pure("latency|help", 2, help)
         .flags(LOADING_STALE)
         .docs(Group::Server, "2.8.13")
@@ -267,13 +267,13 @@ const LATENCY: &[Spec] = &[
     latency("latency|histogram", -2, LatencyCommand::Histogram)
         .complexity("O(N) with the number of commands")
         .docs(Group::Server, "7.0.0")
-        .summary("Tells how long commands took."),
+        .summary("Returns latency histograms of commands."),
     latency("latency|history", 3, LatencyCommand::History)
         .docs(Group::Server, "2.8.13")
-        .summary("Lists what is known of an event: nothing."),
+        .summary("Would list a latency event's samples, but kvorum records none."),
     latency("latency|latest", 2, LatencyCommand::Latest)
         .docs(Group::Server, "2.8.13")
-        .summary("Lists the newest events: there is none."),
+        .summary("Would list the newest latency events, but kvorum records none."),
     Spec::node(
         "latency|reset",
         -2,
@@ -282,7 +282,7 @@ const LATENCY: &[Spec] = &[
     .flags(ANYTIME.with(Flags::ADMIN))
     .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
     .docs(Group::Server, "2.8.13")
-    .summary("Forgets events: there is none."),
+    .summary("Would clear latency events, but kvorum records none."),
 ];
 
 const CLUSTER: &[Spec] = &[
@@ -305,7 +305,7 @@ const CLUSTER: &[Spec] = &[
     cluster("cluster|failover", -2, NodeCommand::ClusterFailover)
         .flags(Flags::ADMIN.with(Flags::NO_ASYNC_LOADING))
         .docs(Group::Cluster, "3.0.0")
-        .summary("Has the replicas of this node become primaries."),
+        .summary("Promotes the replicas on this node to primaries."),
     not_by_clients("cluster|flushslots", 2),
     not_by_clients("cluster|forget", 3),
     cluster(
@@ -323,10 +323,10 @@ const CLUSTER: &[Spec] = &[
     cluster("cluster|info", 2, NodeCommand::ClusterInfo)
         .tips(NONDETERMINISTIC)
         .docs(Group::Cluster, "3.0.0")
-        .summary("Tells how the cluster is."),
+        .summary("Reports the cluster's health."),
     cluster("cluster|keyslot", 3, NodeCommand::ClusterKeyslot)
         .docs(Group::Cluster, "3.0.0")
-        .summary("Tells the slot of a key."),
+        .summary("Computes the slot of a key."),
     cluster("cluster|links", 2, NodeCommand::ClusterLinks)
         .tips(NONDETERMINISTIC)
         .docs(Group::Cluster, "7.0.0")
@@ -334,15 +334,15 @@ const CLUSTER: &[Spec] = &[
     not_by_clients("cluster|meet", -4),
     cluster("cluster|myid", 2, NodeCommand::ClusterMyid)
         .docs(Group::Cluster, "3.0.0")
-        .summary("Tells the node's id."),
+        .summary("Returns this node's id."),
     cluster("cluster|myshardid", 2, NodeCommand::ClusterMyshardid)
         .tips(NONDETERMINISTIC)
         .docs(Group::Cluster, "7.2.0")
-        .summary("Tells the id of the node's shard."),
+        .summary("Returns the id of this node's shard."),
     cluster("cluster|nodes", 2, NodeCommand::ClusterNodes)
         .tips(NONDETERMINISTIC)
         .docs(Group::Cluster, "3.0.0")
-        .summary("Lists the nodes, a line each."),
+        .summary("Lists the nodes, one per line."),
     cluster("cluster|replicas", 3, NodeCommand::ClusterReplicas)
         .flags(Flags::ADMIN)
         .tips(NONDETERMINISTIC)
@@ -361,14 +361,14 @@ const CLUSTER: &[Spec] = &[
         .flags(Flags::LOADING)
         .tips(&["nondeterministic_output", "request_policy:all_shards"])
         .docs(Group::Cluster, "8.2.0")
-        .summary("Counts the keys of each of some slots.")
+        .summary("Counts the keys in each of the given slots.")
         .newer(),
     cluster("cluster|slots", 2, NodeCommand::ClusterSlots)
         .flags(Flags::LOADING)
         .tips(NONDETERMINISTIC)
         .deprecated("7.0.0", "`CLUSTER SHARDS`")
         .docs(Group::Cluster, "3.0.0")
-        .summary("Lists which slots are where."),
+        .summary("Lists the slot ranges and their nodes."),
 ];
 
 const fn connection(spec: Spec) -> Spec {
@@ -401,7 +401,7 @@ const fn cluster(name: &'static str, arity: i32, command: NodeCommand) -> Spec {
     Spec::node(name, arity, command).flags(Flags::STALE)
 }
 
-const BY_CTL: &str = "Refused: nodes and slots are looked after with `kvorum ctl`.";
+const BY_CTL: &str = "Refused: manage nodes and slots with `kvorum ctl`.";
 
 /// Builds the spec of a command with which operators assemble a Redis Cluster by hand.
 const fn not_by_clients(name: &'static str, arity: i32) -> Spec {

@@ -14,7 +14,7 @@ const LOADING_STALE: Flags = Flags::LOADING.with(Flags::STALE);
 pub(crate) const SPECS: &[Spec] = &[command("command", -1, all)
     .tips(ANY_ORDER)
     .docs(Group::Server, "2.8.13")
-    .summary("Tells of all commands.")
+    .summary("Describes all commands.")
     .complexity("O(N) in the number of commands")
     .subcommands(COMMAND)];
 
@@ -25,20 +25,20 @@ const COMMAND: &[Spec] = &[
     command("command|docs", -2, docs)
         .tips(ANY_ORDER)
         .docs(Group::Server, "7.0.0")
-        .summary("Tells what commands are for, and their arguments."),
+        .summary("Returns the summaries and arguments of commands."),
     command("command|getkeys", -3, getkeys)
         .docs(Group::Server, "2.8.13")
         .summary("Finds the keys in a request."),
     command("command|getkeysandflags", -3, getkeysandflags)
         .docs(Group::Server, "7.0.0")
-        .summary("Finds the keys in a request, and what happens to them."),
+        .summary("Finds the keys in a request, with their access flags."),
     command("command|help", 2, help)
         .docs(Group::Server, "5.0.0")
         .summary("Lists the subcommands."),
     command("command|info", -2, info)
         .tips(ANY_ORDER)
         .docs(Group::Server, "2.8.13")
-        .summary("Tells of some commands."),
+        .summary("Describes the given commands."),
     command("command|list", -2, list)
         .tips(ANY_ORDER)
         .docs(Group::Server, "7.0.0")

@@ -27,16 +27,16 @@ pub(super) const SPECS: &[Spec] = &[
         .categories(Categories::ADMIN.with(Categories::DANGEROUS))
         .tips(&["nondeterministic_output"])
         .docs(Group::Server, "1.0.0")
-        .summary("Tells when the node last wrote a snapshot."),
+        .summary("Returns when the node last wrote a snapshot."),
     Spec::node("monitor", 1, NodeCommand::Monitor)
         .flags(ANYTIME.with(Flags::ADMIN))
         .docs(Group::Server, "1.0.0")
-        .summary("Shows all requests of all clients as they come."),
+        .summary("Streams the requests of all clients as they arrive."),
     Spec::pure("asking", 1, |_, replies| replies.ok())
         .flags(Flags::FAST)
         .categories(Categories::CONNECTION)
         .docs(Group::Cluster, "3.0.0")
-        .summary("Does nothing: a slot that moves is never asked for at two nodes."),
+        .summary("Does nothing: kvorum never redirects with ASK."),
 ];
 
 const ACL: &[Spec] = &[
@@ -50,27 +50,27 @@ const ACL: &[Spec] = &[
         .summary("Removes users from the cluster, and closes their connections."),
     acl("acl|dryrun", -4, AclCommand::Dryrun)
         .docs(Group::Server, "7.0.0")
-        .summary("Tells whether a user may send a request."),
+        .summary("Checks whether a user may send a request."),
     Spec::node("acl|genpass", -2, NodeCommand::Acl(AclCommand::Genpass))
         .flags(ANYTIME)
         .docs(Group::Server, "6.0.0")
-        .summary("Draws a password."),
+        .summary("Generates a random password."),
     acl("acl|getuser", 3, AclCommand::Getuser)
         .docs(Group::Server, "6.0.0")
-        .summary("Tells what a user may do."),
+        .summary("Returns a user's permissions."),
     Spec::pure("acl|help", 2, help)
         .flags(LOADING_STALE)
         .docs(Group::Server, "6.0.0")
         .summary("Lists the subcommands."),
     acl("acl|list", 2, AclCommand::List)
         .docs(Group::Server, "6.0.0")
-        .summary("Tells what all users may do."),
+        .summary("Lists all users with their permissions."),
     acl("acl|load", 2, AclCommand::Load)
         .docs(Group::Server, "6.0.0")
-        .summary("Replaces the cluster's users by those in this process's `--aclfile`."),
+        .summary("Replaces the cluster's users with those in this process's `--aclfile`."),
     acl("acl|log", -2, AclCommand::Log)
         .docs(Group::Server, "6.0.0")
-        .summary("Lists what this process has refused to users."),
+        .summary("Lists the requests and logins that this process has denied."),
     acl("acl|save", 2, AclCommand::Save)
         .tips(ON_ALL_NODES)
         .docs(Group::Server, "6.0.0")
@@ -78,14 +78,14 @@ const ACL: &[Spec] = &[
     acl("acl|setuser", -3, AclCommand::Setuser)
         .tips(ON_ALL_NODES)
         .docs(Group::Server, "6.0.0")
-        .summary("Makes or changes a user of the cluster."),
+        .summary("Creates or changes a user of the cluster."),
     acl("acl|users", 2, AclCommand::Users)
         .docs(Group::Server, "6.0.0")
         .summary("Lists the users."),
     Spec::node("acl|whoami", 2, NodeCommand::Acl(AclCommand::Whoami))
         .flags(ANYTIME)
         .docs(Group::Server, "6.0.0")
-        .summary("Tells the connection's user."),
+        .summary("Returns the connection's user."),
 ];
 
 const fn acl(name: &'static str, arity: i32, command: AclCommand) -> Spec {

@@ -17,55 +17,55 @@ pub(crate) const SPECS: &[Spec] = &[
     message("publish", 3, ListenCommand::Publish)
         .flags(LOADING_STALE.with(Flags::FAST))
         .docs(Group::PubSub, "2.0.0")
-        .summary("Sends a message to all who listen to a channel.")
+        .summary("Sends a message to a channel's subscribers.")
         .complexity(PER_LISTENER),
     message("spublish", 3, ListenCommand::Spublish)
         .flags(LOADING_STALE.with(Flags::FAST))
         .keys(ONE_KEY, NOT_KEYS)
         .docs(Group::PubSub, "7.0.0")
-        .summary("Sends a message to all who listen to a channel of a shard.")
+        .summary("Sends a message to a shard channel's subscribers.")
         .complexity("O(N) in the number of listeners"),
     message("subscribe", -2, ListenCommand::Subscribe)
         .flags(LISTENS)
         .docs(Group::PubSub, "2.0.0")
-        .summary("Listens to channels.")
+        .summary("Subscribes to channels.")
         .complexity(PER_CHANNEL),
     message("unsubscribe", -1, ListenCommand::Unsubscribe)
         .flags(LISTENS)
         .docs(Group::PubSub, "2.0.0")
-        .summary("Listens to channels no more, or to none of them.")
+        .summary("Unsubscribes from the given channels, or from all.")
         .complexity(PER_CHANNEL),
     message("psubscribe", -2, ListenCommand::Psubscribe)
         .flags(LISTENS)
         .docs(Group::PubSub, "2.0.0")
-        .summary("Listens to all channels that patterns match.")
+        .summary("Subscribes to all channels that match patterns.")
         .complexity("O(N) in the number of patterns"),
     message("punsubscribe", -1, ListenCommand::Punsubscribe)
         .flags(LISTENS)
         .docs(Group::PubSub, "2.0.0")
-        .summary("Listens to what patterns match no more, or to none of them.")
+        .summary("Unsubscribes from the given patterns, or from all.")
         .complexity("O(N) in the number of patterns"),
     message("ssubscribe", -2, ListenCommand::Ssubscribe)
         .flags(LISTENS)
         .keys(ALL_KEYS, NOT_KEYS)
         .docs(Group::PubSub, "7.0.0")
-        .summary("Listens to channels of a shard.")
+        .summary("Subscribes to shard channels.")
         .complexity(PER_CHANNEL),
     message("sunsubscribe", -1, ListenCommand::Sunsubscribe)
         .flags(LISTENS)
         .keys(ALL_KEYS, NOT_KEYS)
         .docs(Group::PubSub, "7.0.0")
-        .summary("Listens to channels of a shard no more, or to none of them.")
+        .summary("Unsubscribes from the given shard channels, or from all.")
         .complexity(PER_CHANNEL),
     Spec::container("pubsub", PUBSUB)
         .docs(Group::PubSub, "2.8.0")
-        .summary("Commands about who listens to what."),
+        .summary("Commands that inspect subscriptions."),
 ];
 
 const PUBSUB: &[Spec] = &[
     about("pubsub|channels", -2, ListenCommand::Channels)
         .docs(Group::PubSub, "2.8.0")
-        .summary("Lists the channels that have listeners.")
+        .summary("Lists the channels that have subscribers.")
         .complexity("O(N) in the number of channels"),
     Spec::pure("pubsub|help", 2, help)
         .flags(LOADING_STALE)
@@ -73,18 +73,18 @@ const PUBSUB: &[Spec] = &[
         .summary("Lists the subcommands."),
     about("pubsub|numpat", 2, ListenCommand::Numpat)
         .docs(Group::PubSub, "2.8.0")
-        .summary("Counts the patterns that are listened to."),
+        .summary("Counts the patterns that have subscribers."),
     about("pubsub|numsub", -2, ListenCommand::Numsub)
         .docs(Group::PubSub, "2.8.0")
-        .summary("Counts the listeners of channels.")
+        .summary("Counts the subscribers of channels.")
         .complexity(PER_CHANNEL),
     about("pubsub|shardchannels", -2, ListenCommand::Shardchannels)
         .docs(Group::PubSub, "7.0.0")
-        .summary("Lists the channels of shards that have listeners.")
+        .summary("Lists the shard channels that have subscribers.")
         .complexity("O(N) in the number of channels"),
     about("pubsub|shardnumsub", -2, ListenCommand::Shardnumsub)
         .docs(Group::PubSub, "7.0.0")
-        .summary("Counts the listeners of channels of shards.")
+        .summary("Counts the subscribers of shard channels.")
         .complexity(PER_CHANNEL),
 ];
 

@@ -26,7 +26,7 @@ const BAD_FACT: Refusal = fixed("ERR Invalid information value");
 
 const SPECS: &[Spec] = &[
     write::<360>("bf.reserve", -4, refusing!(reserve))
-        .summary("Makes a Bloom filter with an error rate and a capacity."),
+        .summary("Creates a Bloom filter with an error rate and a capacity."),
     write::<361>("bf.add", 3, refusing!(add))
         .flags(Flags::FAST)
         .summary("Adds an item to a Bloom filter."),
@@ -42,7 +42,7 @@ const SPECS: &[Spec] = &[
         .summary("Checks which items a Bloom filter may have."),
     read(367, "bf.card", 2, refusing!(card))
         .flags(Flags::FAST)
-        .summary("Counts the items that looked new."),
+        .summary("Counts the items that were added to a Bloom filter as new."),
     read(368, "bf.info", -2, refusing!(info))
         .flags(Flags::FAST)
         .summary("Describes a Bloom filter."),

@@ -33,28 +33,28 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])
         .docs(Group::Geo, "3.2.0")
-        .summary("Puts places into a sorted set, or moves them.")
+        .summary("Adds or updates locations in a sorted set.")
         .complexity(PER_MEMBER),
     Spec::read(GEODIST, "geodist", -4, refusing!(geodist))
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
-        .summary("Tells how far two places are apart.")
+        .summary("Measures the distance between two members.")
         .complexity("O(log N) in the number of members"),
     Spec::read(GEOHASH, "geohash", -2, refusing!(geohash))
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
-        .summary("Tells places as geohashes.")
+        .summary("Returns the geohashes of members.")
         .complexity(PER_MEMBER),
     Spec::read(GEOPOS, "geopos", -2, refusing!(geopos))
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
-        .summary("Tells the longitudes and latitudes of places.")
+        .summary("Returns the coordinates of members.")
         .complexity(PER_MEMBER),
 ];
 

@@ -73,14 +73,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .event(Event::Named("georadiusstore"))
         .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::Geo, "3.2.0")
-        .summary("Tells or keeps the members around a place.")
+        .summary("Returns or stores the members within a radius of a point.")
         .complexity(IN_AREA),
     Spec::read(GEORADIUS_RO, "georadius_ro", -6, georadius_ro)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")
         .clock(Clock::Unused)
         .docs(Group::Geo, "3.2.10")
-        .summary("Tells the members around a place.")
+        .summary("Returns the members within a radius of a point.")
         .complexity(IN_AREA),
     Spec::verbatim::<GEORADIUSBYMEMBER>("georadiusbymember", -5, apply_georadiusbymember)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
@@ -95,7 +95,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .event(Event::Named("georadiusstore"))
         .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::Geo, "3.2.0")
-        .summary("Tells or keeps the members around one of them.")
+        .summary("Returns or stores the members within a radius of a member.")
         .complexity(IN_AREA),
     Spec::read(
         GEORADIUSBYMEMBER_RO,
@@ -110,13 +110,13 @@ pub(crate) const SPECS: &[Spec] = &[
     )
     .clock(Clock::Unused)
     .docs(Group::Geo, "3.2.10")
-    .summary("Tells the members around one of them.")
+    .summary("Returns the members within a radius of a member.")
     .complexity(IN_AREA),
     Spec::read(GEOSEARCH, "geosearch", -7, geosearch)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::Geo, "6.2.0")
-        .summary("Tells the members in a circle or a box.")
+        .summary("Returns the members in a circle or a box.")
         .complexity(IN_AREA),
     Spec::write(
         GEOSEARCHSTORE,
@@ -131,7 +131,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .clock(Clock::Unused)
     .traits(Traits::ONLY_DEL_EVENT)
     .docs(Group::Geo, "6.2.0")
-    .summary("Keeps the members in a circle or a box under another key.")
+    .summary("Stores the members in a circle or a box in another key.")
     .complexity(IN_AREA),
 ];
 

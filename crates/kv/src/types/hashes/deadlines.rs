@@ -32,30 +32,30 @@ const HGETDEL: u16 = 311;
 const UPDATES: &[&str] = &["RW", "update"];
 
 pub(super) const SPECS: &[Spec] = &[
-    expiring::<HEXPIRE>("Lets fields end so many seconds from now."),
-    expiring::<HPEXPIRE>("Lets fields end so many milliseconds from now."),
-    expiring::<HEXPIREAT>("Lets fields end at a Unix time in seconds."),
-    expiring::<HPEXPIREAT>("Lets fields end at a Unix time in milliseconds."),
+    expiring::<HEXPIRE>("Sets the TTL of hash fields in seconds."),
+    expiring::<HPEXPIRE>("Sets the TTL of hash fields in milliseconds."),
+    expiring::<HEXPIREAT>("Makes hash fields expire at a Unix time in seconds."),
+    expiring::<HPEXPIREAT>("Makes hash fields expire at a Unix time in milliseconds."),
     telling(HTTL, "httl", httl)
-        .summary("Tells in how many seconds fields end.")
+        .summary("Returns the remaining TTL of hash fields in seconds.")
         .tips(RANDOM)
         .clock(Clock::Told),
     telling(HPTTL, "hpttl", hpttl)
-        .summary("Tells in how many milliseconds fields end.")
+        .summary("Returns the remaining TTL of hash fields in milliseconds.")
         .tips(RANDOM)
         .clock(Clock::Told),
     telling(HEXPIRETIME, "hexpiretime", hexpiretime)
-        .summary("Tells the Unix times in seconds at which fields end.")
+        .summary("Returns when hash fields expire, as Unix times in seconds.")
         .clock(Clock::Used),
     telling(HPEXPIRETIME, "hpexpiretime", hpexpiretime)
-        .summary("Tells the Unix times in milliseconds at which fields end.")
+        .summary("Returns when hash fields expire, as Unix times in milliseconds.")
         .clock(Clock::Used),
     on_fields(Spec::verbatim::<HPERSIST>("hpersist", -5, apply_hpersist))
         .keys(ONE_KEY, UPDATES)
         .clock(Clock::Unused)
         .event(Event::Own)
         .docs(Group::Hash, "7.4.0")
-        .summary("Lets fields no longer end."),
+        .summary("Removes the expiry of hash fields."),
     on_fields(Spec::verbatim::<HGETEX>("hgetex", -5, apply_hgetex))
         .cost(|_| Cost::Repeats)
         .keys(ONE_KEY, READ_WRITE)
@@ -63,7 +63,7 @@ pub(super) const SPECS: &[Spec] = &[
         .clock(Clock::Used)
         .event(Event::Own)
         .docs(Group::Hash, "8.0.0")
-        .summary("Tells the values of fields and changes when they end."),
+        .summary("Returns the values of hash fields and changes their expiry."),
     on_fields(Spec::write(
         HSETEX,
         "hsetex",
@@ -76,14 +76,14 @@ pub(super) const SPECS: &[Spec] = &[
     .clock(Clock::Used)
     .event(Event::Own)
     .docs(Group::Hash, "8.0.0")
-    .summary("Gives fields their values and says when they end."),
+    .summary("Sets hash fields together with their expiry."),
     on_fields(Spec::verbatim::<HGETDEL>("hgetdel", -5, apply_hgetdel))
         .traits(Traits::POLLS)
         .keys(ONE_KEY, &["RW", "access", "delete"])
         .clock(Clock::Unused)
         .event(Event::Own)
         .docs(Group::Hash, "8.0.0")
-        .summary("Tells the values of fields and removes the fields."),
+        .summary("Removes hash fields and returns their values."),
 ];
 
 const fn on_fields(spec: Spec) -> Spec {

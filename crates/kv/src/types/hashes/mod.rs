@@ -53,7 +53,7 @@ const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "update"])
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
-        .summary("Gives fields of a hash their values.")
+        .summary("Sets fields of a hash.")
         .complexity(PER_FIELD),
     Spec::write(HMSET, "hmset", -4, resolve_hmset, apply_hmset)
         .flags(GROWS)
@@ -62,7 +62,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .event(Event::Named("hset"))
         .docs(Group::Hash, "2.0.0")
-        .summary("Gives fields of a hash their values: HSET's old twin.")
+        .summary("Sets fields of a hash; the older form of HSET.")
         .complexity(PER_FIELD),
     Spec::verbatim::<HSETNX>("hsetnx", 4, apply_hsetnx)
         .flags(GROWS)
@@ -70,7 +70,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .event(Event::Named("hset"))
         .docs(Group::Hash, "2.0.0")
-        .summary("Gives a field of a hash its value if it has none."),
+        .summary("Sets a hash field unless it exists."),
     Spec::verbatim::<HDEL>("hdel", -3, apply_hdel)
         .traits(Traits::POLLS)
         .flags(Flags::FAST)
@@ -102,27 +102,27 @@ const SPECS: &[Spec] = &[
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
-        .summary("Tells the value of a field of a hash."),
+        .summary("Returns one hash field's value."),
     Spec::read(HMGET, "hmget", -3, hmget)
         .flags(Flags::FAST)
         .cost(|_| Cost::Repeats)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
-        .summary("Tells the values of fields of a hash.")
+        .summary("Returns the values of the given hash fields.")
         .complexity(PER_FIELD),
     Spec::read(HEXISTS, "hexists", 3, hexists)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
-        .summary("Tells whether a hash has a field."),
+        .summary("Checks whether a hash has a field."),
     Spec::read(HSTRLEN, "hstrlen", 3, hstrlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::Hash, "3.2.0")
-        .summary("Tells how long the value of a field is."),
+        .summary("Returns the length of a hash field's value."),
     Spec::read(HLEN, "hlen", 2, hlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
@@ -130,16 +130,16 @@ const SPECS: &[Spec] = &[
         .docs(Group::Hash, "2.0.0")
         .summary("Counts the fields of a hash."),
     whole_read(HGETALL, "hgetall", hgetall)
-        .summary("Tells all fields of a hash with their values."),
-    whole_read(HKEYS, "hkeys", hkeys).summary("Tells all fields of a hash."),
-    whole_read(HVALS, "hvals", hvals).summary("Tells all values of a hash."),
+        .summary("Lists all fields of a hash with their values."),
+    whole_read(HKEYS, "hkeys", hkeys).summary("Lists all fields of a hash."),
+    whole_read(HVALS, "hvals", hvals).summary("Lists all values of a hash."),
     Spec::read(HRANDFIELD, "hrandfield", -2, hrandfield)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
         .clock(Clock::Unused)
         .cost(Cost::of_draw)
         .docs(Group::Hash, "6.2.0")
-        .summary("Tells random fields of a hash.")
+        .summary("Picks random fields of a hash.")
         .complexity("O(N log M) for N of M fields"),
     Spec::read(HSCAN, "hscan", -3, hscan)
         .keys(ONE_KEY, TELLS)
@@ -147,7 +147,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Hash, "2.8.0")
-        .summary("Walks over the fields of a hash, some at a time.")
+        .summary("Scans the fields of a hash with a cursor.")
         .complexity("O(COUNT) for a call"),
 ];
 

@@ -38,7 +38,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "insert"])
         .clock(Clock::Unused)
         .docs(Group::Hyperloglog, "2.8.9")
-        .summary("Lets a counter of different elements see some.")
+        .summary("Adds elements to a HyperLogLog.")
         .complexity("O(N) in the number of elements"),
     Spec::shard_read(PFCOUNT, "pfcount", -2, refusing!(pfcount))
         .keys(ALL_KEYS, &["RW", "access"])
@@ -47,7 +47,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .clock(Clock::Unused)
         .docs(Group::Hyperloglog, "2.8.9")
-        .summary("Tells about how many different elements some counters have seen together.")
+        .summary("Estimates the distinct elements in the union of HyperLogLogs.")
         .complexity("O(N) in the number of counters"),
     Spec::verbatim::<PFMERGE>("pfmerge", -2, refusing!(apply_pfmerge))
         .flags(Flags::DENYOOM)
@@ -56,7 +56,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .event(Event::Named("pfadd"))
         .docs(Group::Hyperloglog, "2.8.9")
-        .summary("Lets a counter see what some others have seen.")
+        .summary("Merges HyperLogLogs into a destination key.")
         .complexity("O(N) in the number of counters"),
 ];
 

@@ -85,13 +85,13 @@ const SPECS: &[Spec] = &[
         .summary("Counts the members of objects."),
     read(351, "json.objkeys", -2, refusing!(reading::objkeys))
         .cost(cost_of_walk)
-        .summary("Returns the names in objects."),
+        .summary("Returns the member names of objects."),
     read(352, "json.arrindex", -4, refusing!(arrays::index))
         .cost(cost_of_walk)
         .summary("Finds a value in arrays."),
     read(353, "json.resp", -2, refusing!(reading::resp))
         .cost(cost_of_walk)
-        .summary("Returns values in the types of the protocol."),
+        .summary("Returns JSON values as RESP types."),
     DEBUG,
 ];
 

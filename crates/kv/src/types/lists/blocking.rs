@@ -30,10 +30,10 @@ pub(crate) const TIME_AND_COUNTED_KEYS: Keys = Keys::Counted {
 pub(super) const SPECS: &[Spec] = &[
     popping::<BLPOP>("blpop", apply_pop::<false>)
         .event(Event::Named("lpop"))
-        .summary("Takes the first element out of the first list that has any, or waits for one."),
+        .summary("Pops the head of the first non-empty list, or blocks."),
     popping::<BRPOP>("brpop", apply_pop::<TAIL>)
         .event(Event::Named("rpop"))
-        .summary("Takes the last element out of the first list that has any, or waits for one."),
+        .summary("Pops the tail of the first non-empty list, or blocks."),
     Spec::write(0, "blmove", 6, resolve_blmove, moving::apply_lmove)
         .traits(Traits::POLLS)
         .waits(TIMEOUT_LAST)
@@ -42,7 +42,7 @@ pub(super) const SPECS: &[Spec] = &[
         .first_key(TAKES)
         .split(Split::ListMove)
         .docs(Group::List, "6.2.0")
-        .summary("Moves an element from an end of a list to that of another, or waits for one."),
+        .summary("Moves an element from one list to another, or blocks."),
     Spec::write(0, "brpoplpush", 4, resolve_brpoplpush, moving::apply_lmove)
         .traits(Traits::POLLS)
         .waits(TIMEOUT_LAST)
@@ -52,14 +52,14 @@ pub(super) const SPECS: &[Spec] = &[
         .deprecated("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments")
         .split(Split::ListMove)
         .docs(Group::List, "2.2.0")
-        .summary("Moves the last element of a list to the front of another, or waits for one."),
+        .summary("Moves the tail of a list to the head of another, or blocks."),
     Spec::write(0, "blmpop", -5, resolve_blmpop, moving::apply_lmpop)
         .traits(Traits::POLLS)
         .waits(TIMEOUT_FIRST)
         .flags(Flags::MOVABLEKEYS)
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
         .docs(Group::List, "7.0.0")
-        .summary("Takes elements out of the first list that has any, or waits for one.")
+        .summary("Pops elements from the first non-empty list, or blocks.")
         .complexity("O(N) in the numbers of keys and of elements told"),
 ];
 

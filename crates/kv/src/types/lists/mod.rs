@@ -60,18 +60,18 @@ const LOOKS_AT_ALL: &str = "O(N) in the length of the list";
 const SPECS: &[Spec] = &[
     pushing::<LPUSH>("lpush", apply_push::<false, false>)
         .docs(Group::List, "1.0.0")
-        .summary("Puts elements before the first of a list."),
+        .summary("Pushes elements onto the head of a list."),
     pushing::<RPUSH>("rpush", apply_push::<TAIL, false>)
         .docs(Group::List, "1.0.0")
-        .summary("Puts elements behind the last of a list."),
+        .summary("Pushes elements onto the tail of a list."),
     pushing::<LPUSHX>("lpushx", apply_push::<false, IF_THERE>)
         .event(Event::Named("lpush"))
         .docs(Group::List, "2.2.0")
-        .summary("Puts elements before the first of a list that is there."),
+        .summary("Pushes elements onto the head of an existing list."),
     pushing::<RPUSHX>("rpushx", apply_push::<TAIL, IF_THERE>)
         .event(Event::Named("rpush"))
         .docs(Group::List, "2.2.0")
-        .summary("Puts elements behind the last of a list that is there."),
+        .summary("Pushes elements onto the tail of an existing list."),
     Spec::write(LPOP, "lpop", -2, resolve_lpop, apply_pop::<false>)
         .traits(Traits::POLLS)
         .flags(Flags::FAST)
@@ -79,7 +79,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(Cost::of_pop)
         .docs(Group::List, "1.0.0")
-        .summary("Takes the first elements out of a list and tells them.")
+        .summary("Pops elements from the head of a list.")
         .complexity("O(N) in the number of elements told"),
     Spec::write(RPOP, "rpop", -2, resolve_rpop, apply_pop::<TAIL>)
         .traits(Traits::POLLS)
@@ -88,21 +88,21 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(Cost::of_pop)
         .docs(Group::List, "1.0.0")
-        .summary("Takes the last elements out of a list and tells them.")
+        .summary("Pops elements from the tail of a list.")
         .complexity("O(N) in the number of elements told"),
     Spec::verbatim::<LSET>("lset", 4, apply_lset)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])
         .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
-        .summary("Puts another element in the place of one.")
+        .summary("Replaces the list element at an index.")
         .complexity("O(log N) in the length of the list"),
     Spec::write(LTRIM, "ltrim", 4, resolve_ltrim, apply_ltrim)
         .traits(Traits::POLLS)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
-        .summary("Leaves only a part of a list.")
+        .summary("Trims a list to a range of indexes.")
         .complexity("O(log N) in the length of the list; memory is freed later"),
     Spec::write(LREM, "lrem", 4, resolve_lrem, apply_lrem)
         .traits(Traits::POLLS)
@@ -110,7 +110,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(|_| Cost::Search)
         .docs(Group::List, "1.0.0")
-        .summary("Takes equal elements out of a list.")
+        .summary("Removes the list elements that equal a value.")
         .complexity(LOOKS_AT_ALL),
     Spec::write(LINSERT, "linsert", 5, resolve_linsert, apply_linsert)
         .flags(Flags::DENYOOM)
@@ -118,34 +118,34 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(|_| Cost::Search)
         .docs(Group::List, "2.2.0")
-        .summary("Puts an element before or behind another.")
+        .summary("Inserts a list element before or after a pivot.")
         .complexity(LOOKS_AT_ALL),
     Spec::read(LLEN, "llen", 2, llen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
-        .summary("Tells how long a list is."),
+        .summary("Counts the elements of a list."),
     Spec::read(LINDEX, "lindex", 3, lindex)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::List, "1.0.0")
-        .summary("Tells the element at a place of a list.")
+        .summary("Returns the list element at an index.")
         .complexity("O(log N) in the length of the list"),
     Spec::read(LRANGE, "lrange", 4, lrange)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::List, "1.0.0")
-        .summary("Tells a part of a list.")
+        .summary("Returns the list elements in a range of indexes.")
         .complexity("O(N) in the length of the part"),
     Spec::read(LPOS, "lpos", -3, lpos)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Search)
         .docs(Group::List, "6.0.6")
-        .summary("Tells where in a list an element is.")
+        .summary("Finds the indexes of a value in a list.")
         .complexity(LOOKS_AT_ALL),
 ];
 

@@ -28,7 +28,7 @@ pub(super) const SPECS: &[Spec] = &[
         .event(Event::Chosen(lmove_event))
         .traits(Traits::EVENT_PER_MENTION)
         .docs(Group::List, "6.2.0")
-        .summary("Moves an element from an end of a list to that of another."),
+        .summary("Moves an element from an end of one list to an end of another."),
     Spec::write(0, "rpoplpush", 3, resolve_rpoplpush, apply_lmove)
         .traits(Traits::POLLS)
         .flags(Flags::DENYOOM)
@@ -36,7 +36,7 @@ pub(super) const SPECS: &[Spec] = &[
         .first_key(TAKES)
         .deprecated("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments")
         .docs(Group::List, "1.2.0")
-        .summary("Moves the last element of a list to the front of another."),
+        .summary("Moves the tail of a list to the head of another."),
     Spec::write(LMPOP, "lmpop", -4, resolve_lmpop, apply_lmpop)
         .traits(Traits::POLLS)
         .flags(Flags::MOVABLEKEYS)
@@ -45,7 +45,7 @@ pub(super) const SPECS: &[Spec] = &[
         .split(Split::FirstFound)
         .event(Event::Chosen(lmpop_event))
         .docs(Group::List, "7.0.0")
-        .summary("Takes elements out of the first list that has any.")
+        .summary("Pops elements from the first non-empty list.")
         .complexity("O(N) in the numbers of keys and of elements told"),
 ];
 

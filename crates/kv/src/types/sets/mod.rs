@@ -65,7 +65,7 @@ const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "insert"])
         .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
-        .summary("Puts members into a set.")
+        .summary("Adds members to a set.")
         .complexity(PER_MEMBER),
     Spec::verbatim::<SREM>("srem", -3, apply_srem)
         .traits(Traits::POLLS)
@@ -73,7 +73,7 @@ const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
-        .summary("Takes members out of a set.")
+        .summary("Removes members from a set.")
         .complexity(PER_MEMBER),
     Spec::write(SPOP, "spop", -2, resolve_counted_pop::<SPOP>, apply_spop)
         .traits(Traits::POLLS)
@@ -83,7 +83,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(Cost::of_pop)
         .docs(Group::Set, "1.0.0")
-        .summary("Takes random members out of a set and tells them.")
+        .summary("Pops random members from a set.")
         .complexity("O(N) in the number of members told"),
     Spec::verbatim::<SMOVE>("smove", 4, apply_smove)
         .traits(Traits::POLLS)
@@ -94,26 +94,25 @@ const SPECS: &[Spec] = &[
         .split(Split::SetMove)
         .event(Event::Chosen(|_, key| ["srem", "sadd"][key]))
         .docs(Group::Set, "1.0.0")
-        .summary("Moves a member from one set to another."),
+        .summary("Transfers a member between two sets."),
     store::<SINTERSTORE>("sinterstore", apply_store::<INTERSECTION>)
         .first_key(&["RW", "update"])
-        .summary("Keeps the members that several sets have in common."),
-    store::<SUNIONSTORE>("sunionstore", apply_store::<UNION>)
-        .summary("Keeps the members of several sets in one."),
+        .summary("Stores the intersection of sets."),
+    store::<SUNIONSTORE>("sunionstore", apply_store::<UNION>).summary("Stores the union of sets."),
     store::<SDIFFSTORE>("sdiffstore", apply_store::<DIFFERENCE>)
-        .summary("Keeps the members that only the first of several sets has."),
+        .summary("Stores the first set minus the others."),
     Spec::read(SISMEMBER, "sismember", 3, sismember)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
-        .summary("Tells whether a set has a member."),
+        .summary("Checks whether a set has a member."),
     Spec::read(SMISMEMBER, "smismember", -3, smismember)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::Set, "6.2.0")
-        .summary("Tells of some members whether a set has them.")
+        .summary("Checks which of the given members a set has.")
         .complexity(PER_MEMBER),
     Spec::read(SCARD, "scard", 2, scard)
         .flags(Flags::FAST)
@@ -124,14 +123,13 @@ const SPECS: &[Spec] = &[
     combine(SMEMBERS, "smembers", 2, tell::<UNION>)
         .keys(ONE_KEY, TELLS)
         .cost(|_| Cost::Reply)
-        .summary("Tells all members of a set.")
+        .summary("Lists all members of a set.")
         .complexity("O(N) in the number of members"),
     combine(SINTER, "sinter", -2, tell::<INTERSECTION>)
-        .summary("Tells the members that several sets have in common."),
-    combine(SUNION, "sunion", -2, tell::<UNION>)
-        .summary("Tells the members of several sets, each once."),
+        .summary("Computes the intersection of sets."),
+    combine(SUNION, "sunion", -2, tell::<UNION>).summary("Computes the union of sets."),
     combine(SDIFF, "sdiff", -2, tell::<DIFFERENCE>)
-        .summary("Tells the members that only the first of several sets has."),
+        .summary("Computes the first set minus the others."),
     Spec::read(SINTERCARD, "sintercard", -3, sintercard)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TELLS)
@@ -145,7 +143,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(Cost::of_draw)
         .docs(Group::Set, "1.0.0")
-        .summary("Tells random members of a set.")
+        .summary("Picks random members of a set.")
         .complexity("O(N log M) for N of M members"),
     Spec::read(SSCAN, "sscan", -3, sscan)
         .keys(ONE_KEY, TELLS)
@@ -153,7 +151,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Set, "2.8.0")
-        .summary("Walks over the members of a set, some at a time.")
+        .summary("Scans the members of a set with a cursor.")
         .complexity("O(COUNT) for a call"),
 ];
 

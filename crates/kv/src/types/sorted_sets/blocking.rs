@@ -19,26 +19,17 @@ const BZPOPMAX: u16 = 243;
 pub(super) const SPECS: &[Spec] = &[
     popping::<BZPOPMIN>("bzpopmin", apply_pop::<false>)
         .event(Event::Named("zpopmin"))
-        .summary(
-            "Takes the member of the lowest score out of the first sorted set that has any, or \
-             waits for one.",
-        ),
+        .summary("Pops the lowest-scored member of the first non-empty sorted set, or blocks."),
     popping::<BZPOPMAX>("bzpopmax", apply_pop::<MAX>)
         .event(Event::Named("zpopmax"))
-        .summary(
-            "Takes the member of the highest score out of the first sorted set that has any, or \
-             waits for one.",
-        ),
+        .summary("Pops the highest-scored member of the first non-empty sorted set, or blocks."),
     Spec::write(0, "bzmpop", -5, resolve_bzmpop, apply_zmpop)
         .traits(Traits::POLLS)
         .waits(TIMEOUT_FIRST)
         .flags(Flags::MOVABLEKEYS)
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
         .docs(Group::SortedSet, "7.0.0")
-        .summary(
-            "Takes the first or last members out of the first sorted set that has any, or waits \
-             for one.",
-        )
+        .summary("Pops members from one end of the first non-empty sorted set, or blocks.")
         .complexity("O(K) + O(N log M) for K keys and N of M members"),
 ];
 

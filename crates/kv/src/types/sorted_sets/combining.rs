@@ -35,22 +35,22 @@ const ALL_MEMBERS: &str = "O(N log N) in the number of members of all sets";
 pub(super) const SPECS: &[Spec] = &[
     store::<ZUNIONSTORE>("zunionstore")
         .docs(Group::SortedSet, "2.0.0")
-        .summary("Keeps the members of several sorted sets in one."),
+        .summary("Stores the union of sorted sets."),
     store::<ZINTERSTORE>("zinterstore")
         .docs(Group::SortedSet, "2.0.0")
-        .summary("Keeps the members that several sorted sets have in common."),
+        .summary("Stores the intersection of sorted sets."),
     store::<ZDIFFSTORE>("zdiffstore")
         .docs(Group::SortedSet, "6.2.0")
-        .summary("Keeps the members that only the first of several sorted sets has."),
+        .summary("Stores the first sorted set minus the others."),
     combine(ZUNION, "zunion", refusing!(tell::<ZUNION>))
         .docs(Group::SortedSet, "6.2.0")
-        .summary("Tells the members of several sorted sets, each once."),
+        .summary("Computes the union of sorted sets."),
     combine(ZINTER, "zinter", refusing!(tell::<ZINTER>))
         .docs(Group::SortedSet, "6.2.0")
-        .summary("Tells the members that several sorted sets have in common."),
+        .summary("Computes the intersection of sorted sets."),
     combine(ZDIFF, "zdiff", refusing!(tell::<ZDIFF>))
         .docs(Group::SortedSet, "6.2.0")
-        .summary("Tells the members that only the first of several sorted sets has."),
+        .summary("Computes the first sorted set minus the others."),
     combine(ZINTERCARD, "zintercard", refusing!(zintercard))
         .docs(Group::SortedSet, "7.0.0")
         .summary("Counts the members that several sorted sets have in common."),

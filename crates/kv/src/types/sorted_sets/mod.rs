@@ -61,7 +61,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .event(Event::Chosen(zadd_event))
         .docs(Group::SortedSet, "1.2.0")
-        .summary("Gives members of a sorted set their scores.")
+        .summary("Adds members to a sorted set, or updates their scores.")
         .complexity(PER_MEMBER),
     Spec::write(0, "zincrby", 4, resolve_zincrby, apply_zadd)
         .flags(GROWS)
@@ -75,12 +75,12 @@ const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "1.2.0")
-        .summary("Takes members out of a sorted set.")
+        .summary("Removes members from a sorted set.")
         .complexity(PER_MEMBER),
     popping::<ZPOPMIN>("zpopmin", apply_pop::<false>)
-        .summary("Takes out the members of the lowest scores and tells them."),
+        .summary("Pops the members with the lowest scores."),
     popping::<ZPOPMAX>("zpopmax", apply_pop::<MAX>)
-        .summary("Takes out the members of the highest scores and tells them."),
+        .summary("Pops the members with the highest scores."),
     Spec::write(ZMPOP, "zmpop", -4, resolve_zmpop, apply_zmpop)
         .traits(Traits::POLLS)
         .flags(Flags::MOVABLEKEYS)
@@ -89,7 +89,7 @@ const SPECS: &[Spec] = &[
         .split(Split::FirstFound)
         .event(Event::Chosen(zmpop_event))
         .docs(Group::SortedSet, "7.0.0")
-        .summary("Takes the first or last members out of the first sorted set that has any.")
+        .summary("Pops members from one end of the first non-empty sorted set.")
         .complexity("O(K) + O(N log M) for K keys and N of M members"),
     Spec::read(ZCARD, "zcard", 2, zcard)
         .flags(Flags::FAST)
@@ -102,28 +102,28 @@ const SPECS: &[Spec] = &[
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "1.2.0")
-        .summary("Tells the score of a member.")
+        .summary("Returns a member's score.")
         .complexity(LOGARITHMIC),
     Spec::read(ZMSCORE, "zmscore", -3, zmscore)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "6.2.0")
-        .summary("Tells the scores of members.")
+        .summary("Returns the scores of the given members.")
         .complexity(PER_MEMBER),
     Spec::read(ZRANK, "zrank", -3, rank::<false>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
-        .summary("Tells the place of a member by rising scores.")
+        .summary("Returns a member's rank, from the lowest score.")
         .complexity(LOGARITHMIC),
     Spec::read(ZREVRANK, "zrevrank", -3, rank::<MAX>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
-        .summary("Tells the place of a member by falling scores.")
+        .summary("Returns a member's rank, from the highest score.")
         .complexity(LOGARITHMIC),
     Spec::read(ZRANDMEMBER, "zrandmember", -2, zrandmember)
         .keys(ONE_KEY, TELLS)
@@ -131,7 +131,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(Cost::of_draw)
         .docs(Group::SortedSet, "6.2.0")
-        .summary("Tells random members of a sorted set.")
+        .summary("Picks random members of a sorted set.")
         .complexity("O(N log M) for N of M members"),
     Spec::read(ZSCAN, "zscan", -3, zscan)
         .keys(ONE_KEY, TELLS)
@@ -139,7 +139,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "2.8.0")
-        .summary("Walks over the members of a sorted set, some at a time.")
+        .summary("Scans the members of a sorted set with a cursor.")
         .complexity("O(COUNT) for a call"),
 ];
 

@@ -53,15 +53,15 @@ const REMOVED: &str = "O(M log N) for M of N members";
 pub(super) const SPECS: &[Spec] = &[
     range_read(ZRANGE, "zrange", tell::<ANY, false>)
         .docs(Group::SortedSet, "1.2.0")
-        .summary("Tells a part of a sorted set."),
+        .summary("Returns a range of a sorted set by rank, score or member."),
     range_read(ZREVRANGE, "zrevrange", tell::<PLACES, FALLING>)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` argument")
         .docs(Group::SortedSet, "1.2.0")
-        .summary("Tells the members between two places by falling scores."),
+        .summary("Returns the members between two ranks, highest score first."),
     range_read(ZRANGEBYSCORE, "zrangebyscore", tell::<SCORES, false>)
         .deprecated("6.2.0", "`ZRANGE` with the `BYSCORE` argument")
         .docs(Group::SortedSet, "1.0.5")
-        .summary("Tells the members between two scores."),
+        .summary("Returns the members between two scores."),
     range_read(
         ZREVRANGEBYSCORE,
         "zrevrangebyscore",
@@ -69,15 +69,15 @@ pub(super) const SPECS: &[Spec] = &[
     )
     .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
     .docs(Group::SortedSet, "2.2.0")
-    .summary("Tells the members between two scores by falling ones."),
+    .summary("Returns the members between two scores, highest first."),
     range_read(ZRANGEBYLEX, "zrangebylex", tell::<BYTES, false>)
         .deprecated("6.2.0", "`ZRANGE` with the `BYLEX` argument")
         .docs(Group::SortedSet, "2.8.9")
-        .summary("Tells the members between two of one score."),
+        .summary("Returns the members in a lexicographic range."),
     range_read(ZREVRANGEBYLEX, "zrevrangebylex", tell::<BYTES, FALLING>)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")
         .docs(Group::SortedSet, "2.8.9")
-        .summary("Tells the members between two of one score, the last first."),
+        .summary("Returns the members in a lexicographic range, last first."),
     Spec::write(
         ZRANGESTORE,
         "zrangestore",
@@ -91,7 +91,7 @@ pub(super) const SPECS: &[Spec] = &[
     .clock(Clock::Unused)
     .traits(Traits::ONLY_DEL_EVENT)
     .docs(Group::SortedSet, "6.2.0")
-    .summary("Keeps a part of a sorted set under another key.")
+    .summary("Stores a range of a sorted set in another key.")
     .complexity(OF_PART),
     Spec::read(ZCOUNT, "zcount", 4, count::<SCORES>)
         .flags(Flags::FAST)
@@ -105,17 +105,17 @@ pub(super) const SPECS: &[Spec] = &[
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.8.9")
-        .summary("Counts the members between two of one score.")
+        .summary("Counts the members in a lexicographic range.")
         .complexity("O(log N) in the number of members"),
     removal::<ZREMRANGEBYRANK, PLACES>("zremrangebyrank")
         .docs(Group::SortedSet, "2.0.0")
-        .summary("Takes out the members between two places."),
+        .summary("Removes the members between two ranks."),
     removal::<ZREMRANGEBYSCORE, SCORES>("zremrangebyscore")
         .docs(Group::SortedSet, "1.2.0")
-        .summary("Takes out the members between two scores."),
+        .summary("Removes the members between two scores."),
     removal::<ZREMRANGEBYLEX, BYTES>("zremrangebylex")
         .docs(Group::SortedSet, "2.8.9")
-        .summary("Takes out the members between two of one score."),
+        .summary("Removes the members in a lexicographic range."),
 ];
 
 const fn range_read(operation: u16, name: &'static str, read: Read) -> Spec {

@@ -39,7 +39,7 @@ pub(super) const SPECS: &[Spec] = &[
         .clock(Clock::Used)
         .event(Event::Own)
         .docs(Page::Stream, "5.0.0")
-        .summary("Acknowledges entries: they are pending no more.")
+        .summary("Acknowledges entries, so that they are no longer pending.")
         .complexity(PER_ID),
     Spec::read(XPENDING, "xpending", -3, refusing!(xpending))
         .keys(ONE_KEY, TELLS)
@@ -47,7 +47,7 @@ pub(super) const SPECS: &[Spec] = &[
         .clock(Clock::Told)
         .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
-        .summary("Tells what is pending in a group.")
+        .summary("Lists or summarizes a consumer group's pending entries.")
         .complexity("O(N) in the number of entries told, or looked at with IDLE"),
     Spec::verbatim::<XCLAIM>("xclaim", -6, refusing!(apply_xclaim))
         .flags(Flags::FAST)
@@ -57,7 +57,7 @@ pub(super) const SPECS: &[Spec] = &[
         .clock(Clock::Used)
         .event(Event::Own)
         .docs(Page::Stream, "5.0.0")
-        .summary("Takes pending entries over from other consumers.")
+        .summary("Transfers pending entries to a consumer.")
         .complexity(PER_ID),
     Spec::write(
         XAUTOCLAIM,
@@ -73,7 +73,7 @@ pub(super) const SPECS: &[Spec] = &[
     .clock(Clock::Used)
     .event(Event::Own)
     .docs(Page::Stream, "6.2.0")
-    .summary("Takes over entries that are pending for long, some at a time.")
+    .summary("Claims pending entries that have been idle too long, with a cursor.")
     .complexity("O(COUNT) for a call"),
 ];
 

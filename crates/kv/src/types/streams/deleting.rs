@@ -39,7 +39,7 @@ pub(super) const SPECS: &[Spec] = &[
         .cost(|_| Cost::Anything)
         .event(Event::Own)
         .docs(Page::Stream, "8.2.0")
-        .summary("Takes entries out of a stream, minding its groups.")
+        .summary("Deletes stream entries, with options for their consumer groups.")
         .complexity(PER_ID)
         .newer(),
     Spec::verbatim::<XACKDEL>("xackdel", -6, refusing!(apply::<true>))
@@ -49,7 +49,7 @@ pub(super) const SPECS: &[Spec] = &[
         .cost(|_| Cost::Anything)
         .event(Event::Own)
         .docs(Page::Stream, "8.2.0")
-        .summary("Acknowledges entries for a group and takes them out of the stream.")
+        .summary("Acknowledges entries for a group and deletes them from the stream.")
         .complexity(PER_ID)
         .newer(),
 ];

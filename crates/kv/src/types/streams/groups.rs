@@ -34,29 +34,29 @@ const _: () = assert!(PENDING_LET_GO_MAX == 100_000, "the text says so");
 
 pub(super) const SPECS: &[Spec] = &[Spec::container("xgroup", XGROUP)
     .docs(Page::Stream, "5.0.0")
-    .summary("Commands about groups of consumers.")];
+    .summary("Commands about consumer groups.")];
 
 const XGROUP: &[Spec] = &[
     group::<CREATE>("xgroup|create", -5, refusing!(apply_create))
         .keys(SECOND_KEY, &["RW", "insert"])
         .flags(Flags::DENYOOM)
         .docs(Page::Stream, "5.0.0")
-        .summary("Makes a group."),
+        .summary("Adds a consumer group to a stream."),
     group::<CREATECONSUMER>("xgroup|createconsumer", 5, refusing!(apply_createconsumer))
         .keys(SECOND_KEY, &["RW", "insert"])
         .flags(Flags::DENYOOM)
         .event(Event::Own)
         .docs(Page::Stream, "6.2.0")
-        .summary("Makes a consumer."),
+        .summary("Adds a consumer to a group."),
     group::<DELCONSUMER>("xgroup|delconsumer", 5, refusing!(apply_delconsumer))
         .keys(SECOND_KEY, &["RW", "delete"])
         .docs(Page::Stream, "5.0.0")
-        .summary("Takes away a consumer with what is pending.")
+        .summary("Removes a consumer and its pending entries.")
         .complexity("O(M log N) for M pending entries"),
     group::<DESTROY>("xgroup|destroy", 4, refusing!(apply_destroy))
         .keys(SECOND_KEY, &["RW", "delete"])
         .docs(Page::Stream, "5.0.0")
-        .summary("Takes away a group with what is pending.")
+        .summary("Removes a consumer group and its pending entries.")
         .complexity("O(log N) in the number of pending entries; memory is freed later"),
     Spec::pure("xgroup|help", 2, |_, replies| SPECS[0].help(replies))
         .flags(Flags::LOADING.with(Flags::STALE))
@@ -65,7 +65,7 @@ const XGROUP: &[Spec] = &[
     group::<SETID>("xgroup|setid", -5, refusing!(apply_setid))
         .keys(SECOND_KEY, &["RW", "update"])
         .docs(Page::Stream, "5.0.0")
-        .summary("Sets what a group counts as delivered."),
+        .summary("Sets a group's last delivered id."),
 ];
 
 const fn group<const OPERATION: u16>(name: &'static str, arity: i32, apply: Apply) -> Spec {

@@ -28,7 +28,7 @@ const NODE_ENTRIES: u64 = 100;
 
 pub(super) const SPECS: &[Spec] = &[Spec::container("xinfo", XINFO)
     .docs(Page::Stream, "5.0.0")
-    .summary("Commands that tell about streams.")];
+    .summary("Commands that inspect streams.")];
 
 const XINFO: &[Spec] = &[
     info(CONSUMERS, "xinfo|consumers", 4, refusing!(consumers))
@@ -36,13 +36,13 @@ const XINFO: &[Spec] = &[
         .clock(Clock::Told)
         .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
-        .summary("Tells the consumers of a group.")
+        .summary("Lists the consumers of a group.")
         .complexity("O(N) in the number of consumers"),
     info(GROUPS, "xinfo|groups", 3, refusing!(groups_of))
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
-        .summary("Tells the groups of a stream.")
+        .summary("Lists the consumer groups of a stream.")
         .complexity("O(N) in the number of groups"),
     Spec::pure("xinfo|help", 2, |_, replies| SPECS[0].help(replies))
         .flags(Flags::LOADING.with(Flags::STALE))
@@ -52,7 +52,7 @@ const XINFO: &[Spec] = &[
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
-        .summary("Tells about a stream, with FULL its groups too."),
+        .summary("Describes a stream; with FULL, its groups too."),
 ];
 
 const fn info(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec {

@@ -86,14 +86,14 @@ const SPECS: &[Spec] = &[
         .options_known(Spec::resolves_at)
         .event(Event::Own)
         .docs(Group::Stream, "5.0.0")
-        .summary("Puts an entry behind the last one.")
+        .summary("Appends an entry to a stream.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
     Spec::verbatim::<XDEL>("xdel", -3, refusing!(apply_xdel))
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Used)
         .docs(Group::Stream, "5.0.0")
-        .summary("Takes entries out of a stream.")
+        .summary("Removes entries from a stream.")
         .complexity(PER_ID),
     Spec::write(XTRIM, "xtrim", -4, resolve_xtrim, refusing!(apply_xtrim))
         .keys(ONE_KEY, &["RW", "delete"])
@@ -101,7 +101,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Used)
         .options_known(Spec::resolves_at)
         .docs(Group::Stream, "5.0.0")
-        .summary("Takes out the first entries of a stream.")
+        .summary("Removes the oldest entries of a stream.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
     Spec::write(
         XSETID,
@@ -115,7 +115,7 @@ const SPECS: &[Spec] = &[
     .clock(Clock::Used)
     .event(Event::Own)
     .docs(Group::Stream, "5.0.0")
-    .summary("Sets the id that the next entry's must be above."),
+    .summary("Sets a stream's last id, which new entries must exceed."),
     Spec::read(XLEN, "xlen", 2, refusing!(xlen))
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
@@ -127,14 +127,14 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)
         .docs(Group::Stream, "5.0.0")
-        .summary("Tells the entries between two ids.")
+        .summary("Returns the entries between two ids.")
         .complexity(OF_PART),
     Spec::read(XREVRANGE, "xrevrange", -4, refusing!(ranges::tell::<true>))
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)
         .docs(Group::Stream, "5.0.0")
-        .summary("Tells the entries between two ids, the last one first.")
+        .summary("Returns the entries between two ids, newest first.")
         .complexity(OF_PART),
 ];
 

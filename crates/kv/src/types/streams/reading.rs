@@ -65,7 +65,7 @@ pub(super) const SPECS: &[Spec] = &[
         .cost(|_| Cost::Reply)
         .split(Split::Streams)
         .docs(Page::Stream, "5.0.0")
-        .summary("Tells the entries of streams behind the ones that are known, or waits for one.")
+        .summary("Returns the entries of streams after the given ids, and can block.")
         .complexity(PER_ENTRY),
     Spec::write(
         XREADGROUP,
@@ -83,8 +83,7 @@ pub(super) const SPECS: &[Spec] = &[
     .event(Event::Own)
     .docs(Page::Stream, "5.0.0")
     .summary(
-        "Hands entries to a consumer of a group, each to one, or waits for one; or tells \
-             those it has again.",
+        "Delivers new entries to one consumer of a group, or its pending entries again. Can block.",
     )
     .complexity(PER_ENTRY),
 ];

@@ -28,7 +28,7 @@ pub(super) const SPECS: &[Spec] = &[Spec::verbatim::<XNACK>("xnack", -7, refusin
     .clock(Clock::Unused)
     .event(Event::Own)
     .docs(Group::Stream, "8.8.0")
-    .summary("Gives pending entries back to their group, for any consumer to claim at once.")
+    .summary("Returns pending entries to their group, for any consumer to claim.")
     .complexity(PER_ID)
     .needs(Rule::CommandsOf88)];
 

@@ -34,7 +34,7 @@ pub(super) const SPECS: &[Spec] = &[
         .less_access(|args| only_gets(args).then_some(&["RO", "access"]))
         .event(Event::Named("setbit"))
         .docs(Group::Bitmap, "3.2.0")
-        .summary("Reads, sets and counts up integers of any width in a string.")
+        .summary("Reads, sets and increments integers of any width in a string.")
         .complexity("O(N) in the number of steps"),
     Spec::read(BITFIELD_RO, "bitfield_ro", -2, bitfield_ro)
         .flags(Flags::FAST)

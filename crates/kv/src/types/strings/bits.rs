@@ -28,13 +28,13 @@ pub(super) const SPECS: &[Spec] = &[
         .cost(|args| Cost::of_offset(number(args.get(1)) / 8))
         .options_known(Spec::resolves_at)
         .docs(Group::Bitmap, "2.2.0")
-        .summary("Sets a bit of a string, and tells what it was."),
+        .summary("Sets a bit of a string, and returns its old value."),
     Spec::read(GETBIT, "getbit", 3, getbit)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .docs(Group::Bitmap, "2.2.0")
-        .summary("Tells a bit of a string."),
+        .summary("Returns a bit of a string."),
     Spec::long(BITCOUNT, "bitcount", -2, |keys, args| bitcount(keys, args))
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
@@ -47,7 +47,7 @@ pub(super) const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Bitmap, "2.8.7")
-        .summary("Finds the first bit of a kind in a string.")
+        .summary("Finds the first 0 or 1 bit in a string.")
         .complexity("O(N) in the length of the string"),
     Spec::write(BITOP, "bitop", -4, resolve_bitop, apply_bitop)
         .flags(Flags::DENYOOM)
@@ -58,7 +58,7 @@ pub(super) const SPECS: &[Spec] = &[
         .event(Event::Named("set"))
         .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::Bitmap, "2.6.0")
-        .summary("Combines strings bit by bit into another one.")
+        .summary("Stores a bitwise combination of strings in another key.")
         .complexity("O(N) in the length of the strings"),
 ];
 

@@ -26,7 +26,7 @@ pub(super) const SPECS: &[Spec] = &[Spec::write(INCREX, "increx", -2, resolve, r
     .clock(Clock::Used)
     .event(Event::Own)
     .docs(Group::String, "8.8.0")
-    .summary("Adds to a key's number within bounds, and sets when the key ends.")
+    .summary("Increments a key's number within bounds, and sets its expiry.")
     .needs(Rule::CommandsOf88)];
 
 /// An integer or a float.

@@ -38,7 +38,7 @@ pub(super) const SPECS: &[Spec] = &[
         .reads_values(|args| args.len() > 1)
         .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::String, "8.4.0")
-        .summary("Removes a key if its string, or the digest of that, compares so.")
+        .summary("Removes a key if its string, or its digest, meets a condition.")
         .complexity(OF_STRING)
         .newer(),
     Spec::verbatim::<DELIFEQ>("delifeq", 3, apply_delifeq)
@@ -55,7 +55,7 @@ pub(super) const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .docs(Group::String, "8.4.0")
-        .summary("Tells the XXH3 hash of a key's string.")
+        .summary("Returns the XXH3 hash of a key's string.")
         .complexity(OF_STRING)
         .newer(),
     Spec::write(MSETEX, "msetex", -4, resolve_msetex, apply_msetex)
@@ -69,7 +69,7 @@ pub(super) const SPECS: &[Spec] = &[
         .reads_values(|_| false)
         .event(Event::Own)
         .docs(Group::String, "8.4.0")
-        .summary("Makes some keys hold strings and says when they end, all at once.")
+        .summary("Atomically sets several strings with one expiry.")
         .complexity("O(N) in the number of keys")
         .newer(),
 ];

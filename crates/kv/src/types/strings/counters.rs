@@ -24,7 +24,7 @@ pub(super) const SPECS: &[Spec] = &[
         .summary("Adds one to the integer that a key holds."),
     counting(alias("decr", 2, resolve_decr))
         .docs(Group::String, "1.0.0")
-        .summary("Takes one from the integer that a key holds."),
+        .summary("Subtracts one from the integer that a key holds."),
     counting(Spec::write(
         INCRBY,
         "incrby",
@@ -37,7 +37,7 @@ pub(super) const SPECS: &[Spec] = &[
     .summary("Adds to the integer that a key holds."),
     counting(alias("decrby", 3, resolve_decrby))
         .docs(Group::String, "1.0.0")
-        .summary("Takes from the integer that a key holds."),
+        .summary("Subtracts from the integer that a key holds."),
     counting(Spec::write(
         INCRBYFLOAT,
         "incrbyfloat",

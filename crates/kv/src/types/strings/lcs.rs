@@ -22,7 +22,7 @@ pub(super) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, |keys, args| lcs(
     .clock(Clock::Unused)
     .cost(|_| Cost::Reply)
     .docs(Group::String, "7.0.0")
-    .summary("Finds the longest bytes that two strings have in common, in order, with gaps.")
+    .summary("Computes the longest common subsequence of two strings.")
     .complexity("O(N*M) in the lengths of the strings")];
 
 #[derive(Clone, Copy, Default, Debug)]

@@ -53,7 +53,7 @@ const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .docs(Group::String, "1.0.0")
-        .summary("Tells the string that a key holds."),
+        .summary("Returns the string that a key holds."),
     Spec::write(SET, "set", -3, resolve_set, apply_set)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
@@ -68,31 +68,31 @@ const SPECS: &[Spec] = &[
         .options_known(|spec, level, args| args.len() == 3 || spec.resolves_at(level, args))
         .less_access(|args| (!has_word(args, 3, b"get")).then_some(&["OW", "update"]))
         .docs(Group::String, "1.0.0")
-        .summary("Makes a key hold a string, whatever it held."),
+        .summary("Sets a key to a string, replacing a value of any type."),
     alias("setnx", 3, resolve_setnx)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["OW", "insert"])
         .deprecated("2.6.12", "`SET` with the `NX` argument")
         .docs(Group::String, "1.0.0")
-        .summary("Makes a key hold a string if it is absent."),
+        .summary("Sets a key to a string unless the key exists."),
     alias("setex", 4, resolve_setex)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["OW", "update"])
         .deprecated("2.6.12", "`SET` with the `EX` argument")
         .docs(Group::String, "2.0.0")
-        .summary("Makes a key hold a string for so many seconds."),
+        .summary("Sets a key to a string with a TTL in seconds."),
     alias("psetex", 4, resolve_psetex)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["OW", "update"])
         .deprecated("2.6.12", "`SET` with the `PX` argument")
         .docs(Group::String, "2.6.0")
-        .summary("Makes a key hold a string for so many milliseconds."),
+        .summary("Sets a key to a string with a TTL in milliseconds."),
     alias("getset", 3, resolve_getset)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, READ_WRITE)
         .deprecated("6.2.0", "`SET` with the `!GET` argument")
         .docs(Group::String, "1.0.0")
-        .summary("Makes a key hold a string and tells the old one."),
+        .summary("Sets a key to a string and returns the old one."),
     Spec::write(GETEX, "getex", -2, resolve_getex, apply_getex)
         .flags(Flags::FAST)
         .keys(ONE_KEY, READ_WRITE)
@@ -101,7 +101,7 @@ const SPECS: &[Spec] = &[
         .cost(|_| Cost::Repeats)
         .event(Event::Deadline)
         .docs(Group::String, "6.2.0")
-        .summary("Tells a key's string and changes when the key ends."),
+        .summary("Returns a key's string and changes its expiry."),
     Spec::verbatim::<GETDEL>("getdel", 2, apply_getdel)
         .traits(Traits::POLLS)
         .flags(Flags::FAST)
@@ -109,7 +109,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::String, "6.2.0")
-        .summary("Tells a key's string and removes the key."),
+        .summary("Removes a key and returns its string."),
     Spec::read(MGET, "mget", -2, mget)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO", "access"])
@@ -117,7 +117,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .split(Split::Each(Merge::Values))
         .docs(Group::String, "1.0.0")
-        .summary("Tells the strings that some keys hold.")
+        .summary("Returns the strings of several keys.")
         .complexity("O(N) in the number of keys"),
     Spec::write(MSET, "mset", -3, resolve_mset, apply_mset)
         .flags(Flags::DENYOOM)
@@ -134,7 +134,7 @@ const SPECS: &[Spec] = &[
         .event(Event::Named("set"))
         .traits(Traits::EVENT_PER_MENTION)
         .docs(Group::String, "1.0.1")
-        .summary("Makes some keys hold strings, all at once.")
+        .summary("Atomically sets several keys to strings.")
         .complexity("O(N) in the number of keys"),
     Spec::write(MSETNX, "msetnx", -3, resolve_msetnx, apply_msetnx)
         .flags(Flags::DENYOOM)
@@ -144,27 +144,27 @@ const SPECS: &[Spec] = &[
         .event(Event::Named("set"))
         .traits(Traits::EVENT_PER_MENTION)
         .docs(Group::String, "1.0.1")
-        .summary("Makes some keys hold strings if all are absent.")
+        .summary("Sets several keys to strings if none of them exists.")
         .complexity("O(N) in the number of keys"),
     Spec::write(APPEND, "append", 3, resolve_append, apply_append)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])
         .clock(Clock::Unused)
         .docs(Group::String, "2.0.0")
-        .summary("Puts more behind a key's string.")
+        .summary("Appends bytes to a key's string.")
         .complexity("O(N) in the length of the result"),
     Spec::read(STRLEN, "strlen", 2, strlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::String, "2.2.0")
-        .summary("Tells how long a key's string is."),
+        .summary("Returns the length of a key's string."),
     Spec::read(GETRANGE, "getrange", 4, getrange)
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::String, "2.4.0")
-        .summary("Tells a part of a key's string.")
+        .summary("Returns a byte range of a key's string.")
         .complexity("O(N) in the length of the part"),
     Spec::read(SUBSTR, "substr", 4, getrange)
         .keys(ONE_KEY, &["RO", "access"])
@@ -172,7 +172,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::String, "1.0.0")
-        .summary("Tells a part of a key's string: GETRANGE's old name.")
+        .summary("Returns a byte range of a key's string; the old name of GETRANGE.")
         .complexity("O(N) in the length of the part"),
     Spec::write(SETRANGE, "setrange", 4, resolve_setrange, apply_setrange)
         .flags(Flags::DENYOOM)
@@ -180,7 +180,7 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(|args| Cost::of_offset(number(args.get(1))))
         .docs(Group::String, "2.2.0")
-        .summary("Writes over a part of a key's string.")
+        .summary("Overwrites a key's string from an offset on.")
         .complexity("O(N) in the length of the result"),
 ];
 

@@ -58,8 +58,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .traits(Traits::UNPRIVILEGED)
         .docs(Group::Kvorum, "kvorum")
         .summary(
-            "For tools: has a node route this connection's requests if a database is ordered; \
-             returns those as bits.",
+            "For tools: has a node route this connection's requests if a database is ordered. \
+             Returns the ordered databases as a bit mask.",
         ),
     Spec::container("kvorum.ranges", RANGES)
         .docs(Group::Kvorum, "kvorum")
@@ -74,11 +74,11 @@ const RANGES: &[Spec] = &[
         resolve_order,
         apply_order,
     ))
-    .summary("Has an empty database keep its keys in order."),
-    of_boundary::<SPLIT>("kvorum.ranges|split").summary("Makes a key the beginning of a range."),
+    .summary("Makes an empty database keep its keys sorted."),
+    of_boundary::<SPLIT>("kvorum.ranges|split").summary("Splits a range at a key."),
     of_boundary::<JOIN>("kvorum.ranges|join").summary("Joins the two ranges that meet at a key."),
     of_boundary::<WALK>("kvorum.ranges|walk")
-        .summary("For primaries: takes one step of a split or a join."),
+        .summary("For primaries: runs one step of a split or a join."),
     admin(Spec::shard_read(
         PART,
         "kvorum.ranges|part",

@@ -42,7 +42,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .cost(|_| Cost::Payload)
         .docs(Group::Generic, "2.6.0")
-        .summary("Tells what a key holds as bytes for RESTORE.")
+        .summary("Serializes a key's value for RESTORE.")
         .complexity("O(N) in the size of what it holds"),
     Spec::write(RESTORE, "restore", -4, resolve_restore, apply_restore)
         .flags(Flags::DENYOOM)
@@ -53,7 +53,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .options_known(is_payload_known)
         .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::Generic, "2.6.0")
-        .summary("Makes a key hold what DUMP told.")
+        .summary("Creates a key from a DUMP payload.")
         .complexity("O(N) in the size of what it holds"),
 ];
 

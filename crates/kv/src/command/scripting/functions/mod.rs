@@ -54,7 +54,7 @@ pub(crate) const SPECS: &[Spec] = &[
         resolve_fcall,
         apply_fcall,
     ))
-    .summary("Runs a function, in one step.")
+    .summary("Runs a library function atomically.")
     .perhaps_writes()
     .flags(RUNS_A_SCRIPT)
     .keys(KEYS, &["RW", "access", "update"])
@@ -62,7 +62,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .complexity(PERHAPS)
     .script(Script::Function),
     of_functions(Spec::shard_read(FCALL_RO, "fcall_ro", -3, fcall_ro))
-        .summary("Runs a function that changes nothing.")
+        .summary("Runs a library function that only reads.")
         .flags(RUNS_A_SCRIPT)
         .keys(KEYS, &["RO", "access"])
         .access_notes(READING_USE)
@@ -76,7 +76,7 @@ pub(crate) const SPECS: &[Spec] = &[
 const FUNCTION: &[Spec] = &[
     changing("function|delete", 3).summary("Removes a library."),
     of_functions(Spec::shard_read(DUMP, "function|dump", 2, dump))
-        .summary("Tells all libraries as bytes for FUNCTION RESTORE.")
+        .summary("Serializes all libraries for FUNCTION RESTORE.")
         .without(Flags::READONLY),
     changing("function|flush", -2).summary("Removes all libraries."),
     scripting(Spec::pure("function|help", 2, help))
@@ -84,7 +84,7 @@ const FUNCTION: &[Spec] = &[
         .docs(Group::Scripting, "7.0.0")
         .summary("Lists the subcommands."),
     of_functions(Spec::pure("function|kill", 2, kill))
-        .summary("Ends a function that runs. None runs long enough for that.")
+        .summary("Would stop a running function, but none runs long enough for that.")
         .flags(Flags::ALLOW_BUSY)
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
     of_functions(Spec::shard_read(LIST, "function|list", -2, list))
@@ -92,10 +92,10 @@ const FUNCTION: &[Spec] = &[
         .without(Flags::READONLY)
         .tips(&["nondeterministic_output_order"]),
     changing("function|load", -3)
-        .summary("Gives the cluster a library.")
+        .summary("Loads a function library into the cluster.")
         .flags(Flags::DENYOOM),
     changing("function|restore", -3)
-        .summary("Gives the cluster what FUNCTION DUMP told.")
+        .summary("Loads the libraries of a FUNCTION DUMP payload into the cluster.")
         .flags(Flags::DENYOOM),
     of_functions(Spec::shard_read(STATS, "function|stats", 2, stats))
         .summary("Counts libraries and functions.")
