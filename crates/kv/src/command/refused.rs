@@ -463,8 +463,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["xread", "xreadgroup"],
         "One request returns at most 10000 entries or 32 MiB; the next request returns more. If memory is \
-         full, a new consumer is refused. `CLAIM` examines the 100000 pending entries with the smallest \
-         ids, shared among the streams of a request. With `BLOCK` it finds an idle entry up to a second \
+         full, a new consumer is refused. With `BLOCK`, `CLAIM` finds an idle entry up to a second \
          late. A [blocking read over shards](queues.md) has these limits for each shard.",
     ),
     (

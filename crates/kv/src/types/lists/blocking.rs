@@ -60,7 +60,7 @@ pub(super) const SPECS: &[Spec] = &[
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
         .docs(Group::List, "7.0.0")
         .summary("Pops elements from the first non-empty list, or blocks.")
-        .complexity("O(N) in the numbers of keys and of elements told"),
+        .complexity("O(N) in the numbers of keys and of elements returned"),
 ];
 
 const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {

@@ -80,7 +80,7 @@ const SPECS: &[Spec] = &[
         .cost(Cost::of_pop)
         .docs(Group::List, "1.0.0")
         .summary("Pops elements from the head of a list.")
-        .complexity("O(N) in the number of elements told"),
+        .complexity("O(N) in the number of elements returned"),
     Spec::write(RPOP, "rpop", -2, resolve_rpop, apply_pop::<TAIL>)
         .traits(Traits::POLLS)
         .flags(Flags::FAST)
@@ -89,7 +89,7 @@ const SPECS: &[Spec] = &[
         .cost(Cost::of_pop)
         .docs(Group::List, "1.0.0")
         .summary("Pops elements from the tail of a list.")
-        .complexity("O(N) in the number of elements told"),
+        .complexity("O(N) in the number of elements returned"),
     Spec::verbatim::<LSET>("lset", 4, apply_lset)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])

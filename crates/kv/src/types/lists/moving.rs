@@ -46,7 +46,7 @@ pub(super) const SPECS: &[Spec] = &[
         .event(Event::Chosen(lmpop_event))
         .docs(Group::List, "7.0.0")
         .summary("Pops elements from the first non-empty list.")
-        .complexity("O(N) in the numbers of keys and of elements told"),
+        .complexity("O(N) in the numbers of keys and of elements returned"),
 ];
 
 /// Parses LEFT or RIGHT; `true` for the tail.

@@ -84,7 +84,7 @@ const SPECS: &[Spec] = &[
         .cost(Cost::of_pop)
         .docs(Group::Set, "1.0.0")
         .summary("Pops random members from a set.")
-        .complexity("O(N) in the number of members told"),
+        .complexity("O(N) in the number of members returned"),
     Spec::verbatim::<SMOVE>("smove", 4, apply_smove)
         .traits(Traits::POLLS)
         .flags(Flags::FAST)

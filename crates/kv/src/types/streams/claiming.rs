@@ -48,7 +48,7 @@ pub(super) const SPECS: &[Spec] = &[
         .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
         .summary("Lists or summarizes a consumer group's pending entries.")
-        .complexity("O(N) in the number of entries told, or looked at with IDLE"),
+        .complexity("O(N) in the number of entries returned, or examined with IDLE"),
     Spec::verbatim::<XCLAIM>("xclaim", -6, refusing!(apply_xclaim))
         .flags(Flags::FAST)
         .cost(|_| Cost::Repeats)
