@@ -444,12 +444,7 @@ fn recover(
                 };
                 let issuer = None;
                 let given = Given { issuer, order };
-                client::post(
-                    &entrance(nodes, left),
-                    "/api/v1/admin/cluster",
-                    &given,
-                    secret,
-                )
+                client::post(&left.http, "/api/v1/admin/cluster", &given, secret)
             }
         };
         if let Err(refused) = ordered {
@@ -469,17 +464,6 @@ fn recover(
         }
     }
     Err(error)
-}
-
-/// Where to give an order. A pardoned node may have a barred replica of the manager, and know no primary.
-fn entrance(nodes: &[String], left: &Left) -> String {
-    let managers = left
-        .pardon
-        .as_ref()
-        .and_then(|_| look(nodes, Some("manager")).ok());
-    let mut all = managers.into_iter().flatten().flat_map(|group| group.left);
-    let primary = all.find(|one| one.replica.role == "leader");
-    primary.map_or_else(|| left.http.clone(), |primary| primary.http)
 }
 
 /// Whether the shard manager knows it, and so everybody can be shown it.

@@ -141,7 +141,15 @@ impl Store {
             self.shared.peers.push(from, Link::Bulk, gone);
             return;
         };
-        if group.raft.candidacy.is_barred() || !group.raft.hears_from(replica, from) {
+        if group.raft.candidacy.is_barred() {
+            // The node still routes requests to the group's primary, which announces itself only to
+            // non-members.
+            if is_heartbeat(&message) {
+                self.shared.peers.heard_of_primary(id, (message.term, from));
+            }
+            return;
+        }
+        if !group.raft.hears_from(replica, from) {
             return;
         }
         if group.raft.is_contradicted_by(replica, &message) {

@@ -67,7 +67,9 @@ impl Reports {
             None => self.hear(own, report.clone(), now),
         }
         let is_heard = primary.is_some_and(|node| peers.silent_ticks(node, now) < 2 * REPORT_TICKS);
-        if now.is_multiple_of(2 * REPORT_TICKS) && held.is_some() && !is_heard {
+        // A barred replica applies nothing, so its node needs the state from the other nodes.
+        let is_barred = (groups.by_id(MANAGER)).is_some_and(|own| own.raft.candidacy.is_barred());
+        if now.is_multiple_of(2 * REPORT_TICKS) && held.is_some() && (!is_heard || is_barred) {
             peers.broadcast_manager(&ManagerMessage::Report(report));
         }
     }
