@@ -1,5 +1,4 @@
-//! Where a data directory takes the nodes to be, and the file `ADDRESSES`, with which all of them move at
-//! once.
+//! The node addresses that a data directory knows, and the file `ADDRESSES`, which moves all nodes together.
 //!
 //! The shard manager records addresses, but it works only if its replicas find each other. So `kvorum ctl
 //! readdress` writes the new addresses beside the log, and changes no log or snapshot. A node uses them in
@@ -25,7 +24,7 @@ const ADDRESSES_FILE: &str = "ADDRESSES";
 pub struct Moved(pub BTreeMap<u64, Advertised>);
 
 impl Moved {
-    /// Those of this directory; none if it has no such file.
+    /// Reads the file `ADDRESSES` of a data directory. Returns no addresses if the file is missing.
     ///
     /// # Errors
     /// With a sentence for the operator.
@@ -43,7 +42,7 @@ impl Moved {
         }
     }
 
-    /// Makes them durable.
+    /// Writes the addresses durably to the file `ADDRESSES`.
     ///
     /// # Errors
     /// With a sentence for the operator.
@@ -53,14 +52,14 @@ impl Moved {
             .map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
-    /// The same, as the shard manager keeps addresses.
+    /// Returns the addresses in the shard manager's format.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = (NodeId, Addresses)> {
         self.0
             .iter()
             .filter_map(|(node, new)| Some((NodeId(*node), new.to_cluster().ok()?)))
     }
 
-    /// Those that this state has not recorded.
+    /// Returns the addresses that the shard manager's `state` has not recorded yet.
     pub(crate) fn left_by(&self, state: &State) -> Self {
         let left = self
             .addresses()
@@ -72,7 +71,7 @@ impl Moved {
     }
 }
 
-/// All nodes that a directory knows of, and where they are.
+/// Returns all nodes that a data directory knows of, with their addresses.
 ///
 /// # Errors
 /// With a sentence for the operator.

@@ -5,15 +5,16 @@
 //! also hold keys, so lookups get slower. And the event loop waits for each new page: in a virtual machine,
 //! for up to tens of milliseconds.
 //!
-//! So a node keeps what it frees while clients use it, within a bound. A thread of its own gives the memory
-//! back beyond that bound, beyond a tighter one when the clients pause, and all of it when the node rests.
+//! So a node keeps freed memory while clients use the node, up to a bound. A background thread returns the
+//! memory beyond that bound, beyond a tighter one when the clients pause, and all of it when the node is
+//! idle.
 //!
-//! What stays after that is in use, or lies between data in pages that are nearly empty. If it is much, the
+//! The remaining memory is in use, or lies between data in nearly empty pages. If there is much of it, the
 //! thread has the node [compact](fragmentation) its data.
 //!
-//! Views and fragments are not counted as data, and can take as much again. So near the end of what the
-//! system gives the process, the thread tells the node to take no more data: `OOM` is better than being
-//! killed. It also reports the process's overhead, from which follows the memory that requests may take.
+//! Views and fragmentation are not counted as data, and can double the process's size. So near the system's
+//! limit for the process, the thread makes the node refuse more data: `OOM` is better than being killed. It
+//! also reports the process's overhead, which determines how much memory requests may use.
 
 mod fragmentation;
 
@@ -34,44 +35,43 @@ use fragmentation::{Fragmentation, Sample};
 
 /// `mi_option_purge_delay` of `mimalloc.h`, which the bindings do not name.
 const PURGE_DELAY: mi_option_t = 15;
-/// A day. With "never", mimalloc would also refuse to give memory back when it is asked to.
+/// The delay before mimalloc purges freed memory: a day. With "never", it would also refuse explicit purges.
 const PURGE_DELAY_MS: c_long = 86_400_000;
-/// `mi_option_arena_max_object_size`, likewise.
+/// The mimalloc option `mi_option_arena_max_object_size`, which the bindings do not name.
 const ARENA_OBJECT_MAX: mi_option_t = 45;
-/// Larger blocks are mapped on their own, and go back to the system when they are freed. So a long reply that
-/// reserves more than it fills holds no freed memory back.
+/// Larger blocks get their own mapping, which returns to the system when they are freed. So a long reply that
+/// reserves more than it fills does not pin freed memory.
 const ARENA_OBJECT_KIB_MAX: c_long = 64 << 10;
-/// The overhead is the least of one to two periods of so many seconds. Peaks of requests pass sooner.
+/// The overhead is the minimum over the last one or two periods of this length, which hides short peaks.
 const OVERHEAD_SECONDS: u32 = 5;
-/// The overhead includes this for the program's code, for the kernel's buffers, and for freed memory that has
-/// not been given back yet.
+/// Added to the measured overhead: for the binary's code, the kernel's buffers, and freed memory that has not
+/// been returned to the system yet.
 const RESERVE_BYTES: u64 = 64 << 20;
-/// With less memory a process does without huge pages, which would take some 60 MiB of it.
+/// A process with less memory disables huge pages, which would cost it about 60 MiB.
 const HUGE_PAGES_BYTES_MIN: u64 = 1 << 30;
-/// A busy process may have half as much again as its states, their recent entries, and this for views and
-/// buffers.
+/// A busy process may keep 1.5 times its data, plus recent log entries, plus this for views and buffers.
 const SLACK_BYTES: u64 = 192 << 20;
-/// A second with fewer commands is a quiet one: monitoring and health checks never end.
+/// A second with fewer commands counts as quiet. Not zero, since monitoring and health checks never stop.
 const BUSY_COMMANDS: u64 = 100;
-/// A node rests after so many quiet seconds. The system takes minutes to join the huge pages again, so a
+/// A node counts as idle after this many quiet seconds. The kernel takes minutes to rebuild huge pages, so a
 /// shorter pause between two bursts of writes must not count.
 const REST_SECONDS: u32 = 300;
-/// After so many quiet seconds, the process keeps only an eighth more than its states, and this.
+/// After this many quiet seconds, the process keeps only its data plus an eighth, plus `PAUSE_SLACK_BYTES`.
 const PAUSE_SECONDS: u32 = 2;
 const PAUSE_SLACK_BYTES: u64 = 24 << 20;
-/// With so many percent of the available memory the process keeps nothing that is free, and takes no more
-/// data.
+/// At this percentage of the available memory, the process returns all free memory to the system. At
+/// `EXHAUSTED_PERCENT` it refuses more data.
 const TIGHT_PERCENT: u64 = 75;
 const EXHAUSTED_PERCENT: u64 = 88;
-/// No process grows faster than this.
+/// An upper bound on the rate at which a process's memory grows.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
-/// A process may take so much before the thread gets a busy core.
+/// How much a process can grow before the memory thread gets to run on a busy core.
 const OUTRUN_BYTES: u64 = 250 * GROWTH_BYTES_PER_MS;
 
-/// The event loop's last report.
+/// The event loop's latest report of its activity and its data size.
 #[derive(Clone, Copy, Default, Debug)]
 struct Demand {
-    /// Received or applied, since the start.
+    /// The commands received or applied since the start.
     commands: u64,
     replicas: u64,
     state_bytes: u64,
@@ -86,14 +86,14 @@ struct Demand {
 struct Policy {
     commands_before: u64,
     seconds_until_rest: u32,
-    /// Since the last busy second, or since the states changed their size by a mebibyte.
+    /// The seconds since the last busy second, or since the size of the data last changed by a mebibyte.
     quiet_seconds: u64,
     state_mib_before: u64,
-    /// The most recent entries of all replicas together.
+    /// The limit on the cached log entries of all replicas together.
     log_bytes_max: Option<u64>,
 }
 
-/// The least resident bytes beside the states, in the last period and in this one.
+/// The minimum of the resident bytes that are not data, in the previous period and in the current one.
 #[derive(Default, Debug)]
 struct Overhead {
     before: Option<u64>,
@@ -101,7 +101,7 @@ struct Overhead {
     seconds: u32,
 }
 
-/// The event loop's handle on the thread, which ends with it.
+/// The event loop's handle on the memory thread. Dropping it ends the thread.
 #[derive(Debug)]
 pub(crate) struct Allocator(Arc<Mutex<Demand>>);
 
@@ -112,8 +112,8 @@ impl Allocator {
             (PURGE_DELAY, PURGE_DELAY_MS),
             (ARENA_OBJECT_MAX, ARENA_OBJECT_KIB_MAX),
         ] {
-            // SAFETY: The option exists, and nothing else sets one. Other threads read the word as it was or
-            // is.
+            // SAFETY: The option exists, and nothing else sets one. Other threads read either the old or the
+            // new value.
             unsafe { mi_option_set_default(option, value) };
         }
         let demand = Arc::new(Mutex::new(Demand::default()));
@@ -126,7 +126,8 @@ impl Allocator {
             let mut overhead = Overhead::default();
             while let Some(told) = told.upgrade() {
                 let demand = *lock(&told);
-                // Asking for the usage allocates. mimalloc ignores a thread that never has.
+                // Reading the usage allocates, which matters: mimalloc ignores a thread that has never
+                // allocated.
                 if policy.gives_back(demand, usage::now().memory_bytes) {
                     collect(true);
                 }
@@ -190,8 +191,8 @@ pub(crate) fn choose_page_size(nodes_here: u32) {
     }
 }
 
-/// Gives freed memory back before a step that may take all the headroom at once. Its large blocks cannot
-/// reuse that memory, and in a small process they grow faster than the allocator's thread looks.
+/// Returns freed memory to the system before a long step, which may use all the headroom. The step's large
+/// blocks cannot reuse that memory, and in a small process they grow faster than the memory thread polls.
 pub(crate) fn prepare_for_long_step(available: u64) {
     if available.saturating_sub(usage::now().memory_bytes) < OUTRUN_BYTES {
         collect(true);
@@ -236,7 +237,7 @@ fn percent_of(resident: u64, available: u64) -> u64 {
     resident / (available / 100).max(1)
 }
 
-/// The memory that the process needs, and when to look again.
+/// Returns the process's memory usage and the delay until the next poll. Releases free memory near the limit.
 fn look(available: u64) -> (Usage, Duration) {
     let mut usage = usage::now();
     if percent_of(usage.memory_bytes, available) >= TIGHT_PERCENT {
@@ -252,7 +253,7 @@ impl Overhead {
         self.current = Some(self.current.map_or(bytes, |least| least.min(bytes)));
     }
 
-    /// Returns the overhead.
+    /// Ends the current second, and returns the overhead in bytes.
     fn end_second(&mut self) -> u64 {
         let least = self.before.into_iter().chain(self.current).min();
         self.seconds += 1;
@@ -264,7 +265,8 @@ impl Overhead {
 }
 
 impl Demand {
-    /// A small machine has only twice the limit for the whole process (`memory.rs`).
+    /// Returns the allowance for views and buffers: at most a quarter of the data limit, since a small
+    /// machine has only twice that limit for the whole process (`memory.rs`).
     fn slack_bytes(&self) -> u64 {
         SLACK_BYTES.min(self.state_bytes_max.unwrap_or(u64::MAX) / 4)
     }
@@ -275,12 +277,12 @@ impl Policy {
         REST_SECONDS - self.seconds_until_rest < PAUSE_SECONDS
     }
 
-    /// Whether the last second was the first quiet one.
+    /// Returns true if the last second was the first quiet one.
     fn begins_pause(&self) -> bool {
         self.quiet_seconds == 1
     }
 
-    /// To be asked once a second.
+    /// Decides whether to return free memory to the system. Call it once a second.
     fn gives_back(&mut self, demand: Demand, resident_bytes: u64) -> bool {
         let before = std::mem::replace(&mut self.commands_before, demand.commands);
         self.seconds_until_rest = match demand.commands.saturating_sub(before) {

@@ -1,7 +1,7 @@
 //! The limits that Linux control groups of either version put on this process.
 //!
-//! The narrowest limit of the process's group and of the groups around it counts. In a container the files
-//! may lie at the root instead of where `/proc/self/cgroup` says, which is one of those groups too.
+//! The lowest limit of the process's cgroup and of its ancestors counts. In a container the files may lie at
+//! the root instead of where `/proc/self/cgroup` says; the root is one of those ancestors.
 
 use std::fs;
 use std::path::Path;
@@ -9,13 +9,13 @@ use std::path::Path;
 /// Reads a file, if it is there.
 type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
-/// The memory limit in bytes; `None` without a limit. `memory.high` counts too: above it the kernel throttles
-/// the process, which then misses its heartbeats.
+/// Returns the memory limit in bytes; `None` without a limit. `memory.high` counts too: above it the kernel
+/// throttles the process, which then misses its heartbeats.
 pub(crate) fn memory_bytes() -> Option<u64> {
     memory_in(&|file| fs::read_to_string(file).ok())
 }
 
-/// The most microseconds of processor time in a second; `None` without a quota.
+/// Returns the CPU quota in microseconds per second; `None` without a quota.
 pub(crate) fn quota_us() -> Option<u64> {
     quota_in(&|file| fs::read_to_string(file).ok())
 }
@@ -41,7 +41,7 @@ fn quota_in(read: Read<'_>) -> Option<u64> {
     })
 }
 
-/// `None` for "max" and "-1", which stand for no limit.
+/// Parses a limit. Returns `None` for "max" and "-1", which mean no limit.
 fn number(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }

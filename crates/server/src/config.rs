@@ -1,7 +1,7 @@
 //! The resolved settings of one node.
 //!
-//! [`NodeOptions`] holds what the operator gave. [`NodeOptions::settle`] fills in the defaults
-//! and checks the whole once. The rest of the server trusts the result, [`Settings`].
+//! [`NodeOptions`] holds the operator's input. [`NodeOptions::settle`] fills in the defaults and validates
+//! everything once. The rest of the server trusts the result, [`Settings`].
 //!
 //! A client that reaches an open port can read and write everything. So a node that listens beyond
 //! loopback needs a password for its clients and a secret for its peers, and does not start without.
@@ -24,16 +24,16 @@ pub use options::NodeOptions;
 pub use sentinel::SentinelPort;
 pub use values::{Interval, Listen, LogFormat, LogLevel, RedisListen, Size, SyncMode};
 
-/// Distance from a node's client port to its port for replica reads, where not said otherwise.
+/// The default offset of a node's port for replica reads from its client port.
 pub const REPLICA_PORT_OFFSET: u16 = 50;
-/// Distance from a node's client port to its peer port, where not said otherwise.
+/// The default offset of a node's peer port from its client port.
 pub const PEER_PORT_OFFSET: u16 = 100;
 pub use kvorum_front::limits::REDIS_PORT_OFFSET;
-/// Distance from a node's client port to its HTTP port, where not said otherwise.
+/// The default offset of a node's HTTP port from its client port.
 pub const HTTP_PORT_OFFSET: u16 = 200;
-/// Distance from a node's client port to its Sentinel port, where not said otherwise.
+/// The default offset of a node's Sentinel port from its client port.
 pub const SENTINEL_PORT_OFFSET: u16 = 250;
-/// The name that Sentinel clients ask for, where not said otherwise.
+/// The default master name for Sentinel clients.
 pub const SENTINEL_NAME: &str = "mymaster";
 /// The default of `--max-clients`, for nodes and routers.
 pub(crate) const CLIENTS_MAX_DEFAULT: u32 = 10_000;
@@ -43,33 +43,33 @@ pub(crate) const CLIENTS_MAX_DEFAULT: u32 = 10_000;
 pub struct Settings {
     /// The data directory.
     pub dir: PathBuf,
-    /// For clients.
+    /// The listen address for cluster clients.
     pub listen: SocketAddr,
-    /// For clients that read from replicas.
+    /// The listen address for clients that read from replicas.
     pub replica_listen: SocketAddr,
-    /// For clients to whom the cluster is one Redis.
+    /// The listen address of the one-Redis port, which serves the whole cluster as a single Redis.
     pub redis_listen: RedisListen,
-    /// For clients in Sentinel mode.
+    /// The port for clients in Sentinel mode, if it is enabled.
     pub sentinel: Option<SentinelPort>,
-    /// For the other nodes.
+    /// The listen address for the other nodes.
     pub peer_listen: SocketAddr,
-    /// For HTTP.
+    /// The listen address for HTTP.
     pub http: SocketAddr,
-    /// Where others reach this node.
+    /// The addresses at which clients and other nodes reach this node.
     pub advertised: Advertised,
-    /// Whether clients are not told where replicas are.
+    /// True if the addresses of replicas are not announced to clients.
     pub hide_replicas: bool,
     /// Whether search indexes stay empty.
     pub no_indexes: bool,
-    /// Whether the cluster keeps its level until the operator finishes the upgrade.
+    /// True if the cluster keeps its level (its feature version) until the operator finishes the upgrade.
     pub hold_upgrade: bool,
-    /// What clients must give, if anything.
+    /// The password that clients must send, if any.
     pub password: Option<String>,
     /// The secret of the cluster, if the operator chose it.
     pub secret: Option<Secret>,
     /// Whether a router must prove the secret.
     pub links_need_secret: bool,
-    /// Where the secret was read.
+    /// The file from which the secret was read.
     pub secret_file: Option<PathBuf>,
     /// The file of ACL LOAD and ACL SAVE.
     pub aclfile: Option<PathBuf>,
@@ -77,39 +77,38 @@ pub struct Settings {
     pub http_login: bool,
     /// How connections are encrypted.
     pub tls: Tls,
-    /// Most client connections at a time; at least 1.
+    /// The maximum number of client connections; at least 1.
     pub max_clients: u32,
-    /// How many cores it keeps busy; at least 1.
+    /// The number of cores that the node uses; at least 1.
     pub threads: u16,
-    /// Nobody has named that number, so I/O threads work only while they help.
+    /// True if the operator gave no `--threads`. I/O threads then work only under load.
     pub threads_on_demand: bool,
-    /// Most bytes of data; `None` for any number.
+    /// The memory limit for data, in bytes; `None` for no limit.
     pub max_memory: Option<u64>,
     /// Which keys are evicted at that limit.
     pub policies: kvorum_front::policy::Policies,
-    /// The bounds of local reads.
+    /// For each database with local reads, how stale those reads may be.
     pub staleness: kvorum_front::Staleness,
     /// How many nodes share this machine's memory and disk.
     pub nodes_here: u32,
     /// Shortest election timeout, in milliseconds.
     pub election_ms: u64,
-    /// Whom a new node asks to be taken in; nobody, if it waits to be made part of a new cluster.
+    /// The addresses at which a new node asks to join. If empty, it waits for `kvorum ctl init`.
     pub join: Vec<String>,
     /// Milliseconds of silence that make a node dead.
     pub node_dead_ms: u64,
-    /// Where the log is synced.
+    /// Which thread syncs the log.
     pub sync: SyncMode,
-    /// Bytes a second for snapshots.
+    /// The maximum bytes per second for writing snapshots.
     pub snapshot_bandwidth: u64,
-    /// Bytes a second for slots that move away.
+    /// The maximum bytes per second for moving slots away from this node.
     pub move_bandwidth: Option<u64>,
-    /// Bytes a second that background work gets however long clients wait.
+    /// The bytes per second that background work gets even while it delays clients.
     pub background_bandwidth_min: u64,
     /// Where and how often backups are made, if they are.
     pub backups: Option<Schedule>,
-    /// Least important log lines to write.
+    /// The lowest level that is logged.
     pub log_level: LogLevel,
-    /// How they look.
     pub log_format: LogFormat,
     /// Whether the end of standard input stops the node.
     pub stop_with_stdin: bool,
@@ -177,7 +176,7 @@ impl Settings {
         Ok(())
     }
 
-    /// The addresses without which the node does not start.
+    /// Returns the listen addresses that the node must be able to bind in order to start.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         let always = [
             self.listen,
@@ -195,7 +194,8 @@ impl Settings {
         self.sentinel.as_ref().map(|port| port.listen)
     }
 
-    /// Where clients reach the one-Redis or Sentinel port that is bound to this address.
+    /// Returns the address to announce to clients for the one-Redis or Sentinel port that is bound to
+    /// `bound`.
     pub(crate) fn address_of(&self, bound: SocketAddr) -> String {
         let is_beside = bound.ip() == self.listen.ip() || bound.ip().is_unspecified();
         match self.advertised.client.rsplit_once(':') {
@@ -204,7 +204,7 @@ impl Settings {
         }
     }
 
-    /// Whether the peer or HTTP port can be reached from other machines.
+    /// Returns true if the peer or HTTP port can be reached from other machines.
     #[must_use]
     pub fn beyond_loopback(&self) -> bool {
         !(self.peer_listen.ip().is_loopback() && self.http.ip().is_loopback())
@@ -224,18 +224,13 @@ pub(crate) fn warn_of_placeholder(password: Option<&str>) {
     }
 }
 
-/// Where others reach a node: `host:port` each; the host may be a name.
+/// The addresses at which others reach a node, each as `host:port`; the host may be a name.
 #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, Deserialize)]
 pub struct Advertised {
-    /// For clients.
     pub client: String,
-    /// For clients that read from replicas.
     pub replica: String,
-    /// For the other nodes.
     pub peer: String,
-    /// For HTTP.
     pub http: String,
-    /// Its zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// The name of its host, if the operator gave one.
@@ -244,7 +239,7 @@ pub struct Advertised {
 }
 
 impl Advertised {
-    /// The addresses for clients, readers, peers and HTTP.
+    /// Returns the addresses for clients, readers, peers and HTTP.
     #[must_use]
     pub fn all(&self) -> [&str; 4] {
         [&self.client, &self.replica, &self.peer, &self.http]
@@ -264,7 +259,8 @@ impl Advertised {
                 ));
             }
         }
-        // Many servers listen where --host says. Here all nodes would silently count as one host.
+        // In many servers, --host is the listen address. With 0.0.0.0 here, all nodes would silently count as
+        // one host.
         match self.host.as_deref().map(str::parse::<IpAddr>) {
             Some(Ok(ip)) if ip.is_unspecified() => Err(format!(
                 "--host {ip} is no name of a machine: give the address to listen on with --listen"
@@ -273,10 +269,10 @@ impl Advertised {
         }
     }
 
-    /// The same, as the shard manager keeps it.
+    /// Converts the addresses to the shard manager's format.
     ///
     /// # Errors
-    /// If one is not HOST:PORT.
+    /// If an address is not HOST:PORT.
     pub fn to_cluster(&self) -> Result<kvorum_cluster::Addresses, String> {
         let address = |text: &str| {
             let (host, port) = split_address(text)?;
@@ -296,7 +292,7 @@ impl Advertised {
         .on_host(self.host.as_deref()))
     }
 
-    /// What the shard manager keeps, as text again.
+    /// Converts addresses from the shard manager's format.
     #[must_use]
     pub fn from_cluster(addresses: &kvorum_cluster::Addresses) -> Self {
         Self {

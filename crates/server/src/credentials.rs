@@ -1,7 +1,7 @@
-//! What this process proves to others and accepts of them, for all of its threads.
+//! The secrets and users by which this process authenticates itself and others, shared by all its threads.
 //!
-//! The control thread changes the secrets, and the loop takes them at its next tick. The loop knows the
-//! users, and the control thread checks logins by them.
+//! The control thread changes the secrets, and the event loop picks them up at its next tick. The event loop
+//! publishes the users, and the control thread checks logins against them.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
@@ -27,20 +27,20 @@ static USERS: Mutex<Option<Arc<Users>>> = Mutex::new(None);
 const NEEDS_LOGIN: &str = "this port needs a user who may call INFO (--http-login). For kvorum's tools set \
     KVORUM_USER and KVORUM_PASSWORD, or KVORUM_SECRET_FILE\n";
 
-/// With status 401 it asks for a login. With 200 it says that a login would show more.
+/// The HTTP Basic challenge. With status 401 it demands a login; with 200, a login would show more.
 pub(crate) const CHALLENGE: [(HeaderName, &str); 1] = [(
     header::WWW_AUTHENTICATE,
     "Basic realm=\"kvorum\", charset=\"UTF-8\"",
 )];
 
-/// From now on this process proves and accepts these.
+/// Replaces the secrets that this process proves and accepts.
 pub fn set_secrets(secrets: Secrets) {
     let mut present = lock(&SECRETS);
     kvorum_client::credentials::set_secret(secrets.current.clone());
     *present = Some(Arc::new(secrets));
 }
 
-/// The secrets of this process, if it has any.
+/// Returns the secrets of this process, if it has any.
 pub fn secrets() -> Option<Arc<Secrets>> {
     lock(&SECRETS).clone()
 }
@@ -49,7 +49,7 @@ pub(crate) fn set_users(users: Arc<Users>) {
     *lock(&USERS) = Some(users);
 }
 
-/// Lets only those read who may. Health checks stay open, and orders are checked where they are taken.
+/// Middleware that demands a login for reading. Health checks stay open, and admin routes do their own check.
 pub(crate) async fn require_login(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     if HEALTH_CHECKS.contains(&path)
@@ -94,7 +94,7 @@ fn may_read(headers: &HeaderMap, path: &str) -> bool {
     proves_secret(headers, path) || users().is_some_and(|users| users.may_watch(&user, &password))
 }
 
-/// The users, once the event loop knows them.
+/// Returns the users, once the event loop knows them.
 pub(crate) fn users() -> Option<Arc<Users>> {
     lock(&USERS).clone()
 }
@@ -106,7 +106,7 @@ pub(crate) fn proves_secret(headers: &HeaderMap, path: &str) -> bool {
     secrets().is_some_and(|secrets| auth::check(Some(&secrets), proof, path, b"").is_ok())
 }
 
-/// The user and the password that a request names.
+/// Returns the user and the password that a request names.
 pub(crate) fn login_of(headers: &HeaderMap) -> (Vec<u8>, Vec<u8>) {
     let basic = headers
         .get(header::AUTHORIZATION)
@@ -115,7 +115,7 @@ pub(crate) fn login_of(headers: &HeaderMap) -> (Vec<u8>, Vec<u8>) {
     let login = basic.and_then(|(_, encoded)| STANDARD.decode(encoded.trim()).ok());
     let login = login.unwrap_or_default();
     let mut parts = login.splitn(2, |byte| *byte == b':');
-    // As with AUTH, a client that names nobody is `default`.
+    // As with AUTH, a login without a user name is for `default`.
     let user = parts
         .next()
         .filter(|user| !user.is_empty())

@@ -1,11 +1,11 @@
 //! A node's event loop: one thread with its connections, its groups and its log.
 //!
-//! The loop is that of [`crate::sockets`]. The driver also hands in what the disk threads reported, and
-//! makes one batch of the log for what all clients sent in a turn.
+//! The loop is that of [`crate::sockets`]. Its driver task also passes the disk threads' reports to the core,
+//! and writes one batch of the log for the requests of all clients in a turn.
 //!
-//! A wake-up from another thread needs care: tokio puts such a task into a second queue, which it
-//! looks at first. A driver in there would come in the middle of a turn. So other threads wake a task of
-//! their own, which wakes the driver from within.
+//! A wake-up from another thread needs care: tokio puts such a task into a second queue, which it polls
+//! first. A driver in that queue would run in the middle of a turn. So other threads wake a relay task, which
+//! wakes the driver from the loop's own thread.
 //!
 //! Nothing else may live on this thread: HTTP, metrics, signals and log lines have their own.
 
@@ -46,47 +46,44 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// Why an event loop ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum End {
-    /// It was asked to, and has handed over.
+    /// A shutdown was requested, and the node has transferred its primaries.
     Shutdown,
-    /// Nothing it would say could be believed; the text is for the operator.
+    /// A fatal error occurred, so the node must send nothing more. The text is for the operator.
     Broken(String),
 }
 
 /// The parts that an event loop starts with.
 pub struct Parts {
-    /// The core.
     pub started: Started,
-    /// The disk threads.
     pub disk: Disk,
-    /// What other threads send.
+    /// The receiver of messages from other threads.
     pub mail: Receiver<Mail>,
-    /// Where they send it.
+    /// The sending side of `mail`.
     pub mailbox: Mailbox,
-    /// Told by the mailbox that there is mail.
+    /// Notified by the mailbox when a message arrives.
     pub mail_wake: Arc<Notify>,
     /// The memory that the process may have.
     pub available_bytes: u64,
-    /// Counters.
     pub metrics: Arc<Metrics>,
-    /// For clients.
+    /// The listener for cluster clients.
     pub clients: Bound,
-    /// For clients that read from replicas.
+    /// The listener for clients that read from replicas.
     pub replicas: Bound,
-    /// For clients to whom the cluster is one Redis.
+    /// The listener of the one-Redis port, which serves the whole cluster as a single Redis.
     pub redis: Option<Bound>,
-    /// For clients in Sentinel mode.
+    /// The listener for clients in Sentinel mode.
     pub sentinel: Option<Bound>,
-    /// For the other nodes.
+    /// The listener for the other nodes.
     pub peers: Bound,
     /// How clients are served.
     pub sockets: Options,
-    /// What this node proves to its peers.
+    /// The ids and secrets with which this node authenticates to its peers.
     pub identity: Identity,
     /// All other nodes.
     pub members: Vec<PeerAddress>,
-    /// Shows the core to the control thread, once a second.
+    /// The callback that publishes the core's status to the control thread, once a second.
     pub publish: Box<dyn Fn(&Node)>,
-    /// Passes the shard manager's answers on.
+    /// The callback that delivers the shard manager's answers to the control thread.
     pub managed: Box<dyn Fn(u64, Answer)>,
 }
 
@@ -102,7 +99,7 @@ pub(crate) struct EventLoop {
 pub(crate) struct Core {
     /// The node, with its clients and the links of its front end.
     pub(crate) sockets: Sockets<Node>,
-    /// The task that takes the clients of the one-Redis port.
+    /// The task that accepts connections on the one-Redis port.
     redis_listener: Option<AbortHandle>,
     pub(crate) peers: Peers,
     pub(crate) mesh: Mesh,
@@ -112,18 +109,18 @@ pub(crate) struct Core {
     disk: Disk,
     steps: StepThreads,
     processor: Processor,
-    /// To be removed once the log has started.
+    /// The snapshot files to remove once the log has started.
     stale_snapshots: Vec<(GroupId, u64)>,
     mail: Receiver<Mail>,
-    /// They wait until the keys of all shards are in sight.
+    /// The control thread's inspections. They wait until no keyspace is away on another thread.
     inspections: Vec<Inspection>,
-    /// The turn is to be ended once more.
+    /// True if the core needs another `EndOfTurn` in this turn.
     ends_again: bool,
-    /// The core has more to do than fits one turn.
+    /// True if the core has more work than fits into one turn.
     goes_on: bool,
     synced_in_turn: bool,
     published: Instant,
-    /// Since when the status is to be published.
+    /// When a publication of the status was requested, while it is pending.
     status_wanted: Option<Instant>,
     publish_to: Box<dyn Fn(&Node)>,
     managed: Box<dyn Fn(u64, Answer)>,
@@ -142,7 +139,7 @@ pub fn run(parts: Parts) -> io::Result<End> {
         let end = run_driver(async move { driven.drive().await }).await?;
         io::Result::Ok((end, event_loop))
     });
-    // Tasks hold sockets; whoever waits on them is told by their closing, not before the end is known.
+    // Tasks own sockets. Close them only now, so that no peer sees a close before the outcome is known.
     runtime.shutdown_background();
     let (end, event_loop) = end?;
     let core = &mut *event_loop.core();
@@ -216,7 +213,7 @@ impl EventLoop {
         &self.metrics
     }
 
-    /// The driver: a turn for each wake-up, until the end.
+    /// Runs the driver task: one turn for each wake-up, until the loop ends.
     async fn drive(self: &Rc<Self>) -> End {
         loop {
             self.wakeup.wait().await;
@@ -224,8 +221,9 @@ impl EventLoop {
                 return end;
             }
             if std::mem::take(&mut self.core().goes_on) {
-                // A wake-up that is there already would be taken without a pause: no socket would be read
-                // and no tick come before all is done, and a primary with much to apply be voted out.
+                // Yield first, or a pending wake-up would start the next turn immediately. No socket would be
+                // read and no tick would come until all work is done, and a primary with much to apply would
+                // be deposed.
                 tokio::task::yield_now().await;
                 self.wakeup.notify();
             }
@@ -233,7 +231,7 @@ impl EventLoop {
     }
 }
 
-/// Wakes the driver for what other threads sent.
+/// Wakes the driver whenever another thread sends a message.
 async fn relay(event_loop: Rc<EventLoop>, mail_wake: Arc<Notify>) {
     loop {
         mail_wake.notified().await;
@@ -254,7 +252,7 @@ impl Host for Node {
 
     #[inline]
     fn hear(&mut self, event: front::Event<'_>, effects: &mut Vec<Effect>) {
-        // Time concerns the whole node.
+        // Ticks and clocks go to the whole node, not only to its front end.
         let event = match event {
             front::Event::Tick => Event::Tick,
             front::Event::Clocks(now_us, wall) => Event::Clocks(now_us, wall),
@@ -269,18 +267,18 @@ impl Host for Node {
 }
 
 impl Core {
-    /// Hands an event to the node, in the driver.
+    /// Passes an event to the node. Only the driver calls this, so no wake-up is needed.
     fn hand_in(&mut self, event: Event<'_>) {
         self.sockets.host.step(event, &mut self.sockets.effects);
     }
 
-    /// Hands an event to the node and has the driver run.
+    /// Passes an event to the node, and wakes the driver.
     pub(crate) fn step(&mut self, event: Event<'_>) {
         self.hand_in(event);
         self.sockets.wakeup.notify();
     }
 
-    /// Hands in the frames that the first `len` bytes of the scratch complete.
+    /// Passes the node every peer frame that the first `len` bytes of the scratch buffer complete.
     pub(crate) fn peer_bytes(
         &mut self,
         from: NodeId,
@@ -299,14 +297,14 @@ impl Core {
         })
     }
 
-    /// One turn; `Some` if it was the last.
+    /// Runs one turn. Returns `Some` if the event loop must end.
     fn turn(&mut self, event_loop: &Rc<EventLoop>) -> Option<End> {
         self.synced_in_turn = false;
         self.sockets.begin_turn();
         while let Ok(mail) = self.mail.try_recv() {
             self.take(mail);
             if self.end.is_some() {
-                // A failed sync: nothing that waits may leave, not even what looks harmless.
+                // After a failed sync, no pending output may be sent, even if it looks harmless.
                 return self.end.take();
             }
         }
@@ -391,7 +389,7 @@ impl Core {
                 return;
             }
             Mail::Control(control) => {
-                // A refused connection sends a client to its next address.
+                // Stop listening: a client whose connection is refused tries its next address.
                 if let (Control::Shutdown, Some(listener)) = (&control, &self.redis_listener) {
                     listener.abort();
                 }
@@ -409,7 +407,7 @@ impl Core {
         self.hand_in(event);
     }
 
-    /// Hands in that a batch is durable.
+    /// Notifies the node that all batches up to `upto` are durable.
     fn synced(&mut self, upto: BatchSeq) {
         self.synced_in_turn = true;
         self.hand_in(Event::Synced { upto });
@@ -424,10 +422,10 @@ impl Core {
         }
     }
 
-    /// Carries out the effects in order; says whether that made new events, so that the turn has to be
-    /// ended again.
+    /// Carries out the effects in order. Returns true if that caused new events, which need another
+    /// `EndOfTurn`.
     fn carry_out_all(&mut self, event_loop: &Rc<EventLoop>) -> bool {
-        // Only a sync releases the replies to writes: what is answered without one is a read.
+        // Only a sync releases the replies to writes, so a reply in a turn without a sync is for a read.
         let answers = self
             .sockets
             .effects
@@ -457,7 +455,7 @@ impl Core {
                     upto,
                     frame,
                 };
-                // An inline sync holds up everything: what leaves now, leaves before it.
+                // An inline sync blocks the loop, so defer it until the other effects are carried out.
                 inline = inline.or(self.disk.begin(append, turn));
             } else {
                 self.carry_out(event_loop, effect);
@@ -547,7 +545,8 @@ impl Core {
         self.status_wanted.get_or_insert_with(Instant::now);
     }
 
-    /// Waits up to a tick for the end of an entry, so that the status has the hashes of the states.
+    /// Publishes the status if it was requested. Waits up to a tick for a half-applied entry, so that the
+    /// status has the state hashes.
     fn maybe_publish(&mut self) {
         let node = &self.sockets.host;
         let is_due = |since: &mut Instant| !node.is_within_entry() || since.elapsed() >= TICK;
@@ -556,7 +555,7 @@ impl Core {
         }
     }
 
-    /// Tells the core how the process does, and others how the core does.
+    /// Passes the process's usage to the core, and publishes the core's status to the other threads.
     fn publish(&mut self) {
         self.published = Instant::now();
         let (links, waiting) = self.peers.links_and_bytes();

@@ -1,4 +1,4 @@
-//! Who a node is: the file `MANIFEST` in its directory.
+//! A node's identity: the file `MANIFEST` in its directory.
 //!
 //! An identity is made once, by `kvorum ctl init`, and is never given to another directory: a node that
 //! came back with an empty memory would vote again in terms it has voted in. So a directory without a
@@ -13,9 +13,9 @@
 //! { "state": "started", ... }    JSON: Manifest
 //! ```
 //!
-//! Formats from 3 on differ only in the level of the directory's data, from 1 on (see `kvorum_kv::level`).
-//! An older program would take the log of a higher level for damaged, so it must not start on it. Until the
-//! level is raised the file stays as that program knows it, and an upgrade can be undone.
+//! Formats from 3 on differ only in the level of the directory's data, from 1 on (see `kvorum_kv::level`). An
+//! older binary would take the log of a higher level for damaged, so it must not start on it. Until the level
+//! is raised the file keeps the format that the older binary knows, and an upgrade can be rolled back.
 //!
 //! A node is *prepared* before it is *started*. Between the two lies the decision that every named node
 //! is prepared; only a started node ever takes part in anything.
@@ -38,41 +38,39 @@ use crate::config::Advertised;
 use crate::disk::replace_file;
 use kvorum_secret::{Secret, from_hex, random, random_id, to_hex};
 
-/// Name of the manifest in the data directory.
 pub const MANIFEST_FILE: &str = "MANIFEST";
-/// The newest format that is read.
+/// The newest manifest format that this binary reads.
 const FORMAT: u32 = format_of(LEVEL_MAX as u32);
-/// The oldest one, of directories whose data has the first level.
+/// The oldest manifest format, for directories whose data has the first level.
 const FORMAT_FIRST: u32 = 3;
 const TITLE: &str = "kvorum manifest ";
 const CHECKSUM: &str = "crc32c ";
 
-/// The format for a directory with data of this level.
+/// Returns the format for a directory with data of this level.
 const fn format_of(level: u32) -> u32 {
     FORMAT_FIRST + level - LEVEL_FIRST
 }
 
-/// One cluster as it is made: the same on all of its nodes.
+/// The founding plan of a cluster: its id, nodes and shards. All its nodes have the same plan.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Plan {
-    /// The cluster's id; drawn at random, so it also names the attempt to make it.
+    /// The cluster's id. It is random, so it also identifies the attempt to create the cluster.
     pub cluster: u64,
-    /// Of a copy that was made a cluster of its own: its id for peers and operators. Its logs keep `cluster`.
+    /// The id, for peers and operators, of a copy that became a separate cluster. Its logs keep `cluster`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<u64>,
     /// The key of the keyspace's hash, in hexadecimal digits.
     pub hash_key: String,
-    /// Its nodes.
     pub members: Vec<PlannedNode>,
     /// The replicas of its shard manager.
     pub manager: Vec<PlannedReplica>,
     /// Its shards; each is one group.
     pub shards: Vec<PlannedShard>,
-    /// Whether it was made with `--shards auto`. The shard manager's state has the present setting.
+    /// True if the cluster was created with `--shards auto`. The shard manager has the current setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub grows: bool,
-    /// Whether it begins with limits on moves and new replicas for each node, as from 0.4.0 on. A replica of
-    /// the shard manager may apply its log from the start, so the first settings must never change.
+    /// True if the limits on moves and new replicas start out per node, as from 0.4.0 on. A replica of the
+    /// shard manager may apply its log from the start, so the first settings must never change.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub limits_per_node: bool,
     /// Whether it balances by load from the start, as from 0.5.0 on.
@@ -83,11 +81,10 @@ pub struct Plan {
 /// One node of a plan.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PlannedNode {
-    /// The node's id, from 1.
     pub node: u64,
     /// The number of its data directory, drawn at random: another directory is never this node.
     pub directory: u64,
-    /// Where it is reached.
+    /// The node's advertised addresses.
     pub addresses: Advertised,
 }
 
@@ -96,27 +93,25 @@ pub struct PlannedNode {
 pub struct PlannedShard {
     /// The group's id, from 1.
     pub group: u64,
-    /// Its replicas.
     pub replicas: Vec<PlannedReplica>,
-    /// The node where its primary should be when all are well, if that matters.
+    /// The preferred node for the shard's primary, if there is one.
     pub preferred: Option<u64>,
 }
 
 /// One replica of a shard.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PlannedReplica {
-    /// Its id; no other replica of the cluster has it.
+    /// The replica's id, which is unique in the cluster.
     pub replica: u64,
-    /// Where it lives.
+    /// The node that hosts the replica.
     pub node: u64,
 }
 
-/// How many shards a new cluster has, and on how many nodes each of them.
+/// The number of shards of a new cluster, and of replicas per shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shape {
-    /// Shards.
     pub shards: u16,
-    /// Replicas of each, on different nodes.
+    /// The number of replicas of each shard, on different nodes.
     pub replicas: u16,
     /// See [`Plan::grows`].
     pub grows: bool,
@@ -126,7 +121,7 @@ impl Shape {
     /// The most shards of a new cluster.
     pub const SHARDS_MAX: u16 = 1024;
 
-    /// Whether so many nodes can be given this shape.
+    /// Checks that this shape fits a cluster of `nodes` nodes.
     ///
     /// # Errors
     /// If not, with the reason.
@@ -148,8 +143,8 @@ impl Shape {
         Ok(())
     }
 
-    /// The replicas of the shard manager, on as many nodes as make it survive one or two of them. Five
-    /// replicas must not put a majority into a zone or host that three would do without.
+    /// Places the shard manager's replicas: three, or five to survive two failures. Chooses three if five
+    /// would put a majority into a zone or host and three would not.
     fn manager(self, ring: &Ring<'_>) -> Vec<PlannedReplica> {
         let vital = |count| {
             let chosen = founding::far_apart(ring.to_vec(), count);
@@ -168,7 +163,7 @@ impl Shape {
         )
     }
 
-    /// Replicas and primaries as even as the numbers allow.
+    /// Places the shards' replicas and primaries as evenly as possible.
     fn shards(self, ring: &Ring<'_>) -> Vec<PlannedShard> {
         let of_shard = |shard: u16| {
             let first_id = u64::from(shard) * u64::from(self.replicas) + 1;
@@ -190,7 +185,7 @@ impl Shape {
 /// The nodes of a new cluster, in an order in which neighbours have different zones and hosts.
 type Ring<'a> = [(u64, &'a founding::Addresses)];
 
-/// So many replicas on the nodes from one place of the ring on, with rising ids.
+/// Places `count` replicas on the nodes from position `place` of the ring on, with ascending ids.
 fn replicas_from(
     ring: &Ring<'_>,
     place: usize,
@@ -213,7 +208,7 @@ fn replicas_from(
 }
 
 impl Plan {
-    /// A new cluster of these nodes.
+    /// Plans a new cluster of these nodes, with random ids.
     #[must_use]
     pub fn draw(mut nodes: Vec<Advertised>, shape: Shape) -> Self {
         let places: Vec<_> = nodes
@@ -221,7 +216,7 @@ impl Plan {
             .map(|node| node.to_cluster().unwrap_or_default())
             .collect();
         let ring = founding::far_apart((1..).zip(&places).collect(), places.len());
-        // All founders must begin with the same state. One that names no host may run a program before 0.5.0,
+        // All founders must begin with the same state. One that names no host may run a version before 0.5.0,
         // which would drop the names from the plan. The others then announce theirs once they have started.
         if nodes.iter().any(|node| node.host.is_none()) {
             for node in &mut nodes {
@@ -248,7 +243,7 @@ impl Plan {
         }
     }
 
-    /// Checks what came from outside.
+    /// Validates a plan that came from a request or a file.
     pub fn check(&self) -> Result<(), String> {
         if self.cluster == 0 || from_hex::<16>(&self.hash_key).is_none() {
             return Err("the plan has no valid cluster id or hash key".to_owned());
@@ -287,7 +282,7 @@ impl Plan {
         Ok(())
     }
 
-    /// What the shard manager begins with.
+    /// Converts the plan to the shard manager's initial configuration.
     ///
     /// # Errors
     /// If an address cannot be read.
@@ -332,19 +327,18 @@ impl Plan {
         })
     }
 
-    /// The member with this id.
     #[must_use]
     pub fn member(&self, node: u64) -> Option<&PlannedNode> {
         self.members.iter().find(|member| member.node == node)
     }
 
-    /// The cluster's id in the form that operators see.
+    /// Returns the cluster's id in the form that operators see.
     #[must_use]
     pub fn cluster_name(&self) -> String {
         format!("{:016x}", self.outward_id().get())
     }
 
-    /// The id by which nodes tell their own cluster from others.
+    /// Returns the id by which nodes tell their own cluster from others.
     #[must_use]
     pub fn outward_id(&self) -> ClusterId {
         ClusterId(self.copy.unwrap_or(self.cluster))
@@ -356,7 +350,7 @@ fn replicas_of(planned: &[PlannedReplica]) -> BTreeMap<ReplicaId, NodeId> {
     planned.iter().map(place).collect()
 }
 
-/// Whether there are any, none of them is 0 and none is there twice.
+/// Returns true if `ids` is not empty, and has no 0 and no duplicate.
 fn are_ids(ids: impl Iterator<Item = u64>) -> bool {
     let mut ids: Vec<u64> = ids.collect();
     let count = ids.len();
@@ -365,7 +359,7 @@ fn are_ids(ids: impl Iterator<Item = u64>) -> bool {
     ids.len() == count && ids.first().is_some_and(|first| *first > 0)
 }
 
-/// Host and port of `host:port`; brackets of an IPv6 address are taken off.
+/// Splits `host:port`, and strips the brackets of an IPv6 address.
 ///
 /// # Errors
 /// If it is not of that form.
@@ -376,38 +370,36 @@ pub fn split_address(text: &str) -> Result<(&str, u16), String> {
         .ok_or_else(|| format!("{text} is not HOST:PORT"))
 }
 
-/// How far a node has come.
+/// A node's progress in the two-phase creation of its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It has agreed to be this node of this cluster, and does nothing yet.
+    /// The node has agreed to the plan, and waits for the commit.
     Prepared,
-    /// It takes part.
+    /// The node takes part in the cluster.
     Started,
 }
 
 /// What a node's directory says about the node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Manifest {
-    /// How far it has come.
     pub state: State,
-    /// Whether its log was begun: a started node without one has lost its promises. Set after the log's
-    /// first sync and before anything is promised on it.
+    /// True once the log exists: if it is missing later, the node has lost its promises. Set after the log's
+    /// first sync and before any vote or acknowledgement.
     pub log_begun: bool,
-    /// Which of the plan's nodes it is.
+    /// This node's id in the plan.
     pub node: u64,
-    /// Mixed into the checksums of its log: another directory's segments are not taken for its own.
+    /// Mixed into the log's checksums, so that another directory's segments are not mistaken for its own.
     pub log_salt: u64,
     /// The cluster's secret, 64 hexadecimal digits.
     pub secret: String,
     /// The highest level of any data in the directory.
     #[serde(default = "level_first", skip_serializing_if = "is_level_first")]
     pub level: u32,
-    /// The cluster.
     pub plan: Plan,
 }
 
-/// The level of a file or a message that names none: its program knows only the first.
+/// Returns the default level for a file or message without one: its sender knew only the first level.
 pub(crate) fn level_first() -> u32 {
     LEVEL_FIRST
 }
@@ -416,7 +408,7 @@ fn is_level_first(level: &u32) -> bool {
     *level == LEVEL_FIRST
 }
 
-/// The manifest of a running node, in which it notes what programs that start later must know.
+/// The manifest of a running node, in which it records facts that later processes must know.
 #[derive(Debug)]
 pub struct KeptManifest {
     dir: PathBuf,
@@ -424,7 +416,7 @@ pub struct KeptManifest {
 }
 
 impl KeptManifest {
-    /// Of the manifest that is in this directory.
+    /// Wraps the manifest that was loaded from `dir`.
     #[must_use]
     pub fn new(dir: &Path, manifest: Manifest) -> Self {
         Self {
@@ -433,7 +425,7 @@ impl KeptManifest {
         }
     }
 
-    /// There is a log from now on: durable before anything is promised on it.
+    /// Records durably that the log exists. Call it before any vote or acknowledgement relies on the log.
     pub fn log_has_begun(&mut self) -> io::Result<()> {
         if self.manifest.log_begun {
             return Ok(());
@@ -441,7 +433,7 @@ impl KeptManifest {
         self.change(|manifest| manifest.log_begun = true)
     }
 
-    /// There is data of this level from now on: durable before the data is.
+    /// Records durably that the directory may hold data of this level. Call it before writing such data.
     pub fn level_is_raised(&mut self, level: u32) -> io::Result<()> {
         if self.manifest.level >= level {
             return Ok(());
@@ -449,7 +441,7 @@ impl KeptManifest {
         self.change(|manifest| manifest.level = level)
     }
 
-    /// A change counts only once it is durable, so a call that failed can be repeated.
+    /// Stores a change. It takes effect only once it is durable, so a failed call can be retried.
     fn change(&mut self, change: impl FnOnce(&mut Manifest)) -> io::Result<()> {
         let mut changed = self.manifest.clone();
         change(&mut changed);
@@ -460,7 +452,7 @@ impl KeptManifest {
 }
 
 impl Manifest {
-    /// A node that has agreed to be `node` of this plan.
+    /// Creates the manifest of a node that has agreed to be `node` in this plan.
     #[must_use]
     pub fn prepared(node: u64, plan: Plan, secret: &Secret) -> Self {
         Self {
@@ -492,28 +484,27 @@ impl Manifest {
             .map_err(|reason| format!("{}: {reason}", path.display()))
     }
 
-    /// Makes it durable.
+    /// Writes the manifest durably.
     pub fn store(&self, dir: &Path) -> io::Result<()> {
         replace_file(&dir.join(MANIFEST_FILE), &self.encode())
     }
 
-    /// The secret.
     #[must_use]
     pub fn secret(&self) -> Secret {
         // Checked when it was read or made.
         Secret::from_hex(&self.secret).expect("a manifest's secret has 64 hexadecimal digits")
     }
 
-    /// The cluster's id in the shard manager's state.
+    /// Returns the cluster's id in the shard manager's state.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         ClusterId(self.plan.cluster)
     }
 
-    /// The cluster's groups, and what its shard manager begins with: that says which slots each has.
+    /// Returns the cluster's initial groups with their slots, and the shard manager's initial configuration.
     ///
     /// # Errors
-    /// If the plan is none.
+    /// If the plan is invalid.
     pub fn groups(&self) -> Result<(Vec<GroupSpec>, founding::Plan), String> {
         let plan = self.plan.founding()?;
         let state = founding::State::initial(&plan).map_err(|refusal| refusal.to_string())?;
@@ -587,7 +578,7 @@ fn split_line(text: &[u8]) -> Option<(&str, &[u8])> {
     Some((std::str::from_utf8(&text[..end]).ok()?, &text[end + 1..]))
 }
 
-/// Insists that a directory without a manifest holds nothing of a node.
+/// Checks that a directory without a manifest holds no log and no snapshots.
 fn no_data(dir: &Path) -> Result<(), String> {
     let entries = std::fs::read_dir(dir)
         .map_err(|error| format!("cannot read {}: {error}", dir.display()))?;

@@ -1,25 +1,24 @@
 //! The shell of nodes and routers: their sockets, files, threads and clocks.
 //!
-//! The core (`kvorum_node`) is a function from events to effects. What is here brings it the events
-//! and carries out the effects, and decides nothing about the data:
+//! The core (`kvorum_node`) is a function from events to effects. This crate feeds it the events and carries
+//! out the effects, and decides nothing about the data:
 //!
 //! - [`sockets`]: the loop that serves clients and links, in a node and in a router;
 //! - [`event_loop`]: a node in that loop, with its [`peers`] and its `step_threads`;
 //! - [`disk`]: the log's segments, syncs, snapshot files, on threads of their own;
 //! - [`router`]: a router in that loop;
-//! - [`process`]: a node from its settings to its end, and when it is refused;
-//! - [`crashes`]: commands that have killed it;
-//! - `allocator`: when it gives freed memory back;
-//! - [`config`], [`lock`], [`identity`], `cgroups`, `memory`, [`threads`]: what a process is given, and who
-//!   it is;
-//! - [`secrets`], [`credentials`]: what it proves to others, and what it accepts of them;
-//! - [`control`]: the making of a cluster, orders to it, and what is shown of it, on a thread of its own;
-//! - `web`, `signals`: what is under that thread, and under the router's;
-//! - [`metrics`], [`logs`], `usage`, `processor`: what it says about itself.
+//! - [`process`]: a node's life from its settings to its exit, and the checks at its start;
+//! - [`crashes`]: commands that have crashed the node;
+//! - `allocator`: when the node returns freed memory to the system;
+//! - [`config`], [`lock`], [`identity`], `cgroups`, `memory`, [`threads`]: settings, identity and resources;
+//! - [`secrets`], [`credentials`]: how a process authenticates itself and others;
+//! - [`control`]: cluster creation, operators' orders and status pages, on a thread of its own;
+//! - `web`, `signals`: the HTTP server and signal handling, for that thread and the router's;
+//! - [`metrics`], [`logs`], `usage`, `processor`: what a process reports about itself.
 //!
-//! Three rules hold everywhere here. A failed sync of the log ends the process without
-//! another word to anybody. Nothing waits without a bound: queues drop or refuse. And a message to the
-//! operator says what to do.
+//! Three rules hold everywhere here. A failed sync of the log ends the process without another message to any
+//! client or peer. Nothing waits without a bound: queues drop or refuse. And a message to the operator says
+//! what to do.
 
 pub mod addresses;
 mod allocator;

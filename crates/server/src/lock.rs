@@ -10,7 +10,6 @@ use std::path::Path;
 
 use crate::disk::{make_dir, private_file};
 
-/// Name of the lock file in the data directory.
 pub const LOCK_FILE: &str = "LOCK";
 
 /// Holds the directory until dropped.
@@ -20,7 +19,7 @@ pub struct DirectoryLock {
 }
 
 impl DirectoryLock {
-    /// Makes the directory if it is missing, and takes it.
+    /// Creates the directory if it is missing, and locks it.
     ///
     /// # Errors
     /// With a sentence for the operator: another process has it, or it cannot be made or written.

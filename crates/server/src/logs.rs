@@ -12,19 +12,19 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use crate::config::{LogFormat, LogLevel};
 
-/// Lines that may wait.
+/// The capacity of the queue of log lines.
 const QUEUE_LINES: usize = 4096;
 
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
-/// What one message to the writing thread is.
+/// A message to the writing thread.
 enum Line {
     Text(Vec<u8>),
-    /// Everything before this is written: answer.
+    /// Requests a reply once all earlier lines are written.
     Flush(SyncSender<()>),
 }
 
-/// Keeps the means to flush at the end of the process.
+/// A handle for flushing the log lines before the process exits.
 #[derive(Clone, Debug)]
 pub struct Logs {
     queue: SyncSender<Line>,

@@ -10,16 +10,15 @@ use tokio::sync::Notify;
 
 use crate::sockets::internal::Pipeline;
 
-/// Messages that may wait. Disk threads answer what they were asked, so only control requests could
-/// ever fill it, and those are refused then.
+/// The mailbox's capacity. Disk threads only answer requests, so only control requests could fill it, and
+/// those are then refused.
 const MAILBOX_LEN: usize = 4096;
 
-/// One message to an event loop.
 #[derive(Debug)]
 pub enum Mail {
     /// From the disk threads.
     Disk(DiskReport),
-    /// From the thread of a step, with its number if it takes further ones.
+    /// A step that finished on another thread, with that thread's number if it takes further steps.
     LongStep(Box<kvorum_node::LongStep>, Option<usize>),
     /// From an operator.
     Control(Control),
@@ -31,13 +30,13 @@ pub enum Mail {
     Compact,
     /// See [`kvorum_node::Event::MemoryOverhead`].
     MemoryOverhead(u64),
-    /// Commands of the control thread.
+    /// Redis commands that the control thread wants run.
     Pipeline(Pipeline),
     /// From the control thread.
     Inspect(Inspection),
 }
 
-/// A short look at the node, on the event loop's thread.
+/// A short function that reads the node's state on the event loop's thread.
 pub struct Inspection(pub(crate) Box<dyn FnOnce(&Node) + Send>);
 
 impl std::fmt::Debug for Inspection {
@@ -46,49 +45,45 @@ impl std::fmt::Debug for Inspection {
     }
 }
 
-/// What a disk thread has done.
+/// A disk thread's report of finished or failed work.
 #[derive(Debug)]
 pub enum DiskReport {
     /// Every batch up to this one is durable.
     Synced(BatchSeq),
-    /// This batch found no room; `Synced` follows when there is some.
+    /// The disk is too full for this batch; `Synced` follows once there is space.
     NoRoom(BatchSeq),
-    /// So many bytes are free for this node.
+    /// The free disk space for this node, in bytes.
     Space(u64),
     /// The segment's file is there and durable.
     SegmentReady(SegmentId),
     /// There is no room for the segment's file.
     SegmentRefused(SegmentId),
-    /// A snapshot file is durable and was read back, or why not.
+    /// A snapshot file is durable and verified, or has failed.
     SnapshotStored {
-        /// The group.
         group: GroupId,
-        /// Which of its snapshots.
+        /// The snapshot's number in its group.
         number: u64,
         /// The file's size in bytes.
         result: Result<u64, String>,
     },
-    /// A piece of a snapshot file that arrives has left the memory.
+    /// A chunk of an incoming snapshot file is written, and its buffer is freed.
     PieceStored {
-        /// The group.
         group: GroupId,
-        /// Which of its snapshots.
+        /// The snapshot's number in its group.
         number: u64,
     },
-    /// Old entries were read, or cannot be.
+    /// A read of old log entries has finished or failed.
     LogRead(Box<kvorum_node::log::LogRead>),
     /// The cache files of an index were read.
     GraphsLoaded(Box<kvorum_node::graph_files::LoadedGraphs>),
-    /// A state is loaded, or cannot be.
+    /// The load of a shard's state has finished or failed.
     StateLoaded {
-        /// The group.
         group: GroupId,
-        /// The state, or why not.
         result: Box<Result<Loaded, String>>,
         /// Files that are of no use once the log has started.
         stale_snapshots: Vec<(GroupId, u64)>,
     },
-    /// A write or a sync of the log failed: nothing after it can be believed.
+    /// A write or a sync of the log failed. The process must end.
     Failed(String),
 }
 
@@ -100,20 +95,20 @@ pub struct Mailbox {
 }
 
 impl Mailbox {
-    /// A mailbox that wakes through `wake`, and its receiving side.
+    /// Creates a mailbox that wakes the event loop through `wake`, and its receiving side.
     #[must_use]
     pub fn new(wake: Arc<Notify>) -> (Self, Receiver<Mail>) {
         let (queue, receiver) = sync_channel(MAILBOX_LEN);
         (Self { queue, wake }, receiver)
     }
 
-    /// Sends, waiting for room. Nothing happens if the event loop has ended.
+    /// Sends a message, and blocks while the mailbox is full. Does nothing if the event loop has ended.
     pub fn send(&self, mail: Mail) {
         let _ = self.queue.send(mail);
         self.wake.notify_one();
     }
 
-    /// Sends if there is room; says whether.
+    /// Sends a message without blocking. Returns false if the mailbox is full or closed.
     #[must_use]
     pub fn try_send(&self, mail: Mail) -> bool {
         let sent = self.queue.try_send(mail).is_ok();

@@ -1,33 +1,33 @@
-//! How much memory the data may take where nobody says it.
+//! The default memory limit for data.
 //!
-//! Without a limit one client can have the process killed: a command of twenty bytes makes 32 MiB. Half of
-//! what there is leaves room for the process itself, which takes up to 1.8 times the bytes that are
-//! counted. What there is is the machine's memory, or what the control group allows. The nodes of one
-//! machine divide it by `--nodes-here`.
+//! Without a limit one client can have the process killed: a command of twenty bytes allocates 32 MiB. Half
+//! of the available memory leaves room for the process itself, which takes up to 1.8 times the bytes that are
+//! counted. Available is the machine's memory, or what the control group allows. The nodes of one machine
+//! divide it by `--nodes-here`.
 
 use kvorum_node::limits::BUFFER_DIVISOR;
 
 use crate::{cgroups, usage};
 
-/// The limit is a multiple of this: the cluster is told of a limit that has changed, and a machine's memory
-/// differs by a few kilobytes from start to start.
+/// The limit is rounded to a multiple of this. A node announces each change of its limit, and a machine's
+/// memory differs by a few kilobytes from start to start.
 const STEP_BYTES: u64 = 64 << 20;
 
-/// What a small node needs beside its data: the program, its buffers, and one segment of the log at a start.
+/// The memory that a small node needs besides its data: the binary, buffers, and one log segment at a start.
 const BASE_BYTES: u64 = 128 << 20;
 
-/// The memory that the system gives this process; `None` if nothing is known of it.
+/// Returns the memory that the system gives this process; `None` if nothing is known of it.
 fn available() -> Option<u64> {
     let machine = Some(usage::now().machine_memory_bytes).filter(|bytes| *bytes > 0);
     machine.into_iter().chain(cgroups::memory_bytes()).min()
 }
 
-/// The most bytes of data of one of so many nodes on this machine.
+/// Returns the default data limit for each of `nodes_here` nodes on this machine.
 pub(crate) fn share(nodes_here: u32) -> Option<u64> {
     Some(part(available()?, nodes_here))
 }
 
-/// The memory for the whole process of one of them. Even an idle one needs some.
+/// Returns the memory for the whole process of one of `nodes_here` nodes, with a floor for idle ones.
 pub(crate) fn of_process(nodes_here: u32) -> u64 {
     available().map_or(u64::MAX, |bytes| {
         (bytes / u64::from(nodes_here)).max(bytes.min(2 * BASE_BYTES))

@@ -1,8 +1,8 @@
-//! One process of a cluster: what `kvorum node` does, from its settings to its end.
+//! The process of a node: what `kvorum node` does, from its settings to its exit.
 //!
-//! The order of a start is the order in which it may be refused: settings, directory lock, ports,
-//! identity, recovery. Nothing is written before all of those that another process could contradict. A new
-//! node then waits, reachable by HTTP only, until `kvorum ctl init` makes it part of a cluster.
+//! A start makes its checks in this order: settings, directory lock, ports, identity, recovery. Nothing is
+//! written before all checks have passed that could reveal a conflicting process. A new node then waits,
+//! reachable by HTTP only, until `kvorum ctl init` makes it part of a cluster.
 
 mod redis_port;
 
@@ -49,11 +49,11 @@ use crate::secrets::Secrets;
 use crate::sockets::accept::{Bound, bind};
 use crate::sockets::access::Access;
 
-/// Descriptors that are not clients: files of the log, links, listeners, HTTP.
+/// The file descriptors reserved for other uses than clients: log files, links, listeners, HTTP.
 pub(crate) const DESCRIPTORS_BESIDE_CLIENTS: u64 = 256;
 
-/// Runs a node to its end. `jobs` makes what reads the jobs of MapReduce out of this node's store, for its
-/// pages. Its log begins with `warnings`.
+/// Runs a node until it exits, and logs `warnings` first. `jobs` creates the reader of MapReduce jobs for the
+/// node's HTTP pages.
 #[must_use]
 pub fn run_node(
     options: NodeOptions,
@@ -94,9 +94,8 @@ pub(crate) fn run_logged(
     end.map_or_else(|error| refuse(&error), |()| ExitCode::SUCCESS)
 }
 
-/// A broken invariant ends the process, on whatever thread and in whatever task it shows. A runtime
-/// that catches the panic of a task would go on with a core that stopped between two statements, and
-/// which then votes and acknowledges.
+/// Makes a panic in any thread or task abort the process. A runtime that caught a task's panic would go on
+/// with a core that stopped between two statements, and which then votes and acknowledges.
 ///
 /// The exception is work that runs [contained](containment). Its panic is logged, and becomes a fault.
 fn die_of_panics() {
@@ -107,7 +106,7 @@ fn die_of_panics() {
             report(panic);
             std::process::abort();
         }
-        // The message may quote data, and the status needs no login.
+        // Keep only the location: the message may quote data, and the status needs no login.
         let place = panic
             .location()
             .map(ToString::to_string)
@@ -119,10 +118,10 @@ fn die_of_panics() {
     containment::enable();
 }
 
-/// The place in the source of the first panic that this process has survived.
+/// The source location of the first panic that this process has survived.
 pub(crate) static FIRST_CONTAINED_PANIC: OnceLock<String> = OnceLock::new();
 
-/// Logs what is doubtful in the settings and no reason to refuse the start.
+/// Logs warnings about settings that are doubtful, but do not prevent the start.
 pub(crate) fn warn_of_settings(warnings: &[String], password: Option<&str>) {
     for warning in warnings {
         tracing::warn!("{warning}");
@@ -130,7 +129,7 @@ pub(crate) fn warn_of_settings(warnings: &[String], password: Option<&str>) {
     warn_of_placeholder(password);
 }
 
-/// Has all connections of this process follow these settings, and logs what becomes of their files.
+/// Applies the TLS settings to all connections of this process, and logs each reload of their files.
 pub(crate) fn install_tls(tls: &Tls) -> Result<(), String> {
     tls.clone().install(|news| match news {
         Ok(text) => tracing::info!("{text}"),
@@ -151,7 +150,7 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     let manifest = Manifest::load(&settings.dir)?;
     check_secret(&settings, manifest.as_ref())?;
     if let Some(password) = &settings.password {
-        // A new node asks others about their cluster before it has the secret.
+        // A new node queries other nodes before it has the secret, so it logs in with the password.
         credentials::set_login("default", password);
     }
     let access = settings.access()?;
@@ -196,12 +195,12 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     end
 }
 
-/// The addresses of an event loop, taken and not yet listened on.
+/// The event loop's sockets, bound but not yet listening.
 struct Ports {
     clients: Bound,
     replicas: Bound,
     peers: Bound,
-    /// If the operator chose it.
+    /// The one-Redis port, if the operator chose its address.
     redis: Option<Bound>,
     sentinel: Option<Bound>,
 }
@@ -222,7 +221,8 @@ impl Ports {
     }
 }
 
-/// Decides what the process proves. Whoever reaches the peer port of a node whose secret he knows is a peer.
+/// Installs the process's secret, and checks it against the directory. Refuses to listen beyond loopback
+/// without one: anyone who reaches the peer port and knows the secret counts as a peer.
 fn check_secret(settings: &Settings, manifest: Option<&Manifest>) -> Result<(), String> {
     let own = manifest
         .map(|manifest| Secrets::load(&settings.dir, manifest))
@@ -261,8 +261,8 @@ fn check_secret(settings: &Settings, manifest: Option<&Manifest>) -> Result<(), 
     }
 }
 
-/// A new node among other files has probably been given the wrong directory. It touches none of them, so it
-/// starts. What file systems put into an empty volume does not count.
+/// Warns if a new node's directory has unrelated files, since it is probably the wrong one. The node touches
+/// none of them, so it starts. Files that a fresh volume has anyway do not count.
 fn warn_of_foreign_files(dir: &Path) {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
@@ -280,8 +280,8 @@ fn warn_of_foreign_files(dir: &Path) {
     }
 }
 
-/// Raises the limit of open descriptors as far as the clients need and the system allows; the clients
-/// that there is room for.
+/// Raises the limit on file descriptors for `clients` connections, as far as the system allows. Returns the
+/// number of clients that fit.
 pub fn raise_descriptors(clients: u32) -> u32 {
     let wanted = u64::from(clients) + DESCRIPTORS_BESIDE_CLIENTS;
     let limit = getrlimit(Resource::Nofile);
@@ -464,7 +464,7 @@ fn recover(
     Ok((started, disk))
 }
 
-/// The one-Redis port, if the node has one. Its status names it from now on.
+/// Binds the one-Redis port, if the node has one, and records its address for the status.
 fn take_redis_port(
     shared: &Shared,
     nodes: &BTreeMap<u64, Advertised>,

@@ -1,11 +1,11 @@
-//! Measures how much processor time the node can get, and how much it uses.
+//! Measures how much CPU time the node can get, and how much it uses.
 //!
-//! Only time on a processor counts. A node that waits for a core on a crowded machine gains nothing from
-//! giving work to its neighbours there.
+//! Only time on a CPU counts. A node that waits for a core on a crowded machine gains nothing from giving
+//! work to its neighbours there.
 //!
 //! A node is at its limit when its event loop fills a core, or when all its threads fill the quota or the
-//! machine. The use is that of the nearer limit. Without `/proc` nothing is measured, and the shard manager
-//! does not balance by load.
+//! machine. Its usage is measured against the nearer limit. Without `/proc` nothing is measured, and the
+//! shard manager does not balance by load.
 
 use std::time::{Duration, Instant};
 
@@ -24,14 +24,14 @@ pub(crate) struct Processor {
 }
 
 impl Processor {
-    /// Must be called on the event loop, as [`Self::maybe_measure`].
+    /// Starts measuring. Call it on the event loop's thread, like [`Self::maybe_measure`].
     pub(crate) fn new() -> Self {
         Self {
             before: (Instant::now(), usage::times()),
         }
     }
 
-    /// The time since the last result, once a second. Reads the limits anew, since operators change them.
+    /// Returns the CPU time used since the last result, once a second. Rereads the limits, which may change.
     pub(crate) fn maybe_measure(&mut self) -> Option<ProcessorTime> {
         let elapsed = self.before.0.elapsed();
         if elapsed < INTERVAL {
@@ -51,7 +51,7 @@ impl Processor {
     }
 }
 
-/// `cores` is as the standard library has it: no more than the quota's whole cores, and at least one.
+/// Computes capacity and usage. `cores` is as `std` reports it: the quota's whole cores at most, 1 at least.
 fn time_of(
     elapsed: Duration,
     (loop_us, process_us): (u64, u64),

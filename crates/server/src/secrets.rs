@@ -1,4 +1,4 @@
-//! The cluster's secret while it is changed, and the file `SECRET` in which a node keeps it from then on.
+//! Rotation of the cluster's secret, and the file `SECRET` in which a node keeps it from then on.
 //!
 //! A change has three steps, and each is finished on all nodes before the next begins. So whatever one node
 //! proves, all others accept:
@@ -11,9 +11,9 @@
 //!
 //! The manifest keeps the cluster's first secret. The key of the keyspace's hash is no part of this.
 //!
-//! A link that ends leaves writes in doubt, so a front end's link proves the new secret in place. A link
-//! between peers is replaced by a new one. The core is not told of that: it would take the end of a link for
-//! the end of a node.
+//! Closing a link leaves writes in doubt, so a front end's link proves the new secret in place. A link
+//! between peers is replaced by a new one. The core is not notified of that: it would take the end of a link
+//! for the end of a node.
 
 use std::io;
 use std::path::Path;
@@ -24,21 +24,20 @@ use serde::{Deserialize, Serialize};
 use crate::disk::replace_file;
 use crate::identity::Manifest;
 
-/// Name of the file.
 pub const SECRET_FILE: &str = "SECRET";
 
-/// What a process proves, and what it accepts.
+/// The secret with which a process authenticates itself, and the secrets that it accepts from others.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Secrets {
-    /// It proves this one.
+    /// The secret that the process proves to others.
     pub current: Secret,
-    /// During a change it accepts this one too.
+    /// A second secret that the process accepts during a rotation.
     pub other: Option<Secret>,
-    /// The fingerprints of those that have ended.
+    /// The fingerprints of retired secrets.
     ended: Vec<String>,
 }
 
-/// A step of a change.
+/// A step of a secret rotation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Step {
@@ -46,7 +45,7 @@ pub enum Step {
     Accept,
     /// The new secret is proved.
     Prove,
-    /// The old secret ends.
+    /// The old secret is retired.
     End,
 }
 
@@ -57,14 +56,13 @@ struct Stored {
     ended: Vec<String>,
 }
 
-/// A name for a secret that tells nothing about it.
+/// Returns a short id of a secret that reveals nothing about it.
 #[must_use]
 pub fn fingerprint(secret: &Secret) -> String {
     to_hex(&secret.mac("kvorum fingerprint", &[])[..8])
 }
 
 impl Secrets {
-    /// This secret, and perhaps another one.
     #[must_use]
     pub fn new(current: Secret, other: Option<Secret>) -> Self {
         let ended = Vec::new();
@@ -75,7 +73,7 @@ impl Secrets {
         }
     }
 
-    /// Those of the node in this directory.
+    /// Loads the secrets of the node in `dir`: from the file `SECRET`, or else from the manifest.
     ///
     /// # Errors
     /// With a sentence for the operator.
@@ -124,13 +122,13 @@ impl Secrets {
         self.other.is_some() && self.accepted().all(|secret| secret != new)
     }
 
-    /// How many changes have ended here.
+    /// Returns the number of rotations that this node has completed.
     #[must_use]
     pub fn changes(&self) -> usize {
         self.ended.len()
     }
 
-    /// What they are after a step towards `new`. A step that was taken before changes nothing.
+    /// Returns the secrets after a step of the rotation to `new`. Repeating a step changes nothing.
     pub(crate) fn after(&self, step: Step, new: &Secret) -> Result<Self, String> {
         let mut next = self.clone();
         if self.has_ended(new) {

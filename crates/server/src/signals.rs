@@ -1,12 +1,11 @@
-//! What asks a process to end: signals, and the end of standard input for a parent that must not leave
-//! processes behind.
+//! Shutdown requests: signals, and the end of standard input, so that a process need not outlive its parent.
 
 use std::io::Read;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc::{Receiver, channel};
 
-/// Everything that may ask.
+/// All sources of shutdown requests.
 #[derive(Debug)]
 pub(crate) struct Signals {
     terminate: Signal,
@@ -15,7 +14,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Listens from now on, on the runtime of the calling task; without that the process can only be killed.
+    /// Starts listening, on the calling task's runtime. If that fails, the process can only be killed.
     pub(crate) fn listen(with_stdin: bool) -> Option<Self> {
         let signals = (
             signal(SignalKind::terminate()),
@@ -33,8 +32,8 @@ impl Signals {
         })
     }
 
-    /// Waits for the next; says whether it is a signal, the second of which means "at once". The end of
-    /// standard input comes beside a signal when the parent ends: it is no second one.
+    /// Waits for the next shutdown request, and returns true if it is a signal. A second signal means "exit
+    /// now"; the end of standard input does not, since it accompanies a signal when the parent ends.
     pub(crate) async fn next(&mut self) -> bool {
         tokio::select! {
             _ = self.terminate.recv() => true,
@@ -44,7 +43,7 @@ impl Signals {
     }
 }
 
-/// Says once that standard input has ended, if that is wanted.
+/// Returns a channel that gets one message when standard input is closed, if `wanted`.
 fn stdin_end(wanted: bool) -> Receiver<()> {
     let (ended, end) = channel(1);
     if wanted {

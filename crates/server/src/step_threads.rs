@@ -1,8 +1,8 @@
 //! The threads that work on keyspaces outside the event loop.
 //!
 //! A long step gets a thread of its own, so it waits for no other and keeps none waiting. Parallel steps
-//! share one thread for each core. The thread that has finished last gets the next step, which is mostly of
-//! the same shard. A pool that takes its threads in turn moves shards between cores, and often two onto one.
+//! share one thread for each core. The thread that finished last gets the next step, which is mostly of the
+//! same shard. A round-robin pool would move shards between cores, and often two onto one.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,7 +20,7 @@ pub(crate) struct StepThreads {
     threads: Vec<Sender<Box<LongStep>>>,
     threads_max: usize,
     idle: Vec<usize>,
-    /// At most one for each shard.
+    /// The parallel steps that wait for a thread: at most one for each shard.
     waiting: VecDeque<Box<LongStep>>,
     mailbox: Mailbox,
     /// The memory that the process may have.
@@ -39,7 +39,7 @@ impl StepThreads {
         }
     }
 
-    /// Has a step run. [`Mail::LongStep`] brings it back.
+    /// Runs a step on another thread. The step comes back as [`Mail::LongStep`].
     pub(crate) fn run(&mut self, step: Box<LongStep>) -> io::Result<()> {
         if !step.is_parallel() {
             return self.spawn("long-step".to_owned(), None, [step]);
@@ -54,14 +54,14 @@ impl StepThreads {
         Ok(())
     }
 
-    /// The thread of this number has brought its step back.
+    /// Marks a thread as idle after it has returned its step, and hands out a waiting step.
     pub(crate) fn finished(&mut self, thread: Option<usize>) {
         self.idle.extend(thread);
         self.maybe_hand_out();
     }
 
-    /// Replaces the idle threads. A thread owns pages of the allocator, and releases those that others have
-    /// emptied only when it allocates or ends.
+    /// Replaces the idle threads, to free their memory. A thread owns pages of the allocator, and releases
+    /// those that others have emptied only when it allocates or ends.
     pub(crate) fn replace_idle(&mut self) {
         for &number in &self.idle {
             // If no thread can be started, the old one stays.
@@ -76,7 +76,7 @@ impl StepThreads {
             && let Some(step) = self.waiting.pop_front()
             && let Some(thread) = self.idle.pop()
         {
-            // A thread ends only with its sender.
+            // This cannot fail: a thread ends only when its sender is dropped.
             let _ = self.threads[thread].send(step);
         }
     }

@@ -34,7 +34,7 @@ impl Drop for TempDir {
     }
 }
 
-/// The addresses of a node with this port for clients.
+/// Returns the addresses of a node with this port for clients.
 pub(crate) fn addresses(port: u16) -> Advertised {
     Advertised {
         client: format!("127.0.0.1:{port}"),
@@ -46,7 +46,7 @@ pub(crate) fn addresses(port: u16) -> Advertised {
     }
 }
 
-/// The manifest of the second of two nodes.
+/// Returns the manifest of the second of two nodes.
 pub(crate) fn manifest() -> Manifest {
     let shape = Shape {
         shards: 3,

@@ -3,14 +3,14 @@
 /// The most threads that an operator can ask for.
 const THREADS_MAX: u16 = 256;
 
-/// The cores that each of so many processes gets of those that this one may use. The processors that it is
-/// bound to and the quota of its control group both count.
+/// Returns an equal share, for one of `processes`, of the cores that this process may use. Both its CPU
+/// affinity and the quota of its control group count.
 fn share(processes: u32) -> u16 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores / processes.max(1) as usize).clamp(1, THREADS_MAX.into()) as u16
 }
 
-/// What `--threads` says, or else the share of one of so many processes.
+/// Validates `--threads`. Its default is an equal share of the cores among `processes`.
 ///
 /// # Errors
 /// With a sentence for the operator.

@@ -1,4 +1,4 @@
-//! What the process uses, as Linux tells it in `/proc`. No state depends on it.
+//! The process's resource usage, as Linux reports it in `/proc`. No state depends on it.
 //!
 //! Where a file does not read as expected the figure is 0.
 
@@ -6,44 +6,43 @@ use std::fs;
 
 use rustix::process::{Resource, getrlimit};
 
-/// Linux tells user space hundredths of a second, whatever it counts in itself.
+/// The unit of CPU times in `/proc`: hundredths of a second, whatever the kernel's own tick rate.
 const TICKS_PER_SECOND: u64 = 100;
 const MICROSECONDS_PER_TICK: u64 = 1_000_000 / TICKS_PER_SECOND;
 
-/// Memory and processor time of this process.
+/// Memory and CPU time of this process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Usage {
     /// Resident memory.
     pub(crate) memory_bytes: u64,
-    /// The part of it that is no file, and so cannot be dropped.
+    /// The resident memory that no file backs, and that the kernel therefore cannot drop.
     pub(crate) anonymous_bytes: u64,
-    /// The memory of the machine.
     pub(crate) machine_memory_bytes: u64,
     pub(crate) cpu_user_us: u64,
     pub(crate) cpu_system_us: u64,
 }
 
-/// That, and what takes longer to find out.
+/// [`Usage`], plus the figures that take longer to collect.
 #[derive(Clone, Copy, PartialEq, Default, Debug)]
 pub(crate) struct DetailedUsage {
     pub(crate) basic: Usage,
     pub(crate) virtual_bytes: u64,
     pub(crate) threads: u64,
-    /// The processor time of the first one, which runs the event loop.
+    /// The CPU time of the main thread, which runs the event loop.
     pub(crate) event_loop_us: u64,
     pub(crate) open_files: u64,
     pub(crate) open_files_max: u64,
-    /// When it began, in Unix time.
+    /// The start time of the process, in Unix seconds.
     pub(crate) start_seconds: f64,
 }
 
-/// Processor times since their beginnings, in microseconds.
+/// Cumulative CPU times, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
-    /// Of the calling thread.
+    /// The CPU time of the calling thread.
     pub(crate) thread_us: u64,
     pub(crate) process_us: u64,
-    /// For how long the cores of the machine had nothing to do.
+    /// The idle time of all cores of the machine.
     pub(crate) idle_us: Option<u64>,
 }
 
@@ -57,14 +56,14 @@ pub(crate) fn times() -> Times {
     }
 }
 
-/// What is used now.
+/// Returns the current memory and CPU usage.
 pub(crate) fn now() -> Usage {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     basic(&status, &stat)
 }
 
-/// All that is known. Takes longer the more files are open.
+/// Returns the detailed usage. It takes longer the more files are open.
 pub(crate) fn whole() -> DetailedUsage {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
@@ -77,7 +76,7 @@ pub(crate) fn whole() -> DetailedUsage {
         virtual_bytes: kib_of(&status, "VmSize:").unwrap_or_default(),
         threads: number_of(&status, "Threads:").unwrap_or_default(),
         event_loop_us: processor_times(&first).map_or(0, |(user, system)| user + system),
-        // One of them was this look.
+        // One of the open files was this directory listing itself.
         open_files: files.saturating_sub(1),
         open_files_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
         start_seconds: start_seconds(&boot, &stat).unwrap_or_default(),
@@ -96,7 +95,7 @@ fn basic(status: &str, stat: &str) -> Usage {
     }
 }
 
-/// The rest of the line that begins so.
+/// Returns the rest of the line that begins with `name`.
 fn line_of<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name))
 }
@@ -105,33 +104,33 @@ fn number_of(text: &str, name: &str) -> Option<u64> {
     line_of(text, name)?.trim().parse().ok()
 }
 
-/// A number of kibibytes, as bytes.
+/// Parses the kibibytes on the line that begins with `name`, and returns bytes.
 fn kib_of(status: &str, name: &str) -> Option<u64> {
     let line = line_of(status, name)?.trim().strip_suffix("kB")?;
     Some(line.trim().parse::<u64>().ok()? * 1024)
 }
 
-/// The fields from the third on. The second one, the program's name in parentheses, may hold spaces.
+/// Returns the fields of a `stat` file from the third on. The second, the process name, may hold spaces.
 fn fields(stat: &str) -> Option<impl Iterator<Item = &str>> {
     let (_, behind_name) = stat.rsplit_once(')')?;
     Some(behind_name.split_whitespace())
 }
 
-/// Fields 14 and 15.
+/// Returns the user and system CPU time in microseconds: fields 14 and 15 of a `stat` file.
 fn processor_times(stat: &str) -> Option<(u64, u64)> {
     let mut fields = fields(stat)?.skip(11);
     let mut time = || Some(fields.next()?.parse::<u64>().ok()? * MICROSECONDS_PER_TICK);
     Some((time()?, time()?))
 }
 
-/// The fourth and the fifth time of all cores: idle, and idle while a disk works.
+/// Returns the idle time plus the I/O wait time of all cores, from `/proc/stat`.
 fn idle_time(machine: &str) -> Option<u64> {
     let mut times = line_of(machine, "cpu ")?.split_whitespace().skip(3);
     let mut time = || times.next()?.parse::<u64>().ok();
     Some((time()? + time()?) * MICROSECONDS_PER_TICK)
 }
 
-/// The system's start, and field 22: ticks from there to the start of the process.
+/// Returns the process's start in Unix seconds: the boot time, plus the ticks in field 22 of `stat`.
 fn start_seconds(boot: &str, stat: &str) -> Option<f64> {
     let ticks: u64 = fields(stat)?.nth(19)?.parse().ok()?;
     Some(number_of(boot, "btime ")? as f64 + ticks as f64 / TICKS_PER_SECOND as f64)

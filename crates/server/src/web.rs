@@ -1,12 +1,14 @@
-//! HTTP as nodes and routers serve it: on a thread of its own, and for whoever reaches the port.
+//! The HTTP server of nodes and routers. It runs on a thread of its own, and its clients are untrusted.
 //!
-//! A connection takes a descriptor, of which the log needs one for its next segment, and clients theirs. So
-//! there are at most [`Limits::connections`]. If all are taken, the one that has waited longest for a request
-//! is closed for the new one: who connects and says nothing, or never ends his request, keeps nobody out.
+//! A connection takes a file descriptor, and the log and the Redis clients need descriptors too. So there are
+//! at most [`Limits::connections`]. If all are in use, the one that has waited longest for a request is
+//! closed for the new one: a client that connects and sends nothing, or never ends its request, keeps no one
+//! out.
 //!
-//! What is worked on is not closed for that. There is less of it than of connections, so that one can always
-//! be closed: beyond [`Limits::requests`] a request is refused, but for health checks, which take no time.
-//! Nor does anybody hold a place by not reading: TCP gives up an answer that is not taken.
+//! A connection with a request in progress is never closed for that. There are fewer such requests than
+//! connections, so one can always be closed: beyond [`Limits::requests`] a request is refused, except for
+//! health checks, which take no time. Nor can a client hold a connection by not reading: TCP times out an
+//! unread response.
 //!
 //! Where TLS is required, a plain connection still gets the health checks: many probes know no TLS.
 
@@ -39,17 +41,17 @@ use crate::sockets::accept::{
     ACCEPT_PAUSE, Bound, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, limit_undelivered, tune,
 };
 
-/// What strangers can take.
+/// The limits on the resources that untrusted HTTP clients can use.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
-    /// Most connections at a time.
+    /// The maximum number of concurrent connections.
     connections: usize,
-    /// Most requests that are worked on at a time, event streams among them; fewer than connections.
+    /// The maximum number of requests in progress, including event streams; fewer than `connections`.
     requests: usize,
-    /// How long a connection is kept that asks for nothing, and how long the head of a request may take to
-    /// arrive, and its body. Not a time after which programs like to ask again: they would find it closed.
+    /// The timeout for an idle connection, and for the arrival of a request's head and of its body. It must
+    /// not be a common polling interval, or pollers would find their connection just closed.
     patience: Duration,
-    /// How long an answer may lie unread.
+    /// How long a response may stay unread.
     unread: Duration,
 }
 
@@ -64,10 +66,10 @@ const _: () = assert!(2 * LIMITS.connections as u64 <= DESCRIPTORS_BESIDE_CLIENT
 
 /// Longest body of a request.
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// Pages that answer however much else is asked.
+/// The paths that are served even when the request limit is reached.
 pub(crate) const HEALTH_CHECKS: [&str; 2] = ["/healthz", "/readyz"];
 
-/// The pages, behind a login if the operator wants that.
+/// Puts the routes behind a login if `needs_login` is set.
 pub(crate) fn guarded(pages: Router, needs_login: bool) -> Router {
     match needs_login {
         true => pages.layer(axum::middleware::from_fn(crate::credentials::require_login)),
@@ -75,7 +77,7 @@ pub(crate) fn guarded(pages: Router, needs_login: bool) -> Router {
     }
 }
 
-/// Starts the control thread: it serves these pages, and runs `beside`.
+/// Starts the control thread, which serves `pages` and runs the future `beside` concurrently.
 pub(crate) fn start(
     bound: Bound,
     pages: Router,
@@ -95,7 +97,7 @@ pub(crate) fn start(
                 Err(error) => error,
             }
         });
-        // Without health and metrics nobody would know how the process does.
+        // Exit, since the process could not be monitored without health checks and metrics.
         tracing::error!("the HTTP interface failed: {error}");
         logs.flush();
         std::process::exit(1);
@@ -103,16 +105,16 @@ pub(crate) fn start(
     crate::threads::spawn("kvorum-control", run)
 }
 
-/// Since when a connection has waited for a request; nothing while one is worked on.
+/// Since when a connection has waited for a request; `None` while a request is in progress.
 type Waiting = Arc<Mutex<Option<Instant>>>;
 
-/// A connection, as the one who takes them sees it.
+/// An open connection, as the accept loop tracks it.
 struct Visit {
     waiting: Waiting,
     task: JoinHandle<()>,
 }
 
-/// Takes connections for ever.
+/// Accepts and serves connections for ever.
 async fn serve(listener: TcpListener, pages: Router, limits: Limits) -> ! {
     let requests = Arc::new(Semaphore::new(limits.requests));
     let mut visits: Vec<Visit> = Vec::new();
@@ -154,7 +156,7 @@ async fn make_room(visits: &mut Vec<Visit>) {
     }
 }
 
-/// Who has connected, as his requests see it.
+/// The state of a connection that its requests need.
 #[derive(Clone)]
 struct Visitor {
     from: SocketAddr,
@@ -180,7 +182,7 @@ async fn attend(stream: TcpStream, pages: Router, mut visitor: Visitor) {
         .timer(TokioTimer::new())
         .header_read_timeout(patience)
         .serve_connection(TokioIo::new(stream), answer);
-    // Who breaks off harms nobody else.
+    // Ignore errors: a client that disconnects harms no one else.
     let _ = served.await;
 }
 
@@ -214,7 +216,7 @@ async fn answer(
     Ok(answer.map(|body| Body::new(Answer { body, _work: work })))
 }
 
-/// Leads a browser to the encrypted dashboard, and tells everybody else what to do.
+/// Answers a plain HTTP request where TLS is required: a redirect for the dashboard, otherwise an error.
 fn refuse_plain(request: &Request) -> Response {
     let host = request.headers().get(header::HOST);
     match host.and_then(|host| host.to_str().ok()) {
@@ -225,14 +227,14 @@ fn refuse_plain(request: &Request) -> Response {
     }
 }
 
-/// A request that is worked on, until its answer is on its way.
+/// A request in progress. It holds a permit until its response is sent.
 struct Work {
     waiting: Waiting,
     _place: OwnedSemaphorePermit,
 }
 
 impl Work {
-    /// Begins with one, if there is room.
+    /// Takes a permit for a request. Returns `None` if the request limit is reached.
     fn begin(visitor: Visitor) -> Option<Self> {
         let place = visitor.requests.try_acquire_owned().ok()?;
         *lock(&visitor.waiting) = None;
@@ -249,7 +251,7 @@ impl Drop for Work {
     }
 }
 
-/// The body of an answer: while it lasts the request is worked on.
+/// A response body that keeps its request in progress until it is dropped.
 struct Answer {
     body: Body,
     _work: Work,

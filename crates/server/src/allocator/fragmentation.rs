@@ -1,9 +1,9 @@
 //! When a node compacts its data.
 //!
-//! The allocator does not say how sparse its pages are. So a pass begins when the process stays far above its
-//! data although all free pages were given back. The cause may be something else, such as clients' buffers.
-//! Then the pass gains nothing, and there is no other until the excess has grown again. Only a pass that had
-//! to skip the data of views is repeated, after a wait that grows each time.
+//! The allocator does not say how sparse its pages are. So a compaction pass begins when the process stays
+//! far larger than its data although all free pages were returned. The cause may be something else, such as
+//! clients' buffers. Then the pass gains nothing, and the next waits until the excess has grown again. Only a
+//! pass that had to skip the data of views is repeated, with a growing backoff.
 //!
 //! The compacted data lies in pages all over the old memory. Linux would join each of them with its free
 //! neighbours to a huge page, and so undo the pass within minutes. So the process does without new huge pages
@@ -11,12 +11,12 @@
 
 use kvorum_node::Compactions;
 
-/// A process without fragments has at most half as much again as its states, and this.
+/// An unfragmented process needs at most 1.5 times the size of its data, plus this.
 const BASE_BYTES: u64 = 64 << 20;
-/// A smaller change in the process's size is noise, and so is one below a 16th of the states.
+/// A change in the process's size counts as noise if it is below this, or below a 16th of the data.
 const CHANGE_BYTES_MIN: u64 = 16 << 20;
-/// For how long the process must stay too large before a pass. Each retry adds a second, so one comes
-/// within a minute after a view of 20 minutes.
+/// How long the process must stay too large before a compaction pass. Each retry adds a second, so a pass
+/// follows within a minute of the end of a view that was held for 20 minutes.
 const WAIT_SECONDS: u32 = 3;
 
 /// The process's memory at one moment.
@@ -24,7 +24,7 @@ const WAIT_SECONDS: u32 = 3;
 pub(super) struct Sample {
     pub(super) resident_bytes: u64,
     pub(super) state_bytes: u64,
-    /// What a busy process may have for views and buffers.
+    /// The extra memory that a busy process may use for views and buffers.
     pub(super) slack_bytes: u64,
     pub(super) compactions: Compactions,
 }
@@ -33,13 +33,13 @@ pub(super) struct Sample {
 pub(super) struct Fragmentation {
     /// The sample at which the running pass began.
     began: Option<Sample>,
-    /// An excess that compaction is known not to reduce.
+    /// The excess memory that compaction is known not to reduce.
     futile_bytes: u64,
     /// For how many seconds in a row the process has been too large.
     excess_seconds: u32,
     /// How many partial passes in a row have gained nothing.
     retries: u32,
-    /// The size to which huge pages could bring the process back; 0 once that would not be too large.
+    /// The size to which new huge pages could inflate the process again; 0 once that size is acceptable.
     spread_bytes: u64,
 }
 
@@ -58,7 +58,8 @@ impl Sample {
 }
 
 impl Fragmentation {
-    /// Call this once a second. `collect` gives all free pages back, and returns the new resident bytes.
+    /// Returns true if a compaction pass should begin. Call it once a second. `collect` returns all free
+    /// pages to the system, and yields the new resident size.
     pub(super) fn needs_pass(&mut self, mut now: Sample, collect: impl FnOnce() -> u64) -> bool {
         if let Some(began) = self.began {
             if now.compactions.finished > began.compactions.finished {
@@ -95,7 +96,7 @@ impl Fragmentation {
 
     fn end_pass(&mut self, began: Sample, now: Sample) {
         self.began = None;
-        // After a partial pass the excess may have been only a view.
+        // After a partial pass, the excess may have been a view and not fragmentation.
         if !now.compactions.was_partial {
             self.spread_bytes = self.spread_bytes.max(began.resident_bytes);
         }

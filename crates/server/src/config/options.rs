@@ -1,8 +1,8 @@
 //! The options of one node, from flags, the environment and a TOML file, under the same names.
 //!
-//! One struct, [`NodeOptions`], is at once the command line and the file, so that the two cannot
-//! drift apart: `--peer-listen`, `KVORUM_PEER_LISTEN` and `peer-listen = ...` are one field. A flag
-//! beats the environment, which beats the file. A router takes the flags that it shares from here.
+//! One struct, [`NodeOptions`], is both the command line and the file, so that the two cannot drift apart:
+//! `--peer-listen`, `KVORUM_PEER_LISTEN` and `peer-listen = ...` are one field. A flag beats the environment,
+//! which beats the file. A router takes the flags that it shares from here.
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
@@ -22,7 +22,7 @@ use super::{
 use crate::control::backups::Schedule;
 use crate::memory;
 
-/// What can be said about a node, by flag, environment or file. Everything may be left out.
+/// The options of a node, from flags, the environment or a file. All are optional.
 #[derive(clap::Args, Deserialize, Clone, Default, Debug)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct NodeOptions {
@@ -51,7 +51,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_REDIS_LISTEN", value_name = "HOST:PORT")]
     pub redis_listen: Option<RedisListen>,
 
-    /// Open a port for clients in Redis Sentinel mode. It names the one-Redis port of a healthy node
+    /// Open a port for clients in Redis Sentinel mode. It directs them to the --redis-listen address of a
+    /// healthy node
     #[arg(long, env = "KVORUM_SENTINEL")]
     pub sentinel: bool,
 
@@ -102,18 +103,18 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_HIDE_REPLICAS")]
     pub hide_replicas: bool,
 
-    /// Build no search indexes on this node, if they keep it from running. Searches stay right, but scan all
-    /// keys
+    /// Build no search indexes on this node. Use this if building them crashes the node. Searches still
+    /// return correct results, but scan all keys
     #[arg(long, env = "KVORUM_NO_INDEXES")]
     pub no_indexes: bool,
 
-    /// Keep the cluster at its level until `kvorum ctl upgrade finish`, so that all nodes can go back
-    /// to their old program
+    /// Do not enable a new version's features until `kvorum ctl upgrade finish`, so that all nodes can still
+    /// be rolled back to the old version
     #[arg(long, env = "KVORUM_HOLD_UPGRADE")]
     pub hold_upgrade: bool,
 
-    /// Password that clients must give. To listen beyond loopback, a node needs it or users. Prefer the
-    /// configuration file or the environment, because other users of this machine can read flags
+    /// Password that clients must send. To listen beyond loopback, a node needs a password or ACL users.
+    /// Prefer the configuration file or the environment, because other users of this machine can read flags
     #[arg(
         long,
         env = "KVORUM_PASSWORD",
@@ -127,7 +128,7 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
 
-    /// Refuse routers that have only the password. Each router then needs --secret-file
+    /// Refuse routers that authenticate only with the password. Each router then needs --secret-file
     #[arg(long, env = "KVORUM_LINKS_NEED_SECRET")]
     pub links_need_secret: bool,
 
@@ -163,9 +164,9 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_MAX_CLIENTS", value_name = "N")]
     pub max_clients: Option<u32>,
 
-    /// Number of cores to use. Above 1, other threads serve the clients' sockets, and shards apply
-    /// costly writes side by side. Without this flag, sockets get threads only under load [default: the
-    /// cores that the process may use]
+    /// Number of cores to use. Above 1, extra threads serve the clients' sockets, and shards apply costly
+    /// writes in parallel. Without this flag, sockets get threads only under load [default: the cores that
+    /// the process may use]
     #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
     pub threads: Option<u16>,
 
@@ -176,7 +177,7 @@ pub struct NodeOptions {
     pub max_memory: Option<Size>,
 
     /// Which keys are evicted at the memory limit: noeviction, allkeys-lru, allkeys-lfu, allkeys-random,
-    /// volatile-lru, volatile-lfu, volatile-random or volatile-ttl. Give all nodes the same [default:
+    /// volatile-lru, volatile-lfu, volatile-random or volatile-ttl. Give all nodes the same value [default:
     /// noeviction]
     #[arg(
         long,
@@ -187,17 +188,18 @@ pub struct NodeOptions {
     #[serde(alias = "max-memory-policy")]
     pub maxmemory_policy: Option<String>,
 
-    /// Databases with a policy of their own, such as 1=noeviction,2=allkeys-lfu. Give all nodes the same
+    /// Eviction policies for individual databases, such as 1=noeviction,2=allkeys-lfu. Give all nodes the
+    /// same value
     #[arg(long, env = "KVORUM_MAXMEMORY_DB_POLICIES", value_name = "LIST")]
     pub maxmemory_db_policies: Option<String>,
 
-    /// Databases whose reads may lag, with the bound in milliseconds, such as 0=100. Such reads need no
-    /// round trip to other nodes
+    /// Databases whose reads may be stale, each with its maximum staleness in milliseconds, such as 0=100.
+    /// Such reads need no round trip to other nodes
     #[arg(long, env = "KVORUM_LOCAL_READS", value_name = "LIST")]
     pub local_reads: Option<String>,
 
-    /// Number of nodes on this machine. Each takes only its share of the memory, the cores and the free
-    /// disk space. --max-memory and --threads still count for one node [default: 1]
+    /// Number of nodes on this machine. Each takes only its share of the memory, the cores and the free disk
+    /// space. --max-memory and --threads remain per node [default: 1]
     #[arg(long, env = "KVORUM_NODES_HERE", value_name = "N")]
     pub nodes_here: Option<u32>,
 
@@ -220,13 +222,13 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_NODE_DEAD_MS", value_name = "MS")]
     pub node_dead_ms: Option<u64>,
 
-    /// Which thread syncs the log: helper, inline, or auto (the node chooses by its load) [default:
-    /// auto]
+    /// Which thread calls fsync on the log: helper (a separate thread), inline (the main thread), or auto
+    /// (the node chooses by its load) [default: auto]
     #[arg(long, env = "KVORUM_SYNC", value_name = "MODE")]
     pub sync: Option<SyncMode>,
 
-    /// Maximum bandwidth for writing snapshots, in bytes per second. The node uses less while its
-    /// clients wait [default: 200mb]
+    /// Maximum bandwidth for writing snapshots, in bytes per second. The node uses less if client requests
+    /// are being delayed [default: 200mb]
     #[arg(long, env = "KVORUM_SNAPSHOT_BANDWIDTH", value_name = "SIZE")]
     pub snapshot_bandwidth: Option<Size>,
 
@@ -235,8 +237,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_MOVE_BANDWIDTH", value_name = "SIZE")]
     pub move_bandwidth: Option<Size>,
 
-    /// Bandwidth that moves get even while clients wait, in bytes per second; a quarter of it while
-    /// a replica catches up. Other background work gets a floor in proportion [default: 16mb]
+    /// Minimum bandwidth for moving slots, in bytes per second, even if that delays clients; a quarter of it
+    /// while a replica catches up. Other background work gets a proportional minimum [default: 16mb]
     #[arg(long, env = "KVORUM_BACKGROUND_BANDWIDTH_MIN", value_name = "SIZE")]
     pub background_bandwidth_min: Option<Size>,
 
@@ -265,8 +267,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_BACKUP_KEEP_WEEKLY", value_name = "N")]
     pub backup_keep_weekly: Option<NonZeroUsize>,
 
-    /// Write the changes of each such interval, such as 1s, beside the backups: for a restore to
-    /// that second, a standby and `ctl changes` [default: no journal]
+    /// Keep a journal of all changes beside the backups, written at this interval, such as 1s. Point-in-time
+    /// restores, standby clusters and `kvorum ctl changes` need it [default: no journal]
     #[arg(long, env = "KVORUM_JOURNAL_EVERY", value_name = "TIME")]
     pub journal_every: Option<Interval>,
 
@@ -278,7 +280,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
 
-    /// Stop, as on SIGTERM, when standard input ends: for a parent that must not leave nodes behind
+    /// Stop, as on SIGTERM, when standard input is closed, so that the node does not outlive its parent
+    /// process
     #[arg(long, hide = true)]
     #[serde(skip)]
     pub stop_with_stdin: bool,
@@ -302,8 +305,8 @@ impl NodeOptions {
         })
     }
 
-    /// Checks everything and fills in what was not said. Reads the files of the configuration, the
-    /// secret and TLS.
+    /// Validates the options and fills in the defaults. Reads the configuration file, the secret and the TLS
+    /// files.
     ///
     /// # Errors
     /// With a sentence for the operator, if a file cannot be read or understood, or if the settings
@@ -437,7 +440,7 @@ impl NodeOptions {
         })
     }
 
-    /// These options, with what they leave open taken from `file`.
+    /// Merges these options with those of the configuration `file`, which have lower priority.
     fn over(self, file: Self) -> Self {
         Self {
             config: self.config,
@@ -508,7 +511,8 @@ fn read_file(path: &Path) -> Result<NodeOptions, String> {
     toml::from_str(&text).map_err(|error| format!("in {}: {error}", path.display()))
 }
 
-/// The first given of these, or else the host listened on, completed with the port listened on.
+/// Returns the address to advertise: the first that is set in `given`, or else the listen host. Its port
+/// defaults to the listen port.
 fn advertise(given: &[&Option<String>], listen: &Listen, name: &str) -> Result<String, String> {
     let (host, listen) = (listen.name.as_deref(), listen.address);
     let Some(text) = given.iter().find_map(|text| text.as_deref()).or(host) else {
@@ -543,7 +547,7 @@ fn is_host(text: &str) -> bool {
                 .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')))
 }
 
-/// The host alone of `HOST[:PORT]`: other ports have their own numbers.
+/// Returns only the host of `HOST[:PORT]`, for use with the node's other ports.
 fn host_of(text: &Option<String>) -> Option<String> {
     let text = text.as_deref()?;
     if text.parse::<IpAddr>().is_ok() {

@@ -7,14 +7,13 @@ use super::{Listen, NodeOptions, RedisListen, SENTINEL_NAME, SENTINEL_PORT_OFFSE
 /// A node's Sentinel port.
 #[derive(Clone, Debug)]
 pub struct SentinelPort {
-    /// Where it listens.
     pub listen: SocketAddr,
-    /// The name that clients ask for.
+    /// The master name that Sentinel clients ask for.
     pub name: String,
 }
 
 impl SentinelPort {
-    /// Any of its three options turns the port on.
+    /// Returns the Sentinel port's settings, or `None` if none of its three options is set.
     pub(super) fn of(options: &NodeOptions, clients: &Listen) -> Result<Option<Self>, String> {
         if !options.sentinel && options.sentinel_listen.is_none() && options.sentinel_name.is_none()
         {

@@ -14,14 +14,14 @@ use crate::identity::split_address;
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Listen {
-    /// What the socket is bound to: of several addresses of a name, the first of IPv4.
+    /// The address to bind. If the name resolves to several, the first IPv4 address.
     pub address: SocketAddr,
     /// The host's name, if it has one under which other machines can reach the socket.
     pub name: Option<String>,
 }
 
 impl Listen {
-    /// The port at this distance on the same host, as the default of `flag`.
+    /// Returns the same host with the port plus `offset`, as the default of `flag`.
     pub(super) fn beside(&self, offset: u16, flag: &str) -> Result<Self, String> {
         let port = self.address.port();
         let too_large = || format!("--{flag} must be given: port {port} + {offset} is too large");
@@ -72,21 +72,21 @@ impl TryFrom<String> for Listen {
     }
 }
 
-/// Where a node is one Redis, written `HOST:PORT` or `off`.
+/// The listen address of the one-Redis port, written `HOST:PORT` or `off`.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Deserialize)]
 #[serde(try_from = "String")]
 pub enum RedisListen {
-    /// Beside the port for cluster clients, if there is room.
+    /// At the default offset from the port for cluster clients, if that port is free.
     #[default]
     Beside,
-    /// Here, or the node does not start.
+    /// At this address. If it cannot be bound, the node does not start.
     At(Listen),
-    /// Nowhere.
+    /// The port is disabled.
     Off,
 }
 
 impl RedisListen {
-    /// The address that the operator chose.
+    /// Returns the address that the operator chose.
     #[must_use]
     pub fn chosen(&self) -> Option<SocketAddr> {
         match self {
@@ -125,7 +125,7 @@ impl Interval {
 impl FromStr for Interval {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        // `10M` is meant as minutes, and would be months.
+        // A user who writes `10M` means minutes, but `humantime` would read months.
         let time = humantime::parse_duration(&text.to_ascii_lowercase()).ok();
         let time = time.filter(|time| (1..=366 * 86_400).contains(&time.as_secs()));
         time.map(Self).ok_or_else(|| {
@@ -207,9 +207,9 @@ macro_rules! words {
 }
 
 words!(
-    /// Where the log is synced.
+    /// Which thread syncs the log.
     SyncMode {
-        /// Decided batch by batch.
+        /// The node chooses for each batch.
         Auto = "auto",
         /// Always on the helper thread.
         Helper = "helper",
@@ -222,7 +222,7 @@ words!(
     LogLevel {
         /// Something is broken.
         Error = "error",
-        /// An operator should look.
+        /// An operator should investigate.
         Warn = "warn",
         /// Part of normal work.
         Info = "info",
@@ -231,9 +231,9 @@ words!(
     }
 );
 words!(
-    /// How log lines look.
+    /// The format of log lines.
     LogFormat {
-        /// For people.
+        /// Plain text, for people.
         Text = "text",
         /// One JSON object a line.
         Json = "json",

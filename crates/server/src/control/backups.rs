@@ -1,10 +1,11 @@
 //! The status of backups, and their schedule.
 //!
 //! Every backup records its outcome in a row of the catalog, so all nodes know it. The shard manager's
-//! primary runs the schedule. Two primaries at once are safe: two backups do not harm each other.
+//! primary runs the schedule. Two concurrent primaries are safe: two backups do not harm each other.
 //!
-//! A backup is made when the interval has passed, when an operator asks for a base, and when the last one no
-//! longer leads to the present: after a gap in the journal, or when an audit misses a file in the place.
+//! A backup is made when the interval has passed, when an operator requests a base backup, and when a restore
+//! from the last one could no longer reach the present: after a gap in the journal, or when an audit finds a
+//! file missing from the backup location.
 //!
 //! The destination is a setting of the node and not of `CONFIG SET`. So no Redis client chooses where a node
 //! writes, and no restored copy writes over the original's backups.
@@ -30,16 +31,17 @@ const LOOK: Duration = Duration::from_millis(250);
 const RETRY: Duration = Duration::from_secs(60);
 /// The first pause between two tries to replace a missing base or backup. It doubles with each failure.
 const REPAIR_PAUSE_MIN: Duration = Duration::from_secs(2);
-/// The pause between two audits of the place. It grows with their requests, since a store bills each one.
+/// The shortest pause between two audits of the backup location. It grows with the number of an audit's
+/// requests, since an object store bills each one.
 const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(5);
 const AUDIT_PAUSE_PER_REQUEST: Duration = Duration::from_secs(2);
-/// Sound clocks differ by less.
+/// The largest difference that is expected between correct clocks.
 const CLOCK_SLACK_MS: u64 = 10_000;
-/// A schedule with a longer interval holds no views, and so makes only full backups.
+/// A schedule with a longer interval keeps no views pinned between backups, and so makes only full backups.
 const HELD_INTERVAL_MAX: Duration = Duration::from_secs(30 * 60);
 /// For how long a schedule waits for a shard without a primary.
 const WAIT: Duration = Duration::from_secs(60);
-/// The time that a journal gets to compare the slots of a move.
+/// The time that the journal gets to compare the views of slots that have moved.
 const VIEW_READ_TIME: Duration = Duration::from_secs(15);
 
 /// Where and how often the cluster makes backups.
@@ -49,9 +51,9 @@ pub struct Schedule {
     pub place: String,
     /// The interval between backups.
     pub every: Duration,
-    /// Which backups stay.
+    /// Which old backups are retained.
     pub keep: Retention,
-    /// The interval between the marks of the journal, if there is one.
+    /// The interval at which the journal takes a mark and writes a batch, if there is a journal.
     pub journal_every: Option<Duration>,
 }
 
@@ -69,7 +71,7 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// `None` if no backup is scheduled and none was attempted, and in a standby, which makes none.
+    /// Returns the section, or `None` if no backup is scheduled and none was attempted, and in a standby.
     #[must_use]
     pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
         let (mut record, schedule) = (Record::of(catalog), shared.settings.backups.as_ref());
@@ -90,21 +92,20 @@ impl Backups {
 }
 
 impl Schedule {
-    /// The time between two backups.
     #[must_use]
     pub fn every_ms(&self) -> u64 {
         self.every.as_millis() as u64
     }
 
-    /// How long a removed shard waits for the journal to read its last view.
+    /// Returns how long a removed shard waits for the journal to read its last view.
     pub(crate) fn view_wait_ms(&self) -> u64 {
         (self.journal_every).map_or(0, |every| {
             (every + VIEW_READ_TIME).min(WAIT).as_millis() as u64
         })
     }
 
-    /// The backup on which a restore from this schedule's place builds. With a journal that is the last base,
-    /// whatever an operator has backed up since.
+    /// Returns the backup on which a restore from this schedule's location builds. With a journal that is the
+    /// last base backup, even if an operator has made other backups since.
     fn last_of<'a>(&self, record: &'a Record) -> Option<&'a Good> {
         let last = match self.journal_every {
             Some(_) => record.base.as_ref(),
@@ -141,7 +142,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
 }
 
 fn follow(shared: &Shared, schedule: &Schedule) {
-    // The outcome of an attempt may never reach the catalog, so these pauses follow each one.
+    // An attempt's outcome may never reach the catalog, so this node also keeps its own pauses.
     let (mut scheduled_pause, mut repair_pause) = (Duration::ZERO, Duration::ZERO);
     let (mut ended, mut audit_due) = (Instant::now(), Instant::now() + AUDIT_PAUSE_MIN);
     let mut has_loss = false;
@@ -191,7 +192,7 @@ fn follow(shared: &Shared, schedule: &Schedule) {
     }
 }
 
-/// Looks whether the place still has the last backup and its batches, and reports a loss.
+/// Checks that the backup location still has the last backup and its journal batches, and reports any loss.
 fn audit(shared: &Shared, schedule: &Schedule, record: &Record) -> Audit {
     let Some(last) = schedule.last_of(record) else {
         return Audit::default();

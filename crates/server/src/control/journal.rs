@@ -25,15 +25,15 @@ const LOOK: Duration = Duration::from_millis(250);
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Journal {
-    /// What the node's producer says.
+    /// The status of this node's journal producer.
     #[serde(flatten)]
     pub producer: journal::Status,
-    /// The age of the last durable mark.
+    /// The age of the journal's newest durable mark, which is the latest moment that can be restored.
     pub age_ms: Option<u64>,
 }
 
 impl Journal {
-    /// `None` without the setting, and in a standby.
+    /// Returns the section, or `None` without `--journal-every`, and in a standby.
     #[must_use]
     pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
         let producer = shared.producer.as_ref().filter(|_| !catalog.is_standby())?;
@@ -48,7 +48,7 @@ pub(super) fn age_of(moment_ms: Option<u64>) -> Option<u64> {
     moment_ms.map(|ms| unix_ms().saturating_sub(ms))
 }
 
-/// A node's producer, if it has the setting.
+/// Creates the node's journal producer, if `--journal-every` is set.
 pub(super) fn producer(settings: &Settings) -> Option<Arc<Producer>> {
     let schedule = settings.backups.as_ref()?;
     let every = schedule.journal_every?;
@@ -57,7 +57,7 @@ pub(super) fn producer(settings: &Settings) -> Option<Arc<Producer>> {
     Some(Arc::new(producer))
 }
 
-/// Starts the producer's thread, if the node has the setting.
+/// Starts the journal producer's thread, if `--journal-every` is set.
 pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     let Some(producer) = shared.producer.clone() else {
         return Ok(());
@@ -67,7 +67,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     })
 }
 
-/// `None` unless this node leads the shard manager of a cluster that is no standby.
+/// Returns the producer's duty, or `None` unless this node leads the shard manager outside a standby.
 fn duty(shared: &Shared) -> Option<Duty> {
     let status = shared
         .managing()

@@ -10,7 +10,7 @@
 //! | `status` | this node's report on itself |
 //! | `overview`, `health` | the reports of all processes, joined and judged |
 //! | `cluster` | the shard manager's state, and operators' orders |
-//! | `membership`, `discovery` | this node's place in the cluster; finding other processes |
+//! | `membership`, `discovery` | this node's membership in the cluster; finding other processes |
 //! | `backups`, `journal`, `standby` | scheduled backups; the journal and the standby |
 
 pub mod backups;
@@ -61,9 +61,7 @@ const STATUS_LOOKS: u32 = 50;
 /// The state that the control thread shares with the rest of the process.
 #[derive(Debug)]
 pub struct Shared {
-    /// The settings.
     pub settings: Settings,
-    /// The counters.
     pub metrics: Arc<Metrics>,
     /// The data directory.
     pub dir: PathBuf,
@@ -130,8 +128,8 @@ pub enum Phase {
 }
 
 impl Shared {
-    /// For a process that has just read its directory. The receiver gets the manifest once the node may
-    /// take part: at once, or when `kvorum ctl init` decides.
+    /// Creates the state of a process that has just read its directory. The receiver yields the manifest once
+    /// the node may start: immediately, or when `kvorum ctl init` commits.
     #[must_use]
     pub fn new(settings: Settings, manifest: Option<Manifest>) -> (Arc<Self>, Receiver<Manifest>) {
         let (started, starts) = channel();
@@ -176,7 +174,6 @@ impl Shared {
         (Arc::new(shared), starts)
     }
 
-    /// The current initialisation phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
         lock(&self.phase).clone()
@@ -200,7 +197,7 @@ impl Shared {
         }
     }
 
-    /// The secrets that this node proves and accepts; a new node may have none.
+    /// Returns the secrets that this node proves and accepts; a new node may have none.
     pub(crate) fn secrets(&self) -> Option<Arc<Secrets>> {
         let first = match self.phase() {
             Phase::Uninitialised => self.settings.secret.clone(),
@@ -220,20 +217,21 @@ impl Shared {
         Ok(())
     }
 
-    /// The event loop's last published status, with its time.
+    /// Returns the event loop's last published status, with its time.
     #[must_use]
     pub fn published(&self) -> Option<(Instant, Arc<NodeStatus>)> {
         lock(&self.published).clone()
     }
 
-    /// The last published status, if this node is the primary of a shard manager that can take marks.
+    /// Returns the last published status, if this node leads the shard manager at a level that supports
+    /// backup marks.
     fn managing(&self) -> Option<Arc<NodeStatus>> {
         let (_, status) = self.published()?;
         let manager = status.manager.as_ref()?;
         (manager.role == "leader" && manager.level > 1).then_some(status)
     }
 
-    /// The event loop's current status, or its last one if it is busy.
+    /// Returns the event loop's current status, or its last one if it is busy.
     pub async fn status_now(&self) -> Option<(Instant, Arc<NodeStatus>)> {
         self.status_not_older(STATUS_AGE).await
     }
@@ -299,9 +297,9 @@ impl Shared {
 /// The outcome of a shutdown request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Asked {
-    /// The event loop will hand over and end.
+    /// The event loop will transfer its primaries and exit.
     Passed,
-    /// No event loop runs: there is nothing to hand over.
+    /// No event loop runs, so there are no primaries to transfer.
     NothingRuns,
     /// Shutdown was already requested.
     Again,

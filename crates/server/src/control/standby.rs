@@ -20,23 +20,23 @@ use sha2::{Digest, Sha256};
 use super::journal::{age_of, spawn};
 use super::{Shared, lock};
 
-/// `ctl` changes the closed row when it wants the checkpoint. The follower then rests for so long.
+/// How long the follower pauses after `ctl` changes the catalog's closed row to take over the checkpoint.
 const YIELD: Duration = Duration::from_secs(3);
 /// The pause between two tests of `backup-to` doubles up to this, or up to a sixth of it while they fail.
 const TEST_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// The row of `CONFIG SET maxmemory`.
+/// The key of the catalog row that `CONFIG SET maxmemory` writes.
 const MAX_MEMORY_ROW: &[u8] = b"smaxmemory";
 
 /// The standby section of a status.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Standby {
-    /// What the follower says, at the node that runs it.
+    /// The follower's status, at the node that runs it.
     #[serde(flatten)]
     pub follower: standby::Status,
-    /// The age of the mark that a promotion would give.
+    /// The age of the state that a promotion would give now.
     pub lag_ms: Option<u64>,
-    /// This node's memory limit after a promotion; 0 for no limit. 0.4.0 does not tell it.
+    /// This node's memory limit after a promotion; 0 for no limit. Version 0.4.0 does not report it.
     pub memory_max_bytes: Option<u64>,
     /// Why this node could not write to its `backup-to` at the last test.
     pub backup_failure: Option<String>,
@@ -52,18 +52,18 @@ pub(crate) enum Role {
     Standby,
 }
 
-/// What a node has last seen of its cluster's role.
+/// The cluster's role (open, closed, standby), as this node last observed it.
 #[derive(Default, Debug)]
 pub(crate) struct Observed {
     pub(crate) role: Role,
-    /// The catalog's first session when that role began. A promotion raises it.
+    /// The catalog's `first_session` when the role began. A promotion raises it.
     first_session: u64,
     is_paused: bool,
     backup_failure: Option<String>,
 }
 
 impl Standby {
-    /// `None` if the cluster is no standby.
+    /// Returns the section, or `None` if the cluster is no standby.
     #[must_use]
     pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
         let follower = catalog
@@ -95,8 +95,9 @@ impl Role {
         }
     }
 
-    /// Why `/readyz` with this query fails in a process that works. Rollouts pass with `allow=closed`, and
-    /// with `allow=spare`, which the manifests of 0.4.0 have. `require=open` overrides both.
+    /// Returns why `/readyz` with this query fails although the process is healthy. Rollouts pass with
+    /// `allow=closed`, and with `allow=spare`, which the manifests of 0.4.0 use. `require=open` overrides
+    /// both.
     pub(crate) fn refusal(self, query: Option<&str>) -> Option<&'static str> {
         let has = |wanted| query.is_some_and(|query| query.split('&').any(|pair| pair == wanted));
         match self {
@@ -148,7 +149,7 @@ pub fn observe(catalog: &Catalog, shared: &Shared) {
     };
 }
 
-/// The value of the row that closes the cluster to its clients.
+/// Returns the value of the row that closes the cluster to its clients.
 #[must_use]
 pub fn closed_row(catalog: &Catalog) -> Option<String> {
     (catalog.rows().get(CLOSED_ROW)).map(|row| String::from_utf8_lossy(row).into_owned())
@@ -163,8 +164,8 @@ pub fn password_hash(shared: &Shared) -> String {
     })
 }
 
-/// Starts the follower and the test of `backup-to`. Each has its own thread, since it may hang in a lost
-/// store.
+/// Starts the standby's follower and the write test of `backup-to`. Each has its own thread, since it may
+/// hang on an unreachable store.
 pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     if shared.settings.backups.is_some() {
         spawn("kvorum-place", shared, test_place)?;

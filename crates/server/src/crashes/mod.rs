@@ -1,7 +1,7 @@
-//! Commands that kill the node: finding them, and the operator's decisions about them.
+//! Commands that crash the node: finding them, and the operator's decisions about them.
 //!
-//! After a crash the node records each new command before it runs (`notes`). A place at which it then dies
-//! is a *suspect*. After a second death there, the replica starts paused
+//! After a crash the node records each new command before it runs (`notes`). A log position at which it then
+//! dies is a *suspect*. After a second death there, the replica starts paused
 //! (`crates/node/src/replica/pause.rs`).
 //!
 //! A replica that skips a command and one that runs it would diverge. So `kvorum ctl paused skip` takes two
@@ -10,14 +10,14 @@
 //! 1. Every replica *promises* never to run the command. One that has applied it refuses.
 //! 2. After all promises, each is told to skip it. It does so in every later replay too.
 //!
-//! A promise is never taken back, so the command can stop anywhere and be repeated. A replica that has only
+//! A promise is never withdrawn, so `ctl` can be interrupted anywhere and repeated. A replica that has only
 //! promised stays paused, and copies the state of one that has skipped or applied the command. A later member
 //! starts from a snapshot, and no primary sends one from before a skip.
 //!
-//! Skipping a command that no replica has applied is like refusing it, and tears nothing. A panic proves
-//! that, since apply is deterministic. A lack of memory does not:
+//! Skipping a command that no replica has applied is like refusing it, and breaks no transaction. A panic
+//! proves that none has, since apply is deterministic. Running out of memory does not:
 //!
-//! 1. The primary just manages a transaction over shards, and returns the lender's half.
+//! 1. The primary has just enough memory for a transaction over shards, and returns the lender's half.
 //! 2. It is killed before its log notes the entry as applied. From then on all replicas die in that entry.
 //!
 //! So without a panic, a skip is refused if a loan or a move follows in the log, or a command that may use
@@ -39,26 +39,25 @@ use notes::{LastNote, Notes};
 /// The file of a data directory with its [`Record`]s, as a JSON array. Most directories have none.
 const FILE: &str = "crashes.json";
 
-/// So many entries beyond the recovered log are watched too. A node can die of an entry before it has written
-/// it.
+/// This many entries beyond the recovered log are watched too: an entry can crash a node before it is logged.
 const ENTRIES_BEYOND: u64 = 64;
 
-/// A command at which a node has died.
+/// A command during which a node has crashed.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Crash {
-    /// Its group.
+    /// The group whose log has the command.
     pub shard: u64,
-    /// The index of its entry.
+    /// The index of the command's log entry.
     pub entry: u64,
-    /// The term of its entry.
+    /// The term of that entry.
     pub term: u64,
     /// See [`Place::offset`].
     pub offset: u32,
-    /// Its name and its first keys, as printable text.
+    /// The command's name and first keys, as printable text.
     pub command: String,
-    /// Whether it is of a kind that may be skipped.
+    /// True if this kind of command may be skipped.
     pub skippable: bool,
-    /// Whether the death was a panic.
+    /// True if the crash was a panic.
     pub panicked: bool,
 }
 
@@ -66,31 +65,28 @@ pub struct Crash {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// It runs the command, and pauses after one more death.
+    /// The replica runs the command, and pauses after one more crash.
     Suspect,
-    /// It waits for the operator, or for a primary's state.
+    /// The replica waits for the operator, or for a snapshot from a primary.
     Paused,
-    /// It will never run the command.
+    /// The replica has promised never to run the command.
     Promised,
-    /// It passes over the command. This record is kept for ever.
+    /// The replica skips the command. This record is kept for ever.
     Skipped,
 }
 
 /// One replica's decision about one command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Record {
-    /// The command.
     #[serde(flatten)]
     pub crash: Crash,
-    /// A later replica of the shard on this node is not paused.
+    /// The replica that decided. A later replica of the same shard on this node is not paused.
     pub replica: u64,
-    /// The decision.
     pub stage: Stage,
-    /// Its time, in RFC 3339.
+    /// The time of the decision, in RFC 3339.
     pub since: String,
 }
 
-/// The records of a node.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Records {
     path: PathBuf,
@@ -98,7 +94,6 @@ pub(crate) struct Records {
 }
 
 impl Crash {
-    /// Its place in the log.
     #[must_use]
     pub fn place(&self) -> Place {
         Place {
@@ -160,7 +155,7 @@ impl Records {
         });
     }
 
-    /// Takes in how the last process has left a group.
+    /// Updates a group's records from its recovered log, and from the note that the previous process left.
     fn follow(&mut self, group: GroupId, found: &RecoveredGroup, note: &LastNote) {
         let earlier = match note {
             LastNote::Within(crash) => self.stage_of(crash.place()),
@@ -177,7 +172,7 @@ impl Records {
                 _ if crash.shard != group.get() => true,
                 _ if *replica != found.replica.get() => false,
                 Stage::Suspect => *note == LastNote::Replaying || found.commit.get() < crash.entry,
-                // Kept after a snapshot covers it: the log's record of that may only be in the page cache.
+                // Keep it even after a snapshot covers it: the log's record of that may not be synced.
                 Stage::Promised => true,
                 Stage::Paused => found.snapshot.index.get() < crash.entry,
             },
@@ -189,7 +184,7 @@ impl Records {
     }
 }
 
-/// Judges the end of the last process, and begins this one's notes.
+/// Works out where the previous process crashed, and starts recording commands for this one.
 pub(crate) fn begin(
     dir: &Path,
     recovered: Option<&Recovered>,

@@ -1,7 +1,7 @@
-//! The folder `applying`, from which a process learns where the last one has died.
+//! The folder `applying`, from which a process learns where the previous one crashed.
 //!
-//! It exists until a node stops in good order. Each watched group has a file, whose first line is the command
-//! that runs, or empty between two. The file `panic` names the group whose thread has panicked.
+//! The folder exists until a node shuts down cleanly. Each watched group has a file, whose first line is the
+//! running command, or empty between commands. The file `panic` names the group whose thread has panicked.
 //!
 //! Nothing here is synced, since the page cache outlives a process. Errors are ignored: without notes a node
 //! only fails to pause.
@@ -24,7 +24,7 @@ use crate::disk::private_file;
 const FOLDER: &str = "applying";
 const PANIC_FILE: &str = "panic";
 
-/// So many keys of a command are shown, with so many bytes each.
+/// A note shows this many keys of a command, each truncated to `SHOWN_KEY_BYTES`.
 const SHOWN_KEYS: usize = 5;
 const SHOWN_KEY_BYTES: usize = 200;
 
@@ -34,16 +34,16 @@ thread_local! {
     static APPLYING: Cell<Option<GroupId>> = const { Cell::new(None) };
 }
 
-/// How the last process has left a group.
+/// What the previous process was doing in a group when it ended.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum LastNote {
-    /// It has stopped in good order.
+    /// The process shut down cleanly.
     Stopped,
-    /// It has died before the first watched entry.
+    /// The process crashed before the first watched entry.
     Replaying,
-    /// It has died in this command.
+    /// The process crashed in this command.
     Within(Crash),
-    /// It has died elsewhere, or without watching.
+    /// The process crashed elsewhere, or was not recording commands.
     Unknown,
 }
 
@@ -51,7 +51,7 @@ pub(super) enum LastNote {
 #[derive(Debug)]
 pub(super) struct Notes {
     files: BTreeMap<GroupId, File>,
-    /// Only these commands are described.
+    /// The positions of the commands whose notes include their name and keys.
     suspects: Vec<Place>,
 }
 
@@ -73,7 +73,7 @@ pub(super) fn read(dir: &Path, group: GroupId) -> LastNote {
     }
 }
 
-/// Call this on the thread whose panic ends the process.
+/// Records which group has panicked. Call it on the thread whose panic ends the process.
 pub(crate) fn note_panic() {
     if let Some(Ok(mut file)) = PANIC_PATH.get().map(|path| private_file().open(path))
         && let Some(group) = APPLYING.get()
@@ -82,7 +82,7 @@ pub(crate) fn note_panic() {
     }
 }
 
-/// Call this when the node ends without a crash.
+/// Removes the notes. Call it when the node ends without a crash.
 pub(crate) fn remove(dir: &Path) {
     let _ = fs::remove_dir_all(dir.join(FOLDER));
 }
@@ -131,7 +131,7 @@ impl Recorder for Notes {
             command: "an unknown command".to_owned(),
             ..Crash::default()
         };
-        // Decoding the command may be what kills.
+        // Write the note first: decoding the command may itself crash.
         self.write(place.group, Some(&crash));
         if self.suspects.contains(&place) {
             let description = Description::of(logged);

@@ -1,18 +1,18 @@
-//! Snapshot files, written slowly: those of the own states by one thread, and each that arrives from a
-//! primary by a thread of its own.
+//! Writes snapshot files at a limited rate: the node's own snapshots on one thread, and each that arrives
+//! from a primary on a thread of its own.
 //!
 //! ```text
 //! DIR/snapshots/group-1-snapshot-7       durable and read back
 //! DIR/snapshots/group-1-snapshot-8.tmp   being written; removed at the next start
 //! ```
 //!
-//! A file written at full speed holds up the log's own syncs for hundreds of milliseconds. So it goes
-//! in steps of 256 KiB to 1 MiB, each synced, with pauses that keep to a [`Pace`]. Then the file is read
-//! back from the disk in the same way, since the log behind a snapshot is freed on its word. Last it gets its
-//! name, and the directory is synced. Another thread removes old files, so that their room does not wait for
-//! the next snapshot.
+//! A file written at full speed delays the log's syncs by hundreds of milliseconds. So it is written in steps
+//! of 256 KiB to 1 MiB, each synced, with pauses that keep to a [`Pace`]. Then the file is read back from the
+//! disk in the same way, since the log that a snapshot covers will be deleted. Last it is renamed, and the
+//! directory is synced. Another thread removes old files, so that freeing their space does not wait for the
+//! next snapshot.
 //!
-//! No piece stays in the system's cache (`direct.rs`).
+//! No chunk stays in the page cache (`direct.rs`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -40,10 +40,9 @@ use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::metrics::Metrics;
 use crate::threads::spawn;
 
-/// Name of the directory of snapshot files.
 pub const SNAPSHOT_DIR: &str = "snapshots";
 
-/// Reading so many bytes back counts as writing one.
+/// For pacing, reading this many bytes back counts as writing one.
 const READ_PER_WRITTEN: u64 = 4;
 
 /// A snapshot to store.
@@ -52,28 +51,28 @@ struct Job {
     group: GroupId,
     number: u64,
     writer: Box<SnapshotWriter>,
-    /// Gone once the file is abandoned. The writer's view must then not keep a state in memory for minutes.
+    /// Cancels the job when its `Arc` is dropped, so that an abandoned view does not pin memory for minutes.
     wanted: Weak<()>,
 }
 
-/// A piece of a file that arrives, and whether it is the last.
+/// A chunk of an incoming snapshot file, and whether it is the last.
 type Piece = (Bytes, bool);
 
-/// The handle on the threads.
+/// The handle on the threads that write and remove snapshot files.
 #[derive(Debug)]
 pub struct Bulk {
     jobs: Sender<Job>,
     removals: Sender<(GroupId, u64)>,
-    /// The files that arrive, until their last pieces. A thread whose channel closes earlier removes its
+    /// The channels of the incoming files. A thread whose channel closes before the last chunk removes its
     /// file.
     arriving: BTreeMap<(GroupId, u64), Sender<Piece>>,
-    /// The number of each group's newest own file, and what keeps its job going.
+    /// The number of each group's newest local snapshot, and the token that keeps its job running.
     wanted: BTreeMap<GroupId, (u64, Arc<()>)>,
     worker: Worker,
 }
 
 impl Bulk {
-    /// Starts the thread; removes what an earlier one left half written.
+    /// Removes half-written files of an earlier process, and starts the threads.
     pub(super) fn start(
         dir: &Path,
         remover: Remover,
@@ -115,7 +114,7 @@ impl Bulk {
         })
     }
 
-    /// Whether a snapshot is being written now.
+    /// Returns true if a snapshot is being written now.
     #[must_use]
     pub fn is_writing(&self) -> bool {
         self.worker.writing.load(Ordering::Relaxed) > 0
@@ -127,7 +126,7 @@ impl Bulk {
         self.worker.limits.grant(rate, bandwidth);
     }
 
-    /// Writes a snapshot file; a report follows.
+    /// Queues a snapshot file for writing. A `DiskReport` follows.
     pub(crate) fn store(&mut self, group: GroupId, number: u64, writer: Box<SnapshotWriter>) {
         let token = Arc::new(());
         let wanted = Arc::downgrade(&token);
@@ -140,7 +139,7 @@ impl Bulk {
         });
     }
 
-    /// Adds a piece to a snapshot file that arrives; a report follows.
+    /// Appends a chunk to an incoming snapshot file. A `DiskReport` follows.
     pub(crate) fn store_piece(
         &mut self,
         file: (GroupId, u64),
@@ -156,7 +155,7 @@ impl Bulk {
             spawn("kvorum-receive", move || worker.receive(file, &pieces))?;
             self.arriving.insert(file, sender);
         }
-        // A thread that has ended has reported why.
+        // Sending fails only if the thread has ended, and then it has reported its error.
         let _ = self.arriving[&file].send((piece, is_last));
         if is_last {
             self.arriving.remove(&file);
@@ -171,7 +170,6 @@ impl Bulk {
             .retain(|of, (own, _)| (*of, *own) != (group, number));
     }
 
-    /// Removes a snapshot file.
     pub(crate) fn remove(&self, group: GroupId, number: u64) {
         let _ = self.removals.send((group, number));
     }
@@ -199,13 +197,13 @@ fn start_removals(
     Ok(removals)
 }
 
-/// Where a snapshot's file is.
+/// Returns the path of a snapshot's file.
 #[must_use]
 pub fn path_of(dir: &Path, group: GroupId, number: u64) -> PathBuf {
     dir.join(format!("group-{group}-snapshot-{number}"))
 }
 
-/// The snapshots in the directory.
+/// Returns the snapshots in the directory.
 pub fn list(dir: &Path) -> io::Result<Vec<(GroupId, u64)>> {
     make_dir(dir)?;
     let mut found = Vec::new();
@@ -222,7 +220,7 @@ pub fn list(dir: &Path) -> io::Result<Vec<(GroupId, u64)>> {
     Ok(found)
 }
 
-/// The size of a group's largest snapshot file: of the base, if the newest is a patch.
+/// Returns the size of a group's largest snapshot file. If the newest is a patch, that is its base.
 pub(super) fn bytes_of(dir: &Path, group: GroupId) -> u64 {
     let all = list(dir).unwrap_or_default().into_iter();
     all.filter(|(of, _)| *of == group)
@@ -232,7 +230,7 @@ pub(super) fn bytes_of(dir: &Path, group: GroupId) -> u64 {
         .unwrap_or(0)
 }
 
-/// A snapshot file that is read from its beginning. Errors name it.
+/// A sequential reader of a snapshot file. Its errors include the file's path.
 #[derive(Debug)]
 pub(super) struct SnapshotFile {
     path: PathBuf,
@@ -249,7 +247,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Hands the next bytes on, and says how many they were: none at the end.
+    /// Reads the next chunk and passes it to `to`. Returns its length, which is 0 at the end of the file.
     pub(super) fn feed(
         &mut self,
         to: impl FnOnce(&[u8]) -> Result<(), ChunkError>,
@@ -281,7 +279,7 @@ struct Worker {
     mailbox: Mailbox,
     /// How many files are being written.
     writing: Arc<AtomicUsize>,
-    /// Whether its files take only the bandwidth that clients leave.
+    /// True if this worker uses only the bandwidth that clients leave unused.
     yields: bool,
 }
 
@@ -334,7 +332,7 @@ impl Worker {
         }));
     }
 
-    /// The pieces of a file. A part of a patch's base counts as an empty one.
+    /// Returns a function that yields the file's chunks; an empty one while it reads a patch's base.
     fn pieces_of<'a>(
         &'a self,
         group: GroupId,
@@ -378,7 +376,7 @@ impl Worker {
         result
     }
 
-    /// Bytes written and their CRC.
+    /// Writes the chunks to `path` at a limited rate. Returns the number of bytes written and their CRC.
     fn write_paced(
         &self,
         path: &Path,
@@ -393,7 +391,7 @@ impl Worker {
         loop {
             let asked = Instant::now();
             let Some(piece) = pieces()? else { break };
-            // Making a piece is work, and waiting for one from the primary is none.
+            // Time spent encoding a chunk counts as work; time spent waiting for the primary does not.
             let begin = if self.yields { asked } else { Instant::now() };
             if piece.is_empty() {
                 pace.give_way(READ_BYTES as u64 / READ_PER_WRITTEN, begin.elapsed());
@@ -419,7 +417,7 @@ impl Worker {
         pace.give_way(unsynced, took);
         file.set_len(bytes)?;
         file.sync_all()?;
-        // Or the read-back could find the last page in the cache, and not check it on the disk.
+        // Otherwise the read-back could find the last page in the cache, and not check it on the disk.
         uncache(&file, bytes.next_multiple_of(PAGE_BYTES as u64));
         Ok((bytes, crc))
     }
@@ -429,9 +427,9 @@ impl Worker {
     }
 }
 
-/// Reads the file from the disk, not from memory, and compares.
+/// Reads the file back from the disk, bypassing the page cache, and checks its length and CRC.
 fn read_back(path: &Path, bytes: u64, crc: u32, mut pace: Pace<'_>) -> io::Result<()> {
-    // A file system that answers from memory all the same makes the check weaker, not wrong.
+    // If the file system serves the read from memory anyway, the check is weaker but not wrong.
     let (mut file, mut buffer) = (Reading::open(path)?, Aligned::default());
     let (mut read, mut read_crc) = (0, crc32c(b""));
     loop {

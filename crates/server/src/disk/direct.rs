@@ -1,9 +1,8 @@
-//! Reading and writing files past the system's cache.
+//! Direct I/O: reading and writing files without the page cache.
 //!
-//! The log and the snapshots are seldom read, so in the cache they would only take memory: as much as
-//! the state itself. The cache's work on a page takes more processor time than the disk's. And a virtual
-//! machine that returns unused cache to its host may stall its disk meanwhile, for a tenth of a second with
-//! each 150 MB.
+//! The log and the snapshots are seldom read, so in the cache they would only take memory: as much as the
+//! state itself. Caching a page takes more CPU time than writing it to the disk. And a virtual machine that
+//! returns unused cache to its host may stall its disk meanwhile, for a tenth of a second per 150 MB.
 //!
 //! Where a file system refuses direct access, and on other systems than Linux, the same bytes go through the
 //! cache. Either way they are durable only after a sync, which on macOS is `F_FULLFSYNC`.
@@ -16,17 +15,17 @@ use std::path::Path;
 
 use rustix::io::{Errno, pread, retry_on_intr};
 
-/// The unit of the system's cache, and a multiple of every disk's sector.
+/// The page size of the page cache, and a multiple of every disk's sector size.
 pub(super) const PAGE_BYTES: usize = 4096;
-/// Read in one call. The log's syncs may wait behind it.
+/// The bytes read in one system call. The log's syncs may have to wait behind such a read.
 pub(super) const READ_BYTES: usize = 1 << 20;
 
-/// Memory that begins with a page, as direct access asks.
+/// A page-aligned buffer, as direct I/O requires.
 #[derive(Default, Debug)]
 pub(super) struct Aligned(Vec<u8>);
 
 impl Aligned {
-    /// So many bytes: as they were left, or all zero if it had fewer.
+    /// Returns `len` aligned bytes. They keep their old content, or are zeroed if the buffer had to grow.
     pub(super) fn bytes(&mut self, len: usize) -> &mut [u8] {
         if self.0.len() < len + PAGE_BYTES {
             self.0 = vec![0; len + PAGE_BYTES];
@@ -36,7 +35,7 @@ impl Aligned {
     }
 }
 
-/// A second way into an open file, past the cache, for as long as the file system takes that.
+/// A second descriptor of an open file, for direct I/O; `None` once the file system refuses that.
 #[derive(Default, Debug)]
 pub(super) struct Direct(Option<File>);
 
@@ -45,7 +44,7 @@ impl Direct {
         Self(open_direct(OpenOptions::new().write(true), path))
     }
 
-    /// Writes [`Aligned`] pages; says whether it did. Otherwise they have to go through the cache.
+    /// Writes [`Aligned`] pages by direct I/O. Returns false if the caller must write them through the cache.
     pub(super) fn write(&mut self, pages: &[u8], offset: u64) -> io::Result<bool> {
         match self.0.as_ref().map(|file| file.write_all_at(pages, offset)) {
             Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => self.0 = None,
@@ -73,7 +72,7 @@ impl Reading {
         })
     }
 
-    /// The next bytes; none at the end.
+    /// Reads the next bytes. Returns an empty slice at the end of the file.
     pub(super) fn next<'a>(&mut self, buffer: &'a mut Aligned) -> io::Result<&'a [u8]> {
         let pages = buffer.bytes(READ_BYTES);
         let len = self.read(pages)?;
@@ -83,7 +82,7 @@ impl Reading {
     fn read(&mut self, pages: &mut [u8]) -> io::Result<usize> {
         let mut read = |file| retry_on_intr(|| pread(file, &mut *pages, self.offset));
         let len = match self.direct.as_ref().map(&mut read) {
-            // Also behind a read that ended within a page.
+            // Direct I/O also fails after a read that ended within a page.
             None | Some(Err(Errno::INVAL)) => read(&self.file)?,
             Some(len) => len?,
         };
@@ -93,12 +92,12 @@ impl Reading {
     }
 }
 
-/// All bytes of a file. Reading many into one buffer is twice as fast as into new ones.
+/// Reads a whole file into `buffer`. Reusing one buffer for many files is twice as fast as allocating.
 pub(super) fn read_whole<'a>(path: &Path, buffer: &'a mut Aligned) -> io::Result<&'a [u8]> {
     read_range(path, 0..path.metadata()?.len(), buffer)
 }
 
-/// Some bytes of a file, as far as it has them.
+/// Reads a byte range of a file. The result is shorter if the file ends earlier.
 pub(super) fn read_range<'a>(
     path: &Path,
     range: Range<u64>,

@@ -1,7 +1,7 @@
 //! The file `EVIDENCE`: how far each node has reported its log as synced
 //! (`crates/node/src/peers/witness.rs`).
 //!
-//! A late or missing file accuses nobody. It only leaves an old directory unnoticed.
+//! A stale or missing file causes no false alarm. It only lets an outdated data directory go unnoticed.
 
 use std::io;
 use std::path::Path;
@@ -15,7 +15,7 @@ use super::replace_file;
 
 const EVIDENCE_FILE: &str = "EVIDENCE";
 
-/// How long a process that ends waits for its last file. The disk may hang.
+/// How long an exiting process waits for the last write of the file. The disk may hang.
 const LAST_WRITE: Duration = Duration::from_secs(2);
 
 pub(super) fn load(dir: &Path) -> Evidence {

@@ -17,16 +17,16 @@ use std::time::Duration;
 /// Whether this build can inject faults. A stray variable must not break a disk in production.
 const IS_ENABLED: bool = cfg!(any(test, debug_assertions));
 
-/// What goes wrong; nothing by default.
+/// The disk faults to inject; none by default.
 #[derive(Clone, Default, Debug)]
 pub struct Faults {
     file: Option<Arc<PathBuf>>,
-    /// What is left of the room. Below zero, the file has given more.
+    /// The simulated free space. It is negative while the fault file's `more-disk-bytes` is in use.
     room: Option<Arc<AtomicI64>>,
 }
 
 impl Faults {
-    /// As the environment says.
+    /// Reads the faults to inject from the environment.
     #[must_use]
     pub fn from_env() -> Self {
         if !IS_ENABLED {
@@ -41,7 +41,7 @@ impl Faults {
         }
     }
 
-    /// A disk with this many bytes of room.
+    /// Returns a disk with this many bytes of room.
     #[cfg(test)]
     pub(crate) fn with_room(bytes: u64) -> Self {
         Self {
@@ -50,7 +50,7 @@ impl Faults {
         }
     }
 
-    /// A disk that does what this file says.
+    /// Returns a disk that does what this file says.
     #[cfg(test)]
     pub(crate) fn with_file(path: PathBuf) -> Self {
         Self {
@@ -59,7 +59,7 @@ impl Faults {
         }
     }
 
-    /// To be called before each write of the log.
+    /// Injects write faults. Call it before each write of the log.
     ///
     /// # Errors
     /// If the write is to fail.
@@ -67,7 +67,7 @@ impl Faults {
         self.error_if_told("write-fail", "write-full")
     }
 
-    /// To be called before each sync of the log. May take long.
+    /// Injects sync faults, and may block for long. Call it before each sync of the log.
     ///
     /// # Errors
     /// If the sync is to fail.
@@ -84,7 +84,7 @@ impl Faults {
         self.error_if_told("sync-fail", "sync-full")
     }
 
-    /// An I/O error if the file has the word `fail`, or a full disk if it has the word `full`.
+    /// Returns an I/O error if the fault file contains `fail`, or a full-disk error if it contains `full`.
     fn error_if_told(&self, fail: &str, full: &str) -> io::Result<()> {
         if self.says(fail) {
             Err(io::Error::from_raw_os_error(EIO))
@@ -95,7 +95,7 @@ impl Faults {
         }
     }
 
-    /// Takes room on the disk.
+    /// Takes `bytes` from the simulated free space.
     ///
     /// # Errors
     /// If there is not that much.
@@ -111,7 +111,7 @@ impl Faults {
         .map_err(|_| io::Error::from(io::ErrorKind::StorageFull))
     }
 
-    /// The room that is left, if it is limited.
+    /// Returns the simulated free space, if it is limited.
     pub(super) fn room(&self) -> Option<u64> {
         let left = self.room.as_ref()?.load(Ordering::Acquire);
         Some(left.saturating_add(self.more_room()).max(0) as u64)
@@ -123,7 +123,7 @@ impl Faults {
             .map_or(0, signed)
     }
 
-    /// Gives room back.
+    /// Adds `bytes` to the simulated free space.
     pub fn give_room(&self, bytes: u64) {
         if let Some(room) = &self.room {
             room.fetch_add(signed(bytes), Ordering::AcqRel);
@@ -140,7 +140,7 @@ impl Faults {
     }
 }
 
-/// The number behind a word.
+/// Parses the number on the line that begins with `word`.
 fn number_in(text: &str, word: &str) -> Option<u64> {
     let number = text.lines().find_map(|line| line.strip_prefix(word))?;
     number.trim().parse().ok()
@@ -150,5 +150,4 @@ fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-/// Input/output error, as a broken disk reports it.
 const EIO: i32 = 5;

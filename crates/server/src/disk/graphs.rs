@@ -16,7 +16,7 @@ use super::{make_dir, private_file};
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::threads::spawn;
 
-/// The work of encoding one piece, of under a megabyte. Each is synced, so the log never waits for much.
+/// The work budget for encoding one chunk of under a megabyte. Each is synced, so the log never waits long.
 const PIECE_UNITS: u64 = 1 << 20;
 
 pub(super) fn start(data_dir: &Path, mailbox: Mailbox) -> io::Result<Sender<GraphFiles>> {
@@ -59,7 +59,7 @@ fn run(dir: &Path, GraphFiles { group, job, hosted }: GraphFiles) -> Option<Load
                         "cannot save the graph of an index in {}: {error}",
                         dir.display()
                     );
-                    // The log may need the room.
+                    // Delete all cache files: the log may need the disk space.
                     remove(dir, |_| true);
                 }
             }
@@ -69,7 +69,7 @@ fn run(dir: &Path, GraphFiles { group, job, hosted }: GraphFiles) -> Option<Load
     None
 }
 
-/// `encode` appends a piece, and returns whether that is the last.
+/// Writes a cache file in synced chunks. `encode` appends a chunk, and returns true if it is the last.
 fn store(
     dir: &Path,
     path: PathBuf,
@@ -88,7 +88,7 @@ fn store(
     }
 }
 
-/// A file that cannot be removed takes room and does no harm.
+/// Removes the matching files. Ignores errors, since a leftover file only takes disk space.
 fn remove(dir: &Path, is_unwanted: impl Fn(&str) -> bool) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         if is_unwanted(&entry.file_name().to_string_lossy()) {

@@ -1,5 +1,5 @@
-//! Loading states while the node runs: those that no client waits for at a start, and those that have left
-//! the memory for a snapshot that then broke off ([`kvorum_node::replay`]).
+//! Loads shard states while the node runs: those that no client waits for at a start, and those that were
+//! dropped from memory for an incoming snapshot whose transfer then failed ([`kvorum_node::replay`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,19 +16,19 @@ use super::startup::{is_unneeded, load_snapshots};
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::threads::spawn;
 
-/// Beside a busy thread of usual priority the loading gets a quarter of a processor. With less, the entries
-/// that arrive meanwhile would fill the memory.
+/// The loading thread's nice value, which gives it a quarter of a CPU beside a busy thread. With less, the
+/// entries that arrive meanwhile would fill the memory.
 const NICENESS: i32 = 5;
 
-/// States that are to be loaded.
+/// The shard states to load in the background.
 #[derive(Debug)]
 pub struct LateLoad {
     config: Config,
     recovered: Recovered,
-    /// The log as it was when the states were asked for.
+    /// The log's segments at the time when the load was requested.
     segments: Vec<(SegmentId, PathBuf)>,
     snapshot_dir: PathBuf,
-    /// Older files of these groups. Only loading shows which of them a patch rests on.
+    /// Older snapshot files of these groups. Only loading shows which of them is the base of a patch.
     stale_snapshots: Vec<(GroupId, u64)>,
 }
 
@@ -69,7 +69,7 @@ impl LateLoad {
     /// Loads on a thread of its own, and reports each state.
     pub fn start(self, mailbox: Mailbox) -> io::Result<()> {
         spawn("kvorum-load", move || {
-            // Elsewhere it would lower the whole process.
+            // On other systems, `nice` would lower the priority of the whole process.
             if cfg!(target_os = "linux") {
                 let _ = rustix::process::nice(NICENESS);
             }

@@ -1,7 +1,7 @@
 //! The thread that reads old entries of the log for followers.
 //!
-//! It reads past the system's cache like all other readers (`direct.rs`), and decodes here, so that the event
-//! loop only passes the entries on.
+//! It uses direct I/O like all other readers (`direct.rs`), and decodes the entries, so that the event loop
+//! only passes them on.
 
 use std::sync::mpsc::Receiver;
 

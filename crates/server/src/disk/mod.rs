@@ -1,21 +1,20 @@
-//! The disk, behind threads.
+//! All disk I/O of a node, on background threads.
 //!
-//! - The **log thread** writes a batch to its segment and syncs it. The event loop may do the same itself
-//!   where waiting costs nobody ([`sync_policy`]).
-//! - The **segments thread** makes the files of segments ahead of need, and takes them back
-//!   ([`segments`]).
+//! - The **log thread** writes a batch to its segment and syncs it. The event loop may do that itself when
+//!   blocking delays no one ([`sync_policy`]).
+//! - The **segments thread** creates segment files ahead of need, and recycles them ([`segments`]).
 //! - The **bulk thread** writes snapshot files, slowly ([`bulk`]).
 //! - A **receive thread** writes each snapshot file that arrives from a primary.
 //! - The **read thread** reads old entries for followers (`log_reader`).
 //! - The **graphs thread** keeps the cache files of search indexes (`graphs`).
 //! - The **unlink thread** removes the names of old snapshot files.
 //! - The **removal thread** frees the blocks of removed files, slowly too (`removal`).
-//! - The **evidence thread** writes what nodes have synced (`evidence`), and the **files thread** looks
-//!   whether the files are still there (`presence`).
+//! - The **evidence thread** records how far nodes have synced (`evidence`), and the **files thread** checks
+//!   that the files still exist (`presence`).
 //!
-//! A write that finds no room is repeated until there is some (`writer`). Any other failed write of the log,
-//! and every failed sync of it, is the last thing these threads do: [`DiskReport::Failed`] goes to the event
-//! loop, and the process ends without another reply.
+//! A write to a full disk is retried until there is space (`writer`). Any other failed write of the log, and
+//! every failed sync of it, is fatal: [`DiskReport::Failed`] goes to the event loop, and the process ends
+//! without another reply.
 
 pub mod bulk;
 mod direct;
@@ -59,23 +58,21 @@ use segments::SegmentFiles;
 use sync_policy::{SyncPolicy, Turn, Where};
 use writer::{LogWriter, Unwritten};
 
-/// Between two attempts at what found no room on the disk.
+/// The pause before an operation is retried on a full disk.
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
 
 /// One batch of the log.
 #[derive(Debug)]
 pub struct Append {
-    /// The segment.
     pub segment: SegmentId,
-    /// Where in it.
+    /// The byte offset in the segment.
     pub offset: u32,
-    /// The batch.
+    /// The batch's sequence number.
     pub upto: BatchSeq,
-    /// Its bytes.
     pub frame: Bytes,
 }
 
-/// What the segments thread is asked.
+/// A request to the segments thread.
 #[derive(Debug)]
 enum SegmentJob {
     Make(SegmentId),
@@ -104,7 +101,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// The manifest, which the log's writer changes too.
+    /// Returns the manifest, which the log's writer changes too.
     pub(crate) fn manifest(&self) -> Arc<std::sync::Mutex<KeptManifest>> {
         Arc::clone(&self.writer.manifest)
     }
@@ -173,15 +170,15 @@ impl Disk {
         })
     }
 
-    /// Gives this batch to the log thread, and a report follows. Or hands it back, if the policy says
-    /// that the event loop is to write it itself with [`Disk::append_here`], once nothing else is to be done.
+    /// Passes a batch to the log thread, which reports when it is durable. If the sync policy chooses inline,
+    /// returns the batch instead: the event loop then calls [`Disk::append_here`] after its other work.
     pub fn begin(&mut self, append: Append, turn: Turn) -> Option<Append> {
         let turn = Turn {
             frame_bytes: append.frame.len(),
             bulk_writing: self.bulk.is_writing(),
             ..turn
         };
-        // With a batch in front of it at the log thread it must queue behind that one.
+        // If the log thread still has an earlier batch, this one must queue behind it.
         if self.policy.choose(turn) == Where::Inline && self.outstanding == 0 {
             return Some(append);
         }
@@ -194,11 +191,11 @@ impl Disk {
         let _ = self.appends.send(append);
     }
 
-    /// Writes and syncs here and now; the batch that is durable when this returns. `None` if there is no
-    /// room: the log thread waits for some, and a report follows.
+    /// Writes and syncs a batch on the calling thread, and returns its number. Returns `None` if the disk is
+    /// full: the log thread then waits for space, and a `DiskReport` follows.
     ///
     /// # Errors
-    /// If that failed: the process must end.
+    /// If the write or the sync failed: the process must end.
     pub fn append_here(&mut self, append: Append) -> Result<Option<BatchSeq>, String> {
         assert_eq!(self.outstanding, 0, "batches are written in their order");
         match self.writer.append(&append) {
@@ -215,13 +212,12 @@ impl Disk {
         }
     }
 
-    /// Has the manifest note this level, durably, before the next batch is written. A snapshot of that level
-    /// may be stored earlier: no program reads it before a batch refers to it.
+    /// Has the manifest record this level (feature version) durably before the next batch is written. A
+    /// snapshot of that level may be stored earlier: no binary reads it before a batch refers to it.
     pub fn raise_level(&self, level: u32) {
         self.writer.raise_level(level);
     }
 
-    /// Gives a job to the graphs thread.
     pub fn work_on_graphs(&self, job: GraphFiles) {
         let _ = self.graphs.send(job);
     }
@@ -243,22 +239,22 @@ impl Disk {
         }
     }
 
-    /// Makes the segment's file; a report follows.
+    /// Has the segment's file created. A `DiskReport` follows.
     pub fn prepare(&self, segment: SegmentId) {
         let _ = self.segments.send(SegmentJob::Make(segment));
     }
 
-    /// Takes the segment's file back.
+    /// Has the segment's file recycled or removed.
     pub fn free(&self, segment: SegmentId) {
         let _ = self.segments.send(SegmentJob::Free(segment));
     }
 
-    /// Reads old entries; a report follows.
+    /// Has old log entries read. A `DiskReport` follows.
     pub fn read_log(&self, read: Box<LogRead>) {
         let _ = self.reads.send(read);
     }
 
-    /// Loads a state again; a report follows.
+    /// Reloads a shard's state on a new thread. A `DiskReport` follows.
     pub fn load_state(&self, reload: Reload) -> io::Result<()> {
         let (files, dir) = (self.files.clone(), self.snapshot_dir.clone());
         let mailbox = self.mailbox.clone();
@@ -268,7 +264,7 @@ impl Disk {
         })
     }
 
-    /// Drops something large.
+    /// Drops a large value on another thread, so that freeing it does not block the event loop.
     pub fn discard(&self, discarded: Discarded) {
         let _ = self.discards.send(discarded);
     }
@@ -279,11 +275,11 @@ impl Disk {
 pub struct DiskOptions {
     /// How many nodes share the free space; `None` if it is not to be watched.
     pub nodes_here: Option<u32>,
-    /// Where the log is synced.
+    /// Which thread syncs the log.
     pub sync: SyncMode,
     /// Bytes a second for snapshots.
     pub snapshot_bandwidth: u64,
-    /// What goes wrong on purpose, in tests.
+    /// The faults that tests inject.
     pub faults: Faults,
 }
 
@@ -312,14 +308,13 @@ fn run_segments(files: &SegmentFiles, jobs: &Receiver<SegmentJob>, mailbox: &Mai
     }
 }
 
-/// Makes the names in this directory durable.
+/// Fsyncs a directory, which makes the names in it durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     std::fs::File::open(dir)?.sync_all()
 }
 
-/// Makes a directory, and those above it that are missing, so that a power cut does not take it away with
-/// everything that is synced inside: that is durable in the directory, and the directory itself is a name in
-/// the one above. Only the owner may enter a new directory.
+/// Creates a directory and its missing parents durably. Each parent is synced, or a power cut could lose the
+/// new directory with all synced files in it. Only the owner may enter a new directory.
 pub fn make_dir(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
@@ -344,17 +339,17 @@ pub fn private_file() -> OpenOptions {
     options
 }
 
-/// The directory that a name is in.
+/// Returns the parent directory of `path`, or `.` for a bare name.
 fn above(path: &Path) -> &Path {
     path.parent()
         .filter(|dir| !dir.as_os_str().is_empty())
         .unwrap_or(Path::new("."))
 }
 
-/// Writes a small file so that after a crash it is there whole, old or new.
+/// Replaces a small file atomically and durably: a crash leaves either the old or the new content.
 ///
 /// # Errors
-/// As the system says; the old file is then still in place.
+/// If a system call fails; the old file is then still in place.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     use std::io::Write;
     let temporary = path.with_extension("tmp");

@@ -3,11 +3,12 @@
 //! Three limits hold, and the slowest one decides:
 //!
 //! - A bandwidth, for all files together.
-//! - Pauses are never shorter than the step before took. On a busy machine steps take longer, and so others
-//!   get their turn.
-//! - Twice as fast as the log grows, and what clients leave besides. A snapshot begins when the log has as
-//!   many bytes as the last one, and must be done before as many have come again. This limit does not hold
-//!   for a file that arrives from a primary: the shard lacks a replica until that file is complete.
+//! - A pause is never shorter than the previous step took. On a busy machine steps take longer, and so other
+//!   work gets its turn.
+//! - Twice the rate at which the log grows, plus the bandwidth that clients leave unused. A snapshot begins
+//!   when the log is as large as the last snapshot, and must finish before the log has grown by as much
+//!   again. This limit does not hold for a file that arrives from a primary: the shard lacks a replica until
+//!   that file is complete.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -16,18 +17,18 @@ use std::time::{Duration, Instant};
 use crate::metrics::Counter;
 use crate::sockets::TICK;
 
-/// A step takes no further piece beyond this.
+/// A step (the writes between two syncs) takes no further chunk once it has this many bytes.
 const STEP_BYTES_MAX: u64 = 1 << 20;
 
 /// The limits that all files share, in bytes a second.
 #[derive(Debug)]
 pub(super) struct Limits {
     bandwidth: AtomicU64,
-    /// The bandwidth of the settings.
+    /// The bandwidth from `--snapshot-bandwidth`, which applies unless it is overridden.
     bandwidth_given: u64,
-    /// What clients leave.
+    /// The bandwidth that clients leave unused.
     granted: AtomicU64,
-    /// Until when the steps so far use up the bandwidth.
+    /// The time until which the steps so far have used up the bandwidth.
     used_until: Mutex<Instant>,
 }
 
@@ -49,7 +50,7 @@ impl Limits {
             .store(rate.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Takes a step's part of the bandwidth, and returns when the next step may begin.
+    /// Charges a step's bytes to the bandwidth, and returns when the next step may begin.
     fn spend(&self, bytes: u64, began: Instant) -> Instant {
         let bandwidth = self.bandwidth.load(Ordering::Relaxed).max(1);
         let mut used_until = self
@@ -62,7 +63,7 @@ impl Limits {
     }
 }
 
-/// The pace of one file.
+/// The rate limiter of one snapshot file.
 pub(super) struct Pace<'a> {
     limits: &'a Limits,
     /// The bytes written to the log, if the file yields to clients.
@@ -81,8 +82,8 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// After how many bytes to sync and pause. Clients wait less behind a short step, but on a slow disk only
-    /// long ones keep up with a fast log.
+    /// Returns the bytes to write before the next sync and pause. A short step delays clients less, but on a
+    /// slow disk only long ones keep up with a fast log.
     pub(super) fn step_bytes(&self) -> u64 {
         match self.log_bytes.is_none() || self.limits.granted.load(Ordering::Relaxed) == u64::MAX {
             true => STEP_BYTES_MAX,
@@ -90,7 +91,7 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// Pauses after a step that took this long.
+    /// Sleeps after a step of `len` bytes that lasted `took`, as long as the limits require.
     pub(super) fn give_way(&mut self, len: u64, took: Duration) {
         let now = Instant::now();
         let next = self.limits.spend(len, now.checked_sub(took).unwrap_or(now));

@@ -1,12 +1,12 @@
-//! Writing segments and snapshots in whole pages, past the system's cache (`direct.rs`).
+//! Writes segments and snapshots in whole pages, by direct I/O (`direct.rs`).
 //!
-//! A batch begins in the page in which the one before it ended, so that page is kept and written again with
-//! the same bytes. Zeros follow up to the end of the batch's last page: to a reader of the log, zeros and the
-//! bytes of an earlier use are the same. So the system never has to read a page in order to change it. The
-//! pieces of a snapshot are written like batches, and its file is cut to its length at the end.
+//! A batch begins in the page in which the previous one ended, so that page is kept and written again with
+//! the same bytes. Zeros pad the batch's last page: a reader of the log treats zeros like the leftovers of an
+//! earlier use. So the system never has to read a page in order to change it. The chunks of a snapshot are
+//! written like batches, and its file is truncated to its length at the end.
 //!
-//! The first write of a reserved block changes the file system's records, and the sync has to write those
-//! too. So a small batch that reaches such blocks takes more zeros along, and the next batches only
+//! The first write of a preallocated block changes the file system's metadata, which the sync has to write
+//! too. So a small batch that reaches such blocks also writes zeros ahead, and the next batches only
 //! overwrite.
 
 use std::fs::File;
@@ -21,14 +21,14 @@ use rustix::fs::{SeekFrom, seek};
 use super::direct::{Aligned, Direct, PAGE_BYTES};
 use super::segments::SegmentFiles;
 
-/// Written in one call.
+/// The maximum bytes of one direct write.
 const WRITE_BYTES: usize = 2 << 20;
-/// The same through the cache. It holds them as one unit, and each later small batch costs as much as its
-/// unit is large: with 1 MiB half as much again.
+/// The maximum bytes of one write through the page cache. The cache holds them as one unit, and a later small
+/// batch costs more the larger its unit is: 50% more with 1 MiB.
 const CACHED_WRITE_BYTES: usize = 32 << 10;
-/// The zeros that a small batch takes along into reserved blocks.
+/// The zeros that a small batch writes ahead into preallocated blocks.
 const AHEAD_BYTES: u64 = 256 << 10;
-/// For larger batches the file system's records cost less than writing each byte twice.
+/// The largest batch that writes zeros ahead. Above it, metadata updates cost less than writing twice.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// The file that batches are written to.
@@ -36,13 +36,13 @@ const SMALL_BYTES_MAX: usize = 16 << 10;
 pub(super) struct Pages {
     file: Arc<File>,
     file_bytes: u64,
-    /// From here on the blocks are only reserved. A wrong guess costs only time.
+    /// The offset from which blocks are preallocated but unwritten. A wrong guess costs only time.
     reserved_from: u64,
     direct: Direct,
     buffer: Aligned,
     /// Where the last batch ended.
     end: u64,
-    /// What the file has from the start of that page up to there.
+    /// The file's content from the start of the last written page up to `end`.
     tail: Vec<u8>,
 }
 
@@ -55,7 +55,7 @@ impl Pages {
         })
     }
 
-    /// Of an open file that may have so many bytes.
+    /// Creates a writer for an open file that may grow to `file_bytes`.
     pub(super) fn of(file: Arc<File>, path: &Path, file_bytes: u64) -> Self {
         Self {
             file,
@@ -68,7 +68,7 @@ impl Pages {
         }
     }
 
-    /// Writes a batch, and says whether it took zeros along. After an error it may be written again.
+    /// Writes a batch, and returns true if it also wrote zeros ahead. May be retried after an error.
     pub(super) fn write(&mut self, frame: &[u8], offset: u64) -> io::Result<bool> {
         let start = offset - offset % PAGE_BYTES as u64;
         if offset != self.end {

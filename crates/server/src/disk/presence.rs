@@ -1,4 +1,4 @@
-//! Notices files that are deleted, replaced or cut while the node runs.
+//! Detects files that are deleted, replaced or truncated while the node runs.
 //!
 //! The node keeps writing to its open files, and its state is in memory. So nothing fails before the next
 //! start, when it is too late for a backup. The node goes on serving, since a backup needs it.
@@ -20,10 +20,10 @@ use crate::identity::MANIFEST_FILE;
 
 const LOOK: Duration = Duration::from_secs(1);
 
-/// A file counts as missing after so many looks in a row. The lists of needed files lag behind removals.
+/// A file counts as missing after this many checks in a row. The lists of needed files lag behind removals.
 const MISSES_MIN: u32 = 3;
 
-/// What the event loop and the watching thread tell each other.
+/// The state that the event loop shares with the thread that checks the files.
 #[derive(Default, Debug)]
 pub(crate) struct Presence {
     snapshots: Mutex<Vec<(GroupId, u64)>>,
@@ -50,7 +50,7 @@ impl Presence {
         Ok(presence)
     }
 
-    /// Takes the snapshots that the log names, and returns a file that a start would lack.
+    /// Updates the list of snapshots that the log refers to. Returns a missing file that a restart needs.
     pub(crate) fn exchange(
         &self,
         snapshots: impl Iterator<Item = (GroupId, u64)>,
@@ -79,7 +79,7 @@ impl Presence {
     }
 }
 
-/// A segment whose name no longer leads to the open file, or that is shorter than when it was first seen.
+/// Finds a segment whose path no longer leads to the open file, or that is shorter than when first seen.
 fn damaged_segment(
     files: &SegmentFiles,
     lengths: &mut BTreeMap<SegmentId, u64>,

@@ -1,9 +1,9 @@
 //! Removing large files without holding up the log.
 //!
-//! A file system that discards freed blocks keeps the disk busy for a tenth of a second with each 100 MB, and
-//! the log's syncs wait behind that. So a file loses its name at once, and its blocks in small steps. A crash
-//! in between leaves no name, and the file system frees the rest. A disk that is nearly full gets all at
-//! once.
+//! A file system that discards freed blocks keeps the disk busy for a tenth of a second per 100 MB, and the
+//! log's syncs wait behind that. So a file is unlinked immediately, and then truncated in small steps. After
+//! a crash in between, the file system frees the rest. On a nearly full disk, all blocks are freed
+//! immediately.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -19,14 +19,14 @@ use rustix::fs::fstatvfs;
 use super::{above, sync_dir};
 use crate::threads::spawn;
 
-/// Freed at once.
+/// The bytes that are freed in one step.
 const STEP_BYTES: u64 = 4 << 20;
-/// The pause after a step is so many times as long as the step took, and at least [`PAUSE_MIN`].
+/// The pause after a step is the step's duration times this factor, and at least [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// Files that wait for their steps. A further one is freed at once, since each takes room on the disk.
+/// The maximum number of files queued for shrinking. More are freed immediately, since each takes disk space.
 const WAITING_MAX: usize = 16;
-/// With less room on the disk, the room counts more than the log's latency.
+/// With less free disk space, files are freed immediately: space then matters more than the log's latency.
 const ROOM_BYTES_MIN: u64 = 1 << 30;
 
 /// The handle on the thread that frees the blocks.
@@ -36,7 +36,7 @@ pub(super) struct Remover {
     unfreed_bytes: Arc<AtomicU64>,
 }
 
-/// A file without a name. Its bytes count as unfreed until it is dropped.
+/// An unlinked file that is still open. Its bytes count as unfreed until it is dropped.
 struct Removed {
     file: File,
     bytes: u64,
@@ -59,16 +59,16 @@ impl Remover {
         })
     }
 
-    /// The room that removed files have yet to give back.
+    /// Returns the disk space that removed files still occupy.
     pub(super) fn unfreed_bytes(&self) -> u64 {
         self.unfreed_bytes.load(Relaxed)
     }
 
-    /// As [`std::fs::remove_file`], but the room comes back a little later.
+    /// Like [`std::fs::remove_file`], but frees the disk space gradually.
     pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path);
         std::fs::remove_file(path)?;
-        // A shortened segment that came back under its name would be damage.
+        // Sync the unlink first: a truncated segment that reappeared after a crash would count as damage.
         if let Some(file) = file.ok().and_then(|file| self.count(file))
             && sync_dir(above(path)).is_ok()
         {
@@ -78,7 +78,7 @@ impl Remover {
     }
 
     fn count(&self, file: File) -> Option<Removed> {
-        // An operator's hard link must keep its bytes.
+        // Do not truncate a file to which an operator has made a hard link.
         let bytes = file
             .metadata()
             .ok()

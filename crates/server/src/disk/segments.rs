@@ -7,14 +7,14 @@
 //! ```
 //!
 //! A file has its full size and all its blocks before it becomes a segment. Overwriting blocks that were
-//! already written needs no change of the file system's own records, so a sync then writes the data and
-//! nothing else. Files are therefore kept and used again.
+//! already written changes no file system metadata, so a sync then writes only the data. Files are therefore
+//! recycled.
 //!
 //! The blocks of a new file are only reserved. Filling them would write every byte twice, and hold up the
 //! log's syncs. Where that pays, the log writes zeros just ahead of itself (`pages.rs`).
 //!
-//! A file used again still holds its old bytes. That is why each sector carries the segment's number:
-//! what is left of an earlier use is told apart from what was written now.
+//! A recycled file still holds its old bytes. That is why each sector carries the segment's number, which
+//! distinguishes new data from the leftovers of an earlier use.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, Permissions};
@@ -32,10 +32,10 @@ use super::pages::Pages;
 use super::removal::Remover;
 use super::{FILE_MODE, ROOM_PAUSE, make_dir, private_file, sync_dir};
 
-/// Files that are kept for another use; more are removed. A busy shard's snapshot frees five or six at once.
+/// The maximum number of files kept for reuse. A busy shard's snapshot frees five or six together.
 const FREE_FILES_MAX: usize = 8;
-/// Written and synced at once where a file system cannot reserve blocks. All at once would hold up every
-/// other sync of the disk.
+/// The zeros written per sync if the file system cannot preallocate. Filling a whole segment in one go would
+/// delay every other sync of the disk.
 const FILL_BYTES: usize = 256 << 10;
 
 /// The segment files of one log.
@@ -66,7 +66,7 @@ impl SegmentFiles {
     ) -> io::Result<Self> {
         let dir = log_dir(dir, log_number);
         make_dir(&dir)?;
-        // Names that a killed process left may not be on the disk yet, and are about to be believed.
+        // A killed process may have left unsynced directory entries, and recovery is about to rely on them.
         sync_dir(&dir)?;
         let mut state = State {
             open: BTreeMap::new(),
@@ -112,24 +112,23 @@ impl SegmentFiles {
         &self.remover
     }
 
-    /// The segments in use, oldest first.
+    /// Returns the segments in use, oldest first.
     #[must_use]
     pub fn in_use(&self) -> Vec<SegmentId> {
         self.lock().open.keys().copied().collect()
     }
 
-    /// Size of a segment in bytes.
     #[must_use]
     pub fn segment_bytes(&self) -> u64 {
         self.segment_bytes
     }
 
-    /// Where a segment in use is.
+    /// Returns the path of a segment in use.
     pub(super) fn path_in_use(&self, segment: SegmentId) -> PathBuf {
         self.path("wal", segment)
     }
 
-    /// The open file of a segment in use.
+    /// Returns the open file of a segment in use.
     ///
     /// # Errors
     /// If there is no such segment.
@@ -142,12 +141,10 @@ impl SegmentFiles {
         })
     }
 
-    /// Makes the file of a segment; durable, also its name, when this returns. One that an earlier
-    /// process made is taken as it is.
+    /// Creates a segment's file durably, including its name. Reuses one that an earlier process created.
     ///
     /// # Errors
-    /// As the system says; nothing is left behind then. [`is_full`] tells a full disk from a broken
-    /// one.
+    /// If a system call fails; nothing is left behind then. [`is_full`] tells a full disk from a broken one.
     pub fn make(&self, segment: SegmentId) -> io::Result<()> {
         if let Ok(file) = self.file(segment) {
             if file.metadata()?.len() == self.segment_bytes {
@@ -196,10 +193,10 @@ impl SegmentFiles {
         made
     }
 
-    /// Takes a segment's file back, for another use or for good. Waits where even that needs room.
+    /// Recycles or removes a segment's file. Waits if the disk is too full even for that.
     pub fn free(&self, segment: SegmentId) -> io::Result<()> {
         while let Err(error) = self.keep_or_remove(segment) {
-            // Somebody has deleted it. The node must live to give a backup.
+            // Someone has deleted the file. Keep running, so that the operator can still take a backup.
             if error.kind() == io::ErrorKind::NotFound {
                 return Ok(());
             }
@@ -208,13 +205,13 @@ impl SegmentFiles {
             }
             std::thread::sleep(ROOM_PAUSE);
         }
-        // Oldest first must also hold for the names on the disk.
+        // Segments must also disappear from the disk oldest first, so sync each change of a name.
         sync_dir(&self.dir)
     }
 
     fn keep_or_remove(&self, segment: SegmentId) -> io::Result<()> {
-        // The log thread may hold the file a moment longer: it never writes there any more. It needs the lock
-        // for each batch, so no call of the system is made under it.
+        // The log thread may hold the file a moment longer, but never writes to it again. That thread needs
+        // the lock for each batch, so no system call is made under the lock.
         self.lock().open.remove(&segment);
         let path = self.path("wal", segment);
         let is_wanted = self.lock().free.len() < FREE_FILES_MAX;
@@ -229,7 +226,7 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Gives the room of one file that is kept for another use back to the disk, if there is such a file.
+    /// Deletes one of the files that are kept for reuse, if there is any, to free disk space.
     pub fn remove_a_free_file(&self) {
         // The log thread needs the lock, so it is not held meanwhile.
         let old = self.lock().free.pop();
@@ -247,7 +244,7 @@ impl SegmentFiles {
     }
 }
 
-/// Takes the blocks of a new file by writing zeros.
+/// Allocates the blocks of a new file by writing zeros.
 fn fill(file: &Arc<File>, path: &Path, bytes: u64) -> io::Result<()> {
     let (mut pages, zeros) = (Pages::of(file.clone(), path, bytes), vec![0; FILL_BYTES]);
     for at in (0..bytes).step_by(FILL_BYTES) {
@@ -257,7 +254,7 @@ fn fill(file: &Arc<File>, path: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// The segments in use in a log's directory below `dir`, oldest first, without opening them.
+/// Returns the segments in use in a log's directory below `dir`, oldest first, without opening them.
 pub fn list(dir: &Path, log_number: u32) -> io::Result<Vec<SegmentId>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(log_dir(dir, log_number))? {
@@ -271,7 +268,7 @@ pub fn list(dir: &Path, log_number: u32) -> io::Result<Vec<SegmentId>> {
     Ok(found)
 }
 
-/// Where a segment in use is.
+/// Returns the path of a segment in use.
 #[must_use]
 pub fn path_of(dir: &Path, log_number: u32, segment: SegmentId) -> PathBuf {
     log_dir(dir, log_number).join(file_name("wal", segment))
@@ -285,8 +282,8 @@ fn file_name(kind: &str, segment: SegmentId) -> String {
     format!("{kind}-{:010}", segment.0)
 }
 
-/// Whether this error says that there is no room, which passes, rather than that the disk is broken. Nor is
-/// it if too many files and connections are open.
+/// Returns true if the error is a temporary lack of disk space or of file descriptors, and so does not mean
+/// that the disk is broken.
 #[must_use]
 pub fn is_full(error: &io::Error) -> bool {
     let is_short_of_files = matches!(

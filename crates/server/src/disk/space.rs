@@ -1,8 +1,8 @@
-//! Tells the node how much of its disk is free, and frees what it can when that is little.
+//! Reports the free disk space to the node, and frees spare files when space is low.
 //!
-//! The node keeps a reserve of its own, but another program can fill the disk. For that day the file
-//! `BALLAST` takes a little room. That is enough for the snapshots of emptied shards, which free the rest. It
-//! is removed only just before a snapshot is written, or the other program would take that room too.
+//! The node keeps a reserve of its own, but another program can fill the disk. For that case the file
+//! `BALLAST` holds a little space. That is enough for the snapshots of emptied shards, which free the rest.
+//! It is removed only just before a snapshot is written, or the other program would take that space too.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,20 +19,20 @@ use crate::mail::{DiskReport, Mail, Mailbox};
 const BALLAST_FILE: &str = "BALLAST";
 const BALLAST_BYTES: u64 = 2 << 20;
 
-/// Old segments are kept for reuse only while the disk has room for so many more, and twice the snapshots.
+/// Old segments are kept for reuse only while this many more, plus twice the snapshots, fit on the disk.
 const SPARE_SEGMENTS: u64 = 16;
 
-/// The time between two looks with that much room, and without.
+/// The interval between checks of the free space. `QUICK_LOOK` applies when space is low.
 const LOOK: Duration = Duration::from_millis(500);
 const QUICK_LOOK: Duration = Duration::from_millis(25);
 
-/// A finished snapshot gets so long to replace the older one, which takes a sync of the log.
+/// The time allowed for a finished snapshot to replace the older one, which takes a sync of the log.
 const REPLACEMENT: Duration = Duration::from_millis(200);
 
-/// The bytes of a finished snapshot that stands beside the file that it is to replace.
+/// Tracks the bytes of a finished snapshot while the file that it replaces still exists.
 #[derive(Default)]
 struct Overlap {
-    /// The bytes of all finished snapshots, at the last look.
+    /// The bytes of all finished snapshots, at the last check.
     stored: Option<u64>,
     /// By how much `stored` last grew, and when.
     growth: Option<(u64, Instant)>,
@@ -77,7 +77,7 @@ impl Watch {
         }
     }
 
-    /// Runs as long as the process. A disk that does not tell its size is taken to have room.
+    /// Reports the free space until the process ends. A disk that hides it is assumed to have enough.
     pub(super) fn run(mut self, mailbox: &Mailbox) {
         let mut told = None;
         loop {
@@ -91,8 +91,9 @@ impl Watch {
         }
     }
 
-    /// The free bytes, and when to look again. Replacing a snapshot is what the reserve is for. So the new
-    /// file counts as free until the old one is removed, and then the old one until its blocks are freed.
+    /// Returns the free bytes, and the delay until the next check. The reserve exists for replacing
+    /// snapshots. So a new file counts as free until the old one is removed, and then the old one until its
+    /// blocks are freed.
     fn look(&mut self) -> io::Result<(u64, Duration)> {
         let (mut stored, mut unfinished) = (0, 0);
         for entry in std::fs::read_dir(&self.snapshots)?.flatten() {
@@ -130,7 +131,7 @@ fn free_bytes(dir: &Path) -> io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// Makes the ballast beside the directory of snapshots, as far as there is room for it.
+/// Creates or extends the file `BALLAST`, which holds disk space for emergencies, as far as space allows.
 pub(super) fn keep_ballast(snapshots: &Path) {
     let path = snapshots.with_file_name(BALLAST_FILE);
     let kept = path.metadata().map_or(0, |file| file.len());

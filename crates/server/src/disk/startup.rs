@@ -1,10 +1,10 @@
-//! From a directory to a core that can run: read the log, read the snapshots that it refers to, judge.
+//! Builds a runnable core from a data directory: reads the log and its snapshots, and checks them.
 //!
-//! The judgement is the core's ([`Recovery`]); what is added here is what an operator should do about it.
-//! A log that lost anything synced has lost promises, and a node that breaks promises is worse than one
-//! that is gone. It starts all the same, and says "lost" to whoever asks, and nothing else: a process that
-//! ended would be started again and again, and what is wrong would stand in its log alone. A snapshot that
-//! cannot be read is no broken promise: the replica takes another one from its primary.
+//! The core judges the log ([`Recovery`]); this module adds advice for the operator. A log that lost synced
+//! data has lost promises, and a node that breaks promises is worse than one that is gone. Such a node starts
+//! anyway, but only reports that it is lost: a process that exited would be restarted again and again, and
+//! only its log would show the cause. An unreadable snapshot is no broken promise: the replica gets another
+//! from its primary.
 //!
 //! A snapshot that the log does not name any more stays until the log has started. What was read may be
 //! only in the page cache:
@@ -44,16 +44,15 @@ const DEADLINE_MS: u64 = 5_000;
 const CHECKPOINT_MS: u64 = 10_000;
 /// How far a wall clock may be off the median before its node stops leading, in milliseconds.
 const CLOCK_SKEW_MS_MAX: u64 = 1_000;
-/// Heartbeats in a shortest election timeout, and the ordinary time between them in milliseconds.
+/// The minimum number of heartbeats per election timeout. `HEARTBEAT_MS` is their usual interval.
 const HEARTBEATS_MIN: u64 = 5;
 const HEARTBEAT_MS: u64 = 100;
 
-/// A core that can run, and what is left to be done for it.
+/// A core that is ready to run, and the startup work that remains.
 #[derive(Debug)]
 pub struct Started {
-    /// The core.
     pub node: Node,
-    /// What it wants done first.
+    /// The effects to carry out first.
     pub effects: Vec<Effect>,
     /// Snapshots that are of no use once the log has started, and must stay until then.
     pub stale_snapshots: Vec<(GroupId, u64)>,
@@ -62,7 +61,7 @@ pub struct Started {
     pub(crate) crashes: Records,
 }
 
-/// How this directory's log is laid out.
+/// Returns how this directory's log is laid out.
 #[must_use]
 pub fn log_options(manifest: &Manifest) -> LogOptions {
     let small = std::env::var("KVORUM_TEST_SEGMENT_BYTES")
@@ -74,7 +73,7 @@ pub fn log_options(manifest: &Manifest) -> LogOptions {
     }
 }
 
-/// Makes the core of what the directory holds.
+/// Builds the core from the log and the snapshots in the data directory.
 ///
 /// # Errors
 /// With a text that says what to do.
@@ -89,7 +88,7 @@ pub fn start(
 ) -> Result<Started, String> {
     let begin = std::time::Instant::now();
     let mut config = node_config(settings, manifest, secrets, log)?;
-    // A new cluster has no release to go back to, and must not stay at the first level.
+    // A new cluster has no release to roll back to, so it ignores `--hold-upgrade`.
     config.holds_upgrade &= manifest.log_begun || has_joined;
     let mut buffer = Aligned::default();
     let mut recovered = match recover(manifest, &config, files, &mut buffer)? {
@@ -100,7 +99,7 @@ pub fn start(
     config.incarnation = incarnation;
     let mut stale_snapshots = stale_snapshots(&snapshots_of(recovered.as_ref()), snapshot_dir)?;
     let (crashes, precautions) = crashes::begin(&settings.dir, recovered.as_ref())?;
-    // Only loading shows which of them a patch rests on.
+    // Keep a paused group's old snapshots: only loading shows which is the base of a patch.
     stale_snapshots.retain(|(group, _)| precautions.paused_in(*group).is_empty());
     config.precautions = Arc::new(precautions);
     let late = recovered.as_mut().and_then(|found| {
@@ -141,15 +140,15 @@ pub fn start(
     })
 }
 
-/// Whether an older file can go. A newest one that does not read may be a patch, and an operator may still
-/// bring it back.
+/// Returns true if the `older` snapshot can be removed. Not if the newest is unreadable: that may be a patch
+/// on it, which an operator may still repair.
 pub(super) fn is_unneeded(newest: &Result<Loaded, String>, older: u64) -> bool {
     newest
         .as_ref()
         .is_ok_and(|loaded| loaded.base != Some(older))
 }
 
-/// A node that answers for itself and for nothing that it ever promised.
+/// Builds a node whose log is damaged. It reports that, and takes part in no group.
 fn lost(settings: &Settings, config: Config, damage: &str) -> Started {
     tracing::error!(
         "the log in {} is damaged: {damage}. This node may have lost votes and writes that it \
@@ -165,17 +164,17 @@ fn lost(settings: &Settings, config: Config, damage: &str) -> Started {
     Started {
         node: Node::start_lost(config, &reason),
         effects: Vec::new(),
-        // Whoever looks into the directory may want them.
+        // Keep all snapshots, for whoever investigates the directory.
         stale_snapshots: Vec::new(),
         late: None,
         crashes: Records::default(),
     }
 }
 
-/// What the log says, or how it is damaged.
+/// Reads the log. Returns the recovered state, or an inner error that describes the damage.
 ///
 /// # Errors
-/// If it cannot be read: another attempt may do better.
+/// If the log cannot be read: a retry may succeed.
 fn recover(
     manifest: &Manifest,
     config: &Config,
@@ -195,7 +194,7 @@ fn recover(
     Ok(recovered.map_err(|damage| damage.to_string()))
 }
 
-/// Reads the log again, and applies what the first reading has not kept.
+/// Reads the log a second time, and applies the entries that the first pass did not keep in memory.
 fn replay(
     mut replay: Replay,
     files: &SegmentFiles,
@@ -220,7 +219,7 @@ fn read_segment<'a>(
         .map_err(|error| format!("cannot read segment {segment} of the log: {error}"))
 }
 
-/// The snapshots that the log refers to.
+/// Returns the snapshots that the log refers to.
 fn snapshots_of(recovered: Option<&Recovered>) -> BTreeMap<GroupId, u64> {
     let groups = recovered.into_iter().flat_map(|found| &found.groups);
     groups
@@ -229,8 +228,8 @@ fn snapshots_of(recovered: Option<&Recovered>) -> BTreeMap<GroupId, u64> {
         .collect()
 }
 
-/// The snapshots in the directory that the log does not refer to. Of these a newer one than the log knows
-/// is removed at once: its process died before the log could name it, so no log can.
+/// Returns the snapshots that the log does not refer to. Removes any that is newer than the log's: its
+/// process died before it could be logged, so no log can refer to it.
 fn stale_snapshots(
     wanted: &BTreeMap<GroupId, u64>,
     dir: &Path,
@@ -360,7 +359,7 @@ fn node_config(
     })
 }
 
-/// The panic that a test names in `KVORUM_TEST_PANIC`. A release build has none.
+/// Returns the panic that a test names in `KVORUM_TEST_PANIC`. A release build has none.
 fn planted() -> kvorum_base::Planted {
     #[cfg(debug_assertions)]
     if let Ok(name) = std::env::var("KVORUM_TEST_PANIC")

@@ -1,4 +1,4 @@
-//! Where a batch is synced: on the event loop's own thread, or on the log thread. The core cannot tell.
+//! Chooses where a batch is synced: inline on the event loop, or on the log thread. The core cannot tell.
 //!
 //! Syncing inline saves two wake-ups, which is a quarter of the throughput of a lone node under
 //! nothing but writes. But while the event loop waits for the disk it answers no reads, and an event loop
@@ -8,30 +8,30 @@
 
 use crate::config::SyncMode;
 
-/// Turns without reads before the event loop may sync inline.
+/// The number of turns without reads before the event loop may sync inline.
 const QUIET_TURNS: u32 = 8;
 /// Largest batch to be synced inline.
 const INLINE_BYTES_MAX: usize = 64 << 10;
-/// Syncs that are remembered.
+/// The number of recent syncs whose speed is remembered.
 const WINDOW: usize = 128;
-/// Syncs that may have been slow among them: with the second one the 99th percentile is slow.
+/// The most slow syncs in the window that still allow inline syncs. With two, the 99th percentile is slow.
 const SLOW_MAX: u32 = 1;
-/// What counts as slow: half a millisecond.
+/// A sync counts as slow from half a millisecond on.
 const SLOW_NANOS: u64 = 500_000;
 
 /// Where to sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Where {
-    /// Here and now.
+    /// On the event loop's thread.
     Inline,
     /// On the log thread.
     Helper,
 }
 
-/// What is known about the turn that made the batch.
+/// The facts about the current turn that decide where its batch is synced.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Turn {
-    /// Whether other nodes hold replicas of what is here.
+    /// True if other nodes have replicas of this node's groups.
     pub peers: bool,
     /// Whether other threads get their work from the event loop.
     pub has_threads: bool,
@@ -41,7 +41,7 @@ pub struct Turn {
     pub bulk_writing: bool,
 }
 
-/// Decides batch by batch.
+/// Decides for each batch whether to sync it inline or on the log thread.
 #[derive(Debug)]
 pub struct SyncPolicy {
     mode: SyncMode,
@@ -53,7 +53,7 @@ pub struct SyncPolicy {
 }
 
 impl SyncPolicy {
-    /// A policy that has seen nothing yet, and trusts the disk no more than that.
+    /// Creates a policy that assumes a slow disk until it has measured fast syncs.
     #[must_use]
     pub fn new(mode: SyncMode) -> Self {
         Self {
@@ -65,7 +65,7 @@ impl SyncPolicy {
         }
     }
 
-    /// Where to sync the batch of this turn.
+    /// Chooses where to sync the batch of this turn.
     pub fn choose(&mut self, turn: Turn) -> Where {
         self.quiet_turns = self.quiet_turns.saturating_add(1);
         let inline = match self.mode {
@@ -83,8 +83,7 @@ impl SyncPolicy {
         if inline { Where::Inline } else { Where::Helper }
     }
 
-    /// Notes that clients were answered without waiting for a sync: reads, which would wait for an inline
-    /// one.
+    /// Records that reads were answered in this turn. An inline sync would have delayed them.
     pub fn saw_reads(&mut self) {
         self.quiet_turns = 0;
     }

@@ -1,9 +1,9 @@
-//! Making a batch of the log durable, with what the manifest must say before and after it.
+//! Makes a batch of the log durable, and updates the manifest before and after it as needed.
 //!
 //! A segment's blocks are all reserved or written, but a file system that copies on write (btrfs, ZFS, XFS
-//! with reflinks) needs new ones to overwrite them. A *write* that finds no room has lost nothing: the batch
-//! is still in memory, and is written again, whole and at the same place. A crash in between leaves a torn
-//! batch, as any crash may. The manifest is written anew from its first byte at each attempt.
+//! with reflinks) needs new ones to overwrite them. A *write* that finds the disk full has lost nothing: the
+//! batch is still in memory, and is written again, whole and at the same offset. A crash in between leaves a
+//! torn batch, as any crash may. The manifest is rewritten from its first byte at each attempt.
 //!
 //! A *sync* of the log that fails is never repeated, whatever its reason. A kernel reports a lost write once
 //! and then forgets it: the next sync would "succeed" for both.
@@ -27,7 +27,7 @@ use crate::metrics::Metrics;
 /// Why a batch is not durable, with a sentence for the operator.
 #[derive(Debug)]
 pub(super) enum Unwritten {
-    /// The same batch may be tried again.
+    /// The disk is full. The same batch may be retried.
     NoRoom(String),
     /// The process must end.
     Failed(String),
@@ -38,14 +38,14 @@ pub(super) enum Unwritten {
 pub(super) struct LogWriter {
     files: Arc<SegmentFiles>,
     pub(super) manifest: Arc<Mutex<KeptManifest>>,
-    /// Of the segment of the last batch.
+    /// The page writer of the segment that got the last batch.
     pages: Mutex<Option<(SegmentId, Pages)>>,
     /// The level that the manifest must have before the next batch is written. It stands outside the mutex:
     /// the event loop must not wait for a sync that hangs.
     level: AtomicU32,
     faults: Faults,
     pub(super) metrics: Arc<Metrics>,
-    /// How long the last batch took; 0 if it took zeros along.
+    /// How long the last batch took; 0 if it also wrote zeros ahead, which makes its time untypical.
     usual_nanos: AtomicU64,
     /// Set by the first failure; asserted before each write.
     failed: AtomicBool,
@@ -74,7 +74,7 @@ impl LogWriter {
         self.level.fetch_max(level, Ordering::AcqRel);
     }
 
-    /// The log thread: reports each batch, until one fails.
+    /// Runs the log thread: writes, syncs and reports each batch, until one fails.
     pub(super) fn run(&self, appends: &Receiver<Append>, mailbox: &Mailbox) {
         for append in appends {
             if let Err(error) = self.append_when_there_is_room(&append, mailbox) {
@@ -105,12 +105,12 @@ impl LogWriter {
         Ok(())
     }
 
-    /// How long the last batch took, if that tells how fast the disk is for a batch of its size.
+    /// Returns how long the last batch took, if that tells how fast the disk is for a batch of its size.
     pub(super) fn usual_nanos(&self) -> Option<u64> {
         Some(self.usual_nanos.load(Ordering::Relaxed)).filter(|nanos| *nanos > 0)
     }
 
-    /// One attempt to write and sync.
+    /// Makes one attempt to write and sync a batch.
     pub(super) fn append(&self, append: &Append) -> Result<(), Unwritten> {
         assert!(
             !self.failed.load(Ordering::Acquire),
@@ -130,7 +130,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Says whether the batch took zeros along.
+    /// Writes and syncs a batch. Returns true if it also wrote zeros ahead.
     fn write_and_sync(&self, append: &Append) -> Result<bool, Unwritten> {
         let batch = || format!("batch {} to log segment {}", append.upto, append.segment);
         let of_write = |error| self.write_error(&batch(), &error);

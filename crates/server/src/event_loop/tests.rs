@@ -1,5 +1,5 @@
-//! The shape of the loop, counted. The clients are on the same thread as the event loop: they write while it
-//! stands still, so that what is ready together does not depend on how threads are scheduled.
+//! Tests that count the loop's turns, reads and writes. The clients share the event loop's thread and write
+//! while it is stopped, so the events of a turn do not depend on thread scheduling.
 
 use std::cell::Cell;
 use std::io::{Read, Write};
@@ -123,7 +123,7 @@ fn rig_in(dir: TempDir, (max_clients, threads): (u32, u16), segment_bytes: u32) 
 }
 
 impl Rig {
-    /// Lets the event loop run until this holds.
+    /// Runs the event loop until `done` returns true.
     fn run_until(&self, what: &str, done: impl Fn(&SocketMetrics) -> bool) {
         let begin = Instant::now();
         while !done(&self.event_loop.metrics.sockets) {
@@ -389,8 +389,8 @@ fn sockets_change_their_thread_under_traffic() {
     assert!(moves.get() >= 3, "{moves:?}");
 }
 
-/// In one turn a client asks for more than may wait for it, so the core decides on a pause; then the socket
-/// takes everything at once. The pause must end all the same.
+/// In one turn a client requests more output than may be buffered, so the core pauses it; then the socket
+/// accepts everything in one write. The pause must end all the same.
 #[test]
 fn a_pause_ends_also_if_nothing_was_blocked() {
     const VALUE: usize = 60_000;
@@ -421,8 +421,8 @@ fn a_pause_ends_also_if_nothing_was_blocked() {
     });
 }
 
-/// What is answered behind a slow write waits inside, so the core decides on a pause; then the write is
-/// done, and the socket takes everything at once. The pause must end all the same.
+/// Replies queue in the core behind a slow write, so the core pauses the client; then the write is done, and
+/// the socket accepts everything in one write. The pause must end all the same.
 #[test]
 fn a_pause_ends_also_if_it_began_before_there_was_output() {
     const ECHOES: usize = 20;

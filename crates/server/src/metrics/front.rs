@@ -1,9 +1,9 @@
-//! What a front end counts, for Prometheus. A node and a router put different prefixes before these names.
+//! The Prometheus metrics of a front end. A node and a router put different prefixes before the names.
 
 use super::{Counter, Figure, Kind, Page};
 use crate::control::status::routing::{NodeReport, Routing};
 
-/// What is counted at the sockets.
+/// The counters of the client sockets.
 #[derive(Default, Debug)]
 pub struct SocketMetrics {
     pub(crate) turns: Counter,
@@ -18,7 +18,7 @@ pub struct SocketMetrics {
 }
 
 impl SocketMetrics {
-    /// Writes them under names that begin with `prefix`.
+    /// Writes the metrics under names that begin with `prefix`.
     pub(crate) fn write_metrics(&self, prefix: &str, page: &mut Page) {
         let mut total = |name: &str, counter: &Counter, help| {
             page.single(
@@ -64,7 +64,7 @@ impl SocketMetrics {
     }
 }
 
-/// The name of each metric, that of its counter in the status, and what it is.
+/// For each counter: its metric name, its name in the status, and its help text.
 const TOTALS: &[(&str, &str, &str)] = &[
     (
         "sent",
@@ -153,7 +153,7 @@ const OF_NODES: &[Figure<NodeReport>] = &[
 ];
 
 impl Routing {
-    /// Writes it under names that begin with `prefix`.
+    /// Writes the routing metrics under names that begin with `prefix`.
     pub(crate) fn write_metrics(&self, prefix: &str, page: &mut Page) {
         for (name, counter, help) in TOTALS {
             let value = self.counters.get(*counter).unwrap_or(&0);

@@ -1,9 +1,9 @@
-//! What the shell counts, and the text that Prometheus reads.
+//! The shell's counters, and the metrics page for Prometheus.
 //!
 //! - [`page`]: the text format;
-//! - [`front`]: what a front end has counted, in a node or a router;
-//! - [`node`]: what the core of a node has counted;
-//! - [`process`]: what the system says of this process.
+//! - [`front`]: the metrics of a front end, in a node or a router;
+//! - [`node`]: the metrics of a node's core;
+//! - [`process`]: the operating system's metrics for this process.
 //!
 //! The shell's own counters are written by the event loop and the disk threads and read by the control
 //! thread: relaxed atomics, each on its own. They are counted per read, turn and sync, not per request: the
@@ -27,14 +27,14 @@ macro_rules! figures {
         #[derive(Default, Debug)]
         pub struct Metrics {
             $(#[doc = $help] pub $name: Counter,)*
-            /// Those of the front end's sockets.
+            /// The counters of the front end's sockets.
             pub sockets: Arc<front::SocketMetrics>,
             /// How long syncs took.
             pub sync_seconds: Histogram,
         }
 
         impl Metrics {
-            /// Writes them all.
+            /// Writes all metrics to `page`.
             pub fn write(&self, page: &mut Page) {
                 self.sockets.write_metrics("kvorum", page);
                 $(page.single($metric, $help, Kind::$kind, self.$name.get());)*
@@ -70,27 +70,24 @@ figures! {
         "When the newest good snapshot was stored, in Unix time; 0 without one.",
 }
 
-/// One number that other threads may read.
+/// An atomic counter or gauge that other threads may read.
 #[derive(Default, Debug)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Counts one.
     pub fn one(&self) {
         self.add(1);
     }
 
-    /// Counts so many.
     pub fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Sets a number that can also fall.
+    /// Sets the value of a gauge.
     pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }
 
-    /// The number now.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
@@ -117,7 +114,7 @@ const BOUNDS_NANOS: [u64; 16] = [
     5_000_000_000,
 ];
 
-/// How often something took how long.
+/// A histogram of durations.
 #[derive(Default, Debug)]
 pub struct Histogram {
     buckets: [AtomicU64; BOUNDS_NANOS.len()],
@@ -126,7 +123,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Counts one that took so long.
+    /// Records one duration.
     pub fn observe(&self, nanos: u64) {
         if let Some(bucket) = BOUNDS_NANOS.iter().position(|bound| nanos <= *bound) {
             self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
@@ -150,7 +147,7 @@ impl Metrics {
         self.snapshot_from(SystemTime::now());
     }
 
-    /// A good snapshot is of that time.
+    /// Records the time of a valid snapshot, unless a later one is known.
     pub fn snapshot_from(&self, when: SystemTime) {
         let since = when.duration_since(UNIX_EPOCH).unwrap_or_default();
         let known = self.snapshot_seconds.get();

@@ -1,11 +1,10 @@
-//! What a node says of itself, for Prometheus: the same facts as `/api/v1/status`, with units and names by
-//! its conventions.
+//! A node's Prometheus metrics: the same facts as `/api/v1/status`, with Prometheus's units and naming.
 
 use crate::control::status::catch_up::CatchUp;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
 use crate::metrics::{Figure, Kind, Page};
 
-/// What only grows.
+/// The metrics of type counter.
 const TOTALS: &[Figure<NodeStatus>] = &[
     ("kvorum_reads_total", "Requests that read keys.", |node| {
         node.counted("reads")
@@ -377,7 +376,7 @@ fn shard_name(shard: &GroupStatus) -> String {
 }
 
 impl NodeStatus {
-    /// Writes it for Prometheus.
+    /// Writes the node's metrics in the Prometheus format.
     pub fn write_metrics(&self, page: &mut Page) {
         page.figures(Kind::Counter, TOTALS, self);
         page.figures(Kind::Gauge, GAUGES, self);
@@ -404,12 +403,12 @@ impl NodeStatus {
         page.figures_of(Kind::Gauge, OF_MOVES, &moves);
     }
 
-    /// What was counted under this name of the status.
+    /// Returns the status's counter with this name, or 0.
     fn counted(&self, name: &str) -> f64 {
         self.counters.get(name).copied().unwrap_or_default() as f64
     }
 
-    /// Without a backup there is no age: a 0 would say that all is well.
+    /// Writes the backup metrics. Omits the age if there is no backup, since 0 would look healthy.
     fn write_backups(&self, page: &mut Page) {
         const AGE: &str = "kvorum_backup_age_seconds";
         let backups = self.backups.as_ref();
@@ -427,7 +426,7 @@ impl NodeStatus {
         );
     }
 
-    /// Only the shard manager's primary knows these ages.
+    /// Writes the age of the journal and the lag of a standby, which only the shard manager's primary knows.
     fn write_journal(&self, page: &mut Page) {
         let leads = self
             .manager

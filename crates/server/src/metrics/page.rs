@@ -10,19 +10,19 @@ use kvorum_front::status::Powers;
 
 use super::{BOUNDS_NANOS, Histogram};
 
-/// What a family of numbers is.
+/// The type of a Prometheus metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// They only grow, until the process ends.
+    /// A value that only grows until the process ends.
     Counter,
-    /// They rise and fall.
+    /// A value that rises and falls.
     Gauge,
-    /// How often something was how large.
+    /// A distribution of values in buckets.
     Histogram,
 }
 
 impl Kind {
-    /// As the format has it.
+    /// Returns the type's name in the text format.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -33,26 +33,26 @@ impl Kind {
     }
 }
 
-/// The page as it grows.
+/// A metrics page under construction.
 #[derive(Default, Debug)]
 pub struct Page {
     text: String,
 }
 
-/// Names and texts of labels.
+/// The names and values of a sample's labels.
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// A family whose numbers are read off something: its name, what it is, and how a number is found.
+/// A metric family: its name, its help text, and the function that reads its value from a `T`.
 pub type Figure<T> = (&'static str, &'static str, fn(&T) -> f64);
 
 impl Page {
-    /// Opens a family: its whole name, and what it is.
+    /// Starts a metric family by writing its `HELP` and `TYPE` lines.
     pub fn family(&mut self, name: &str, help: &str, kind: Kind) {
         let kind = kind.name();
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    /// One value of the family.
+    /// Writes one sample of the current family.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
         self.text.push_str(name);
         for (place, (label, text)) in labels.iter().enumerate() {
@@ -67,18 +67,18 @@ impl Page {
         let _ = writeln!(self.text, "{close} {value}");
     }
 
-    /// A family of one number.
+    /// Writes a family with a single sample.
     pub fn single(&mut self, name: &str, help: &str, kind: Kind, value: impl Display) {
         self.family(name, help, kind);
         self.sample(name, &[], value);
     }
 
-    /// Families of one number each, read off this.
+    /// Writes one family for each of `figures`, with its single value read from `of`.
     pub fn figures<T>(&mut self, kind: Kind, figures: &[Figure<T>], of: &T) {
         self.figures_of(kind, figures, &[(Vec::new(), of)]);
     }
 
-    /// Families that have a number of each of these, told apart by its labels.
+    /// Writes one family for each of `figures`, with a labelled sample for each item of `all`.
     pub fn figures_of<T>(
         &mut self,
         kind: Kind,
@@ -94,7 +94,7 @@ impl Page {
         }
     }
 
-    /// A family of one histogram of times.
+    /// Writes a family with one histogram of durations.
     pub fn nanos(&mut self, name: &str, help: &str, histogram: &Histogram) {
         self.family(name, help, Kind::Histogram);
         let buckets = histogram.buckets.iter();
@@ -105,11 +105,11 @@ impl Page {
         self.buckets(name, &[], bounds.zip(buckets), sum, count);
     }
 
-    /// One histogram by powers of two, in a family that is open. Its numbers are so many of the unit; the
-    /// bounds that are written are those of the places from the first to the last one given.
+    /// Writes a power-of-two histogram into the current family, with the bounds of the buckets `first` to
+    /// `last`. Values are divided by `to_the_unit`.
     ///
     /// # Panics
-    /// If the last one is the last that there is: it has no bound.
+    /// If `last` is the final bucket, which has no upper bound.
     pub fn powers(
         &mut self,
         name: &str,
@@ -146,7 +146,7 @@ impl Page {
             let labels = [labels, &[("le", &*bound)]].concat();
             self.sample(&bucket_name, &labels, below);
         }
-        // Other threads count on while this is read.
+        // Other threads keep counting during this read, so the total may lag behind the buckets.
         let count = count.max(below);
         let labels_of_all = [labels, &[("le", "+Inf")]].concat();
         self.sample(&bucket_name, &labels_of_all, count);
@@ -154,7 +154,6 @@ impl Page {
         self.sample(&format!("{name}_count"), labels, count);
     }
 
-    /// The text.
     #[must_use]
     pub fn finish(self) -> String {
         self.text

@@ -1,4 +1,4 @@
-//! What the system says of this process, under the names that Prometheus's own libraries give it.
+//! The operating system's metrics for this process, under the names that Prometheus's own libraries use.
 
 use super::{Figure, Kind, Page};
 use crate::usage;
@@ -43,7 +43,7 @@ const NOW: &[Figure<usage::DetailedUsage>] = &[
     ),
 ];
 
-/// Writes it, as it is now. Reads files of the system: not for a loop with clients.
+/// Writes the process's current metrics. Reads system files, so do not call it on the event loop.
 pub fn write(page: &mut Page) {
     let usage = usage::whole();
     page.figures(Kind::Counter, TOTALS, &usage);

@@ -144,7 +144,7 @@ fn documented(manual: &str) -> BTreeMap<&str, &str> {
         let names = cells.next().unwrap_or_default().split('`');
         let kind = cells.next().unwrap_or_default().trim();
         let is_ours = |name: &str| name.starts_with("kvorum_") || name.starts_with("process_");
-        // Others are conditions on them.
+        // Other quoted texts are conditions on metrics.
         let metrics = names.filter(move |name| is_ours(name) && !name.contains(' '));
         metrics.map(move |name| (name, kind))
     });
@@ -166,7 +166,7 @@ fn the_manual_has_every_metric_and_no_other() {
     let (of_node, of_router) = (of_node.finish(), of_router.finish());
     let mut written = families(&of_node);
     written.extend(families(&of_router));
-    // By OpenMetrics a counter's family has its name without the end: nothing else may be called so.
+    // In OpenMetrics a counter's family is its name without `_total`, so no other metric may have that name.
     for (name, kind) in &written {
         let family = name.strip_suffix("_total");
         assert_eq!(family.is_some(), *kind == "counter", "{name} is a {kind}");

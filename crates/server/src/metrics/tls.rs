@@ -1,8 +1,8 @@
-//! What is known of this process's TLS.
+//! The TLS metrics of this process.
 
 use super::{Kind, Page};
 
-/// Writes it. Without a certificate there is no expiry: a 0 would wake whoever watches it.
+/// Writes the TLS metrics. Omits the expiry if there is no certificate, since 0 would trigger alerts.
 pub(super) fn write(page: &mut Page) {
     const EXPIRY: &str = "kvorum_tls_expiry_time_seconds";
     let figures = kvorum_tls::of_process().figures();

@@ -20,35 +20,35 @@ use crate::sockets::hosts;
 
 /// How long connecting, and then the handshake, may take.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Pause before the first new attempt; doubled up to [`PAUSE_MAX`]. A node that restarts should not
-/// wait long for its peers.
+/// The backoff before the first redial; it doubles up to [`PAUSE_MAX`]. A node that restarts should not wait
+/// long for its peers.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The longest pause before the first link, for half a minute: nodes that start together finish loading one
-/// by one.
+/// The maximum backoff in the first half minute, until a link exists: nodes that start together finish
+/// loading one by one.
 const EARLY_PAUSE_MAX: Duration = Duration::from_millis(80);
 const EARLY: Duration = Duration::from_secs(30);
 /// A link that ends sooner counts as a failed attempt: two processes with one id would otherwise take the
 /// link from each other as fast as they can.
 const LIFE_MIN: Duration = Duration::from_secs(1);
-/// Strangers that may be in the middle of a handshake.
+/// The maximum number of concurrent handshakes with unauthenticated peers.
 const HANDSHAKES_MAX: u32 = 64;
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// A link ends when TCP has not delivered its bytes for so long. Keep-alive watches only idle links: without
-/// this, a node that vanished and is back at another address would not be dialled for a quarter of an hour.
+/// A link ends when TCP has not delivered its bytes for this long. Keep-alive watches only idle links:
+/// without this, a node that vanished and is back at another address would not be dialled for a quarter of an
+/// hour.
 const UNDELIVERED_MAX: Duration = Duration::from_secs(10);
 
-/// Another node and where it is.
+/// A peer's id and address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerAddress {
-    /// Its id.
     pub node: NodeId,
-    /// Its peer port, `host:port`.
+    /// The address of its peer port, `host:port`.
     pub address: String,
 }
 
-/// Keeps a link to this peer, for ever.
+/// Maintains a link to this peer for ever, redialling with backoff.
 pub(crate) async fn dial_for_ever(event_loop: Rc<EventLoop>, peer: PeerAddress, link: Link) {
     let mut pause = PAUSE_MIN;
     let mut last_error = String::new();
@@ -81,7 +81,7 @@ pub(crate) async fn dial_for_ever(event_loop: Rc<EventLoop>, peer: PeerAddress, 
     }
 }
 
-/// Keeps a link to its end. If the secret changes, a link by the new one takes its place.
+/// Waits until a link ends. If the secret changes meanwhile, replaces the link by one with the new secret.
 async fn keep(
     event_loop: &Rc<EventLoop>,
     peer: &PeerAddress,
@@ -144,7 +144,7 @@ fn ip_of(stream: &TcpStream) -> Option<String> {
     Some(stream.peer_addr().ok()?.ip().to_canonical().to_string())
 }
 
-/// Answers peers for ever.
+/// Accepts connections from peers for ever.
 pub(crate) async fn accept_peers(event_loop: Rc<EventLoop>, listener: TcpListener) {
     let handshakes = Rc::new(Cell::new(0));
     loop {
@@ -215,7 +215,7 @@ async fn answer(event_loop: &Rc<EventLoop>, identity: &Identity, stream: TcpStre
     }
 }
 
-/// Does the handshake of TLS, if the dialer begins one.
+/// Performs the TLS handshake, if the dialer begins one.
 async fn begin(socket: TcpStream) -> std::io::Result<Stream> {
     match kvorum_tls::of_process().accept(socket).await {
         Ok(Arrival::Allowed(stream)) => Ok(stream),

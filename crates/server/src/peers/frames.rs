@@ -7,17 +7,17 @@ use bytes::Bytes;
 
 /// Bytes of the length in front of each frame.
 const PREFIX: usize = 4;
-/// Longest frame: the largest entry with room for its company.
+/// The longest frame: the largest log entry, plus room for the rest of its message.
 pub(crate) const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// What has arrived of the next frame.
+/// A frame decoder, which buffers the incomplete start of the next frame.
 #[derive(Default, Debug)]
 pub(crate) struct Frames {
     partial: Vec<u8>,
 }
 
 impl Frames {
-    /// Takes what one read delivered and hands out the frames that are whole, without their length.
+    /// Consumes the bytes of one read, and calls `frame` for each complete frame, without its length prefix.
     ///
     /// # Errors
     /// If a length is impossible; the stream is then of no more use.
@@ -68,7 +68,7 @@ impl Frames {
     }
 }
 
-/// The length of the frame that begins here, if its prefix is whole.
+/// Returns the length of the frame at the start of `data`; `None` if its prefix is incomplete.
 fn prefix(data: &[u8]) -> Result<Option<usize>, String> {
     let Some(bytes) = data.first_chunk::<PREFIX>() else {
         return Ok(None);

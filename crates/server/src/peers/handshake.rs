@@ -1,4 +1,4 @@
-//! How two nodes convince each other before the first frame.
+//! How two nodes authenticate each other before the first frame.
 //!
 //! Whoever reaches the peer port could otherwise vote and append. So both sides show that they hold
 //! the cluster's secret, over fresh random numbers of both, and over everything that was claimed:
@@ -10,10 +10,10 @@
 //! acceptor -> welcome: 1
 //! ```
 //!
-//! All numbers are little-endian. A refusal is a status other than 1 and nothing behind it. The
-//! acceptor speaks its proof first; it is bound to the dialer's nonce and says "acceptor", so it can
-//! neither be kept for later nor sent back as a dialer's. Only TLS protects the frames
-//! that follow: without it, the network must keep strangers out of established connections.
+//! All numbers are little-endian. A refusal is a status other than 1, with nothing after it. The acceptor
+//! sends its proof first; it is bound to the dialer's nonce and says "acceptor", so it can neither be
+//! replayed later nor reflected as a dialer's. Only TLS protects the frames that follow: without it, the
+//! network must keep strangers out of established connections.
 
 use std::io;
 
@@ -35,36 +35,34 @@ const REFUSED_VERSION: u8 = 2;
 const REFUSED_CLUSTER: u8 = 3;
 const REFUSED_NODE: u8 = 4;
 const REFUSED_PROOF: u8 = 5;
-/// Said to a plain connection where TLS is required, whatever it has sent.
+/// The status for a connection without TLS where TLS is required, whatever it has sent.
 pub(super) const REFUSED_PLAIN: u8 = 6;
 
 const PLAIN_PEER: &str =
     "the peer accepts only TLS: give this node --tls-cert, and --tls-mode prefer or require";
 
-/// Who we are and what we hold.
+/// This node's ids and secrets, for the handshake.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// This node.
     pub node: NodeId,
-    /// What only the cluster's nodes know.
+    /// The cluster's shared secrets.
     pub secrets: Secrets,
 }
 
 /// What the acceptor knows of the node that dials.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialer {
-    /// It may dial this node.
+    /// The dialer is a member that may dial this node.
     Member,
-    /// It was removed from the cluster.
+    /// The dialer was removed from the cluster.
     Removed,
-    /// Neither.
+    /// The dialer is neither such a member nor known to be removed.
     Unknown,
 }
 
-/// Convinces the node at the other end, and is convinced. Gives the secret that both have proved: the one
-/// that the other end chose. A link that `renews` another is made by this node's current secret only.
+/// Performs the dialer's side of the handshake. Returns the secret that both have proved, which the acceptor
+/// chose. A link that `renews` another accepts only this node's current secret.
 ///
 /// # Errors
 /// If the connection ends, or the other side refuses or cannot prove itself.
@@ -119,7 +117,7 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// The other side of [`dial`]. `judge` says whether a node may dial us.
+/// Performs the acceptor's side of the handshake. `judge` decides whether a node may dial this one.
 ///
 /// # Errors
 /// If the connection ends, or the other side cannot prove itself.
@@ -158,7 +156,7 @@ async fn say(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result
     stream.flush().await
 }
 
-/// What a hello says, before anything is proved.
+/// The unverified content of a hello.
 struct Claim {
     version: u8,
     link: Link,
@@ -188,7 +186,7 @@ impl Claim {
         })
     }
 
-    /// The status for the dialer and the line for the operator, if this claim is refused.
+    /// Returns the status for the dialer and the line for the operator, if this claim is refused.
     fn refusal(&self, identity: &Identity, dialer: Dialer) -> Option<(u8, String)> {
         let Self { from, to, .. } = self;
         let (status, reason) = match dialer {
@@ -216,7 +214,7 @@ impl Claim {
     }
 }
 
-/// The number of a link in a hello, and its place in a peer's pair.
+/// Returns a link's number in a hello, which is also its index in a peer's pair of links.
 pub(super) fn link_number(link: Link) -> u8 {
     match link {
         Link::Urgent => 0,
@@ -247,7 +245,7 @@ mod tests {
         }
     }
 
-    /// Node 2 dials; both results.
+    /// Runs a handshake in which node 2 dials, and returns the results of both sides.
     fn meet(
         dialer: Identity,
         to: u64,

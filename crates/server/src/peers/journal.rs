@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::NodeId;
 
-/// A fault that has not shown for so long is over.
+/// A fault that has not recurred for this long is over.
 const QUIET: Duration = Duration::from_secs(60);
-/// Most faults that are remembered. Further ones get no line: a stranger can claim any number of ids.
+/// The maximum number of remembered faults. Further ones are not logged: a stranger can claim any ids.
 const FAULTS_MAX: usize = 256;
 /// Links that end within this time are counted together.
 const WINDOW: Duration = Duration::from_secs(10);
-/// So many ends in a window are no restart, which ends two links.
+/// This many link failures in a window are a fault. A restart of the peer ends only two links.
 const ENDS_MAX: u32 = 10;
-/// So many open links replaced in a window come from two processes. A rebooted machine replaces two.
+/// This many replaced links in a window mean two processes with one id. A rebooted machine replaces two.
 const REPLACEMENTS_MAX: u32 = 5;
 
 /// Why a link ends when its node connects again.
@@ -25,7 +25,7 @@ pub(super) const REPLACED: &str = "replaced by a new connection";
 /// The faults that were logged lately.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    /// When each fault last showed, by its text and the node that was dialled, if any.
+    /// When each fault last occurred, by the node that was dialled, if any, and its text.
     faults: BTreeMap<(Option<NodeId>, String), Instant>,
     ends: BTreeMap<NodeId, Ends>,
 }
@@ -33,7 +33,7 @@ pub(super) struct Journal {
 /// The links to one node that ended lately.
 #[derive(Debug)]
 struct Ends {
-    /// When the count is forgotten.
+    /// The end of the counting window.
     until: Instant,
     all: u32,
     replaced: u32,
@@ -46,7 +46,7 @@ impl Ends {
 }
 
 impl Journal {
-    /// Notes a failed handshake; says whether it deserves a line.
+    /// Records a failed handshake. Returns true if it should be logged.
     pub(super) fn is_news(&mut self, dialled: Option<NodeId>, text: &str, now: Instant) -> bool {
         self.faults.retain(|_, last| now < *last + QUIET);
         let key = (dialled, text.to_owned());
@@ -54,7 +54,7 @@ impl Journal {
         has_room && self.faults.insert(key, now).is_none()
     }
 
-    /// Notes a new link; says whether it deserves a line.
+    /// Records a new link. Returns true if it should be logged.
     pub(super) fn link_up(&mut self, node: NodeId, now: Instant) -> bool {
         let is_steady = self.is_steady(node, now);
         if is_steady {
@@ -92,7 +92,7 @@ impl Journal {
         })
     }
 
-    /// Whether links to this node last, so that each deserves its lines.
+    /// Returns true unless the links to `node` are flapping, in which case single events are not logged.
     pub(super) fn is_steady(&self, node: NodeId, now: Instant) -> bool {
         let ends = self.ends.get(&node);
         !ends.is_some_and(|ends| now < ends.until && ends.are_too_many())

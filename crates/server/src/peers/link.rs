@@ -1,4 +1,4 @@
-//! One link, once both sides are convinced of each other.
+//! One link to a peer, after the handshake has authenticated both sides.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -22,10 +22,10 @@ use super::handshake::{Identity, link_number};
 use super::journal::REPLACED;
 use crate::event_loop::{Core, EventLoop};
 
-/// Pieces written at once.
+/// The maximum number of buffers in one vectored write.
 const SLICES: usize = 64;
-/// Bytes that may wait on a link. A frame is taken all the same if nothing waits: the largest entry
-/// must pass.
+/// Returns the byte limit of a link's send queue. An empty queue accepts any frame: the largest entry must
+/// fit.
 const fn queue_bytes_max(link: Link) -> usize {
     match link {
         Link::Urgent => 1 << 20,
@@ -33,8 +33,8 @@ const fn queue_bytes_max(link: Link) -> usize {
     }
 }
 
-/// Bytes that may wait on a link when messages to whoever listens join them. Beyond it they are dropped: they
-/// may be lost, and entries must not wait behind them.
+/// Best-effort frames, such as pub/sub messages, are dropped if more than this is queued on a link: log
+/// entries must not wait behind them.
 const TOLD_QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// The sending side of a link.
@@ -42,16 +42,16 @@ const TOLD_QUEUE_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct LinkOut {
     socket: Writer,
     serial: u64,
-    /// What both ends have proved.
+    /// The secret that both ends proved in the handshake.
     secret: Secret,
-    /// A link by a new secret takes its place, so its end is no sign that the other node has ended.
+    /// True if a link with a new secret replaces this one. Its end then does not mean that the peer is down.
     is_renewed: bool,
     reader: AbortHandle,
-    /// Dropped with the link: whoever dialled it waits for that.
+    /// Dropped with the link, which wakes the task that dialled it.
     _ended: oneshot::Sender<()>,
     queue: VecDeque<Bytes>,
     queue_bytes: usize,
-    /// The socket took less than everything; a task writes the rest.
+    /// True while the socket is full, and a task writes the rest of the queue.
     blocked: bool,
 }
 
@@ -61,7 +61,7 @@ impl LinkOut {
         self.queue_bytes
     }
 
-    /// Writes what the socket takes: whether that was all.
+    /// Writes the queue until the socket is full. Returns true if everything was written.
     fn write(&mut self) -> io::Result<bool> {
         while !self.queue.is_empty() {
             match self.write_once() {
@@ -74,7 +74,7 @@ impl LinkOut {
         self.socket.try_flush()
     }
 
-    /// One system call. A frame without entries is one piece, and `send` is cheaper than `writev`.
+    /// Makes one write call. A frame without entries is a single buffer, and `send` is cheaper than `writev`.
     fn write_once(&self) -> io::Result<usize> {
         if self.queue.len() == 1 {
             return self.socket.try_write(&self.queue[0]);
@@ -105,7 +105,7 @@ impl LinkOut {
 }
 
 impl Core {
-    /// Tells the front end the IP address of a peer that has proved itself, or that its link has ended.
+    /// Passes an authenticated peer's IP address to the front end; `None` when its link has ended.
     pub(crate) fn note_ip(&mut self, node: NodeId, ip: Option<String>) {
         if let Some(host) = self
             .mesh
@@ -117,8 +117,8 @@ impl Core {
         }
     }
 
-    /// Takes over an established link, in place of an earlier one to the same node.
-    /// What is returned resolves when the link has ended.
+    /// Registers an established link, replacing an earlier one to the same node. The returned receiver
+    /// resolves when the link has ended.
     pub(crate) fn link_up(
         &mut self,
         event_loop: &Rc<EventLoop>,
@@ -128,7 +128,7 @@ impl Core {
     ) -> oneshot::Receiver<()> {
         let key = (node, link_number(link));
         let (end, ended) = oneshot::channel();
-        // The secret may have ended during the handshake.
+        // The secret may have been retired during the handshake.
         if !self
             .mesh
             .identity
@@ -164,7 +164,7 @@ impl Core {
         ended
     }
 
-    /// Forgets a link, unless another has taken its place, and tells the core.
+    /// Removes a link and notifies the core, unless a newer link has replaced it.
     pub(crate) fn link_down(&mut self, node: NodeId, link: Link, serial: u64, reason: &str) {
         let key = (node, link_number(link));
         if self
@@ -199,7 +199,7 @@ impl Core {
         }
     }
 
-    /// Proves and accepts what the front end does. Links by a secret that has ended are closed.
+    /// Adopts the front end's current secrets for the peer links. Closes the links that use a retired secret.
     pub(crate) fn follow_secrets(&mut self) {
         let known = &self.mesh.identity;
         let Some(secrets) = self
@@ -224,7 +224,7 @@ impl Core {
         }
     }
 
-    /// Who has a link here by another secret than the one that this node proves.
+    /// Names the nodes and routers whose links to this node use another secret than its current one.
     pub(crate) fn links_of_other_secret(&mut self) -> Vec<String> {
         let current = &self.mesh.identity.secrets.current;
         let peers = self
@@ -237,7 +237,7 @@ impl Core {
         names
     }
 
-    /// These are the other nodes from now on.
+    /// Replaces the set of peers, and closes the links to nodes that have left the cluster.
     pub(crate) fn follow_peers(&mut self, event_loop: &Rc<EventLoop>, peers: Vec<PeerAddress>) {
         for node in self.mesh.follow(event_loop, peers) {
             for link in [Link::Urgent, Link::Bulk] {
@@ -249,7 +249,7 @@ impl Core {
         }
     }
 
-    /// Sends a frame that may be lost, unless entries would wait behind it.
+    /// Sends a best-effort frame. Drops it if the queue is long, so that it cannot delay log entries.
     pub(crate) fn tell(&mut self, event_loop: &Rc<EventLoop>, node: NodeId, frame: Vec<Bytes>) {
         let out = self.peers.get(node, Link::Bulk);
         if out.is_some_and(|out| out.queue_bytes <= TOLD_QUEUE_BYTES_MAX) {
@@ -259,7 +259,7 @@ impl Core {
         }
     }
 
-    /// Sends a frame, or drops it.
+    /// Sends a frame, or drops it if there is no link or the link's queue is full.
     pub(crate) fn send(
         &mut self,
         event_loop: &Rc<EventLoop>,
@@ -304,7 +304,7 @@ impl Core {
     }
 }
 
-/// Goes on with a blocked link's queue.
+/// Continues to write a blocked link's queue whenever its socket is writable.
 fn poll_write(
     core: &mut Core,
     node: NodeId,
@@ -354,7 +354,7 @@ async fn read_link(
     event_loop.core().link_down(node, link, serial, &reason);
 }
 
-/// Takes all that the socket has, so that one sync covers it. Tokio's budget for a task ends a flood.
+/// Reads all available bytes, so that one sync covers them. Tokio's task budget limits a flood.
 fn poll_read(
     core: &mut Core,
     node: NodeId,

@@ -1,4 +1,4 @@
-//! Which nodes there are, and the tasks that keep links to those that this one dials.
+//! The set of peers, and the tasks that maintain the links which this node dials.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,17 +11,17 @@ use super::dial::{PeerAddress, dial_for_ever};
 use super::handshake::Identity;
 use crate::event_loop::EventLoop;
 
-/// A node that is dialled.
+/// A peer that this node dials, with the tasks of its two links.
 #[derive(Debug)]
 struct Dialled {
     address: String,
     tasks: [AbortHandle; 2],
 }
 
-/// The other nodes, as the core last named them.
+/// The other nodes, as the core last listed them.
 #[derive(Debug)]
 pub(crate) struct Mesh {
-    /// What this node proves now.
+    /// This node's ids and current secrets, for handshakes.
     pub(crate) identity: Rc<Identity>,
     /// The peer port of each other node.
     known: BTreeMap<NodeId, String>,
@@ -37,7 +37,7 @@ impl Mesh {
         }
     }
 
-    /// Whether there is such a node, besides this one.
+    /// Returns true if `node` is a peer of this node.
     pub(crate) fn knows(&self, node: NodeId) -> bool {
         self.known.contains_key(&node)
     }
@@ -50,8 +50,8 @@ impl Mesh {
         self.known.is_empty()
     }
 
-    /// These are all other nodes from now on. Nodes that are new, or elsewhere, are dialled, if that is
-    /// for this one to do; returns those that are gone.
+    /// Replaces the set of peers, and returns those that are gone. Connects to new peers, and to peers whose
+    /// address has changed. Only one side of each pair dials.
     pub(crate) fn follow(
         &mut self,
         event_loop: &Rc<EventLoop>,

@@ -1,10 +1,10 @@
 //! The other nodes: two links to each, one for votes and heartbeats, one for everything that can be
 //! large.
 //!
-//! Of two nodes the one with the lower id dials, so that a pair never has two links of a kind. A link
-//! carries frames both ways. It promises nothing: a frame is dropped if there is no link or its queue is
-//! full, and the core repeats what matters. What it does report is its own end, since a process that was
-//! killed resets its connections at once, long before its silence would be noticed.
+//! Of two nodes the one with the lower id dials, so that a pair never has two links of a kind. A link carries
+//! frames both ways. It is unreliable: a frame is dropped if there is no link or its queue is full, and the
+//! core resends as needed. A link does report its own end, since a killed process resets its connections
+//! immediately, long before its silence would be noticed.
 
 pub mod dial;
 pub(crate) mod frames;
@@ -26,7 +26,7 @@ use link::LinkOut;
 #[derive(Debug)]
 pub(crate) struct Peers {
     links: BTreeMap<(NodeId, u8), LinkOut>,
-    /// Tells a link from the one that replaced it.
+    /// The serial number of the next link, which distinguishes it from the one that it replaces.
     next_serial: u64,
     journal: Journal,
 }
@@ -44,7 +44,7 @@ impl Peers {
         self.links.get_mut(&(node, link_number(link)))
     }
 
-    /// How many links there are, and how many bytes wait on them.
+    /// Returns how many links there are, and how many bytes wait on them.
     pub(crate) fn links_and_bytes(&self) -> (u64, u64) {
         let waiting = self.links.values().map(|out| out.waiting_bytes() as u64);
         (self.links.len() as u64, waiting.sum())

@@ -1,7 +1,8 @@
 //! The one-Redis port of a node whose operator has not chosen one.
 //!
-//! A default must keep no node from starting: neither this one, nor a node of its cluster on the same machine
-//! that was given this port and happens to be down. So the port is taken last, when the cluster is known.
+//! A default port must keep no node from starting: neither this one, nor a node of its cluster on the same
+//! machine that was given this port and happens to be down. So the port is bound last, when the cluster is
+//! known.
 
 use std::net::SocketAddr;
 
@@ -9,7 +10,7 @@ use crate::config::{Advertised, REDIS_PORT_OFFSET, Settings};
 use crate::identity::split_address;
 use crate::sockets::accept::{Bound, bind};
 
-/// Takes the default port, or logs why the node runs without it.
+/// Binds the default one-Redis port, or logs why the node runs without it.
 pub(super) fn take_default(settings: &Settings, members: &[Advertised]) -> Option<Bound> {
     let taken = default_address(settings, members).and_then(|address| {
         let bound = bind(address, "redis-listen")?;

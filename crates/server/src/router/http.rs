@@ -23,14 +23,14 @@ use crate::signals::Signals;
 use crate::sockets::accept::Bound;
 use crate::web;
 
-/// A loop that has published nothing for so long is stuck.
+/// An event loop that has published no status for this long counts as stuck.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// What the control thread and the loop share.
+/// The state that the router's control thread shares with its event loop.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) metrics: Arc<SocketMetrics>,
-    /// Told when the process is to end.
+    /// Notified when the process is to shut down.
     pub(crate) stop: Notify,
     stop_with_stdin: bool,
     published: Mutex<Option<(Instant, Arc<Status>)>>,
@@ -48,7 +48,7 @@ impl Shared {
         }
     }
 
-    /// Publishes what the router says of itself and of its cluster.
+    /// Publishes the router's status, and its cluster's role, to the control thread.
     pub(crate) fn publish(&self, status: Status, role: Role) {
         *lock(&self.role) = role;
         *lock(&self.published) = Some((Instant::now(), Arc::new(status)));
@@ -58,7 +58,7 @@ impl Shared {
         lock(&self.published).clone()
     }
 
-    /// Writes what the router has counted, for Prometheus.
+    /// Writes the router's metrics in the Prometheus format.
     pub(crate) fn write_metrics(&self, page: &mut Page) {
         const PREFIX: &str = "kvorum_router";
         let ready = u8::from(self.trouble().is_none());
@@ -75,7 +75,7 @@ impl Shared {
         }
     }
 
-    /// Why clients get no answers here, if so.
+    /// Returns why the router cannot serve clients, or `None` if it can.
     fn trouble(&self) -> Option<String> {
         let Some((when, status)) = self.published() else {
             return Some("starting".to_owned());
@@ -90,39 +90,36 @@ impl Shared {
     }
 }
 
-/// What `/api/v1/status` of a router says.
+/// A router's response at `/api/v1/status`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
 pub struct RouterReport {
-    /// The version of the program.
     pub version: String,
-    /// The process.
     pub pid: u32,
-    /// A name that no other process has had; empty while it starts.
+    /// A unique id of this process; empty while it starts.
     #[serde(default)]
     pub run_id: String,
-    /// Whether requests get to nodes.
+    /// True if the router can forward requests to nodes.
     pub ready: bool,
-    /// Why not.
+    /// Why the router is not ready.
     pub reason: Option<String>,
     /// Milliseconds since its start.
     pub uptime_ms: u64,
     /// The port that clients reach it on.
     #[serde(default)]
     pub port: u16,
-    /// Clients connected.
+    /// The number of connected clients.
     pub clients: u64,
     /// When its TLS certificate expires, in Unix seconds.
     #[serde(default)]
     pub certificate_expiry_s: Option<u64>,
-    /// What it passes on to nodes.
+    /// The state of request forwarding to the nodes.
     #[serde(flatten)]
     pub routing: Routing,
-    /// What was counted of commands.
+    /// Command counts and latencies.
     #[serde(flatten)]
     pub statistics: Statistics,
 }
 
-/// Starts the control thread.
 pub(crate) fn start(
     shared: Arc<Shared>,
     bound: Bound,
@@ -139,7 +136,7 @@ pub(crate) fn start(
     web::start(bound, web::guarded(pages, needs_login), logs, signals)
 }
 
-/// Whether the process does its work, also where the cluster does not.
+/// The liveness probe: succeeds while the router's event loop runs, even if the cluster is down.
 async fn healthz(State(shared): State<Arc<Shared>>) -> Response {
     match shared.published() {
         Some((when, _)) if when.elapsed() > SILENCE_MAX => (
@@ -151,7 +148,7 @@ async fn healthz(State(shared): State<Arc<Shared>>) -> Response {
     }
 }
 
-/// Whether requests get to nodes that serve clients.
+/// The readiness probe: succeeds if the router reaches nodes that serve clients.
 async fn readyz(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
     let refusal = lock(&shared.role).refusal(uri.query());
     match shared.trouble().or(refusal.map(str::to_owned)) {
@@ -188,8 +185,8 @@ async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
     page.into_response()
 }
 
-/// Ends the process in good order at the first SIGTERM or SIGINT (or the end of standard input, where that
-/// was asked for), at once at the second.
+/// Shuts down gracefully at the first SIGTERM or SIGINT (or, if configured, at the end of standard input),
+/// and immediately at the second.
 async fn watch_signals(shared: Arc<Shared>, logs: Logs) {
     let Some(mut signals) = Signals::listen(shared.stop_with_stdin) else {
         return;

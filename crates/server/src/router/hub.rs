@@ -14,10 +14,9 @@ use crate::control::standby::Role;
 use crate::sockets::accept::{Bound, accept_clients};
 use crate::sockets::{Host, Keeper, Options, Sockets, relay_input, run_driver, runtime, tick};
 
-/// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What the router's tasks share.
+/// The state that the router's tasks share.
 struct Hub {
     sockets: RefCell<Sockets<RouterCore>>,
     shared: Arc<Shared>,
@@ -74,7 +73,7 @@ pub(crate) fn run(
 }
 
 impl Hub {
-    /// A turn for each wake-up, until the end.
+    /// Runs the driver task: one turn for each wake-up, until the router stops.
     async fn drive(self: &Rc<Self>) {
         let wakeup = self.sockets().wakeup.clone();
         let mut published = self.publish(&mut self.sockets());
@@ -101,7 +100,7 @@ impl Hub {
         }
     }
 
-    /// Waits until the control thread says that it is time to go.
+    /// Waits for the control thread's shutdown signal, then stops accepting and notifies the core.
     async fn watch_for_stop(self: Rc<Self>, accepting: AbortHandle) {
         self.shared.stop.notified().await;
         tracing::info!("stopping: finishing the requests in flight");
@@ -109,7 +108,7 @@ impl Hub {
         self.sockets().step(Event::Shutdown);
     }
 
-    /// Shows the router to the control thread; returns when.
+    /// Publishes the router's status to the control thread, and returns the current time.
     fn publish(&self, sockets: &mut Sockets<RouterCore>) -> Instant {
         sockets.tell_process();
         let role = Role::of(sockets.host.front().catalog());

@@ -1,6 +1,6 @@
 //! `kvorum router`: a front end without groups, in the loop of [`crate::sockets`].
 //!
-//! - [`options`]: what the process is given;
+//! - [`options`]: the router's flags and settings;
 //! - [`hub`]: the driver;
 //! - [`http`]: health, metrics and signals, on a thread of their own.
 
@@ -27,7 +27,7 @@ use kvorum_secret::random_id;
 
 pub use options::{RouterOptions, RouterSettings};
 
-/// Runs a router to its end. Its log begins with `warnings`.
+/// Runs a router until it exits, and logs `warnings` first.
 #[must_use]
 pub fn run_router(options: RouterOptions, warnings: &[String]) -> ExitCode {
     let settings = match options.settle() {
@@ -61,7 +61,7 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         http_port: http.address.port(),
         run_id: run_id(),
         incarnation: random_id(),
-        // Above those of nodes, and exact as doubles. Two routers are almost certainly far apart.
+        // Client ids are above those of nodes, and exact as doubles. The random start keeps routers apart.
         client_ids_above: (1 << 51) + (random_id() >> 12),
         memory_bytes: Some(crate::memory::of_process(1)),
         ..Config::default()
@@ -93,9 +93,9 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
     .map_err(|error| format!("the router cannot start: {error}"))
 }
 
-/// Proves this secret, and whichever the file has later.
+/// Uses `current` as the secret, and starts a thread that reloads it when `file` changes.
 fn follow_secret(mut current: Secret, file: PathBuf) -> std::io::Result<()> {
-    /// For so many looks the former one is tried too: the nodes may not have the new one yet.
+    /// The previous secret is still tried for this many seconds: the nodes may not have the new one yet.
     const LOOKS_WITH_FORMER: u32 = 600;
     credentials::set_secrets(Secrets::new(current.clone(), None));
     let mut looks_left = 0;
@@ -116,7 +116,7 @@ fn follow_secret(mut current: Secret, file: PathBuf) -> std::io::Result<()> {
     crate::threads::spawn("kvorum-secret", look)
 }
 
-/// A name for INFO that no other process has had: the time of the start, and the process's number.
+/// Returns a unique `run_id` for INFO, made of the start time and the process id.
 fn run_id() -> String {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -37,14 +37,14 @@ pub struct RouterOptions {
     #[arg(long, env = "KVORUM_ROUTER_HTTP", value_name = "HOST:PORT", value_parser = listen_address)]
     http: Option<SocketAddr>,
 
-    /// Password of the nodes, which clients must also give; required to listen beyond loopback.
-    /// Prefer the environment, because other users of this machine can read flags
+    /// Password of the nodes, which clients must also send; required to listen beyond loopback. Prefer the
+    /// environment, because other users of this machine can read flags
     #[arg(long, like_node())]
     password: Option<String>,
 
-    /// File with the cluster's secret. If the router has the secret, nodes answer in any order, so
-    /// a slow request delays no other request. Nodes with --links-need-secret refuse a router
-    /// without the secret. The router reloads the file when it changes
+    /// File with the cluster's secret. With it, nodes may answer the router out of order, so a slow request
+    /// delays no other request. Nodes with --links-need-secret refuse a router without the secret. The router
+    /// reloads the file when it changes
     #[arg(long, env = "KVORUM_ROUTER_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
 
@@ -82,8 +82,8 @@ pub struct RouterOptions {
     #[arg(long, like_node(), default_value_t = CLIENTS_MAX_DEFAULT)]
     max_clients: u32,
 
-    /// Number of cores to use. Above 1, other threads serve the clients' sockets; without this flag, only
-    /// under load [default: the cores that the process may use]
+    /// Number of cores to use. Above 1, extra threads serve the clients' sockets; without this flag, they do
+    /// so only under load [default: the cores that the process may use]
     #[arg(long, like_node())]
     threads: Option<u16>,
 
@@ -92,7 +92,7 @@ pub struct RouterOptions {
     #[arg(long, like_node())]
     log_format: Option<LogFormat>,
 
-    /// Stop, as on SIGTERM, when standard input ends: for a parent that must not leave processes behind
+    /// Stop, as on SIGTERM, when standard input is closed, so that the router does not outlive its parent
     #[arg(long, like_node())]
     stop_with_stdin: bool,
 }
@@ -100,7 +100,7 @@ pub struct RouterOptions {
 /// The flags that a router shares with a node are defined in [`NodeOptions`]. A flattened common struct would
 /// change the order of the help, and serde would no longer name the line of an error in a node's file.
 trait SharedFlag {
-    /// The node's flag of this name. It keeps its own help, if it has one.
+    /// Copies the definition of the node's flag with the same name, but keeps this flag's own help, if any.
     fn like_node(self) -> Self;
 }
 
@@ -128,17 +128,17 @@ fn listen_address(text: &str) -> Result<SocketAddr, String> {
 /// The settings of a router, complete and checked.
 #[derive(Clone, Debug)]
 pub struct RouterSettings {
-    /// For clients.
+    /// The listen address for clients.
     pub listen: SocketAddr,
-    /// For HTTP.
+    /// The listen address for HTTP.
     pub http: SocketAddr,
-    /// Where to look for the cluster: `host:port` each.
+    /// The seed addresses of the cluster, each as `host:port`.
     pub cluster: Vec<String>,
-    /// What clients must give and nodes are given, if anything.
+    /// The password that clients must send, and that the router sends to nodes.
     pub password: Option<String>,
     /// The secret of the cluster, if the operator gave it.
     pub secret: Option<Secret>,
-    /// Where the secret was read.
+    /// The file from which the secret was read.
     pub secret_file: Option<PathBuf>,
     /// The file of ACL LOAD and ACL SAVE.
     pub aclfile: Option<PathBuf>,
@@ -150,22 +150,21 @@ pub struct RouterSettings {
     pub deadline_ms: u64,
     /// Whether `--split-transactions` was given.
     pub splits_transactions: bool,
-    /// Most client connections at a time; at least 1.
+    /// The maximum number of client connections; at least 1.
     pub max_clients: u32,
-    /// How many cores it keeps busy; at least 1.
+    /// The number of cores that the router uses; at least 1.
     pub threads: u16,
-    /// Nobody has named that number, so I/O threads work only while they help.
+    /// True if the operator gave no `--threads`. I/O threads then work only under load.
     pub threads_on_demand: bool,
-    /// Least important log lines to write.
+    /// The lowest level that is logged.
     pub log_level: LogLevel,
-    /// How they look.
     pub log_format: LogFormat,
     /// Whether the end of standard input stops the router.
     pub stop_with_stdin: bool,
 }
 
 impl RouterOptions {
-    /// Checks everything and fills in what was not said.
+    /// Validates the options and fills in the defaults.
     ///
     /// # Errors
     /// With a sentence for the operator, if a file cannot be used or the settings contradict each other.

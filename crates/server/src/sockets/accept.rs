@@ -1,4 +1,4 @@
-//! Taking connections.
+//! Binding ports and accepting connections.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -15,15 +15,14 @@ use super::greet::greet;
 use super::read::read;
 use super::{Keeper, table};
 
-/// Connections that may wait to be taken.
+/// The listen backlog: the number of connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
-/// Pause after a failed accept: out of descriptors, mostly, which only time can change.
+/// The pause after a failed accept. The usual cause is a lack of descriptors, which only time can fix.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// A client that is silent for so long is asked by TCP whether it is still there, every
-/// [`KEEPALIVE_INTERVAL`].
+/// After this idle time, TCP sends a client keep-alive probes every [`KEEPALIVE_INTERVAL`].
 pub(crate) const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
-/// The reply to a client for whom there is no room.
+/// The reply to a client beyond `--max-clients`.
 pub(super) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// A client that has just connected.
@@ -39,14 +38,14 @@ pub(super) struct Caller {
 #[derive(Debug)]
 pub struct Bound {
     socket: Socket,
-    /// The setting that it comes from.
+    /// The name of the setting that gave the address, for error messages.
     name: &'static str,
     /// The address, with the port that was chosen where 0 was asked for.
     pub address: SocketAddr,
 }
 
-/// Takes an address without listening on it yet: a port in use is noticed at the start, and nobody's
-/// connection waits while the data is loaded.
+/// Binds an address without listening yet. So a port in use is noticed at the start, and no connection waits
+/// while the data is loaded.
 ///
 /// # Errors
 /// With a sentence for the operator.
@@ -76,7 +75,7 @@ fn cannot_listen(address: SocketAddr, name: &str, error: &std::io::Error) -> Str
 }
 
 impl Bound {
-    /// Keeps other processes from the address. Connections wait until [`Self::listen`].
+    /// Starts listening, to keep other processes from the address. Connections queue until [`Self::listen`].
     pub(crate) fn claim(&self) -> std::io::Result<()> {
         self.socket.listen(BACKLOG).map_err(|error| {
             std::io::Error::new(error.kind(), cannot_listen(self.address, self.name, &error))
@@ -86,14 +85,14 @@ impl Bound {
     /// Starts to listen, on the runtime of the calling thread.
     ///
     /// # Errors
-    /// As the system says, with the address: two processes may both have taken it before one listens.
+    /// If the system call fails: two processes may both have bound the address before one listens.
     pub fn listen(self) -> std::io::Result<TcpListener> {
         self.claim()?;
         TcpListener::from_std(self.socket.into())
     }
 }
 
-/// Starts a task that takes the clients of a port. Ending the task closes the port.
+/// Starts a task that accepts the clients of a port. Aborting the task closes the port.
 pub(crate) fn accept_clients(
     keeper: &Rc<impl Keeper>,
     bound: Bound,
@@ -173,14 +172,14 @@ pub(super) fn admit(
     conn
 }
 
-/// Sends at once, and notices a vanished other side.
+/// Turns Nagle's algorithm off, and TCP keep-alive on to detect a vanished peer.
 pub(crate) fn tune(stream: &TcpStream, idle: Duration, interval: Duration) {
     let _ = stream.set_nodelay(true);
     let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval);
     let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
 }
 
-/// Has TCP close the connection if sent bytes stay undelivered for so long. Other systems than Linux keep
+/// Has TCP close the connection if sent bytes stay undelivered for `limit`. Other systems than Linux keep
 /// their own, longer limit.
 pub(crate) fn limit_undelivered(stream: &TcpStream, limit: Duration) {
     #[cfg(target_os = "linux")]

@@ -1,4 +1,4 @@
-//! What a front end and the rest of its process tell each other about secrets and users.
+//! The exchange of secrets and users between a front end and the rest of its process.
 
 use std::io::Read;
 use std::path::Path;
@@ -17,13 +17,13 @@ use crate::credentials;
 use crate::disk::replace_file;
 use crate::secrets::Secrets;
 
-/// A longer file has more users than the catalog holds.
+/// The size limit of the ACL file. A longer one has more users than the catalog can hold.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 const NO_FILE: &str = "This Redis instance is not configured to use an ACL file. The cluster keeps its users \
     without one; to read or write a file, start this process with --aclfile";
 
-/// The keys for the links of a front end that starts now.
+/// Derives the keys with which a new front end authenticates its links.
 pub(crate) fn link_keys(secrets: Option<&Secrets>, need_secret: bool) -> LinkKeys {
     LinkKeys {
         key: secrets.map(|secrets| link_key(&secrets.current)),
@@ -36,7 +36,7 @@ pub(crate) fn link_keys(secrets: Option<&Secrets>, need_secret: bool) -> LinkKey
 }
 
 impl<H: Host> Sockets<H> {
-    /// At each tick.
+    /// Publishes the front end's users to other threads, and passes it changed secrets. Runs at each tick.
     pub(super) fn exchange_credentials(&mut self) {
         let front = self.host.front();
         front
@@ -61,8 +61,7 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Reads the file of users for a client, or writes this text into it. The loop does not wait for the
-    /// disk.
+    /// Reads the ACL file for a client's ACL LOAD, or writes `text` for ACL SAVE, without blocking the loop.
     pub(super) fn use_aclfile(
         &self,
         keeper: &Rc<impl Keeper>,
@@ -85,7 +84,7 @@ impl<H: Host> Sockets<H> {
     }
 }
 
-/// What a node knows of users before it hears its cluster.
+/// The users that a node starts with, before it gets the cluster's catalog.
 pub(crate) struct Access {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) users: Arc<Users>,
@@ -93,7 +92,7 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// A node that has known users starts whatever is in its `--aclfile`.
+    /// Loads the remembered users. Reads `--aclfile` only if the cluster has never had users.
     pub(crate) fn read(
         dir: &Path,
         password: Option<&str>,
@@ -108,7 +107,7 @@ impl Access {
         })
     }
 
-    /// Whether the user `default` needs no password, also once the cluster has taken its first users.
+    /// Returns true if the user `default` needs no password, also once the cluster has taken its first users.
     pub(crate) fn is_open(&self) -> bool {
         self.users.is_default_open()
             && !self
@@ -118,7 +117,7 @@ impl Access {
     }
 }
 
-/// The users that a node offers to its cluster. The file may be missing, since ACL SAVE makes it.
+/// Reads the ACL file's users, which seed a cluster without users. The file may be missing until ACL SAVE.
 fn first_users(path: &Path) -> Result<Option<FirstUsers>, String> {
     if matches!(path.try_exists(), Ok(false)) {
         tracing::warn!(

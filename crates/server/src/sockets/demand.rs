@@ -1,21 +1,21 @@
-//! Whether I/O threads would help now.
+//! Decides whether I/O threads would help under the current load.
 //!
-//! Handing bytes to another thread costs about a quarter more processor time. That pays only while the event
-//! loop is busy all the time, and a core is idle.
+//! Handing bytes to another thread costs about a quarter more CPU time. That pays only while the event loop
+//! is busy all the time, and a core is idle.
 
 use std::time::{Duration, Instant};
 
 use crate::usage::{self, Times};
 
-/// Threads begin above this share of a core for the event loop, if so much of another one is idle.
+/// I/O threads start above this CPU usage of the event loop, if `SPARE_PERCENT` of another core is idle.
 const BUSY_PERCENT: u64 = 90;
 const SPARE_PERCENT: u64 = 60;
-/// They end below this share, which would fit the event loop with its sockets; or if hardly a core is idle.
+/// I/O threads stop below this CPU usage of the event loop, or if under `CROWDED_PERCENT` of a core is idle.
 const CALM_PERCENT: u64 = 30;
 const CROWDED_PERCENT: u64 = 10;
-/// A change needs so many looks in a row.
+/// Starting or stopping the I/O threads needs this many measurements in a row that favour it.
 const LOOKS_MIN: u32 = 2;
-/// After the threads have found the machine crowded, they rest for so many looks.
+/// After the I/O threads stop on a crowded machine, they stay off for this many measurements.
 const RESTING_LOOKS: u32 = 60;
 const LOOK_MIN: Duration = Duration::from_millis(900);
 
@@ -29,7 +29,7 @@ pub(super) struct Demand {
 #[derive(Default, Debug)]
 struct Policy {
     wants_threads: bool,
-    /// The looks in a row that have spoken for a change.
+    /// The number of measurements in a row that have favoured a change.
     looks: u32,
     resting_looks: u32,
 }

@@ -15,12 +15,12 @@ use super::{Host, Keeper, hosts};
 
 /// How long a node may take to accept a connection.
 const DIAL_PATIENCE: Duration = Duration::from_secs(1);
-/// The same for the handshake of TLS, which may wait behind those of a crowd of clients.
+/// The timeout of the TLS handshake, which may queue behind those of many clients.
 const TLS_PATIENCE: Duration = Duration::from_secs(5);
-/// A node that is silent for so long is asked by TCP whether it is still there, every as many seconds.
+/// The idle time before TCP keep-alive probes a node, and the interval between probes.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// Connects to a node and tells the front end how that went.
+/// Connects to a node, and reports the outcome to the front end.
 pub(super) async fn dial(keeper: Rc<impl Keeper>, link: LinkId, address: String) {
     let learned = keeper.sockets().client_addresses.get(&address).cloned();
     let target = learned.unwrap_or_else(|| address.clone());
@@ -48,7 +48,7 @@ async fn connect(target: &str, last_seen: Option<SocketAddr>) -> Result<Stream, 
 fn connected(keeper: &Rc<impl Keeper>, link: LinkId, address: String, stream: Stream) {
     let mut sockets = keeper.sockets();
     if sockets.host.front().link_output(link).is_none() {
-        // The front end has given it up meanwhile.
+        // The front end has abandoned the link meanwhile.
         return;
     }
     let Stream { reader, writer } = stream;
@@ -66,7 +66,7 @@ async fn read_link(keeper: Rc<impl Keeper>, link: LinkId, address: String, mut s
     read(keeper, SocketId::Link(link), socket).await;
 }
 
-/// Ends a link that leads to an HTTP interface, and asks there where the next one should go.
+/// Closes a link that reached an HTTP port, and queries that port for the client address to dial next.
 async fn learn_client_address(keeper: &impl Keeper, link: LinkId, http: String) {
     let found = client_address_of_http(&http).await;
     let mut sockets = keeper.sockets();

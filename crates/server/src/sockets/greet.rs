@@ -1,6 +1,6 @@
-//! Clients of a process that has TLS, until their first byte and their handshake show who they are.
+//! New connections of a process with TLS, until their first byte and their handshake are through.
 //!
-//! The front end hears of a client only then. Meanwhile it counts among the connections all the same.
+//! Only then does the front end learn of a client. Meanwhile it still counts against the connection limit.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use super::accept::{Caller, TOO_MANY, admit};
 
 /// Connections beyond `--max-clients` that get a handshake, so that they can read why they are refused.
 const SPARE: u64 = 16;
-/// The log tells of one client that is turned away in so long.
+/// At most one refused client is logged in this time.
 const QUIET: Duration = Duration::from_secs(10);
 
 /// The clients that are not admitted yet.
@@ -27,7 +27,7 @@ pub(super) struct Greeted {
     logged: Option<Instant>,
 }
 
-/// Starts a task that admits a client or turns it away.
+/// Starts a task that performs a client's TLS handshake, if any, and then admits or refuses the client.
 pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, caller: Caller) {
     let mut sockets = keeper.sockets();
     if sockets.table.clients() + sockets.greeted.count >= u64::from(sockets.max_clients) + SPARE {
@@ -43,7 +43,7 @@ pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, caller: Caller)
                 let reply = format!("-ERR {PLAIN_REFUSAL}\r\n");
                 stream.turn_away(reply.as_bytes()).await;
             }
-            // Load balancers connect only to see whether they can.
+            // Not worth a log line: load balancers connect only to probe the port.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => maybe_log(&*keeper, caller.address, &error.to_string()),
         }
@@ -51,7 +51,7 @@ pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, caller: Caller)
     });
 }
 
-/// A plain client may connect long before its first request. One with TLS speaks at once.
+/// Accepts a connection with or without TLS. Only a plain client may idle before it sends its first byte.
 async fn arrival(socket: TcpStream) -> io::Result<Arrival<Stream>> {
     let tls = kvorum_tls::of_process();
     if tls.is_required() {

@@ -1,7 +1,7 @@
 //! Connects to a node whose name may lead to its former address.
 //!
 //! DNS keeps the address of a replaced pod for half a minute, while the pod has long dialled its peers and
-//! leads again. So nodes tell the addresses that they see on their links. The name comes first all the same:
+//! leads again. So nodes share the IP addresses that they see on their links. The name is still tried first:
 //! an address that one node sees may be of no use to another.
 
 use std::io;
@@ -17,19 +17,19 @@ use crate::identity::split_address;
 /// How long the name is tried alone, if another address is known.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// The host of `host:port`, unless it is an IP address.
+/// Returns the host of `host:port`, unless it is an IP address.
 pub(crate) fn name_in(address: &str) -> Option<&str> {
     let (host, _) = split_address(address).ok()?;
     host.parse::<IpAddr>().is_err().then_some(host)
 }
 
-/// `host:port` with the IP address at which a node has last seen that host.
+/// Returns `address` with its host name replaced by the IP address at which a node last saw that host.
 pub(crate) fn last_seen(front: &Front, address: &str) -> Option<SocketAddr> {
     let (host, port) = split_address(address).ok()?;
     Some(SocketAddr::new(front.last_ip_of(host)?.parse().ok()?, port))
 }
 
-/// Connects by name. If that fails or takes long, `last_seen` is tried beside it.
+/// Connects by name. If that fails or is slow, tries `last_seen` concurrently.
 pub(crate) async fn connect(address: &str, last_seen: Option<SocketAddr>) -> io::Result<TcpStream> {
     let mut by_name = std::pin::pin!(TcpStream::connect(address));
     let Some(seen) = last_seen else {

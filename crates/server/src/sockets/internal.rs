@@ -1,7 +1,7 @@
-//! Clients without a socket: the control thread's requests for the callers of its pages.
+//! Internal clients without a socket: the commands that the control thread runs for HTTP callers.
 //!
 //! To the front end each is a one-Redis client that sends one pipeline and ends. So it has the same routing
-//! and the same checks of rights as any other, whichever ports the node has opened.
+//! and the same permission checks as any other, whichever ports the node has opened.
 
 use kvorum_base::ConnId;
 use kvorum_front::{Event, PortMode};
@@ -10,10 +10,10 @@ use tokio::sync::oneshot;
 use super::table::SocketId;
 use super::{Host, Sockets};
 
-/// A client with more bytes of replies is closed, and gets none of them.
+/// An internal client with more bytes of replies is closed, and gets none of them.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// The requests of one such client.
+/// The requests of one internal client.
 #[derive(Debug)]
 pub struct Pipeline {
     /// The caller's address, for CLIENT LIST and the logs.
@@ -31,7 +31,7 @@ pub(super) struct Collected {
 }
 
 impl<H: Host> Sockets<H> {
-    /// Hands a pipeline to the front end, in the driver.
+    /// Opens an internal client, and passes its pipeline to the front end. Only the driver calls this.
     pub(crate) fn open_internal(&mut self, pipeline: Pipeline) {
         let Pipeline {
             address,
@@ -62,7 +62,7 @@ impl<H: Host> Sockets<H> {
         self.tell(Event::Ended { conn });
     }
 
-    /// Takes the output of an internal client.
+    /// Appends an internal client's pending output to its collected replies.
     pub(super) fn collect(&mut self, conn: ConnId) {
         let (Some(collected), Some(output)) =
             (self.internal.get_mut(&conn), self.host.front().output(conn))
@@ -78,7 +78,7 @@ impl<H: Host> Sockets<H> {
         self.drained.push(conn);
     }
 
-    /// Sends an internal client's replies and forgets it; says whether the id is of such a client.
+    /// Delivers an internal client's replies and removes it. Returns false if `id` is no internal client.
     pub(super) fn finish_internal(&mut self, id: SocketId) -> bool {
         let SocketId::Client(conn) = id else {
             return false;

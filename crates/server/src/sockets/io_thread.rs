@@ -29,39 +29,39 @@ use super::runtime::{run_driver, runtime};
 use super::wakeup::Wakeup;
 use super::wire::{CLOSE_PATIENCE, SCRATCH_BYTES, write_all};
 
-/// Bytes of a client that may be read before the event loop has taken them.
+/// The input window: the bytes that may be read from a client before the event loop has consumed them.
 pub(super) const INPUT_WINDOW_BYTES: usize = SCRATCH_BYTES;
-/// Bytes for a client that may wait here.
+/// The output window: the bytes for one client that may be buffered in this thread.
 pub(super) const OUTPUT_WINDOW_BYTES: usize = 1 << 20;
-/// A window is opened again in steps of at least so many bytes, so small requests need few such messages.
+/// Window updates cover at least this many bytes, so that small requests need few of them.
 pub(super) const WINDOW_STEP_BYTES: usize = 64 << 10;
 
-/// A batch with so many reports waits for no further one.
+/// A batch with this many reports is sent without waiting for more.
 const REPORTS_ENOUGH: usize = 16;
-/// How long closed connections may take their last output when the process ends.
+/// How long closed connections may take to flush their output when the process ends.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What the event loop wants done with a connection.
+/// An instruction from the event loop about one connection.
 #[derive(Debug)]
 pub(super) enum Order {
     Open(Stream),
     Write(OutBuf),
-    /// So many more bytes may be read.
+    /// Opens the input window: this many more bytes may be read.
     Read(usize),
-    /// Write what waits, and close.
+    /// Flush the buffered output, and close.
     Close,
-    /// Give the socket back to the event loop, unless output waits.
+    /// Return the socket to the event loop, unless output is still buffered.
     Recall,
 }
 
-/// What has happened at a connection.
+/// An event at one connection, for the event loop.
 #[derive(Debug)]
 pub(super) enum Report {
-    /// The next so many bytes of the batch came.
+    /// The next this many bytes of the batch's buffer were read from the connection.
     Read(usize),
-    /// The client sends no more.
+    /// The client has closed its sending side.
     Ended,
-    /// The socket has taken so many more bytes.
+    /// This many more bytes were written to the socket.
     Written(usize),
     Failed,
     /// The answer to [`Order::Recall`]; `None` if the thread keeps the socket.
@@ -76,11 +76,11 @@ pub(super) struct Reports {
 
 pub(super) type Orders = Vec<(ConnId, Order)>;
 
-/// The event loop's end of a thread. The thread ends when it has carried out the last orders.
+/// The event loop's handle on an I/O thread. The thread ends when it has carried out the last orders.
 #[derive(Debug)]
 pub(super) struct IoThread {
     pub(super) orders: UnboundedSender<Orders>,
-    /// Its sockets must be registered here.
+    /// The thread's runtime, with which its sockets must be registered.
     pub(super) runtime: Handle,
     pub(super) running: JoinHandle<()>,
 }
@@ -89,19 +89,19 @@ struct Connection {
     conn: ConnId,
     reader: Reader,
     writer: Writer,
-    /// End the task that reads, and the one that writes while the socket is full.
+    /// The abort handles of the reading task, and of the task that writes while the socket is full.
     reading: AbortHandle,
     writing: Option<AbortHandle>,
-    /// What is left of the input window, and the task that waits for more.
+    /// The bytes left in the input window, and the reading task that waits for more.
     readable_bytes: usize,
     waiting_reader: Option<Waker>,
     out: OutBuf,
     unreported_bytes: usize,
 }
 
-/// What the tasks of the thread share.
+/// The state that the tasks of an I/O thread share.
 struct Connections {
-    /// By the index of their ids.
+    /// The open connections, by the index of their ids.
     open: Vec<Option<Box<Connection>>>,
     scratch: Box<[u8]>,
     /// The tasks that write the last output of closed connections.
@@ -153,7 +153,7 @@ async fn serve(mut ordered: UnboundedReceiver<Orders>, reports: UnboundedSender<
     let _ = timeout(STOP_PATIENCE, closing.join_all()).await;
 }
 
-/// Sends the reports once no further socket is ready, or they are many. Each batch costs the event loop a
+/// Sends the reports once no further socket is ready, or there are enough. Each batch costs the event loop a
 /// wake-up, which takes as long as several requests.
 async fn report(
     shared: Rc<RefCell<Connections>>,
@@ -196,7 +196,7 @@ impl Connections {
                     unreported_bytes: 0,
                 }));
             }
-            // Such orders were sent before the event loop knew that it has the socket again.
+            // Ignore orders that the event loop sent before it learned that it has the socket back.
             _ if !matches!(self.open.get(at), Some(Some(open)) if open.conn == conn) => {}
             Order::Recall if self.get(at).writing.is_some() => {
                 self.report(at, Report::Recalled(None));
@@ -237,7 +237,7 @@ impl Connections {
         }
     }
 
-    /// Only an order takes a connection away, and its tasks end with it.
+    /// Returns an open connection. Only an order removes one, and its tasks end with it, so this cannot fail.
     fn get(&mut self, at: usize) -> &mut Connection {
         self.open[at].as_mut().expect("an open connection")
     }
@@ -271,7 +271,7 @@ impl Connections {
         Poll::Ready(())
     }
 
-    /// Writes what the socket takes; says whether nothing is left to wait for.
+    /// Writes output until the socket is full. Returns true if nothing is left to write.
     fn write(&mut self, at: usize) -> bool {
         let Connection {
             writer,
@@ -289,10 +289,10 @@ impl Connections {
         written.unwrap_or(true)
     }
 
-    /// Goes on with the output of a socket that was full.
+    /// Continues to write a full socket's output whenever the socket is writable.
     fn poll_write(&mut self, at: usize, context: &mut Context<'_>) -> Poll<()> {
         while !self.write(at) {
-            // The next write meets any error.
+            // Ignore an error here: the next write reports it.
             let _ = ready!(self.get(at).writer.socket().poll_write_ready(context));
         }
         self.get(at).writing = None;

@@ -1,4 +1,4 @@
-//! The event loop's side of its I/O threads: which one gets a client, and what their reports mean.
+//! The event loop's side of its I/O threads: assigning clients to them, and handling their reports.
 
 use std::io;
 use std::rc::Rc;
@@ -18,19 +18,19 @@ use super::read::read;
 use super::table::{Handed, Place, Socket, SocketId};
 use super::{Host, Keeper, Sockets};
 
-/// So many bring more requests than one event loop can serve. Further ones would only make batches smaller.
+/// This many I/O threads saturate one event loop. More would only make batches smaller.
 const IO_THREADS_MAX: usize = 8;
 
-/// So many sockets change their thread in a second: each costs the event loop two system calls.
+/// At most this many sockets change their thread in a second: each costs the event loop two system calls.
 const MOVED_AT_ONCE: usize = 2000;
 
 /// All I/O threads of a process: none if it uses one core. The windows of the connections bound the channels.
 pub(crate) struct IoThreads {
-    /// Each with the orders that this turn has for it.
+    /// Each thread, with the orders that this turn has collected for it.
     threads: Vec<(IoThread, Orders)>,
-    /// Until [`relay_input`] takes it.
+    /// The receiver of the threads' reports, until [`relay_input`] takes it.
     reports: Option<UnboundedReceiver<Reports>>,
-    /// The one that got the last client.
+    /// The index of the thread that got the last client.
     last: usize,
     /// Clients whose pause has ended in this turn.
     pub(super) resumed: Vec<ConnId>,
@@ -40,7 +40,7 @@ pub(crate) struct IoThreads {
 }
 
 impl IoThreads {
-    /// Starts one for each core but that of the event loop.
+    /// Starts one I/O thread for each core except the event loop's.
     pub(super) fn start(cores: u16, is_on_demand: bool) -> io::Result<Self> {
         let (sender, reports) = unbounded_channel();
         let start = |number| Ok((IoThread::start(number, sender.clone())?, Orders::new()));
@@ -57,7 +57,7 @@ impl IoThreads {
         })
     }
 
-    /// Whether clients belong to the threads now.
+    /// Returns true if clients are currently assigned to the I/O threads.
     pub(crate) fn is_on(&self) -> bool {
         !self.threads.is_empty() && self.is_wanted
     }
@@ -77,7 +77,7 @@ impl IoThreads {
         Ok((TcpStream::from_std(socket.into_std()?)?, Some(thread)))
     }
 
-    /// Has that thread read and write it.
+    /// Passes a client's socket to an I/O thread, which reads and writes it from now on.
     pub(super) fn hand_over(&mut self, conn: ConnId, stream: Stream, thread: usize) -> Socket {
         let handed = Handed {
             conn,
@@ -123,7 +123,7 @@ impl IoThreads {
         }
     }
 
-    /// Ends the threads, once they have given the last replies to the sockets.
+    /// Stops the threads, once they have written the last replies to the sockets.
     pub(crate) fn stop(&mut self) {
         self.send_orders();
         let ending: Vec<_> = self
@@ -135,7 +135,7 @@ impl IoThreads {
     }
 }
 
-/// Hands in what the I/O threads report.
+/// Passes the I/O threads' reports to the host, for ever.
 pub(crate) async fn relay_input(keeper: Rc<impl Keeper>) {
     let mut reported = keeper.sockets().io.reports.take().expect("one relay");
     let mut batches = Vec::new();
@@ -143,8 +143,7 @@ pub(crate) async fn relay_input(keeper: Rc<impl Keeper>) {
         batches
             .drain(..)
             .for_each(|batch| keeper.sockets().take_reports(&keeper, batch));
-        // The driver comes first; then ticks and the loop's own sockets, which a stream of reports would
-        // starve.
+        // Yield to the driver, the ticks and the loop's own sockets, which a stream of reports would starve.
         tokio::task::yield_now().await;
     }
 }
@@ -152,7 +151,7 @@ pub(crate) async fn relay_input(keeper: Rc<impl Keeper>) {
 impl<H: Host> Sockets<H> {
     /// Moves sockets to the I/O threads or back, as the load demands. Called about once a second.
     pub(super) fn follow_demand(&mut self) {
-        // A socket that is on its way back at the end would not get its last replies.
+        // Move nothing during a shutdown: a socket in transit would not get its last replies.
         if !self.host.front().is_stopping()
             && let Some(wants_threads) = self.io.demand.as_mut().map(Demand::measure)
         {
@@ -160,7 +159,7 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Moves the sockets that are calm now.
+    /// Moves sockets to the I/O threads or back, except those that are paused, blocked or closing.
     pub(crate) fn place_sockets(&mut self, wants_threads: bool) {
         self.io.is_wanted = wants_threads;
         let is_on = self.io.is_on();
@@ -183,7 +182,7 @@ impl<H: Host> Sockets<H> {
         self.io.send_orders();
     }
 
-    /// Takes a socket that its thread has given back.
+    /// Adopts a socket that its I/O thread has returned.
     fn take_back(&mut self, keeper: &Rc<impl Keeper>, conn: ConnId, stream: Option<Box<Stream>>) {
         let id = SocketId::Client(conn);
         let Some(socket) = self.table.get(id) else {
@@ -206,7 +205,7 @@ impl<H: Host> Sockets<H> {
         if std::mem::take(&mut socket.blocked) {
             self.output(keeper, id);
         }
-        // The end of the input is read again.
+        // An end of input needs no replay: the event loop will read it again.
         if !unread.is_empty() {
             self.tell_clocks();
             self.tell(Event::Bytes {
@@ -219,7 +218,7 @@ impl<H: Host> Sockets<H> {
 
     fn take_reports(&mut self, keeper: &Rc<impl Keeper>, batch: Reports) {
         if !batch.bytes.is_empty() {
-            // All of the batch's sockets have been read, so one reading serves them.
+            // All of the batch's sockets have been read, so one clock reading serves them all.
             self.tell_clocks();
         }
         let mut bytes = &batch.bytes[..];
@@ -251,8 +250,8 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Hands a client's bytes, and perhaps their end, to the host. During a pause they wait, and so the
-    /// window stays shut.
+    /// Passes a client's input, and perhaps its end, to the host. During a pause it is buffered instead,
+    /// which keeps the input window shut.
     fn take_input(&mut self, conn: ConnId, data: &[u8], has_ended: bool) {
         let Some(Socket {
             place: Place::Thread(handed),
@@ -280,7 +279,7 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Hands in what came during the pauses that have ended.
+    /// Passes the host the input that was buffered for clients whose pause has ended.
     pub(super) fn hand_in_resumed(&mut self) {
         while let Some(conn) = self.io.resumed.pop() {
             if let Some(Socket {

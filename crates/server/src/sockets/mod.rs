@@ -1,14 +1,14 @@
 //! The sockets of a front end, in a node and in a router: its clients, and its links to nodes.
 //!
-//! A connection here is a socket and a few flags. Its protocol state, its unfinished request and its
-//! waiting output are the front end's: so a simulator sees them too, and an idle connection costs no buffer.
+//! A connection here is a socket and a few flags. Its protocol state, its unfinished request and its pending
+//! output belong to the front end: so a simulator sees them too, and an idle connection costs no buffer.
 //!
-//! The shape of the loop is its speed. All sockets that one wait of the kernel found ready are read
-//! first, each read stepping the core at once; then the **driver** runs once: it says what time it is, ends
-//! the turn, and carries out the effects. So a turn carries what all clients sent meanwhile, and writes once
-//! to each socket.
+//! The loop is fast because of its shape. All sockets that one poll of the kernel found ready are read first,
+//! and each read steps the core immediately. Then the **driver** task runs once: it passes in the time, ends
+//! the turn, and carries out the effects. So a turn batches the requests of all clients, and writes once to
+//! each socket.
 //!
-//! While this loop is the limit (`demand`), the accepted sockets belong to I/O threads (`io_threads`).
+//! While this loop is the bottleneck (`demand`), the accepted sockets belong to I/O threads (`io_threads`).
 //! Dialled links stay here: each carries a whole turn in one write, so another thread would save little and
 //! delay all.
 
@@ -57,11 +57,11 @@ use wire::SCRATCH_BYTES;
 /// How clients are served.
 #[derive(Debug)]
 pub struct Options {
-    /// Most client connections at a time.
+    /// The maximum number of client connections.
     pub max_clients: u32,
     /// How many cores the process keeps busy.
     pub threads: u16,
-    /// Whether I/O threads work only while they help.
+    /// True if I/O threads work only under load.
     pub threads_on_demand: bool,
     /// The file of ACL LOAD and ACL SAVE.
     pub aclfile: Option<PathBuf>,
@@ -69,27 +69,27 @@ pub struct Options {
 
 /// A pure core with a front end: a node or a router.
 pub(crate) trait Host: 'static {
-    /// What it asks of its driver.
+    /// The effects that the host has its driver carry out.
     type Effect;
 
-    /// Takes one event.
+    /// Handles one event, and appends the resulting effects.
     fn hear(&mut self, event: Event<'_>, effects: &mut Vec<Self::Effect>);
-    /// Where the output of its sockets waits.
+    /// Returns the front end, which buffers the output of the sockets.
     fn front(&mut self) -> &mut Front;
 }
 
-/// What the tasks of one thread share.
+/// The state that the event loop's tasks share, through which they reach the sockets.
 pub(crate) trait Keeper: 'static {
     type Host: Host;
 
-    /// The sockets, for as long as nothing is waited for.
+    /// Borrows the sockets. The borrow must not be held across an `await`.
     fn sockets(&self) -> RefMut<'_, Sockets<Self::Host>>;
 }
 
 /// A host with the sockets of its front end.
 pub(crate) struct Sockets<H: Host> {
     pub(crate) host: H,
-    /// What the driver has to carry out.
+    /// The effects that the driver has yet to carry out.
     pub(crate) effects: Vec<H::Effect>,
     pub(crate) scratch: Box<[u8]>,
     pub(crate) table: Table,
@@ -98,25 +98,25 @@ pub(crate) struct Sockets<H: Host> {
     pub(crate) wakeup: Rc<Wakeup>,
     clocks: Clocks,
     metrics: Arc<SocketMetrics>,
-    /// The limit in force: what CONFIG SET has given, or else the settings.
+    /// The connection limit in force: from CONFIG SET, or else from the settings.
     max_clients: u32,
     max_clients_set: Option<u64>,
     max_clients_given: u32,
-    /// What the front end proves and accepts.
+    /// The secrets that were last passed to the front end.
     pub(crate) secrets: Option<Arc<Secrets>>,
     aclfile: Option<PathBuf>,
     greeted: greet::Greeted,
     internal: BTreeMap<ConnId, internal::Collected>,
-    /// The address for clients behind each address that turned out to be an HTTP interface.
+    /// For each dialled address that turned out to be an HTTP port, the node's client address.
     client_addresses: BTreeMap<String, String>,
-    /// Clients paused although all of their output was taken.
+    /// Paused clients whose output is all written. The front end still has to learn that.
     drained: Vec<ConnId>,
     /// Sockets that ended while effects were carried out, and why.
     dead: Vec<(SocketId, String)>,
 }
 
 impl<H: Host> Sockets<H> {
-    /// Takes a host, and the effects of its start.
+    /// Wraps a host, with the effects of its start, and starts the I/O threads.
     pub(crate) fn new(
         host: H,
         effects: Vec<H::Effect>,
@@ -152,13 +152,13 @@ impl<H: Host> Sockets<H> {
         Ok(sockets)
     }
 
-    /// Hands an event to the host, in the driver.
+    /// Passes an event to the host. Only the driver calls this, so no wake-up is needed.
     #[inline]
     pub(crate) fn tell(&mut self, event: Event<'_>) {
         self.host.hear(event, &mut self.effects);
     }
 
-    /// Hands an event to the host and has the driver run.
+    /// Passes an event to the host, and wakes the driver.
     pub(crate) fn step(&mut self, event: Event<'_>) {
         self.tell(event);
         self.wakeup.notify();
@@ -188,8 +188,8 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Takes the emptied queue of effects back, and tells the host what became of sockets meanwhile. Says
-    /// whether the turn has to be ended again.
+    /// Reuses the emptied effect queue, and notifies the host of sockets that drained or closed meanwhile.
+    /// Returns true if the turn has to be ended again.
     pub(crate) fn after_effects(&mut self, emptied: Vec<H::Effect>) -> bool {
         self.hand_in_resumed();
         let again = !(self.effects.is_empty() && self.drained.is_empty() && self.dead.is_empty());
@@ -206,7 +206,7 @@ impl<H: Host> Sockets<H> {
         again
     }
 
-    /// Tells the host what the process uses.
+    /// Reports the process's resource usage to the host.
     pub(crate) fn tell_process(&mut self) {
         self.follow_demand();
         let usage = usage::now();
@@ -226,12 +226,12 @@ impl<H: Host> Sockets<H> {
         }));
     }
 
-    /// Whether there is no room for another client.
+    /// Returns true if the connection limit is reached.
     fn is_full(&self) -> bool {
         self.table.clients() >= u64::from(self.max_clients)
     }
 
-    /// Forgets a socket and tells the host, once. Only a link's end needs a reason.
+    /// Removes a socket and notifies the host, at most once. `reason` matters only for a link.
     fn close(&mut self, id: SocketId, reason: &str) {
         match self.table.remove(id).map(|socket| socket.place) {
             Some(Place::Thread(handed)) => self.io.order(&handed, Order::Close),

@@ -1,9 +1,9 @@
 //! Reading from the event loop's own sockets: links, and the clients that no I/O thread has.
 //!
-//! One task for each connection, and one buffer for all of them: a read borrows the shared scratch only
-//! within its poll, and the core takes from it what it needs. Reading with `poll_read` matters: a read
-//! that does not fill the buffer tells tokio that the socket is empty, where `try_read` would ask the
-//! kernel once more after every request.
+//! Each connection has a task, and all share one scratch buffer: a read borrows it only within its poll, and
+//! the core copies what it needs. Reading with `poll_read` matters: a read that does not fill the buffer
+//! tells tokio that the socket is empty, where `try_read` would make one more system call after every
+//! request.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -24,13 +24,13 @@ pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, reader: Reader) 
         own.reader = Some(reader);
     }
     while poll_fn(|context| keeper.sockets().poll_read(id, context)).await {
-        // The driver comes first, which may pause it; then ticks and the sockets that are ready by now.
+        // Yield to the driver, which may pause this socket, and then to ticks and other ready sockets.
         tokio::task::yield_now().await;
     }
 }
 
 impl<H: Host> Sockets<H> {
-    /// Reads until the scratch was full or the connection has ended; says whether more may be waiting.
+    /// Reads until a read fills the scratch buffer or the connection ends. Returns true if more may wait.
     fn poll_read(&mut self, id: SocketId, context: &mut Context<'_>) -> Poll<bool> {
         while let Some(socket) = self.table.get(id)
             && let Place::Here(own) = &mut socket.place
@@ -48,7 +48,7 @@ impl<H: Host> Sockets<H> {
             let len = buffer.filled().len();
             if len == 0 {
                 match id {
-                    // It may still read: what it asked for is answered first.
+                    // The client may have closed only its sending side, so answer its requests first.
                     SocketId::Client(conn) => self.step(Event::Ended { conn }),
                     SocketId::Link(_) => self.close(id, "the node closed it"),
                 }
@@ -62,7 +62,7 @@ impl<H: Host> Sockets<H> {
         Poll::Ready(false)
     }
 
-    /// Hands the first `len` bytes of the scratch to the host.
+    /// Passes the first `len` bytes of the scratch buffer to the host.
     fn hand_in(&mut self, id: SocketId, len: usize) {
         self.tell_clocks();
         let event = match id {
@@ -88,21 +88,21 @@ impl<H: Host> Sockets<H> {
         self.metrics.client_bytes_in.add(len as u64);
     }
 
-    /// A client is not to be read.
+    /// Stops reading from a client, as backpressure.
     pub(super) fn pause(&mut self, conn: ConnId) {
         let Some(socket) = self.table.get(SocketId::Client(conn)) else {
             return;
         };
         socket.paused = true;
-        // The front end judged by what waited before the write. If the socket took all of it at once,
-        // nothing else would tell the front end, and the pause would never end.
+        // The front end decided by the output before the write. If the socket accepted all of it, nothing
+        // else would notify the front end, and the pause would never end.
         let output = self.host.front().output(conn);
         if !socket.blocked && output.is_none_or(|output| output.is_empty()) {
             self.drained.push(conn);
         }
     }
 
-    /// A client is to be read again.
+    /// Resumes reading from a paused client.
     pub(super) fn resume(&mut self, conn: ConnId) {
         let socket = self.table.get(SocketId::Client(conn));
         if let Some(socket) = socket.filter(|socket| !socket.closing) {

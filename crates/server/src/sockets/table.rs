@@ -8,22 +8,22 @@ use kvorum_front::LinkId;
 use kvorum_tls::stream::{Reader, Writer};
 use tokio::task::AbortHandle;
 
-/// Names a socket.
+/// The id of a client's socket or of a link's.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SocketId {
-    /// One that was accepted.
+    /// An accepted connection.
     Client(ConnId),
-    /// One that was dialled.
+    /// A connection that this process dialled.
     Link(LinkId),
 }
 
-/// One socket.
+/// An open socket with its flow control flags.
 #[derive(Debug)]
 pub(crate) struct Socket {
     pub(crate) place: Place,
-    /// The front end has asked not to read on.
+    /// True while the front end wants no more input from this socket.
     pub(crate) paused: bool,
-    /// The socket took less than everything; the rest is written when it has room.
+    /// True while the socket is full; the remaining output is written when it is writable again.
     pub(super) blocked: bool,
     /// To be closed once the output is written.
     pub(super) closing: bool,
@@ -40,7 +40,7 @@ pub(crate) enum Place {
 #[derive(Debug)]
 pub(crate) struct Own {
     pub(super) writer: Writer,
-    /// `None` until the task that reads has begun.
+    /// The reading half; `None` until the reading task has begun.
     pub(super) reader: Option<Reader>,
     _reading: Task,
     /// The reading task, waiting for the end of a pause.
@@ -52,11 +52,11 @@ pub(crate) struct Own {
 pub(crate) struct Handed {
     pub(super) conn: ConnId,
     pub(super) thread: usize,
-    /// What is left of the output window.
+    /// The bytes of output that the I/O thread can still accept.
     pub(super) writable_bytes: usize,
     /// Input that the front end has taken since the input window was last opened.
     pub(super) taken_bytes: usize,
-    /// What came during a pause, and whether the end of the input did.
+    /// The input that arrived during a pause, and whether it included the end of input.
     pub(super) unread: Vec<u8>,
     pub(super) has_ended: bool,
     /// The thread was asked to give the socket back, and gets no output until it answers.
@@ -73,7 +73,7 @@ impl Socket {
         }
     }
 
-    /// Starts the task that reads. It first runs when the calling task has ended or waits.
+    /// Creates a socket of the event loop, and spawns its reading task, which runs once the caller yields.
     pub(super) fn here(writer: Writer, read: impl Future<Output = ()> + 'static) -> Self {
         Self::at(Place::Here(Own {
             writer,
@@ -94,7 +94,7 @@ impl Drop for Task {
     }
 }
 
-/// All sockets. The row of a client is used again under a new generation; the front end numbers its links.
+/// All sockets. A client's row is reused with a new generation; the front end numbers its own links.
 #[derive(Default, Debug)]
 pub(crate) struct Table {
     rows: Vec<Row>,
@@ -109,7 +109,6 @@ struct Row {
 }
 
 impl Table {
-    /// How many clients are connected.
     pub(super) fn clients(&self) -> u64 {
         (self.rows.len() - self.free.len()) as u64
     }
@@ -120,7 +119,7 @@ impl Table {
         conn
     }
 
-    /// An id for a client that has no socket.
+    /// Allocates a connection id for a client that has no socket.
     pub(super) fn reserve(&mut self) -> ConnId {
         let index = self.free.pop().unwrap_or_else(|| {
             self.rows.push(Row::default());
@@ -146,7 +145,7 @@ impl Table {
         self.links.insert(link, socket);
     }
 
-    /// The ids of all clients that have a socket.
+    /// Returns the ids of all clients that have a socket.
     pub(super) fn client_ids(&self) -> impl Iterator<Item = (ConnId, &Socket)> {
         (self.rows.iter().zip(0..)).filter_map(|(row, index)| {
             let generation = row.generation;
@@ -154,7 +153,7 @@ impl Table {
         })
     }
 
-    /// The socket, if it is still there.
+    /// Returns the socket, if it is still there.
     #[inline]
     pub(crate) fn get(&mut self, id: SocketId) -> Option<&mut Socket> {
         match id {

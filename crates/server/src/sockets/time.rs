@@ -1,8 +1,8 @@
-//! What a host is told of time: ticks, moments and the clocks.
+//! The time events that a host gets: ticks, the start and end of each turn, and the clocks.
 //!
-//! A process that was stopped for a while (SIGSTOP, a suspended machine) finds frames of its peers waiting,
-//! and its own clock far ahead. Handing in the ticks first would make a node stand for election after every
-//! pause. So missed ticks are one tick, and it comes behind what the sockets delivered.
+//! A process that was suspended (SIGSTOP, a sleeping machine) finds frames of its peers waiting, and its own
+//! clock far ahead. Passing in the ticks first would make a node stand for election after every pause. So
+//! missed ticks collapse into one, which comes after the sockets' input.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -14,13 +14,12 @@ use tokio::time::MissedTickBehavior;
 use super::{Host, Keeper, Sockets};
 use crate::control::http::auth::unix_ms;
 
-/// Length of a tick.
 pub const TICK: Duration = Duration::from_millis(10);
 
 pub(super) struct Clocks {
-    /// Moments are counted from here.
+    /// The origin of the monotonic clock.
     began: Instant,
-    /// The host knows when the last wait for sockets was over.
+    /// True if the host was already told when the current turn began.
     is_awake: bool,
     tick_due: bool,
 }
@@ -52,7 +51,7 @@ pub(crate) async fn tick(keeper: Rc<impl Keeper>) {
 }
 
 impl<H: Host> Sockets<H> {
-    /// Tells the host both clocks. Call this after reading a socket, and before handing in its bytes.
+    /// Passes both clocks to the host. Call it after reading a socket, and before passing in its bytes.
     #[inline]
     pub(crate) fn tell_clocks(&mut self) {
         let now_us = self.clocks.now_us();
@@ -68,7 +67,7 @@ impl<H: Host> Sockets<H> {
         self.tell_clocks();
     }
 
-    /// Hands in a tick if one is due, and says whether.
+    /// Passes a tick to the host if one is due, and returns true if so.
     pub(crate) fn maybe_tick(&mut self) -> bool {
         let is_due = std::mem::take(&mut self.clocks.tick_due);
         if is_due {
@@ -78,7 +77,7 @@ impl<H: Host> Sockets<H> {
         is_due
     }
 
-    /// The driver's last step in a turn: the replies are written.
+    /// Reports the end of the turn to the host. The driver calls it last, after the replies are written.
     pub(crate) fn finish_turn(&mut self) {
         self.tell(Event::Moment(self.clocks.now_us()));
         self.clocks.is_awake = false;

@@ -1,4 +1,4 @@
-//! How the tasks of a thread call its driver.
+//! How the tasks of a thread wake its driver.
 //!
 //! Tokio's `Notify` wakes at the first call and keeps a permit at the second, so each turn that had two
 //! events would be followed by an empty one.
@@ -23,7 +23,7 @@ impl Wakeup {
         }
     }
 
-    /// Waits until it has rung since the last wait ended.
+    /// Waits for a notification. Returns immediately if one has come since the last wait.
     pub(crate) fn wait(&self) -> impl Future<Output = ()> {
         poll_fn(|context| {
             if self.is_notified.take() {

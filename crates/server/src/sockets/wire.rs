@@ -1,4 +1,4 @@
-//! What the event loop and the I/O threads do alike with a socket.
+//! Socket helpers that the event loop and the I/O threads share.
 
 use std::io::{self, IoSlice};
 use std::time::Duration;
@@ -6,15 +6,15 @@ use std::time::Duration;
 use kvorum_resp::OutBuf;
 use kvorum_tls::stream::Writer;
 
-/// The buffer that all sockets of a thread are read into.
+/// The size of the scratch buffer that all sockets of a thread are read into.
 pub(super) const SCRATCH_BYTES: usize = 256 << 10;
-/// Parts written at once.
+/// The maximum number of buffers in one vectored write.
 const SLICES: usize = 64;
-/// How long a connection that is to be closed may take its last output.
+/// How long a closing connection may take to flush its output.
 pub(super) const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
 
-/// One system call. Most output is one part, and `send` is cheaper than `writev`, which passes the file
-/// layer.
+/// Makes one write call. Most output is one buffer, and `send` is cheaper than `writev`, which passes through
+/// the file layer.
 fn write_once(socket: &Writer, out: &OutBuf) -> io::Result<usize> {
     if let Some(only) = out.parts().next().filter(|part| part.len() == out.len()) {
         return socket.try_write(only);
@@ -23,7 +23,7 @@ fn write_once(socket: &Writer, out: &OutBuf) -> io::Result<usize> {
     socket.try_write_vectored(&slices)
 }
 
-/// Writes what the socket takes, and has the bytes of each write counted; says whether that was all.
+/// Writes until the socket is full, calling `count` with each write's length. Returns true if all is written.
 pub(super) fn write_all(
     socket: &Writer,
     out: &mut OutBuf,

@@ -1,8 +1,8 @@
 //! Writing to clients and links.
 //!
 //! Once a turn the driver writes each connection's output, or hands it to the connection's I/O thread. Waking
-//! a task would cost more than the write. Only a socket of the event loop that did not take everything gets a
-//! task, which ends when it has.
+//! a task would cost more than the write. Only a full socket of the event loop gets a task, which ends when
+//! all output is written.
 
 use std::io;
 use std::rc::Rc;
@@ -41,7 +41,7 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Writes what the socket or its thread takes. If that is not all, the socket is blocked.
+    /// Writes as much output as the socket or its I/O thread accepts. Marks it blocked if some is left.
     fn write(&mut self, id: SocketId) -> io::Result<()> {
         let Some(socket) = self.table.get(id) else {
             return Ok(());
@@ -51,7 +51,7 @@ impl<H: Host> Sockets<H> {
             SocketId::Client(conn) => (front.output(conn), &metrics.client_bytes_out),
             SocketId::Link(link) => (front.link_output(link), &metrics.link_bytes_out),
         };
-        // A connection that the front end has forgotten has nothing to say.
+        // A connection that the front end has already dropped has no output.
         let mut nothing = OutBuf::new();
         let out = out.unwrap_or(&mut nothing);
         let count = |len| {
@@ -82,7 +82,7 @@ impl<H: Host> Sockets<H> {
     /// Closes a client's connection once its output is written.
     pub(super) fn close_after_output(&mut self, keeper: &Rc<impl Keeper>, conn: ConnId) {
         let id = SocketId::Client(conn);
-        // The core repeats its order in each turn that has a message for the client, and timers take memory.
+        // Start only one timer: the core repeats the close in each turn with a message for the client.
         let Some(socket) = self.table.get(id).filter(|socket| !socket.closing) else {
             return;
         };
@@ -98,7 +98,7 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Goes on with a blocked socket's output.
+    /// Writes more of a blocked socket's output, and notifies the host when it has drained.
     pub(super) fn write_on(&mut self, id: SocketId) {
         if let Err(error) = self.write(id) {
             return self.close(id, &error.to_string());
@@ -111,12 +111,12 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Does so whenever a socket of this thread has room, until all is written.
+    /// Continues to write a blocked socket of this thread whenever it is writable, until all is written.
     fn poll_write(&mut self, id: SocketId, context: &mut Context<'_>) -> Poll<()> {
         while let Some(socket) = self.table.get(id).filter(|socket| socket.blocked)
             && let Place::Here(own) = &socket.place
         {
-            // The write meets any error.
+            // Ignore an error here: the write reports it.
             let _ = ready!(own.writer.socket().poll_write_ready(context));
             self.write_on(id);
         }

@@ -1,4 +1,4 @@
-//! What strangers can take of the HTTP interface, over real sockets.
+//! Tests of the HTTP server's resource limits, over real sockets.
 
 use axum::routing::{get, post};
 use futures_util::stream;
@@ -44,7 +44,7 @@ async fn send(house: SocketAddr, text: &str) -> TcpStream {
     stream
 }
 
-/// What comes until the connection ends, however it ends.
+/// Reads everything until the connection ends, however it ends.
 async fn rest(mut stream: TcpStream) -> String {
     let mut text = Vec::new();
     let _ = stream.read_to_end(&mut text).await;
@@ -67,7 +67,7 @@ fn who_asks_for_nothing_keeps_nobody_out() {
             idle.push(send(house, text).await);
         }
         assert!(ask(house, "/healthz").await.ends_with("well"));
-        // All but the last few have given way.
+        // All but the last few idle connections were closed.
         for stream in idle.into_iter().take(12 - FEW.connections) {
             assert_eq!(rest(stream).await, "");
         }

@@ -3,7 +3,7 @@
 use kvorum_cluster::{BalanceMode, State, Step};
 use serde::{Deserialize, Serialize};
 
-/// The refusal of an order about balancing during an upgrade: a node of 0.4.0 could not read it.
+/// The error for an order about balancing during an upgrade: a node of 0.4.0 could not decode the order.
 pub const NOT_BEGUN: &str = "refused: the cluster can balance by load only once all nodes run 0.5.0 or \
     later, the upgrade is not held, and the shard manager has a primary (see 'kvorum ctl upgrade status')";
 
@@ -20,12 +20,12 @@ pub enum Mode {
     Off,
 }
 
-/// What the shard manager's state says of balancing.
+/// The balancer's settings and history, from the shard manager's state.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BalancingInfo {
     pub mode: Mode,
-    /// `--shards auto`.
+    /// True if the cluster chooses its number of shards itself (`--shards auto`).
     pub auto_shards: bool,
     /// The shards whose primaries an operator has placed.
     pub placed_primaries: Vec<u64>,
@@ -33,11 +33,11 @@ pub struct BalancingInfo {
     pub steps: Vec<StepInfo>,
 }
 
-/// One step of balancing, in words.
+/// One step of the balancer, described as text.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StepInfo {
-    /// Counts all steps of the cluster, from 1.
+    /// The step's sequence number in the cluster, from 1.
     pub number: u64,
     pub action: String,
     pub reason: String,
@@ -68,14 +68,14 @@ impl From<&State> for BalancingInfo {
 }
 
 impl BalancingInfo {
-    /// The number of steps that were ever taken.
+    /// Returns the number of steps that were ever taken.
     #[must_use]
     pub fn steps_taken(&self) -> u64 {
         self.steps.last().map_or(0, |step| step.number)
     }
 }
 
-/// Whether every node can read the commands of balancing.
+/// Returns true if every node can read the commands of balancing.
 pub(super) fn has_begun(state: &State) -> bool {
     state.balancing().mode != BalanceMode::NotBegun
 }

@@ -30,7 +30,7 @@ use balancing::BalancingInfo;
 use shares::{Shares, length, shards_of};
 use together::TogetherInfo;
 
-/// The timeout of an order. The core times out sooner.
+/// The timeout of an operator's order. The core's own timeout is shorter, and normally fires first.
 const ORDER_PATIENCE: Duration = Duration::from_secs(30);
 /// How long an order waits for bundling or balancing, which begin shortly after a new cluster is ready.
 const BEGIN_PATIENCE: Duration = Duration::from_secs(5);
@@ -46,10 +46,10 @@ pub enum Order {
     AddShards {
         /// The names of the new shards; `None` gets a generated name.
         names: Vec<Option<String>>,
-        /// Replicas of each, on different nodes.
+        /// The number of replicas of each new shard, on different nodes.
         replicas: u8,
     },
-    /// Take a shard away; it serves until all its slots have moved.
+    /// Remove a shard; it serves until all its slots have moved.
     RemoveShard {
         /// The shard's name or number.
         shard: String,
@@ -61,7 +61,7 @@ pub enum Order {
         /// The target shard's name or number.
         shard: String,
     },
-    /// Even the slots out.
+    /// Spread the slots evenly over the shards.
     Rebalance,
     /// Enable or disable the bundling of slots that are used together.
     SetTogether {
@@ -76,10 +76,10 @@ pub enum Order {
     SetAutoShards { on: bool },
     /// Cancel a move, if it is not too late.
     CancelMove { id: u64 },
-    /// Put a node's replicas elsewhere, or let it have some again.
+    /// Move a node's replicas to other nodes, or allow it to have replicas again.
     DrainNode {
         node: u64,
-        /// Whether it should be empty.
+        /// True to empty the node; false to end its draining.
         draining: bool,
     },
     /// Forget a node that has no replicas any more.
@@ -109,7 +109,7 @@ pub enum Order {
     Configure {
         /// Maximum number of concurrent moves.
         moves: Option<u32>,
-        /// Maximum number of groups that change their replicas at once.
+        /// Maximum number of groups that change their replicas concurrently.
         changes: Option<u32>,
     },
 }
@@ -120,7 +120,6 @@ pub struct Given {
     /// The idempotency token. Only one order is executed for each issuer, and a retry gets the original
     /// reply. Without an issuer, a repeated order is executed again.
     pub issuer: Option<u64>,
-    /// The order.
     #[serde(flatten)]
     pub order: Order,
 }
@@ -282,7 +281,7 @@ fn group_of(state: &State, text: &str) -> Result<GroupId, String> {
     found.ok_or_else(|| format!("there is no shard {text}"))
 }
 
-/// A shard, and its replica on a node.
+/// Returns a shard, and its replica on a node.
 fn replica_of(state: &State, shard: &str, node: u64) -> Result<(GroupId, ReplicaId), String> {
     let group = group_of(state, shard)?;
     let replica = state.shards()[&group].replica_on(NodeId(node));
@@ -291,13 +290,13 @@ fn replica_of(state: &State, shard: &str, node: u64) -> Result<(GroupId, Replica
 }
 
 impl Shared {
-    /// The newest state of the shard manager that this node holds.
+    /// Returns the newest state of the shard manager that this node holds.
     #[must_use]
     pub fn cluster(&self) -> Option<Arc<State>> {
         lock(&self.cluster).clone()
     }
 
-    /// Gives an order and waits for the answer.
+    /// Submits an operator's order to the shard manager, and waits for the reply.
     ///
     /// # Errors
     /// If the order was refused or not executed, or its outcome is unknown.
@@ -330,7 +329,8 @@ impl Shared {
         }
     }
 
-    /// Holds an order back until the state shows that all nodes can read it, or gives this refusal.
+    /// Waits until `has_begun` shows that all nodes can decode an order. Fails with `refusal` after a
+    /// timeout.
     async fn wait_until(
         &self,
         has_begun: fn(&State) -> bool,
@@ -345,8 +345,8 @@ impl Shared {
         waited.map_err(|_| Failure::Refused(refusal.to_owned()))
     }
 
-    /// Declares a node dead that is drained and silent. The shard manager waits for a living node to delete
-    /// its old replicas, so the operator could otherwise not remove this one before `--node-dead-ms` has
+    /// Declares a node dead if it is drained and silent. The shard manager waits for a live node to delete
+    /// its old replicas, so otherwise the operator could not remove the node before `--node-dead-ms` has
     /// passed.
     async fn maybe_declare_dead(
         self: &Arc<Self>,
@@ -452,15 +452,15 @@ pub struct ClusterLayout {
     pub applied: u64,
     /// The version of the topology that clients see.
     pub epoch: u64,
-    /// The newest config.
+    /// The number of the newest config, which assigns slots to shards.
     pub config: u64,
     /// Whether every slot is where it should be and every shard has its replicas.
     pub settled: bool,
     pub nodes: Vec<NodeInfo>,
     pub shards: Vec<ShardInfo>,
-    /// Moves that are open.
+    /// The slot moves in progress.
     pub moves: Vec<MoveInfo>,
-    /// Orders that are outstanding, in words.
+    /// The shard manager's outstanding orders, as text.
     pub orders: Vec<String>,
     /// Groups that were recovered from one replica after losing their majority, the newest last.
     pub recoveries: Vec<RecoveryInfo>,
@@ -484,7 +484,6 @@ pub struct RecoveryInfo {
     pub at: u64,
 }
 
-/// A node.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeInfo {
     pub node: u64,
@@ -492,16 +491,15 @@ pub struct NodeInfo {
     pub state: String,
     /// The address for clients.
     pub client: String,
-    /// Its HTTP interface.
+    /// The address for HTTP.
     pub http: String,
-    /// Replicas on it, those of the shard manager not counted.
+    /// The number of its replicas, not counting one of the shard manager.
     pub replicas: usize,
     pub zone: Option<String>,
     /// Its `--host`, or else the host of its address for peers. Nodes before 0.5.0 do not report it.
     pub host: Option<String>,
 }
 
-/// A shard.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShardInfo {
     pub shard: u64,
@@ -533,12 +531,12 @@ pub struct ConfigQuery {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ConfigInfo {
     pub number: u64,
-    /// Its shards: name, and runs of slots.
+    /// The config's shards, each with its name and its runs of slots.
     pub shards: Vec<(String, Vec<(u16, u16)>)>,
 }
 
 impl ConfigInfo {
-    /// The config with this number, or the newest.
+    /// Returns the config with this number, or the newest.
     ///
     /// # Errors
     /// If the config is no longer kept, or does not exist yet.
@@ -571,13 +569,13 @@ pub struct MoveInfo {
 }
 
 impl ClusterLayout {
-    /// A sort key for recency. After a recovery the shard manager may have fewer entries than before.
+    /// Returns a sort key that is higher for a newer state. It counts recoveries first, since a recovery can
+    /// lower the shard manager's applied index.
     #[must_use]
     pub fn newness(&self) -> (usize, u64) {
         (self.recoveries.len(), self.applied)
     }
 
-    /// The node with this id, if it is a member.
     #[must_use]
     pub fn node(&self, node: u64) -> Option<&NodeInfo> {
         self.nodes.iter().find(|known| known.node == node)

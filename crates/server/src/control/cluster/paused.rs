@@ -15,35 +15,35 @@ use crate::mail::{Inspection, Mail};
 /// The HTTP path of [`Order`].
 pub const PATH: &str = "/api/v1/admin/paused";
 
-/// A request to one node.
+/// A request to one node about a command that crashes it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Order {
-    /// The node that is meant.
+    /// The id of the node that must execute the request.
     pub node: u64,
     /// Without a step the node only reports.
     pub step: Option<(Step, Crash)>,
 }
 
-/// What a node does about a command. Each step may be repeated.
+/// A node's action on a command that has crashed it. Each step is idempotent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
-    /// Runs it again.
+    /// Runs the command again.
     Retry,
-    /// Refuses if it would refuse to promise, and changes nothing.
+    /// A dry run of `Promise`: fails in the same cases, and changes nothing.
     Check,
-    /// Promises never to run it.
+    /// Promises never to run the command.
     Promise,
-    /// Passes over it. All replicas must have promised.
+    /// Skips the command. All replicas must have promised first.
     Skip,
 }
 
 /// A node's answer.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// The commands at which it is paused, and those that it has skipped.
+    /// The commands at which the node is paused, and those that it has skipped.
     pub records: Vec<Record>,
-    /// The nodes of the step's shard, as the log here has them.
+    /// The nodes with a replica of the step's shard, according to this node's log.
     pub members: Vec<u64>,
 }
 
@@ -99,7 +99,7 @@ impl Shared {
             (Step::Check, _) => return self.check_skip(&crash, records).await,
             (Step::Promise, _) => {
                 self.check_skip(&crash, records).await?;
-                // The replica may go on applying until it has this.
+                // The replica may keep applying entries until it receives this request.
                 self.ask(Control::Pause(place))
                     .then_some(())
                     .ok_or_else(not_running)?;
@@ -155,8 +155,8 @@ impl Shared {
         Err(Failure::Refused(reason.to_owned()))
     }
 
-    /// An older program knows no promise, and would run the command. The manifest makes it refuse the
-    /// directory.
+    /// Marks the manifest so that older versions refuse the directory. They do not know the promise to skip a
+    /// command, and would run it.
     fn shut_out_older_programs(&self) -> Result<(), Failure> {
         let manifest = self.manifest.get().ok_or_else(not_running)?;
         let mut manifest = manifest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -165,7 +165,7 @@ impl Shared {
             .map_err(|error| Failure::Unanswered(format!("cannot write the manifest: {error}")))
     }
 
-    /// Looks at the node after all earlier mail.
+    /// Runs `look` on the node in the event loop, after all earlier messages, and returns its result.
     pub(crate) async fn inspect<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Node) -> T + Send + 'static,

@@ -2,7 +2,7 @@
 //! of a suspended node.
 //!
 //! Each request names the node of the surviving replica, so that no other node executes it. It also names the
-//! observed term or start, so that a replay is refused once the replica has moved on.
+//! observed term or incarnation, so that a replay is refused once the replica has moved on.
 
 use kvorum_base::Term;
 use kvorum_cluster::Reply;
@@ -27,12 +27,11 @@ pub struct RecoverManager {
 /// The HTTP path of [`Pardon`].
 pub const PARDON_PATH: &str = "/api/v1/admin/pardon";
 
-/// A request to let a suspended node speak again, so that its replicas can be recovered.
+/// A request to lift a node's suspension, so that it talks to its peers and its replicas can be recovered.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Pardon {
-    /// The node.
     pub node: u64,
-    /// The count of its starts.
+    /// The number of times that the node has started.
     pub incarnation: u64,
 }
 

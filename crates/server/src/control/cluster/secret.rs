@@ -26,7 +26,7 @@ static AT_EVENT_LOOP: Mutex<Option<(Secrets, Vec<String>)>> = Mutex::new(None);
 pub struct Order {
     /// The step to take.
     pub step: Step,
-    /// Names the new secret.
+    /// The fingerprint of the new secret.
     pub fingerprint: String,
     /// Whether to abandon an ongoing rotation to another secret.
     pub overrides: bool,
@@ -34,7 +34,7 @@ pub struct Order {
     pub secret: Option<String>,
 }
 
-/// The answer: the step is on the node's disk, and in force.
+/// The reply to an [`Order`]: the step is durable on the node, and in effect.
 #[derive(Serialize, Deserialize, Debug)]
 pub struct Taken {
     /// The processes whose links to this node authenticated with another secret than its current one.

@@ -38,12 +38,12 @@ impl Shares {
     }
 }
 
-/// How many slots a run has.
+/// Returns how many slots a run has.
 pub(crate) fn length((first, last): (u16, u16)) -> u32 {
     u32::from(last - first) + 1
 }
 
-/// All shards, the manager's own group not among them.
+/// Returns all shards, without the shard manager's own group.
 pub(super) fn shards_of(state: &State) -> impl Iterator<Item = (GroupId, &cluster::Shard)> {
     let all = state.shards().iter().map(|(group, shard)| (*group, shard));
     all.filter(|(group, _)| *group != MANAGER)

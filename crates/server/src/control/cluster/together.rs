@@ -5,7 +5,7 @@ use kvorum_cluster::limits::BUNDLED_SLOTS_MAX;
 use kvorum_cluster::{Bundle, Mode, Reason, State};
 use serde::{Deserialize, Serialize};
 
-/// The refusal of an order about bundles during an upgrade: a node of the first release could not read it.
+/// The error for an order about bundles during an upgrade: a node of the first release could not decode it.
 pub(super) const NOT_BEGUN: &str = "refused: the cluster brings slots together only once all nodes run this \
     version and the shard manager has a primary (see 'kvorum ctl status')";
 
@@ -15,7 +15,7 @@ pub(super) const NOT_BEGUN: &str = "refused: the cluster brings slots together o
 pub struct TogetherInfo {
     /// Whether bundling is enabled; `None` until all nodes are upgraded.
     pub on: Option<bool>,
-    /// The bundles; the one that grew last is the last.
+    /// The bundles, ordered by the time at which each last grew.
     pub bundles: Vec<BundleInfo>,
     /// Maximum number of slots in all bundles.
     pub slots_max: u32,
@@ -31,7 +31,7 @@ pub struct BundleInfo {
     pub shard: Option<u64>,
     /// Whether all slots have arrived at the shard.
     pub arrived: bool,
-    /// `often` or `large`.
+    /// Why the slots are bundled: `often` or `large`.
     pub reason: String,
     /// With `often`: requests per second that used two of the slots together.
     pub per_second: Option<u32>,
@@ -62,7 +62,7 @@ impl From<&State> for TogetherInfo {
     }
 }
 
-/// Whether every node can read the commands about bundles.
+/// Returns true if every node can read the commands about bundles.
 pub(super) fn has_begun(state: &State) -> bool {
     state.together().mode != Mode::NotBegun
 }

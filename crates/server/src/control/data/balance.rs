@@ -25,22 +25,22 @@ use crate::credentials::CHALLENGE;
 use crate::metrics::{Kind, Page};
 
 pub const PATH: &str = "/api/v1/balance";
-/// Most slots that are listed by themselves. The others count in their buckets.
+/// The maximum number of slots that are listed individually. The others are summed in buckets.
 const HOT_SLOTS_MAX: usize = 128;
 
-/// All work is processor time in microseconds per second. A slot's work is the sum over its replicas.
+/// The cluster's load. Work is CPU time in microseconds per second, for a slot summed over its replicas.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Balance {
     #[serde(flatten)]
     pub balancing: BalancingInfo,
-    /// Why no step for load is taken now; `None` if no primary of the shard manager answers.
+    /// Why the balancer is not moving any load now; `None` if no primary of the shard manager answers.
     pub verdict: Option<String>,
     pub nodes: Vec<NodeLoad>,
     pub hot_keys: Vec<HotKey>,
     /// The slots with the most work, the hottest first.
     pub hot_slots: Vec<HotSlot>,
-    /// The work of all other slots, in equal runs from slot 0 on.
+    /// The work of all other slots, summed in equal ranges of slots that start at slot 0.
     pub buckets_us: Vec<u64>,
 }
 
@@ -51,7 +51,7 @@ pub struct NodeLoad {
     /// `None` if the node does not answer, or has not measured its load.
     pub busy_percent: Option<u8>,
     pub capacity_us: Option<u32>,
-    /// Its replicas, the busiest first.
+    /// The load of the node's replicas, the busiest first.
     pub shards: Vec<ShardLoad>,
 }
 
@@ -115,7 +115,7 @@ impl Balance {
         for node in state.nodes().keys().map(|node| node.get()) {
             balance.add_node(node, statuses.get(&node).copied(), &mut hot_slots);
         }
-        // A key may keep several replicas busy. It is named once, with the node where it takes most.
+        // A key may keep several replicas busy. List it once, with the node where its share is highest.
         (balance.hot_keys).sort_by_key(|hot| (hot.slot, Reverse(hot.percent)));
         balance.hot_keys.dedup_by_key(|hot| hot.slot);
         let mut hot_slots = Vec::from_iter(hot_slots);

@@ -13,9 +13,9 @@ use super::{Refusal, shown};
 pub(super) struct Index {
     name: String,
     documents: u64,
-    /// Of one replica of each shard.
+    /// The index's size, counting one replica of each shard.
     bytes: u64,
-    /// The share of the documents that searches need not scan.
+    /// The fraction of the documents that is indexed. Searches scan the rest.
     indexed: f64,
     unlinked_vectors: u64,
     failures: u64,
@@ -30,7 +30,7 @@ pub(super) async fn list(viewer: Viewer) -> Result<Json<Vec<Index>>, Refusal> {
     let mut indexes = Vec::new();
     for name in names {
         let reply = viewer.ask(0, &[vec![b"FT.INFO", &name]]).await?.concat();
-        // It may have been dropped meanwhile.
+        // The index may have been dropped since it was listed.
         if !reply.starts_with(b"-Unknown index") {
             indexes.extend(index_in(&name, value(&reply)?));
         }

@@ -29,7 +29,7 @@ pub(super) struct Wanted {
     pattern: String,
     /// The key in hexadecimal, when reading a value.
     hex: String,
-    /// The field `next` of the page before.
+    /// The field `next` of the previous page.
     cursor: Option<String>,
 }
 
@@ -128,7 +128,7 @@ pub(super) async fn list(
     }))
 }
 
-/// The metadata of `keys`, skipping missing keys.
+/// Returns the metadata of `keys`, skipping missing keys.
 async fn describe(viewer: &Viewer, database: u8, keys: &[Vec<u8>]) -> Result<Vec<Key>, Refusal> {
     let mut commands: Vec<Vec<&[u8]>> = Vec::new();
     for key in keys {

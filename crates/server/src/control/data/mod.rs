@@ -1,6 +1,6 @@
 //! The pages that show keys and values. Each needs a login, and shows what that user's commands could read.
 //!
-//! - `viewer`: who asks, and commands in that user's name;
+//! - `viewer`: the logged-in caller, and commands in that user's name;
 //! - `keys`: the key browser and the slow log; `indexes`: the search indexes;
 //! - [`top`]: the hottest and largest keys of the cluster; `sizes`: one node's part of that;
 //! - [`balance`]: the load of nodes and slots. Only the names of its hot keys need the login.
@@ -25,10 +25,10 @@ use kvorum_base::words::counted;
 use super::Shared;
 use crate::control::status::ranges::text_of;
 
-/// Most bytes that are shown of a key, or of an element of a collection.
+/// The maximum bytes that are shown of a key, or of an element of a collection.
 const SHOWN_BYTES_MAX: usize = 1024;
 
-/// A status code and a sentence.
+/// An HTTP status code and an error message.
 type Refusal = (StatusCode, String);
 
 pub(super) fn routes() -> Router<Arc<Shared>> {

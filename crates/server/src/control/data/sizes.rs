@@ -1,9 +1,9 @@
 //! The largest keys and the bytes by prefix, in some shards of this node.
 //!
 //! The event loop only hands out a view of each shard, and another thread walks it. Two limits bound the
-//! walk. It reads the sizes of at most [`EXAMINED_MAX`] keys, by passing over random buckets. And it sorts
-//! about [`SAMPLED_MAX`] of those keys by prefix, each with a probability in proportion to its size. A sample
-//! then counts for as many keys as it stands for, and a large key for exactly itself.
+//! walk. It reads the sizes of at most [`EXAMINED_MAX`] keys, by skipping random buckets. And it groups about
+//! [`SAMPLED_MAX`] of those keys by prefix, each sampled with a probability proportional to its size. A
+//! sampled key is weighted by the number of keys that it stands for; a large key counts only for itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,12 +28,12 @@ use crate::credentials::{self, CHALLENGE};
 
 pub(super) const PATH: &str = "/api/v1/top/sizes";
 
-/// This limit and `SAMPLED_MAX` cover all shards of a node together.
+/// The maximum number of keys whose sizes are read. Like `SAMPLED_MAX`, it covers all shards of a node.
 const EXAMINED_MAX: u64 = 5_000_000;
 const SAMPLED_MAX: u64 = 50_000;
-/// The first keys that pass the filter are all sampled, so a narrow filter gets exact figures.
+/// The first this many keys that pass the filter are all sampled, so a narrow filter gets exact figures.
 const EXACT_KEYS: u64 = 5000;
-/// Prefixes that a node reports: the largest ones.
+/// The maximum number of prefixes that a node reports; it keeps the largest.
 const PREFIXES_MAX: usize = 1000;
 /// Maximum bytes searched for the end of a prefix.
 const SEGMENT_BYTES_MAX: usize = 64;
@@ -43,11 +43,11 @@ pub(super) struct Wanted {
     /// Comma-separated shard numbers.
     shards: String,
     prefix: String,
-    /// The user whose rights count, in hexadecimal digits.
+    /// The name of the user whose permissions apply, in hexadecimal.
     user: Option<String>,
 }
 
-/// Which keys count.
+/// Selects the keys with a prefix that the user may read.
 #[derive(Clone)]
 pub(super) struct Filter {
     pub(super) prefix: String,
@@ -142,7 +142,7 @@ struct Tally {
     /// A key of this size is always sampled.
     certain_bytes: u64,
     sampled: u64,
-    /// Bytes, name and type.
+    /// The largest keys so far, each as size, name and type.
     largest: BTreeSet<(u64, Vec<u8>, &'static str)>,
     /// Keys and bytes, by database and prefix.
     prefixes: BTreeMap<(u8, Vec<u8>), (f64, f64)>,
@@ -229,7 +229,7 @@ impl Tally {
     }
 }
 
-/// A key up to its first separator after `known` bytes. Colons and slashes take precedence.
+/// Returns `key` up to its first separator after `known` bytes. Colons and slashes take precedence.
 fn prefix_of(key: &[u8], known: usize) -> &[u8] {
     let end = |separators: &[u8]| {
         (known + 1..key.len())

@@ -22,10 +22,10 @@ use crate::control::client;
 use crate::control::health::named;
 
 pub(super) const PATH: &str = "/api/v1/top";
-/// Most rows of each list.
+/// The maximum number of rows in each list.
 pub const COUNT_MAX: usize = 100;
 
-/// The three lists, each with its top first. Keys and prefixes are text with escapes.
+/// The hottest keys, largest keys and largest prefixes, each in descending order. Names are escaped text.
 #[derive(Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Top {
@@ -41,7 +41,7 @@ pub struct Top {
     pub keys: u64,
     /// The number of keys whose sizes were read.
     pub examined: u64,
-    /// A sentence for each part that is missing.
+    /// A message for each part of the cluster that is missing from the figures.
     pub gaps: Vec<String>,
 }
 
@@ -81,7 +81,7 @@ pub(super) struct Wanted {
     prefix: String,
 }
 
-/// The HTTP path for `count` rows about the keys that begin with `prefix`.
+/// Returns the HTTP path for `count` rows about the keys that begin with `prefix`.
 #[must_use]
 pub fn path(count: usize, prefix: &str) -> String {
     format!("{PATH}?count={count}&prefix={}", percent_encoded(prefix))
@@ -190,7 +190,7 @@ async fn sizes_at(http: String, shards: &[u64], filter: &Filter) -> Result<Top, 
         sizes::PATH,
         percent_encoded(&filter.prefix)
     );
-    // A walk takes longer than `ask_all` waits.
+    // Scanning the keys takes longer than the timeout of `ask_all`.
     let asked =
         tokio::task::spawn_blocking(move || client::get(&http, &path).map_err(String::from));
     asked.await.map_err(|error| error.to_string())?
@@ -205,7 +205,7 @@ impl Top {
         self.examined += part.examined;
     }
 
-    /// Adds equal prefixes up, and cuts each list to its top.
+    /// Merges equal prefixes, and truncates each list to its top `count` rows.
     pub(super) fn keep(&mut self, count: usize) {
         self.prefixes
             .sort_by(|a, b| (a.database, &a.prefix).cmp(&(b.database, &b.prefix)));

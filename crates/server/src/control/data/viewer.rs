@@ -25,7 +25,7 @@ const NEEDS_PASSWORD: &str = "Without a password, keys are shown only on the nod
 const FOR_TOOLS: &str = " kvorum ctl takes --user and --password, or --secret-file.\n";
 pub(super) const NOT_RUNNING: &str = "this node is starting or stopping: try another\n";
 
-/// A user's rights. The cluster's secret has no user, and all rights.
+/// A caller's permissions. A caller with the cluster's secret has no user, and all permissions.
 #[derive(Clone)]
 pub(super) struct Rights {
     pub(super) users: Arc<Users>,
@@ -33,7 +33,7 @@ pub(super) struct Rights {
 }
 
 impl Rights {
-    /// Whether the user may send this request, which has names in the places of its keys.
+    /// Returns true if the user's ACL permits this request, which has real key names as arguments.
     pub(super) fn allow(&self, request: &[&[u8]]) -> bool {
         self.user
             .as_ref()
@@ -58,7 +58,7 @@ impl FromRequestParts<Arc<Shared>> for Viewer {
         let users = credentials::users().ok_or_else(|| unavailable(NOT_RUNNING).into_response())?;
         let (user, password) = credentials::login_of(&parts.headers);
         let user = (!credentials::proves_secret(&parts.headers, parts.uri.path())).then_some(user);
-        // Any web page can have its name lead to this machine, and would need no password either.
+        // By DNS rebinding, any web page can reach this machine, and it would need no password either.
         let is_local =
             from.ip().to_canonical().is_loopback() && is_direct(&parts.uri, &parts.headers);
         match &user {
@@ -76,7 +76,8 @@ impl FromRequestParts<Arc<Shared>> for Viewer {
     }
 }
 
-/// The dashboard has a form of its own, and a challenge would make the browser open a second one.
+/// Returns the response that demands a login. The dashboard gets no HTTP challenge: it has its own form, and
+/// the browser would open a second one.
 fn ask_for_login(parts: &Parts, reason: &'static str) -> Response {
     match parts.headers.contains_key("x-requested-with") {
         true => (StatusCode::FORBIDDEN, reason).into_response(),
@@ -144,7 +145,7 @@ impl Viewer {
     }
 }
 
-/// The elements of a reply that is no error.
+/// Returns the elements of a RESP reply, or converts an error reply to an HTTP error.
 pub(super) fn value(reply: &[u8]) -> Result<Elements<'_>, Refusal> {
     let Some(error) = reply.strip_prefix(b"-") else {
         return Ok(Elements::new(reply));

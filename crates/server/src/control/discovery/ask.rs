@@ -25,7 +25,7 @@ pub(crate) struct Question<'a> {
     pub(crate) path: &'a str,
     /// The size limit of the response.
     pub(crate) bytes_max: u64,
-    /// Whether a certificate for any name will do.
+    /// True if the TLS certificate's host name is not checked.
     pub(crate) takes_any_name: bool,
 }
 

@@ -15,7 +15,7 @@ use crate::router::http::RouterReport;
 
 pub use kvorum_client::ports::{STATUS_PATH, client_address};
 
-/// How far the default HTTP port is from the port for clients: a node's, a router's.
+/// The default offsets of the HTTP port from the client port, for a node and for a router.
 const HTTP_OFFSETS: [u16; 2] = [HTTP_PORT_OFFSET, 1];
 
 /// The response at `STATUS_PATH`.
@@ -27,7 +27,7 @@ enum Process {
 }
 
 impl Process {
-    /// Its address for clients, given its HTTP address.
+    /// Returns the process's client address, given its HTTP address.
     fn client_address(&self, http: &str) -> String {
         match self {
             Self::Node(node) => node.addresses.client.clone(),
@@ -36,8 +36,8 @@ impl Process {
     }
 }
 
-/// The HTTP address and the status of the node at an address of either kind. A router leads to one of its
-/// nodes.
+/// Returns the HTTP address and the status of the node at a client or HTTP address. For a router, returns one
+/// of its nodes.
 ///
 /// # Errors
 /// If no node answers there.
@@ -56,8 +56,8 @@ pub fn find_node(address: &str) -> Result<(String, ProcessStatus), Error> {
     }
 }
 
-/// The HTTP address of a node that may belong to no cluster yet: its port for clients is closed until then.
-/// An address at which nothing answers stays as it is.
+/// Returns the HTTP address of a node, also of one that belongs to no cluster yet and so has a closed client
+/// port. Returns `address` unchanged if nothing answers.
 #[must_use]
 pub fn http_address(address: &str) -> String {
     let found = find_process(address).ok();
@@ -84,7 +84,7 @@ fn find_process(address: &str) -> Result<(String, Process), Error> {
         .ok_or(error)
 }
 
-/// The process at a default HTTP port, if it confirms that the given port is its port for clients.
+/// Returns the process at a default HTTP port, if it confirms that the given port is its port for clients.
 fn at_default_port(client: &str, offset: u16) -> Option<(String, Process)> {
     let (_, port) = split_address(client).ok()?;
     let http = with_port(client, port.checked_add(offset)?);

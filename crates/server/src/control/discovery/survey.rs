@@ -26,7 +26,7 @@ pub const MANAGER: u64 = 0;
 
 /// The nodes of `kvorum up`, which are asked if the operator names none.
 const DEFAULT_NODES: [&str; 3] = ["127.0.0.1:7201", "127.0.0.1:7202", "127.0.0.1:7203"];
-/// Most nodes that are asked at a time, each on a thread.
+/// The maximum number of nodes that are queried concurrently, each on a thread.
 const ASKED_MAX: usize = 64;
 
 /// One node's answer, or why there is none.
@@ -50,11 +50,11 @@ pub struct Survey {
     pub cluster: Option<String>,
     /// The newest state of its shard manager that any node knows.
     pub layout: Option<ClusterLayout>,
-    /// Its nodes, by id.
+    /// The answers of the cluster's members, by node id.
     pub members: BTreeMap<u64, Answer>,
-    /// The named addresses at which no member is.
+    /// The answers from addresses that the operator named, but at which no member runs.
     pub outsiders: Vec<Answer>,
-    /// The HTTP addresses that the named ones stand for.
+    /// The addresses that the operator named, resolved to HTTP addresses.
     pub named: Vec<String>,
 }
 
@@ -65,13 +65,13 @@ pub struct Group<'a> {
 }
 
 impl<'a> Group<'a> {
-    /// The primary. A deposed one may not know it yet: the highest term counts.
+    /// Returns the primary with the highest term, since a deposed one may still claim to lead.
     pub fn primary(&self) -> Option<&'a GroupStatus> {
         let leading = self.replicas.iter().filter(|one| one.role == "leader");
         leading.max_by_key(|one| one.term).copied()
     }
 
-    /// The primary, or else the replica with the highest applied index.
+    /// Returns the primary, or else the replica with the highest applied index.
     pub fn newest(&self) -> Option<&'a GroupStatus> {
         let furthest = self.replicas.iter().max_by_key(|one| one.applied);
         self.primary().or(furthest.copied())
@@ -93,12 +93,12 @@ impl Answer {
         }
     }
 
-    /// The id of the cluster that the process belongs to.
+    /// Returns the id of the cluster that the process belongs to.
     pub fn cluster(&self) -> Option<&String> {
         self.status.as_ref()?.cluster.as_ref()
     }
 
-    /// Whether this is the answer of that HTTP address, under any of its names.
+    /// Returns true if this answer came from `http`, or from a node that advertises that address.
     fn is_at(&self, http: &str) -> bool {
         self.http == http || self.advertised() == http
     }
@@ -110,11 +110,11 @@ impl Answer {
     }
 }
 
-/// HTTP addresses of members through which the shard manager can be asked and ordered.
+/// Returns the HTTP addresses of members that accept queries and orders for the shard manager.
 pub fn entrances(named: &[String]) -> Result<Vec<String>, String> {
     let answers = ask_named(named);
     let cluster = answers.iter().find_map(Answer::cluster);
-    // A node that serves shards is a member. The others need not be asked then, and one of them may hang.
+    // A node that serves shards is a member. Then skip querying the others, since one of them may hang.
     let serving = answers.iter().filter(|answer| {
         answer.cluster() == cluster && answer.status.as_ref().is_some_and(|status| status.ready)
     });
@@ -126,7 +126,7 @@ pub fn entrances(named: &[String]) -> Result<Vec<String>, String> {
 }
 
 impl Survey {
-    /// Asks the named nodes, or the default ones, and all nodes that they know of.
+    /// Queries the named nodes, or the default ones, and all nodes that they know of.
     pub fn take(named: &[String]) -> Self {
         Self::from_named(ask_named(named))
     }
@@ -183,7 +183,7 @@ impl Survey {
         let layouts = at_once(&own, |answer| {
             get_soon(&answer.http, "/api/v1/cluster").ok()
         });
-        // Of the same state, a node before 0.5.0 shows no names of hosts.
+        // Among equally new states, prefer one with host names, which nodes before 0.5.0 leave out.
         let has_hosts =
             |layout: &ClusterLayout| layout.nodes.iter().any(|node| node.host.is_some());
         survey.layout = layouts
@@ -206,7 +206,7 @@ impl Survey {
         survey
     }
 
-    /// Whether a process of this cluster has answered.
+    /// Returns true if `answer` comes from a process of this cluster.
     pub fn is_own(&self, answer: &Answer) -> bool {
         self.cluster.is_some() && answer.cluster() == self.cluster.as_ref()
     }
@@ -216,7 +216,7 @@ impl Survey {
         nodes.any(|node| node.client == address)
     }
 
-    /// The ids and HTTP addresses of the nodes that the processes of this cluster know of.
+    /// Returns the ids and HTTP addresses of the nodes that the processes of this cluster know of.
     fn listed_by<'a>(&self, answers: &'a [Answer]) -> impl Iterator<Item = (u64, &'a String)> {
         let own = answers.iter().filter(|answer| self.is_own(answer));
         let members = own
@@ -225,7 +225,7 @@ impl Survey {
         members.map(|member| (member.node, &member.addresses.http))
     }
 
-    /// The answer of each member, or why there is none.
+    /// Returns the answer of each member, or why there is none.
     fn members_among(&self, answers: &[Answer]) -> BTreeMap<u64, Answer> {
         let mut listed: BTreeMap<u64, &String> = match &self.layout {
             Some(layout) => layout
@@ -287,38 +287,39 @@ impl Survey {
         ))
     }
 
-    /// The members, then the outsiders.
+    /// Returns the answers of the members, followed by those from other named addresses.
     pub fn all(&self) -> impl Iterator<Item = &Answer> {
         self.members.values().chain(&self.outsiders)
     }
 
-    /// The statuses of the members that answer.
+    /// Returns the statuses of the members that answer.
     pub fn running(&self) -> impl Iterator<Item = &ProcessStatus> {
         self.members.values().flat_map(|member| &member.status)
     }
 
-    /// The status of each member that has started.
+    /// Returns the status of each member that has started.
     pub fn statuses(&self) -> impl Iterator<Item = &NodeStatus> {
         self.running().flat_map(|process| &process.status)
     }
 
-    /// The answer of the member with this id.
+    /// Returns the answer of the member with this id.
     pub fn member(&self, node: u64) -> Option<&Answer> {
         self.members.get(&node)
     }
 
-    /// Whether the member with this id has answered.
+    /// Returns true if the member with this id has answered.
     pub fn answers(&self, node: u64) -> bool {
         self.member(node)
             .is_some_and(|member| member.status.is_some())
     }
 
-    /// A node as the shard manager knows it.
+    /// Returns a node as the shard manager knows it.
     pub fn known(&self, node: u64) -> Option<&NodeInfo> {
         self.layout.as_ref()?.node(node)
     }
 
-    /// A member's addresses, zone and host. Its own word counts first, since a restart may have changed them.
+    /// Returns a member's addresses, zone and host. Prefers its own report, since a restart may have changed
+    /// them.
     pub fn place_of(&self, node: u64) -> Option<Addresses> {
         let own = self.member(node)?.status.as_ref().map(|own| &own.addresses);
         let listed = || {
@@ -331,13 +332,13 @@ impl Survey {
         own.or_else(listed)?.to_cluster().ok()
     }
 
-    /// Whether the operator has drained a node, and it has given all shards away.
+    /// Returns true if the operator has drained the node, and no replica of a shard is left on it.
     pub fn is_drained(&self, node: u64) -> bool {
         self.known(node)
             .is_some_and(|known| known.state == "draining" && known.replicas == 0)
     }
 
-    /// Whether a node works, and is meant to hold no data.
+    /// Returns true if a node works, and is meant to hold no data.
     pub fn is_spare(&self, node: u64) -> bool {
         let status = self.member(node).and_then(|member| member.status.as_ref());
         status.is_some_and(ProcessStatus::holds_no_data)
@@ -349,7 +350,7 @@ impl Survey {
         last_heard(node, self.running()).map(|peer| peer.silent_ms / 1000)
     }
 
-    /// Since when and why a member is down, if it is.
+    /// Returns a text that says for how long and why a member is down; `None` if it is up.
     pub fn down(&self, member: &Answer) -> Option<String> {
         let why = member.error.as_ref()?;
         Some(match member.node.and_then(|node| self.silent_s(node)) {
@@ -360,7 +361,7 @@ impl Survey {
         })
     }
 
-    /// The shard manager and the shards by number, also those of which no replica answers.
+    /// Returns the shard manager and the shards by number, also those of which no replica answers.
     pub fn groups(&self) -> BTreeMap<u64, Group<'_>> {
         let mut groups: BTreeMap<u64, Group<'_>> = BTreeMap::new();
         for replica in self.statuses().flat_map(NodeStatus::replicas) {
@@ -380,7 +381,8 @@ impl Survey {
             .collect()
     }
 
-    /// The groups that have to work: a shard without slots is being founded or deleted.
+    /// Returns the groups that must be available. That excludes shards without slots that are being created
+    /// or deleted.
     pub fn needed_groups(&self) -> BTreeMap<u64, Group<'_>> {
         let mut groups = self.groups();
         let shards = self.layout.iter().flat_map(|layout| &layout.shards);
@@ -390,7 +392,7 @@ impl Survey {
         groups
     }
 
-    /// The ranges that the best informed node knows of.
+    /// Returns the key ranges of ordered databases, preferably as a ready node reports them.
     pub fn ranges(&self) -> &[RangeInfo] {
         let statuses = self
             .running()
@@ -458,7 +460,7 @@ fn ask_named(named: &[String]) -> Vec<Answer> {
     }
 }
 
-/// The answer of the first of these addresses that is a member of a cluster; else all answers.
+/// Queries the addresses in turn. Returns the answer of the first cluster member, or else all answers.
 fn ask_until_found(addresses: &[&str]) -> Vec<Answer> {
     let mut answers: Vec<Answer> = Vec::new();
     for address in addresses {

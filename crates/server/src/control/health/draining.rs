@@ -1,7 +1,7 @@
 //! Whether the other nodes have room for the replicas of some nodes.
 //!
-//! The shard manager chooses the places later, and sizes change meanwhile. So this finds only what certainly
-//! cannot work now, and a node whose memory is unknown counts as having room.
+//! The shard manager chooses the target nodes later, and sizes change meanwhile. So this finds only the
+//! drains that certainly cannot work now, and a node whose memory is unknown counts as having room.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use kvorum_transfer::units::amount;
 use super::{Facts, group_name};
 
 impl Facts<'_> {
-    /// Why these nodes cannot give all their replicas of shards away; `None` if nothing speaks against it.
+    /// Returns the reason why the replicas of `nodes` cannot all move to other nodes; `None` if none is
+    /// known.
     #[must_use]
     pub fn obstacle_to_draining(&self, nodes: &[u64]) -> Option<String> {
         let Some(layout) = self.layout else {
@@ -70,7 +71,8 @@ impl Facts<'_> {
         })
     }
 
-    /// How full a new replica may make a node at most: the usual share, or as full as another node is.
+    /// Returns the percentage of its memory limit up to which new replicas may fill a node: the usual one, or
+    /// that of the fullest node if it is higher.
     fn fill_percent_max(&self) -> u64 {
         let limited = self.statuses().filter(|status| status.memory_max_bytes > 0);
         let percents =
@@ -81,7 +83,7 @@ impl Facts<'_> {
             .clamp(NEW_REPLICA_PERCENT_MAX, 100)
     }
 
-    /// The bytes that a node can take until it has so many percent of its limit.
+    /// Returns the bytes that a node can add before it reaches `percent` of its memory limit.
     fn room(&self, node: u64, percent: u64) -> u64 {
         let limited = self
             .status(node)

@@ -1,11 +1,11 @@
-//! The note that one shard would serve a lasting load faster than several. It is no fault.
+//! Advice that one shard would serve a sustained load faster than several. It does not count as a fault.
 //!
 //! If every node holds every shard, more shards spread neither memory nor the work of applying writes, and a
 //! one-Redis client's reads run at its own node anyway. They only cut batches apart, and make requests span
 //! shards. Shards still pay in these cases, which get no note:
 //!
 //! - cluster clients and routers send requests to the primaries, which several shards spread over the nodes;
-//! - other threads apply the batches of several shards side by side;
+//! - other threads apply the batches of several shards in parallel;
 //! - a single shard would take long to rebuild.
 //!
 //! Nor is there a note if one shard has nearly all the work already, or a node lacks the room for the moves.
@@ -22,7 +22,7 @@ use crate::control::status::recent::{RecentLoad, WINDOW_MS};
 
 /// The percentage that counts as nearly all: of the time, of the requests, or of the work.
 const NEARLY_ALL_PERCENT: u64 = 80;
-/// With fewer requests a second, something else keeps a node busy, such as a backup or an index.
+/// Below this request rate, a busy node is busy with something else, such as a backup or an index.
 const REQUESTS_PER_SECOND_MIN: u64 = 100;
 
 impl Facts<'_> {
@@ -46,7 +46,7 @@ impl Facts<'_> {
         lines
     }
 
-    /// All shards but the one with the most slots, if the note is due.
+    /// Returns the shards to remove, which are all but the one with the most slots; `None` if no note is due.
     fn surplus_shards(&self) -> Option<Vec<u64>> {
         let layout = self.layout.filter(|layout| layout.settled)?;
         let serving = layout.shards.iter().filter(|it| it.state == "serving");
@@ -69,7 +69,7 @@ fn is_nearly_all(part: u64, whole: u64) -> bool {
     part.saturating_mul(100) >= whole.saturating_mul(NEARLY_ALL_PERCENT)
 }
 
-/// During a move, a node holds the moving keys twice.
+/// Returns true if the node's data fits into one shard, and twice into its memory, as a move requires.
 fn has_room_for_one_shard(node: &NodeStatus) -> bool {
     let bytes = node.data_bytes();
     bytes <= SHARD_BYTES_TARGET
@@ -86,7 +86,7 @@ fn has_lasting_one_redis_load(nodes: &[&NodeStatus]) -> bool {
         && is_nearly_all(sum(|load| load.one_redis_requests), requests)
 }
 
-/// Whether several shards have work right now.
+/// Returns true if several shards have work right now.
 fn is_work_spread(nodes: &[&NodeStatus]) -> bool {
     let mut by_shard = BTreeMap::<u64, u64>::new();
     let loads = nodes.iter().flat_map(|node| &node.load);

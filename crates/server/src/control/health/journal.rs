@@ -7,7 +7,7 @@ use super::{Facts, Fault, Kind};
 use crate::control::journal::Journal;
 
 impl Facts<'_> {
-    /// The journal, if a node has the setting.
+    /// Returns the newest status of the journal that any node reports; `None` if no node keeps a journal.
     #[must_use]
     pub fn journal(&self) -> Option<&Journal> {
         let all = self.statuses().filter_map(|node| node.journal.as_ref());

@@ -14,7 +14,7 @@ pub enum Severity {
 
 macro_rules! kinds {
     ($($kind:ident, $name:literal, $severity:ident, $remedy:expr;)*) => {
-        /// A kind of fault. The worst comes first.
+        /// A kind of fault. The variants are ordered from the worst to the mildest.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
         pub enum Kind {
             $(#[serde(rename = $name)] $kind,)*
@@ -23,7 +23,7 @@ macro_rules! kinds {
         impl Kind {
             pub(crate) const ALL: &[Self] = &[$(Self::$kind),*];
 
-            /// Its name in metrics and in JSON.
+            /// Returns the fault's name in metrics and in JSON.
             pub(crate) fn name(self) -> &'static str {
                 match self { $(Self::$kind => $name,)* }
             }
@@ -78,7 +78,7 @@ kinds! {
 }
 
 impl Severity {
-    /// Its name in metrics.
+    /// Returns the severity's name in metrics.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Warning => "warning",

@@ -1,9 +1,9 @@
 //! Replicas that stay behind their primaries.
 //!
 //! A primary reports the followers that lack entries on their disks. It does not know what they have applied,
-//! and before 0.4.0 it reports nothing. A number of entries says little, since under load some are always on
-//! their way. So an observer notes what each primary has applied as a *milestone*, and later looks whether
-//! the followers have reached it. A long script delays the primary too, and so raises no alarm.
+//! and before 0.4.0 it reports nothing. A count of missing entries says little, since under load some are
+//! always in flight. So an observer records each primary's applied index as a *milestone*, and later checks
+//! whether the followers have reached it. A long script delays the primary too, and so raises no alarm.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -15,11 +15,11 @@ use super::{Facts, Fault, Kind, group_name};
 use crate::control::status::catch_up::CatchUp;
 use crate::control::status::{GroupStatus, NodeStatus};
 
-/// A voter is behind if it needs longer than this to reach a milestone.
+/// A voter is behind if it needs longer than this to reach the applied index of its primary (a milestone).
 pub const LAG_MAX: Duration = Duration::from_secs(5);
 /// The duration of a reported catch-up after which a voter also counts as behind.
 const CATCH_UP_MS_MAX: u64 = 10_000;
-/// A new replica begins behind. That is a fault only if it is not gaining after this time.
+/// A new replica starts out behind. That is a fault only if it is not catching up after this time.
 const JOINING_MS_MAX: u64 = 120_000;
 
 /// By node and group, the index that a voter has yet to apply.
@@ -45,7 +45,7 @@ impl Milestones {
         }
     }
 
-    /// The nodes that have a milestone left.
+    /// Returns the nodes that have not reached all their milestones.
     #[must_use]
     pub fn nodes(&self) -> BTreeSet<u64> {
         self.0.keys().map(|(node, _)| *node).collect()
@@ -58,7 +58,7 @@ impl MilestoneHistory {
         self.0.push_back((now, milestones));
     }
 
-    /// The newest milestones that replicas must have reached by `now`.
+    /// Returns the newest milestones that replicas must have reached by `now`.
     pub(crate) fn due(&mut self, now: Instant) -> Milestones {
         let count = self.0.partition_point(|(noted, _)| *noted + LAG_MAX <= now);
         let Some(newest) = count.checked_sub(1) else {
@@ -70,7 +70,7 @@ impl MilestoneHistory {
 }
 
 impl Facts<'_> {
-    /// The milestones of the voters whose lag only a later poll can judge.
+    /// Returns a milestone for each voter that trails its primary now. A later poll shows whether it lags.
     #[must_use]
     pub fn milestones(&self) -> Milestones {
         let open = self.followers().filter(|(node, replica, primary)| {
@@ -94,7 +94,7 @@ impl Facts<'_> {
                     format!("has waited {} s for its disk", sync.as_secs())
                 }
                 None => {
-                    // A recovery can take the primary back before the milestone.
+                    // A recovery can lower the primary's applied index below the milestone.
                     let due = primary
                         .applied
                         .min(*self.due.0.get(&(node, primary.group))?);
@@ -119,7 +119,8 @@ impl Facts<'_> {
         Fault::of(Kind::ReplicaBehind, &summary, details).map(|fault| Fault { nodes, ..fault })
     }
 
-    /// Each replica with its node and its primary. One that loads or is damaged has another fault.
+    /// Returns each replica with its node and its primary. Skips loading or damaged ones, which are other
+    /// faults.
     fn followers(&self) -> impl Iterator<Item = (u64, &GroupStatus, &GroupStatus)> {
         let groups = self.needed_groups();
         let working = self.statuses().filter(|status| status.lost.is_none());
@@ -133,7 +134,7 @@ impl Facts<'_> {
     }
 }
 
-/// The catch-up of the replica on a node, if it amounts to a fault.
+/// Returns the catch-up of the replica on a node, if it amounts to a fault.
 fn overdue_catch_up(primary: &GroupStatus, node: u64) -> Option<CatchUp> {
     primary
         .follower(node)?

@@ -38,7 +38,7 @@ use super::overview::RouterView;
 use super::status::{NodeStatus, ProcessStatus};
 use crate::metrics::{self, Page};
 
-/// Most nodes or shards that a summary names.
+/// The maximum number of nodes or shards that a summary names.
 const NAMED_MAX: usize = 8;
 
 /// The observed state of a cluster at one moment.
@@ -50,20 +50,18 @@ pub struct Facts<'a> {
     pub layout: Option<&'a ClusterLayout>,
     /// Each node's status, or why it gives none.
     pub members: BTreeMap<u64, Result<&'a ProcessStatus, &'a str>>,
-    /// The nodes of which a second process answers.
+    /// The nodes for which a second process with the same id answers.
     pub running_twice: Vec<u64>,
     /// The routers that have or lately had links to nodes.
     pub routers: &'a [RouterView],
-    /// Milestones that the replicas have had [`LAG_MAX`] to reach.
+    /// The applied indexes that primaries had at least [`LAG_MAX`] ago, and that followers must have reached.
     pub due: Milestones,
 }
 
 /// All cases of one kind of fault.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Fault {
-    /// The kind.
     pub kind: Kind,
-    /// The severity of that kind.
     pub severity: Severity,
     /// A few words, such as "nodes 2, 3 are DOWN".
     pub summary: String,
@@ -76,7 +74,7 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// `None` if there is no case.
+    /// Creates a fault with these details. Returns `None` if there are no details.
     fn of(kind: Kind, summary: &str, details: impl IntoIterator<Item = String>) -> Option<Self> {
         let details = Vec::from_iter(details);
         (!details.is_empty()).then(|| Self {
@@ -91,7 +89,7 @@ impl Fault {
 }
 
 impl Facts<'_> {
-    /// Everything that needs the operator, the worst first.
+    /// Returns all faults that need the operator, the worst first.
     #[must_use]
     pub fn faults(&self) -> Vec<Fault> {
         let pairs = [
@@ -115,7 +113,8 @@ impl Facts<'_> {
         faults
     }
 
-    /// "nodes 2, 3 are DOWN", if there are such members.
+    /// Returns a text such as "nodes 2, 3 are DOWN" for the members that match `is_meant`; `None` if none
+    /// does.
     pub fn nodes_are(&self, what: &str, is_meant: impl Fn(u64) -> bool) -> Option<String> {
         let nodes: Vec<u64> = self
             .members
@@ -127,7 +126,7 @@ impl Facts<'_> {
         (!nodes.is_empty()).then(|| format!("{} {verb} {what}", named("node", &nodes)))
     }
 
-    /// The fault of the nodes for which `reason` gives one.
+    /// Returns a fault that covers the nodes for which `reason` returns a text.
     fn of_nodes(
         &self,
         kind: Kind,
@@ -149,7 +148,7 @@ impl Facts<'_> {
         self.members.get(&node)?.ok()
     }
 
-    /// The status of a node that answers and has started.
+    /// Returns the status of a node that answers and has started.
     #[must_use]
     pub fn status(&self, node: u64) -> Option<&NodeStatus> {
         self.process(node)?.status.as_ref()
@@ -178,7 +177,7 @@ pub(crate) fn write_metrics(faults: &[Fault], page: &mut Page) {
     }
 }
 
-/// "shard 1", or "the shard manager".
+/// Returns a group's name for messages: "shard 1", or "the shard manager".
 #[must_use]
 pub fn group_name(id: u64) -> String {
     match id {
@@ -187,7 +186,7 @@ pub fn group_name(id: u64) -> String {
     }
 }
 
-/// "shard 1", or "shards 1, 2".
+/// Formats a noun with a list of numbers: "shard 1", or "shards 1, 2".
 #[must_use]
 pub fn named(noun: &str, numbers: &[u64]) -> String {
     let shown: Vec<String> = numbers.iter().take(NAMED_MAX).map(u64::to_string).collect();

@@ -8,9 +8,9 @@ use crate::control::status::NodeStatus;
 
 const MEMORY_LOW_PERCENT: u64 = 80;
 const MEMORY_FULL_PERCENT: u64 = 99;
-/// The minimum margin between the warning and a disk's reserve, capped at a tenth of the disk.
+/// A disk is reported at least this many bytes before it reaches its reserve; at most a tenth of the disk.
 const DISK_MARGIN_BYTES: u64 = 1 << 30;
-/// A node that has just started has no room in its log until its first segment is made.
+/// The grace period after a start: a node has no room in its log until its first segment is created.
 const START_MS: u64 = 2000;
 const MOVES_STUCK_MS: u64 = 120_000;
 const CERTIFICATE_WARNING_S: u64 = 14 * 86_400;
@@ -94,7 +94,7 @@ impl Facts<'_> {
         ]
     }
 
-    /// The backups as the best informed node knows them, with the schedule of any node.
+    /// Returns the newest backup status that any node reports, with the schedule of any node that has one.
     #[must_use]
     pub fn last_backups(&self) -> Option<Backups> {
         let all = || self.statuses().filter_map(|node| node.backups.as_ref());
@@ -172,8 +172,8 @@ impl Facts<'_> {
     }
 }
 
-/// How near a node is to refusing writes; `None` if it has no limit.
-/// Evictable keys do not count: a cache is meant to be full.
+/// Returns the percentage of its memory limit that a node uses; `None` without a limit. Evictable keys do not
+/// count, since a cache is meant to be full.
 fn memory_percent(node: &NodeStatus) -> Option<u64> {
     node.data_bytes()
         .saturating_sub(node.evictable_bytes)
@@ -203,7 +203,7 @@ fn size(bytes: u64) -> String {
     }
 }
 
-/// The two largest units of a time.
+/// Formats a duration with only its two largest units.
 fn time(seconds: u64) -> String {
     let text = humantime::format_duration(Duration::from_secs(seconds)).to_string();
     Vec::from_iter(text.split(' ').take(2)).join(" ")

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Facts, Fault, Kind, named};
 use crate::control::status::{GroupStatus, last_heard};
 
-/// The silence towards its primary after which a replica counts as out of sync.
+/// A replica counts as out of sync if its primary has received nothing from it for this long.
 pub const SILENT_MS: u64 = 1000;
 
 const MANAGER: u64 = kvorum_cluster::MANAGER.0;
@@ -65,7 +65,8 @@ impl Facts<'_> {
         ]
     }
 
-    /// The groups that do not serve. A primary that has just lost its majority does not know it yet.
+    /// Returns the fault for groups without a primary or a majority. A primary that has just lost its
+    /// majority still claims to lead.
     fn outage(&self) -> Option<Fault> {
         if let Some(groups) = self.groups_where(|_, replicas| !self.has_primary(replicas)) {
             let detail = format!("There is no primary for {groups}.");
@@ -84,7 +85,8 @@ impl Facts<'_> {
         )
     }
 
-    /// A primary that gives no status may still serve clients. Then its followers hear it.
+    /// Returns true if the group has a primary. One that reports no status counts if its peers still get its
+    /// messages.
     fn has_primary(&self, replicas: &[&GroupStatus]) -> bool {
         let is_only_heard = |node| {
             let heard = last_heard(node, self.members.values().flatten().copied());
@@ -117,7 +119,8 @@ impl Facts<'_> {
         })
     }
 
-    /// Shards that lack replicas, while the shard manager makes none.
+    /// Returns the fault for shards that have too few replicas, unless the shard manager is still making
+    /// changes.
     fn too_few_replicas(&self) -> Option<Fault> {
         let layout = self
             .layout
@@ -139,7 +142,7 @@ impl Facts<'_> {
         )
     }
 
-    /// Names the groups of which half of the voters or more are away, if there are any.
+    /// Names the groups in which at least half of the voters match `is_away`; `None` if there is none.
     pub fn without_majority(&self, is_away: impl Fn(u64) -> bool) -> Option<String> {
         self.groups_where(|id, replicas| {
             let placed = || {
@@ -157,7 +160,8 @@ impl Facts<'_> {
         })
     }
 
-    /// "shards 1, 2 and the shard manager", if there are such groups.
+    /// Names the groups that match `is_meant`, as in "shards 1, 2 and the shard manager"; `None` if none
+    /// does.
     fn groups_where(&self, is_meant: impl Fn(u64, &[&GroupStatus]) -> bool) -> Option<String> {
         let mut groups = self.needed_groups();
         groups.retain(|id, replicas| is_meant(*id, replicas));
@@ -171,7 +175,7 @@ impl Facts<'_> {
         }
     }
 
-    /// The replicas of each group that has to work: a shard without slots is being founded or deleted.
+    /// Returns the replicas of each group, except for shards without slots that are being created or deleted.
     pub(super) fn needed_groups(&self) -> BTreeMap<u64, Vec<&GroupStatus>> {
         let mut groups = BTreeMap::<u64, Vec<_>>::new();
         for replica in self.statuses().flat_map(|node| node.replicas()) {
@@ -192,7 +196,7 @@ impl Facts<'_> {
     }
 }
 
-/// A deposed leader may not know it yet: the highest term counts.
+/// Returns the leader with the highest term, since a deposed one may still claim to lead.
 pub(super) fn leader<'a>(replicas: &[&'a GroupStatus]) -> Option<&'a GroupStatus> {
     replicas
         .iter()

@@ -11,7 +11,7 @@ use crate::control::standby::Standby;
 use crate::control::status::GroupStatus;
 
 impl Facts<'_> {
-    /// The standby, if the cluster is one.
+    /// Returns the newest status of the standby that any node reports; `None` if the cluster is no standby.
     #[must_use]
     pub fn standby(&self) -> Option<&Standby> {
         let all = self.statuses().filter_map(|node| node.standby.as_ref());
@@ -23,7 +23,7 @@ impl Facts<'_> {
         })
     }
 
-    /// Whether the cluster refuses its clients, as a standby or for a switch.
+    /// Returns true if the cluster refuses clients, because it is a standby or a switchover is in progress.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.statuses().any(|node| node.closed.is_some())
@@ -40,11 +40,12 @@ impl Facts<'_> {
         Some(Vec::from_iter(nodes).join("; ")).filter(|text| !text.is_empty())
     }
 
-    /// What would go wrong after a promotion.
+    /// Returns the faults that a standby would have after its promotion: failing backups, and lack of memory.
     #[must_use]
     pub fn unfit_standby(&self) -> [Option<Fault>; 2] {
         let backup_failure = |node| self.status(node)?.standby.as_ref()?.backup_failure.clone();
-        // A cache is meant to be full, and its source may be two margins above the same limit.
+        // A cache is meant to be full, and the source cluster may be two eviction margins above the same
+        // limit.
         let shortage =
             |node| self.shortage_at(node, |limit, margin| limit.saturating_add(3 * margin));
         [
@@ -57,7 +58,8 @@ impl Facts<'_> {
         ]
     }
 
-    /// Why a node of a standby lacks memory. `bytes_max` gets its limit and its margin of eviction.
+    /// Returns why a standby's node lacks memory, if it does. `bytes_max` computes the threshold from the
+    /// node's memory limit and eviction margin.
     fn shortage_at(&self, node: u64, bytes_max: impl Fn(u64, u64) -> u64) -> Option<String> {
         let status = self.status(node)?;
         let limit = status.standby.as_ref()?.memory_max_bytes;

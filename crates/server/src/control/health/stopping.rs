@@ -10,7 +10,8 @@ use super::{Facts, SILENT_MS, group_name, named};
 use crate::control::status::GroupStatus;
 
 impl Facts<'_> {
-    /// Why these nodes must not stop, a sentence for each group; none if they can. `earlier` is a moment ago.
+    /// Returns a reason for each group that forbids stopping `nodes`. `earlier` holds the previous poll's
+    /// facts.
     #[must_use]
     pub fn obstacles_to_stopping(&self, nodes: &[u64], earlier: &Facts<'_>) -> Vec<String> {
         if self.layout.is_none() {
@@ -23,7 +24,8 @@ impl Facts<'_> {
             .filter_map(|(id, replicas)| {
                 let name = group_name(id);
                 let Some(primary) = leader(&replicas) else {
-                    // Such a shard may wait for a restart with more memory or a corrected program.
+                    // A shard whose replicas are all paused may need a restart with more memory or a fixed
+                    // binary.
                     let is_paused =
                         !replicas.is_empty() && replicas.iter().all(|one| one.paused_at.is_some());
                     return (!is_paused).then(|| format!("No primary of {name} answers."));
@@ -57,7 +59,7 @@ impl Facts<'_> {
         obstacles.collect()
     }
 
-    /// Fails with the end of a sentence about the node, unless its replica works and has reached `commit`.
+    /// Checks that the node's replica works and has reached `commit`. An error reads like "is still loading".
     fn check_voter(&self, node: u64, primary: &GroupStatus, commit: u64) -> Result<(), String> {
         let process = self.process(node).ok_or("does not answer")?;
         let status = process.status.as_ref().ok_or("is still loading")?;

@@ -1,6 +1,6 @@
-//! The dashboard: files that are part of the program.
+//! The dashboard: static files that are embedded in the binary.
 //!
-//! They are built from `dashboard/` and kept in its `dist`, so that building the program needs nothing but a
+//! They are built from `dashboard/` and kept in its `dist`, so that building the binary needs nothing but a
 //! Rust compiler; CI builds them again and compares. The content security policy lets the page talk only to
 //! the node that served it, so injected code could not send data elsewhere.
 //!

@@ -17,7 +17,7 @@ use crate::credentials::Caller;
 /// answer. The function runs on a separate thread and may block.
 pub type ReadJobs = dyn Fn(Option<&str>) -> Result<Option<String>, String> + Send + Sync;
 
-/// Maximum concurrent requests. They run in turn, and each waits a second if the store is unreachable.
+/// Maximum concurrent requests. They run one at a time, and each waits a second if the store is unreachable.
 const QUESTIONS_MAX: usize = 8;
 
 /// The reader of jobs, and its concurrency limit.
@@ -61,7 +61,7 @@ async fn answer(reader: JobReader, job: Option<String>, caller: Caller) -> Respo
     (status, reason).into_response()
 }
 
-/// A job or a list of jobs without its errors and logs, which may quote keys and values.
+/// Removes the errors and logs from the JSON of one or more jobs, since they may quote keys and values.
 fn redacted(json: &str) -> String {
     let redact = |text: Option<&mut Value>| {
         if let Some(text) = text {

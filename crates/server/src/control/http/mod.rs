@@ -46,7 +46,7 @@ use jobs::ReadJobs;
 
 /// The time without a published status after which the event loop counts as stuck.
 const EVENT_LOOP_SILENCE_MAX: Duration = Duration::from_secs(5);
-/// How long handing over and flushing may take before the process ends anyway.
+/// How long a shutdown may take to transfer primaries and to flush, before the process exits anyway.
 const STOP_PATIENCE: Duration = Duration::from_secs(20);
 /// Headers that reveal a proxy. Not every proxy adds one.
 const ADDED_BY_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
@@ -94,7 +94,7 @@ fn router(shared: Arc<Shared>) -> Router {
         .with_state(shared)
 }
 
-/// The liveness probe, for every phase of the process.
+/// Serves the liveness probe, in every phase of the process.
 async fn healthz(State(shared): App) -> Response {
     match shared.published() {
         Some((when, _)) if when.elapsed() > EVENT_LOOP_SILENCE_MAX => {
@@ -107,8 +107,8 @@ async fn healthz(State(shared): App) -> Response {
     }
 }
 
-/// Whether this node works and has no replica of a shard. One that stands at the addresses of another member
-/// is no spare: that member is gone, and its shards may lack a replica.
+/// Returns true if this node is healthy and has no replica of a shard. A node at the addresses of another
+/// member is no spare: that member is gone, and its shards may lack a replica.
 fn is_spare(shared: &Shared) -> bool {
     let (Some((_, status)), Some(cluster)) = (shared.published(), shared.cluster()) else {
         return false;
@@ -122,8 +122,8 @@ fn is_spare(shared: &Shared) -> bool {
     works && status.groups.is_empty() && here.map(|(id, _)| id.get()).eq([status.node])
 }
 
-/// Whether clients get answers here. With `?allow=spare` a spare node passes too: a rolling update waits for
-/// each node, and would wait for that one for ever.
+/// The readiness probe: succeeds if this node can serve clients. With `?allow=spare` a node without replicas
+/// passes too, or a rolling update would wait for it for ever.
 async fn readyz(State(shared): App, uri: Uri) -> Response {
     shared.status_now().await;
     if let Some(reason) = lock(&shared.observed).role.refusal(uri.query()) {
@@ -144,7 +144,7 @@ async fn readyz(State(shared): App, uri: Uri) -> Response {
     }
 }
 
-/// Whether the node works, also in a cluster that refuses its clients.
+/// Checks that the node is ready, ignoring whether its cluster is closed to clients.
 fn readiness(shared: &Shared) -> Result<(), String> {
     readiness_by(shared, NodeStatus::ready)
 }
@@ -260,7 +260,7 @@ pub(crate) fn members(
     members.collect()
 }
 
-/// The cluster as the shard manager knows it.
+/// Serves the cluster's layout as the shard manager knows it.
 async fn cluster(State(shared): App) -> Response {
     match current_state(&shared).await {
         Ok(state) => axum::Json(ClusterLayout::from(&*state)).into_response(),
@@ -268,7 +268,7 @@ async fn cluster(State(shared): App) -> Response {
     }
 }
 
-/// A config by its number, the newest without one.
+/// Serves the config (the assignment of slots to shards) with the given number, or else the newest.
 async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Response {
     let state = match current_state(&shared).await {
         Ok(state) => state,
@@ -280,7 +280,7 @@ async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Respon
     }
 }
 
-/// The shard manager's state. A removed node has only an outdated one.
+/// Returns the shard manager's state. A removed node has only an outdated one.
 async fn current_state(shared: &Shared) -> Result<Arc<kvorum_cluster::State>, String> {
     shared.check_member()?;
     shared.status_from_now().await;
@@ -317,7 +317,7 @@ async fn decide_paused(
     State(shared): App,
     Admitted { what, .. }: Admitted<paused::Order>,
 ) -> Response {
-    // A caller that hangs up must not leave a pause without its record.
+    // Run in a separate task, so that a disconnect cannot cancel it between the pause and its record.
     let deciding = tokio::spawn(async move { shared.decide_paused(what).await });
     answer(deciding.await.expect("a panic ends the process"))
 }
@@ -396,7 +396,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Admitted<T> {
     }
 }
 
-/// A request that comes from this machine.
+/// An extractor that admits only requests from this machine.
 struct ThisMachine;
 
 impl FromRequestParts<Arc<Shared>> for ThisMachine {
@@ -422,7 +422,7 @@ fn admit<T: DeserializeOwned>(
     headers: &HeaderMap,
     body: &[u8],
 ) -> Result<T, (StatusCode, String)> {
-    // A page in an operator's browser can make it send a form to this machine, but not this type.
+    // Against CSRF: a web page can make the operator's browser post a form here, but not with this type.
     let json = headers
         .get(header::CONTENT_TYPE)
         .is_some_and(|kind| kind == "application/json");
@@ -444,9 +444,9 @@ fn admit<T: DeserializeOwned>(
     })
 }
 
-/// Whether a request was sent to an address, not to a name, by no web page and through no proxy. A page whose
-/// owner points its name at this machine (DNS rebinding) could otherwise send any request, and a local proxy
-/// makes every caller look local.
+/// Returns true if a request was sent to an address, not to a name, by no web page and through no proxy. A
+/// page whose owner points its name at this machine (DNS rebinding) could otherwise send any request, and a
+/// local proxy makes every caller look local.
 pub(super) fn is_direct(uri: &Uri, headers: &HeaderMap) -> bool {
     let named = headers.get(header::HOST).map(|host| host.to_str());
     let host = match (named, uri.host()) {
@@ -469,8 +469,8 @@ fn text(status: StatusCode, body: String) -> Response {
     (status, body).into_response()
 }
 
-/// Ends the process in good order at the first SIGTERM or SIGINT (or the end of standard input, where that
-/// was asked for), at once at the second.
+/// Shuts down gracefully at the first SIGTERM or SIGINT (or, if configured, at the end of standard input),
+/// and immediately at the second.
 async fn watch_signals(shared: Arc<Shared>, logs: Logs) {
     let Some(mut signals) = Signals::listen(shared.settings.stop_with_stdin) else {
         return;

@@ -88,7 +88,7 @@ fn state() -> State {
     state
 }
 
-/// A replica's status. Node 3 is dead, and node 1 leads in its place.
+/// Returns a replica's status. Node 3 is dead, and node 1 leads in its place.
 fn replica(group: u64, node: u64) -> GroupStatus {
     let primary = if group == 2 { 2 } else { 1 };
     let follower = |node: u64| FollowerStatus {

@@ -1,10 +1,10 @@
 //! A node announces its changed addresses to the cluster.
 //!
 //! After a restart with other addresses, or another memory limit, the links may lead nowhere: nodes with
-//! lower ids dial this one, at its old address. So it asks the other nodes over HTTP, whose addresses it
-//! remembers, to have the shard manager note the new ones; from there every node learns them, and dials
-//! again. It needs a majority of the manager's replicas in its place: nodes move one after the other, or
-//! all at once by [`crate::addresses`].
+//! lower ids dial this one at its old address. So it asks the other nodes over HTTP, whose addresses it
+//! remembers, to have the shard manager record the new ones. From there every node learns them, and dials
+//! again. That needs a majority of the manager's replicas at their recorded addresses, so nodes move one
+//! after the other, or all together by [`crate::addresses`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,11 +27,11 @@ const LOOK: Duration = Duration::from_secs(1);
 /// A node's addresses and memory limit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Announcement {
-    /// Its cluster's name, from 0.3.0 on: a copy of a cluster has the same secret and the same nodes.
+    /// The cluster's name, sent from 0.3.0 on. Only this tells a cluster from a copy with the same secret and
+    /// nodes.
     pub cluster: Option<String>,
-    /// The node.
     pub node: u64,
-    /// The number of its directory.
+    /// The random number that identifies the node's data directory.
     pub directory: u64,
     /// The node's advertised addresses.
     pub addresses: Advertised,
@@ -104,7 +104,7 @@ impl Shared {
             match self.standing(state.as_deref(), manifest) {
                 Standing::Member => {}
                 Standing::Removed => return,
-                // Both would announce their addresses in turn, for ever.
+                // Do not announce: the two processes would overwrite each other's addresses for ever.
                 Standing::Duplicate(text) => {
                     if text != complaint {
                         tracing::error!("{text}");
@@ -153,7 +153,7 @@ impl Shared {
     }
 }
 
-/// The capacity of a node with this data limit; 0 for no limit.
+/// Returns the capacity of a node with this data limit; 0 for no limit.
 pub(crate) fn capacity(memory_bytes: u64) -> Capacity {
     Capacity {
         memory_bytes,

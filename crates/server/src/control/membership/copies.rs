@@ -1,9 +1,9 @@
 //! Keeps a copy of a data directory out of a cluster that runs from the original.
 //!
 //! Two processes with one id could vote twice in a term, and an older copy lacks entries that the node has
-//! acknowledged. So a node asks over HTTP before it speaks to any peer. It starts at a new address only as
-//! the one node that has moved: the original is silent, the cluster answers, and no node knows a later state.
-//! To move all nodes, the operator gives each directory the [new addresses](crate::addresses).
+//! acknowledged. So a node checks over HTTP before it talks to any peer. It starts at a new address only if
+//! it is the single node that has moved: the original is silent, the cluster answers, and no node knows a
+//! later state. To move all nodes, the operator gives each directory the [new addresses](crate::addresses).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,12 +99,12 @@ impl Shared {
         Ok(())
     }
 
-    /// Whether the shard manager has yet to record the addresses that the operator gave a node.
+    /// Returns true if the shard manager has yet to record the addresses that the operator gave a node.
     pub(super) fn is_unrecorded(&self, node: u64) -> bool {
         lock(&self.moved).0.contains_key(&node)
     }
 
-    /// `state` with the operator's new addresses, so that tools and this node never use the old ones.
+    /// Returns `state` with the operator's new addresses, so that tools and this node never use the old ones.
     pub(crate) fn with_moved(&self, state: &Arc<State>) -> Arc<State> {
         let moved = lock(&self.moved);
         match moved.0.is_empty() {
@@ -128,7 +128,7 @@ impl Shared {
     }
 }
 
-/// Refuses a directory that lacks a start of its node, or entries that a primary knows the node to have.
+/// Refuses an outdated directory: one that has missed a start of its node, or lacks acknowledged entries.
 pub(crate) fn check_not_stale(
     own: &kvorum_node::Status,
     others: &[ProcessStatus],

@@ -1,14 +1,14 @@
-//! A node's side of making a cluster: two steps, each durable before it is answered.
+//! A node's side of creating a cluster: a two-phase commit, in which each step is durable before its reply.
 //!
-//! 1. *Prepare*: a new node agrees to be node *n* of a plan, writes that down, and does nothing else.
-//! 2. *Commit*: it takes part. Whoever sends this knows that every node of the plan is prepared.
+//! 1. *Prepare*: a new node agrees to be node *n* of a plan, records that, and does nothing else.
+//! 2. *Commit*: the node starts. The sender must know that every node of the plan is prepared.
 //!
-//! Either step may be repeated, also after crashes: the same plan is answered with yes again. A node that
-//! has agreed to one plan refuses every other; one that was started refuses everything but the plan it
-//! was started with. So two operators at once make one cluster or none.
+//! Either step is idempotent, also across crashes. A node that has agreed to one plan refuses every other,
+//! and a started node refuses all but the plan that it was started with. So two concurrent operators create
+//! one cluster or none.
 //!
-//! What goes wrong without the first step: a cluster of which one node said no would be a cluster of the
-//! others; the operator, who sees an error, tries again with other addresses, and there are two.
+//! Without the first step, a refusal by one node would leave a cluster of the others. The operator would see
+//! an error, retry with other addresses, and end up with two clusters.
 
 use kvorum_secret::Secret;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub struct InitState {
     pub addresses: Advertised,
     /// Whether the operator gave it the cluster's secret.
     pub has_secret: bool,
-    /// Which node of the plan it is, if it has agreed to one.
+    /// The node's id in the plan, if it has agreed to one.
     pub node: Option<u64>,
     /// The plan that the node has agreed to. Once committed, it omits the hash key and the directory numbers,
     /// which are not public.
@@ -38,23 +38,22 @@ pub struct InitState {
 pub struct Prepare {
     /// The recipient's node id in the plan.
     pub node: u64,
-    /// The plan.
     pub plan: Plan,
     /// The secret, only for nodes that the operator gave none; only ever sent over loopback.
     pub secret: Option<String>,
 }
 
-/// The secret that the first, interrupted attempt to make this cluster drew.
+/// The secret that an earlier, interrupted attempt to create this cluster generated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DrawnSecret {
     /// 64 hexadecimal digits.
     pub secret: String,
 }
 
-/// Tells a node that all have agreed.
+/// Notifies a node that all nodes have agreed to the plan.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Commit {
-    /// The plan's cluster.
+    /// The id of the plan's cluster.
     pub cluster: u64,
 }
 
@@ -133,7 +132,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The secret of a half-made cluster, so that the rest of its nodes can be given the same.
+    /// Returns the secret of a partly created cluster, so that its remaining nodes can get the same one.
     ///
     /// # Errors
     /// If this node is not prepared for that cluster, or has its secret from the operator.

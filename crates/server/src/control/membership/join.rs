@@ -7,9 +7,9 @@
 //! new node: writes its manifest, and takes part
 //! ```
 //!
-//! The number is durable before anybody hears of it. So a node that dies on the way asks again under the
-//! same number and gets the same id; and an empty directory is always another node, whatever flags it is
-//! started with. Once there is a manifest, `--join` only checks that the directory is of the cluster named.
+//! The number is durable before it is sent. So a node that crashes midway retries with the same number and
+//! gets the same id, and an empty directory is always a new node, whatever its flags. Once there is a
+//! manifest, `--join` only checks that the directory belongs to the cluster of the named nodes.
 //!
 //! All nodes may have the same flags, as the pods of a StatefulSet do. The first ones then ask each other in
 //! vain, until `kvorum ctl init` makes a cluster of them.
@@ -39,21 +39,21 @@ use crate::identity::{Manifest, Plan, PlannedNode};
 pub(crate) const NUMBER_FILE: &str = "JOINING";
 /// The pause between attempts to join.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long a restart waits to hear of which cluster the nodes of `--join` are. All of them may be down.
+/// How long a restart waits to learn the cluster of the nodes in `--join`. All of them may be down.
 const CHECK_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A new node's request to join.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Join {
-    /// The number of its directory.
+    /// The random number that identifies the node's data directory.
     pub directory: u64,
     /// The node's advertised addresses.
     pub addresses: Advertised,
     /// The node's data limit in bytes; 0 for no limit.
     pub memory: u64,
-    /// Whether it has no secret of its own.
+    /// True if the node has no secret yet, and wants the cluster's.
     pub needs_secret: bool,
-    /// The highest level that its program can apply.
+    /// The highest level (feature version) that the node's binary can apply.
     #[serde(default = "crate::identity::level_first")]
     pub level_max: u32,
 }
@@ -63,7 +63,7 @@ pub struct Join {
 pub struct Joined {
     /// The new node's id.
     pub node: u64,
-    /// The cluster as it was made, with the nodes that it has now.
+    /// The cluster's founding plan, with its current nodes.
     pub plan: Plan,
     /// The cluster's secret, for a node of the same machine that has none.
     pub secret: Option<String>,
@@ -162,7 +162,8 @@ impl Shared {
         self.finish_joining(cluster)
     }
 
-    /// Asks one node; `None` if this node has become a founder of a cluster.
+    /// Sends a join request to one node. Returns `None` if this node has meanwhile become a founder of a
+    /// cluster.
     ///
     /// A founder that joined as well would be in its cluster twice. The order prevents that:
     /// 1. The other node says that it has started.
@@ -184,7 +185,7 @@ impl Shared {
         .map(Some)
     }
 
-    /// Whether this manifest was written by a join that was interrupted before its last step.
+    /// Returns true if this manifest was written by a join that was interrupted before its last step.
     #[must_use]
     pub fn was_taken_in(&self, manifest: &Manifest) -> bool {
         let number = drawn_number(&self.dir).ok().flatten();
@@ -203,13 +204,13 @@ impl Shared {
         Ok(())
     }
 
-    /// Whether this process has joined a running cluster.
+    /// Returns true if this process has joined a running cluster.
     #[must_use]
     pub fn has_joined(&self) -> bool {
         self.has_joined.load(Ordering::Relaxed)
     }
 
-    /// The manifest has the directory's number from here on.
+    /// Deletes the file with the directory's number, which the manifest now holds.
     fn forget_number(&self) {
         let _ = std::fs::remove_file(self.dir.join(NUMBER_FILE));
     }
@@ -246,7 +247,7 @@ pub(crate) fn check_cluster(settings: &Settings, manifest: &Manifest) -> Result<
     verdict
 }
 
-/// The name of the cluster in which the node at this HTTP address takes part.
+/// Returns the name of the cluster in which the node at this HTTP address takes part.
 fn cluster_of(node: &str) -> Result<String, client::Error> {
     let answer: InitState = client::get(&ports::find_node(node)?.0, "/api/v1/init")?;
     match answer.plan {
@@ -255,8 +256,8 @@ fn cluster_of(node: &str) -> Result<String, client::Error> {
     }
 }
 
-/// These nodes, and each address of a name that has several. The name alone leads to the first address that
-/// accepts a connection, which may be this node's own every time.
+/// Returns `nodes`, plus each IP address of any name that has several. The name alone leads to the first
+/// address that accepts a connection, which may be this node's own every time.
 fn each_address(nodes: &[String]) -> Vec<String> {
     let mut all = nodes.to_vec();
     for found in nodes.iter().filter_map(|node| node.to_socket_addrs().ok()) {
@@ -284,7 +285,7 @@ fn add(plan: &mut Plan, node: NodeId, directory: u64, addresses: Advertised) {
     }
 }
 
-/// The directory's number, if one was drawn.
+/// Reads the random number that identifies the directory, if one was generated.
 fn drawn_number(dir: &Path) -> io::Result<Option<u64>> {
     match std::fs::read_to_string(dir.join(NUMBER_FILE)) {
         Ok(text) => Ok(u64::from_str_radix(text.trim(), 16).ok()),
@@ -293,7 +294,7 @@ fn drawn_number(dir: &Path) -> io::Result<Option<u64>> {
     }
 }
 
-/// The directory's number: drawn once.
+/// Returns the random number that identifies the directory. Generates and stores it on first use.
 fn directory_number(dir: &Path) -> io::Result<u64> {
     if let Some(number) = drawn_number(dir)?.filter(|number| *number != 0) {
         return Ok(number);

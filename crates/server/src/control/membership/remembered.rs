@@ -4,8 +4,8 @@
 //! A manifest lists only the members at the time when the node joined. With only that list:
 //!
 //! 1. Node 4 joins three nodes; nodes 1 and 2 are drained and removed.
-//! 2. Nodes 3 and 4 end at once and are started again. 3 knows 1 and 2 alone, and 4 does not dial nodes
-//!    with lower ids: they never meet.
+//! 2. Nodes 3 and 4 stop at the same time and restart. Node 3 knows only 1 and 2, and node 4 does not dial
+//!    nodes with lower ids: they never meet.
 //!
 //! Safety does not depend on the file. Its content was true once, like a delayed message, and any newer state
 //! replaces it. An unreadable file counts as missing.
@@ -80,7 +80,7 @@ pub fn recall(dir: &Path, cluster: ClusterId) -> Option<Arc<State>> {
 /// Persists states and catalogs on a background thread.
 #[derive(Debug)]
 pub(crate) struct Memory {
-    /// The epoch of the last state that was handed over.
+    /// The epoch of the last state that was passed to the writer thread.
     epoch: AtomicU64,
     /// The version of the last catalog.
     version: AtomicU64,
@@ -110,7 +110,7 @@ impl Memory {
     pub(crate) fn keep(&self, state: &Arc<State>) {
         let epoch = state.epoch().get();
         if self.epoch.fetch_max(epoch, Ordering::Relaxed) < epoch {
-            // The thread ends with the process.
+            // Sending fails only while the process exits.
             let _ = self.news.send(News::State(Arc::clone(state)));
         }
     }

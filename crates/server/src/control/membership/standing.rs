@@ -1,9 +1,9 @@
 //! Whether this process still is the node that its directory says.
 //!
 //! It is not if the operator has removed the node, or if another process runs from a copy of the directory.
-//! The links bring neither news: the other nodes close their links to a removed node, and dial only one
-//! address for each id. So a node that lacks most of its links asks the others over HTTP. Their answers
-//! decide what this node tells the operator, never what a replica does.
+//! The peer links reveal neither: the other nodes close their links to a removed node, and dial only one
+//! address for each id. So a node that lacks most of its links queries the others over HTTP. Their answers
+//! affect only this node's messages to the operator, never what a replica does.
 
 use kvorum_base::NodeId;
 use kvorum_cluster::{NodeState, State};
@@ -69,7 +69,8 @@ impl Shared {
         }
     }
 
-    /// A newer state from another node, if this one has links to fewer than half of them.
+    /// Fetches a newer cluster state from another node over HTTP, if this node has links to fewer than half
+    /// of them.
     fn maybe_ask_others(&self, state: &State, manifest: &Manifest) -> Option<ClusterLayout> {
         let nodes = state.nodes().iter();
         let mut others = nodes.filter(|(node, _)| node.get() != manifest.node);
@@ -98,7 +99,7 @@ impl Shared {
         Standing::Removed
     }
 
-    /// The message for the operator, if another process answers as this node at `http`.
+    /// Returns the message for the operator, if another process answers as this node at `http`.
     fn duplicate_at(&self, http: &str, manifest: &Manifest) -> Option<String> {
         let own = &self.settings.advertised;
         if http == own.http {
@@ -120,7 +121,7 @@ fn layout_at(http: &str) -> Option<ClusterLayout> {
     client::get_soon(http, "/api/v1/cluster").ok()
 }
 
-/// The process at an address, if it belongs to this cluster.
+/// Returns the process at an address, if it belongs to this cluster.
 pub(super) fn process_at(http: &str, manifest: &Manifest) -> Option<ProcessStatus> {
     let status: ProcessStatus = client::get_soon(http, STATUS_PATH).ok()?;
     (status.cluster == Some(manifest.plan.cluster_name())).then_some(status)

@@ -29,7 +29,6 @@ use crate::router::http::RouterReport;
 /// Maximum characters of a router's reason, which is untrusted text.
 const REASON_CHARS_MAX: usize = 200;
 
-/// The cluster.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Overview {
@@ -40,19 +39,19 @@ pub struct Overview {
     /// The queried node's version.
     pub version: String,
     pub cluster: Option<String>,
-    /// The node that was asked.
+    /// The id of the queried node.
     pub node: Option<u64>,
-    /// The number of the newest config.
+    /// The number of the newest config, which assigns slots to shards.
     pub config: u64,
     /// Whether every slot is where it should be and every shard has its replicas.
     pub settled: bool,
-    /// Everything that needs the operator, the worst first.
+    /// All faults that need the operator, the worst first.
     pub faults: Vec<Fault>,
     /// The journal, if the cluster writes one.
     pub journal: Option<Journal>,
     /// The standby, if the cluster is one.
     pub standby: Option<Standby>,
-    /// Whether the cluster refuses its clients, as a standby or for a switch.
+    /// True if the cluster refuses clients, because it is a standby or a switchover is in progress.
     pub closed: bool,
     /// The routers that have links to nodes.
     pub routers: Vec<RouterView>,
@@ -65,23 +64,22 @@ pub struct Overview {
     /// The ranges of all ordered databases, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangeInfo>,
-    /// Moves of slots that are open.
+    /// The slot moves in progress.
     pub moves: Vec<MoveView>,
     /// The slots that are kept together.
     pub together: TogetherInfo,
-    /// Orders that are outstanding, in words.
+    /// The shard manager's outstanding orders, as text.
     pub orders: Vec<String>,
 }
 
-/// A router.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RouterView {
-    /// Its HTTP interface.
+    /// The router's HTTP address.
     pub http: String,
     /// The port that clients reach it on; 0 if it does not answer.
     pub port: u16,
-    /// Whether requests get to nodes through it.
+    /// True if the router can forward requests to nodes.
     pub ready: bool,
     /// Why the router is not ready.
     pub reason: Option<String>,
@@ -89,30 +87,29 @@ pub struct RouterView {
     pub clients: u64,
     /// Requests without an answer yet.
     pub requests_waiting: u64,
-    /// Error replies since its start, by their first word.
+    /// The number of error replies since the router's start, by error code.
     pub errors: BTreeMap<String, u64>,
     /// When its TLS certificate expires, in Unix seconds.
     pub certificate_expiry_s: Option<u64>,
 }
 
-/// A node.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeView {
     pub node: u64,
     /// The node's state at the shard manager: `in`, `draining`, `dead` or `damaged`.
     pub state: String,
-    /// Whether it answers the node that was asked.
+    /// True if the node answers the queried node's polls.
     pub answers: bool,
     /// How long the node has not answered, in milliseconds.
     pub silent_ms: u64,
-    /// Whether clients get answers there; a node that is meant to hold no data redirects them.
+    /// True if the node serves clients. One that is meant to hold no data redirects them.
     pub ready: bool,
-    /// Why it does not answer, or clients get no answers.
+    /// Why the node does not answer, or is not ready.
     pub reason: Option<String>,
     /// The address for clients.
     pub client: String,
-    /// Its HTTP interface, with a dashboard of the same cluster.
+    /// The node's HTTP address, which also serves the dashboard.
     pub http: String,
     /// Its `--host`, or else the host of its address for peers.
     pub host: String,
@@ -123,9 +120,9 @@ pub struct NodeView {
     pub clients: u64,
     /// Commands in its last full second.
     pub commands_per_second: u64,
-    /// Its memory, disk and processor, if it answers.
+    /// The node's memory, disk and CPU usage, if it answers.
     pub resources: Option<Resources>,
-    /// Error replies since its start, by their first word.
+    /// The number of error replies since the node's start, by error code.
     pub errors: BTreeMap<String, u64>,
 }
 
@@ -158,24 +155,22 @@ impl From<&NodeStatus> for Resources {
     }
 }
 
-/// A group: the replicas of one log.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupView {
     /// The node of its primary, if one is known.
     pub primary: Option<u64>,
-    /// The level by which it applies entries, if a replica answers.
+    /// The group's level (the feature version by which it applies entries), if a replica answers.
     pub level: Option<u32>,
     pub term: u64,
-    /// The last entry that is committed.
+    /// The commit index.
     pub commit: u64,
     /// Whether the group was ever recovered from one replica after losing its majority.
     pub recovered: bool,
-    /// Its replicas, in the order of their making.
+    /// The group's replicas, in the order of their creation.
     pub replicas: Vec<ReplicaView>,
 }
 
-/// A replica.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReplicaView {
@@ -186,14 +181,13 @@ pub struct ReplicaView {
     pub answers: bool,
     /// How many entries it is behind its primary, if that is known.
     pub behind: Option<u64>,
-    /// How long ago the primary last heard of it, in milliseconds, if that is known.
+    /// The milliseconds since the primary last received a message from this replica, if known.
     pub silent_ms: Option<u64>,
     /// Its progress, while it is behind and its node answers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUp>,
 }
 
-/// A shard.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ShardView {
@@ -201,14 +195,12 @@ pub struct ShardView {
     pub name: String,
     /// `founding`, `serving`, `leaving` or `retired`.
     pub state: String,
-    /// How many slots it has.
     pub slots: u32,
     /// The target number of slots.
     pub slots_wanted: u32,
     pub keys: u64,
     /// Bytes of keys and values.
     pub bytes: u64,
-    /// Its replicas.
     #[serde(flatten)]
     pub group: GroupView,
 }
@@ -235,14 +227,13 @@ pub struct MoveView {
     pub from: Option<u64>,
     /// The target shard.
     pub to: u64,
-    /// The number of slots.
     pub slots: u32,
     /// `waiting`, `sending` or `sealed`.
     pub phase: String,
     /// Whether cancellation was requested.
     pub cancelled: bool,
     pub sent_bytes: u64,
-    /// Bytes of the slots.
+    /// The size of the moving slots' data.
     pub bytes: u64,
     /// Bytes sent in a second, as a mean since the stream began.
     pub bytes_per_second: u64,
@@ -253,7 +244,7 @@ pub struct MoveView {
 /// The result of polling a process.
 #[derive(Clone, Debug)]
 pub struct Heard<T> {
-    /// Its HTTP interface.
+    /// The process's HTTP address.
     pub http: String,
     /// The response, or why there is none.
     pub answer: Result<T, String>,
@@ -277,7 +268,8 @@ pub struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    /// Builds the overview, and the milestones for a later one. `due` are the milestones of an earlier one.
+    /// Builds the overview. `due` has the applied indexes that replicas must have reached by now; the result
+    /// has those for a later overview.
     #[must_use]
     pub fn overview(&self, due: Milestones) -> (Overview, Milestones) {
         let own = self.own;
@@ -334,8 +326,8 @@ impl Sources<'_> {
         (overview, milestones)
     }
 
-    /// The routers, deduplicated. A router on the machine of a node with a host name is found twice: under
-    /// that name through that node, and under its IP address through all others.
+    /// Returns the routers, deduplicated. A router on the machine of a node with a host name is found twice:
+    /// under that name through that node, and under its IP address through all others.
     fn routers(&self) -> Vec<RouterView> {
         let mut seen = BTreeSet::new();
         let routers = self.routers.iter().filter(|router| match &router.answer {
@@ -389,7 +381,7 @@ impl Sources<'_> {
     }
 }
 
-/// Why a node of this cluster counts as down although a process answers at its address.
+/// Returns why a node of this cluster counts as down although a process answers at its address.
 #[must_use]
 pub fn address_taken(by: &ProcessStatus, cluster: Option<&str>) -> String {
     match by.node() {
@@ -408,11 +400,11 @@ pub fn address_taken(by: &ProcessStatus, cluster: Option<&str>) -> String {
 struct Said<'a> {
     /// Statuses by node id. Another process at a node's old address is another node.
     nodes: BTreeMap<u64, &'a ProcessStatus>,
-    /// The nodes of which two processes answer.
+    /// The nodes for which two processes answer.
     twice: Vec<u64>,
     /// The statuses of each group's replicas, with their nodes.
     replicas: BTreeMap<u64, Vec<(u64, &'a GroupStatus)>>,
-    /// Of each move the newest stream: a primary that was deposed may still show the one that it had.
+    /// The newest stream of each move. A deposed primary may still report an older one.
     moves: BTreeMap<u64, &'a MoveStatus>,
 }
 
@@ -455,7 +447,7 @@ impl<'a> Said<'a> {
         }
     }
 
-    /// A group's view, and the status of its most up-to-date replica.
+    /// Returns a group's view, and the status of its most up-to-date replica.
     fn group(&self, state: &State, id: GroupId) -> (GroupView, Option<&'a GroupStatus>) {
         let reports = self.replicas.get(&id.get()).map_or(&[][..], Vec::as_slice);
         // A deposed primary may not know it yet: the highest term wins.
@@ -468,7 +460,7 @@ impl<'a> Said<'a> {
                 .max_by_key(|(_, group)| (group.term, group.primary));
             last.and_then(|(_, group)| group.primary)
         };
-        // A replica that is loading leads only to hand over.
+        // A replica that is still loading serves no clients: it leads only to transfer its leadership.
         let serves = |node: &u64| {
             !reports
                 .iter()

@@ -37,18 +37,18 @@ const OF_NODES: Question<'static> = Question {
     bytes_max: 16 << 20,
     takes_any_name: false,
 };
-/// A router's status is smaller: a few hundred bytes for each command that it has seen.
+/// The poll of a router. Its status is smaller than a node's: a few hundred bytes for each command name.
 const OF_ROUTERS: Question<'static> = Question {
     path: STATUS_PATH,
     bytes_max: 512 << 10,
-    // A node knows only the address that its link comes from.
+    // A node knows only the IP address that the router's link comes from, not its name.
     takes_any_name: true,
 };
 
 /// The overview from one poll, with its JSON, which is serialised once for all callers.
 #[derive(Debug)]
 pub(crate) struct Look {
-    /// With redacted ranges.
+    /// The overview, with the bounds of key ranges redacted.
     pub(crate) overview: Overview,
     pub(crate) balance: Option<Balance>,
     json: String,
@@ -153,7 +153,7 @@ impl Seen {
         look
     }
 
-    /// Asks the nodes and the routers that are known, all at once.
+    /// Polls all known nodes and routers concurrently.
     async fn ask(
         &mut self,
         others: Vec<String>,

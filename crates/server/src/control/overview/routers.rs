@@ -73,7 +73,7 @@ impl Routers {
         }
     }
 
-    /// The number of known routers on the host of `address`.
+    /// Returns the number of known routers on the host of `address`.
     fn beside(&self, address: &str) -> usize {
         let host = host_of(address);
         let all = self.0.keys();

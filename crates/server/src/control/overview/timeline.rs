@@ -1,7 +1,7 @@
-//! Starts, elections, moves, steps of balancing and backups in order: the JSON of `/api/v1/timeline`.
+//! The history of starts, elections, moves, balancing steps and backups: the JSON of `/api/v1/timeline`.
 //!
-//! Each node notes in memory what changes between its statuses. The node that is asked merges the notes of
-//! all, so an event stays known while one node runs that has seen it.
+//! Each node records in memory the changes between its successive statuses. The queried node merges the
+//! records of all, so an event stays known as long as one node that saw it keeps running.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,13 +19,13 @@ use crate::control::health::{group_name, named};
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, lock};
 
-/// The path of a node's own notes.
+/// The HTTP path of the events that one node has recorded.
 pub(crate) const NOTES_PATH: &str = "/api/v1/timeline/notes";
-/// Events that a node keeps, and that an answer has.
+/// The maximum number of events that a node keeps, and that a response contains.
 const EVENTS_MAX: usize = 200;
 /// Moves between two shards are merged into one event if they are closer than this.
 const MOVES_APART_MS: u64 = 300_000;
-/// However many callers ask, the other nodes are asked once in this time.
+/// How long the merged timeline is cached.
 const AGE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -43,12 +43,12 @@ pub(crate) struct Event {
     at_ms: u64,
     kind: Kind,
     text: String,
-    /// Of moved slots: their source and target, and their number.
+    /// For a move: the source and target shard, and the number of slots.
     #[serde(skip)]
     moved: Option<((u64, u64), u32)>,
 }
 
-/// One node's notes.
+/// The events that one node has recorded.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Notes {
     since_ms: Option<u64>,
@@ -74,7 +74,8 @@ impl Notes {
         self.events.truncate(EVENTS_MAX);
     }
 
-    /// A new shard gets its slots in hundreds of moves, which would push all other events out.
+    /// Records moved slots, merged with a recent event for the same two shards. A new shard gets its slots in
+    /// hundreds of moves, which would push all other events out.
     fn note_slots(&mut self, now_ms: u64, (from, to): (u64, u64), count: u32) {
         let continued = self.events.iter().position(|event| {
             event.moved.is_some_and(|(shards, _)| shards == (from, to))
@@ -110,7 +111,7 @@ impl Notes {
                     .or(known)
                     .map(|term| (group.group, term)),
             );
-            // The first primary that a replica hears of may have been elected long ago.
+            // The first primary that a replica learns of may have been elected long ago.
             let is_new =
                 |primary: &u64| known.map_or(*primary == status.node, |known| known < term);
             if let Some(primary) = group.primary.filter(is_new) {
@@ -193,7 +194,7 @@ impl Notes {
     }
 }
 
-/// The shard of each slot.
+/// Returns the shard of each slot.
 fn owners(layout: &ClusterLayout) -> Vec<Option<u64>> {
     let mut owners = vec![None; kvorum_base::slot::SLOT_COUNT.into()];
     for shard in &layout.shards {
@@ -205,7 +206,7 @@ fn owners(layout: &ClusterLayout) -> Vec<Option<u64>> {
 }
 
 impl Shared {
-    /// The events that the nodes know, the newest first.
+    /// Returns the events that the nodes know, the newest first.
     pub(crate) async fn merged_timeline(self: &Arc<Self>) -> Vec<Event> {
         let mut last = self.last_timeline.lock().await;
         if let Some((_, events)) = last.as_ref().filter(|(when, _)| when.elapsed() < AGE) {
@@ -231,7 +232,7 @@ impl Shared {
 }
 
 fn merge(mut all: Vec<Notes>) -> Vec<Event> {
-    // Every node sees all moves, but in other portions. So only those of the oldest notes count.
+    // Every node sees all moves, but merges them differently. So take them only from the oldest records.
     all.sort_by_key(|notes| notes.since_ms.unwrap_or(u64::MAX));
     for notes in all.iter_mut().skip(1) {
         notes.events.retain(|event| event.kind != Kind::Move);

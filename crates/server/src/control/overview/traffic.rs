@@ -21,13 +21,13 @@ use crate::control::{Shared, http, lock};
 pub(crate) const SAMPLES_PATH: &str = "/api/v1/traffic/samples";
 /// The interval between samples, and between points.
 const STEP: Duration = Duration::from_secs(2);
-/// The event loop publishes every second, give or take a tick, so this samples every other status.
+/// The minimum time between samples. The status comes about every second, so every other one is sampled.
 const STEP_LEAST: Duration = Duration::from_millis(1500);
 /// How many samples are kept: ten minutes.
 const SAMPLES_MAX: usize = 300;
 /// The longest history reported, even if other nodes send older samples.
 const PAST_MS: u64 = SAMPLES_MAX as u64 * STEP.as_millis() as u64;
-/// Enough for all samples of one node.
+/// The size limit of a response: enough for all samples of one node.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// How long the sum is cached. However many callers ask, nodes are polled at most twice in this time.
 const AGE: Duration = Duration::from_secs(1);
@@ -77,14 +77,14 @@ pub struct Traffic {
     pub step_ms: u64,
     /// The number of nodes that answered, and so are included.
     pub nodes: usize,
-    /// The oldest first.
+    /// The data points, the oldest first.
     pub points: Vec<Point>,
 }
 
-/// The traffic of one step.
+/// The traffic of one interval.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Point {
-    /// Its end, in milliseconds since 1970.
+    /// The end of the interval, in Unix milliseconds.
     pub at_ms: u64,
     /// Reads a second.
     pub reads: u64,
@@ -104,9 +104,7 @@ pub struct Point {
 /// Latency percentiles in microseconds, estimated from histogram buckets.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Percentiles {
-    /// The median.
     pub p50_us: u64,
-    /// The 99th percentile.
     pub p99_us: u64,
 }
 
@@ -124,7 +122,7 @@ pub(crate) struct LastTraffic(tokio::sync::Mutex<Option<AddedUp>>);
 #[derive(Debug)]
 struct AddedUp {
     when: Instant,
-    /// `traffic` has all points after this time.
+    /// The time after which `traffic` has all points.
     after_ms: u64,
     traffic: Traffic,
 }
@@ -141,7 +139,7 @@ impl History {
         }
     }
 
-    /// The selected samples: age in milliseconds, and counters.
+    /// Returns the selected samples: age in milliseconds, and counters.
     fn samples(&self, now: Instant, wanted: Ages) -> Vec<(u64, Arc<Totals>)> {
         let age_of = |when: Instant| now.saturating_duration_since(when).as_millis() as u64;
         let is_old = |(when, _): &(Instant, Arc<Totals>)| Some(age_of(*when)) > wanted.age_ms;
@@ -197,7 +195,7 @@ impl Shared {
         samples.collect()
     }
 
-    /// The traffic of the whole cluster, as far as its nodes answer.
+    /// Returns the traffic of the whole cluster, as far as its nodes answer.
     pub async fn traffic(self: &Arc<Self>, wanted: Since) -> Traffic {
         let after_ms = wanted.after_ms.unwrap_or(0);
         let mut last = self.traffic.0.lock().await;
@@ -255,7 +253,7 @@ impl AddedUp {
 }
 
 impl Traffic {
-    /// The points after `after_ms`.
+    /// Returns the points after `after_ms`.
     fn behind(&self, after_ms: u64) -> Self {
         let points = self.points.iter().filter(|point| point.at_ms > after_ms);
         Self {
@@ -265,7 +263,7 @@ impl Traffic {
     }
 }
 
-/// The steps that all nodes have samples of, added up.
+/// Sums the nodes' samples into one point for each interval that all nodes have sampled.
 fn points(series: &[Vec<Sample>], now_ms: u64, after_ms: u64) -> Vec<Point> {
     let step_ms = STEP.as_millis() as u64;
     let newest = series.iter().filter_map(|samples| samples.last());
@@ -343,7 +341,7 @@ fn percentiles(buckets: &[f64]) -> Option<Percentiles> {
     })
 }
 
-/// The latency at rank `wanted`, assuming a uniform distribution within each bucket.
+/// Returns the latency at rank `wanted`, assuming a uniform distribution within each bucket.
 fn percentile(buckets: &[f64], wanted: f64) -> u64 {
     let mut below = 0.0;
     for (bucket, count) in buckets.iter().enumerate() {
@@ -357,7 +355,7 @@ fn percentile(buckets: &[f64], wanted: f64) -> u64 {
     1 << (buckets.len() - 1)
 }
 
-/// A few seconds of traffic on two nodes, for the golden files.
+/// Returns a few seconds of traffic on two nodes, for the golden files.
 #[cfg(test)]
 pub(crate) fn sample(now_ms: u64) -> Traffic {
     let of = |node: u64| {

@@ -58,7 +58,7 @@ impl fmt::Display for CatchUp {
     }
 }
 
-/// "20 MB of 60 MB, 10 MB/s".
+/// Formats progress as in "20 MB of 60 MB, 10 MB/s".
 #[must_use]
 pub fn progress(done_bytes: u64, total_bytes: u64, bytes_per_second: u64) -> String {
     let [done, total, rate] = [done_bytes, total_bytes, bytes_per_second].map(amount);

@@ -1,6 +1,6 @@
 //! How busy a node is, and with which shards, slots and keys.
 //!
-//! All work is processor time in microseconds per second.
+//! All work is CPU time in microseconds per second.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub struct LoadStatus {
     /// The percentage of `capacity_us` that the node uses.
     pub busy_percent: u8,
-    /// One core, or less under a quota.
+    /// The CPU time available per second: one core, or less under a quota.
     pub capacity_us: u32,
     /// Each shard with a replica here, and its work.
     pub shards: Vec<(u64, u32)>,

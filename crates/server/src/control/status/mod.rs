@@ -30,18 +30,17 @@ use statistics::{Spread, Statistics};
 /// Why a node without a replica of any shard is not ready. It is no fault.
 const HOLDS_NO_DATA: &str = "this node holds no data: it is drained or has just joined";
 
-/// One node.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeStatus {
     pub node: u64,
-    /// How often it was started.
+    /// The number of times that the node has started.
     pub incarnation: u64,
     /// Milliseconds since its start.
     pub uptime_ms: u64,
-    /// Why it is out of service, if it is. If it still has replicas, they can be recovered.
+    /// Why the node is out of service, if it is. Any replicas that it still has can be recovered.
     pub lost: Option<String>,
-    /// Whether it is handing over in order to end.
+    /// True if the node is shutting down, and transfers its primaries.
     pub stopping: bool,
     /// Whether writes that add data are refused for lack of disk space.
     pub disk_full: bool,
@@ -49,11 +48,11 @@ pub struct NodeStatus {
     pub disk_free_bytes: u64,
     /// The size of that file system; 0 if it is not known.
     pub disk_total_bytes: u64,
-    /// With less free space the node refuses growth, and keeps reads and deletions working.
+    /// The free space below which the node refuses writes that add data. Reads and deletions keep working.
     pub disk_reserve_bytes: u64,
-    /// At the shard manager's primary: why moves wait because nothing fits.
+    /// At the shard manager's primary: why moves are waiting, if no node has room for them.
     pub waits_for_room: Option<String>,
-    /// At the shard manager's primary: why the balancer takes no step for load now.
+    /// At the shard manager's primary: why the balancer is not moving any load now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<String>,
     /// How busy the node is, once it has measured that.
@@ -64,9 +63,9 @@ pub struct NodeStatus {
     pub recent: Option<RecentLoad>,
     /// For how long slots have been due to move without any progress that this node has seen.
     pub moves_stalled_ms: u64,
-    /// Whether its process is so near the end of the system's memory that it takes no more data.
+    /// True if the process is so close to the system's memory limit that it refuses more data.
     pub memory_exhausted: bool,
-    /// About how many bytes of its data a policy may evict.
+    /// The approximate bytes of data that the eviction policies may evict.
     pub evictable_bytes: u64,
     /// Whether it has answered a request with OOM in the last seconds.
     pub refuses_for_memory: bool,
@@ -76,13 +75,13 @@ pub struct NodeStatus {
     pub sync_outstanding_ms: u64,
     /// The duration of its last sync, if several in a row were slow.
     pub slow_sync_ms: Option<u64>,
-    /// How far its wall clock is from those of the others, if that is too far.
+    /// How far the node's wall clock is from the other nodes' clocks, if that exceeds the limit.
     pub clock_skew_ms: Option<u64>,
-    /// The nodes that hear it, but cannot link to its client port.
+    /// The nodes that receive this node's messages, but cannot connect to its client port.
     pub unreachable_from: Vec<u64>,
-    /// The place in the source of the first panic that its process has survived.
+    /// The source location of the first panic that the process has survived.
     pub contained_panic: Option<String>,
-    /// A file of its directory that was deleted, replaced or cut while it runs.
+    /// A file of the data directory that was deleted, replaced or truncated while the node runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_file: Option<String>,
     /// Open client connections.
@@ -98,13 +97,13 @@ pub struct NodeStatus {
     pub statistics: Statistics,
     /// The routing status of the one-Redis port.
     pub routing: Routing,
-    /// How large the batches of writes were that this node proposed.
+    /// The sizes of the write batches that this node has proposed.
     pub batches: BatchSizes,
     /// Queue lengths.
     pub queues: Queues,
-    /// Memory and processor usage.
+    /// Memory and CPU usage.
     pub process: ProcessUsage,
-    /// Most bytes of keys and values; 0 for no limit.
+    /// The memory limit for keys and values; 0 for no limit.
     pub memory_max_bytes: u64,
     /// When this process last stored a snapshot, in Unix milliseconds; 0 for never.
     pub last_snapshot_ms: u64,
@@ -120,10 +119,10 @@ pub struct NodeStatus {
     /// Present if the cluster is closed to its clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<String>,
-    /// The highest level that its program can apply.
+    /// The highest level (feature version) that the node's binary can apply.
     #[serde(default = "level_first")]
     pub level_max: u32,
-    /// Whether it keeps the cluster's level from rising.
+    /// True if the node holds the upgrade: it keeps the cluster's level from rising.
     #[serde(default)]
     pub holds_upgrade: bool,
     /// The other nodes, as this node sees them.
@@ -134,7 +133,7 @@ pub struct NodeStatus {
     pub manager: Option<GroupStatus>,
     /// The shards that have a replica here.
     pub groups: Vec<GroupStatus>,
-    /// The ranges of all ordered databases in order, as far as it has heard of them.
+    /// The key ranges of all ordered databases, in order, as far as this node knows them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangeInfo>,
     /// Monotonic counters, by name.
@@ -146,19 +145,19 @@ pub struct NodeStatus {
 #[serde(default)]
 pub struct PeerStatus {
     pub node: u64,
-    /// Milliseconds since it was last heard; if never, since it is known here.
+    /// Milliseconds since the peer's last message or, without one, since this node learned of the peer.
     pub silent_ms: u64,
-    /// The highest level that its program can apply; `None` if it was never heard.
+    /// The highest level (feature version) of the peer's binary; `None` if it has sent nothing yet.
     pub level_max: Option<u32>,
-    /// How often it has started, as far as was heard.
+    /// The number of times that the peer has started, as far as this node knows.
     #[serde(default)]
     pub incarnation: u64,
 }
 
-/// The latest news that these processes have of another node.
+/// Returns the most recent contact that any of `processes` had with `node`.
 ///
 /// A process that started after the node fell silent knows only a part of the silence. So it counts only if
-/// no process has heard the node, and then the longest part is the best.
+/// no process has had contact, and then the longest silence is the best estimate.
 pub fn last_heard<'a>(
     node: u64,
     processes: impl Iterator<Item = &'a ProcessStatus>,
@@ -172,13 +171,13 @@ pub fn last_heard<'a>(
     latest.or_else(|| unheard.into_iter().max_by_key(|peer| peer.silent_ms))
 }
 
-/// How large batches of writes were; each is an entry of a log.
+/// The size distribution of write batches; each batch is one log entry.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BatchSizes {
-    /// Writes in each.
+    /// The number of commands per batch.
     pub commands: Spread,
-    /// Bytes of each.
+    /// The bytes per batch.
     pub bytes: Spread,
 }
 
@@ -200,15 +199,15 @@ pub struct Queues {
     pub log_bytes: u64,
 }
 
-/// The memory and processor usage of a process.
+/// The memory and CPU usage of a process.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessUsage {
     /// Resident memory.
     pub memory_bytes: u64,
-    /// Processor time in user mode, in microseconds.
+    /// CPU time in user mode, in microseconds.
     pub cpu_user_us: u64,
-    /// Processor time in the kernel, in microseconds.
+    /// CPU time in the kernel, in microseconds.
     pub cpu_system_us: u64,
     /// The load of the last seconds; 100 is one core.
     pub cpu_percent: u64,
@@ -227,15 +226,15 @@ pub struct MoveStatus {
     pub to: u64,
     /// The number of slots.
     pub slots: u32,
-    /// The number of the stream: each primary begins one.
+    /// The number of the attempt: each new primary restarts the stream.
     pub attempt: u32,
     /// `sending` or `sealed`.
     pub phase: String,
     /// Bytes sent in this stream.
     pub sent_bytes: u64,
-    /// Bytes of the slots now.
+    /// The current size of the slots' data.
     pub bytes: u64,
-    /// For how long it has been sending, in milliseconds.
+    /// How long this stream has been sending, in milliseconds.
     pub since_ms: u64,
 }
 
@@ -261,7 +260,7 @@ impl From<&kvorum_node::status::MoveStatus> for MoveStatus {
 }
 
 impl MoveStatus {
-    /// Bytes a second, since it began.
+    /// Returns the mean bytes per second since the stream began.
     #[must_use]
     pub fn rate(&self) -> u64 {
         self.sent_bytes * 1000 / self.since_ms.max(1)
@@ -275,7 +274,6 @@ impl MoveStatus {
     }
 }
 
-/// One replica.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupStatus {
@@ -285,14 +283,14 @@ pub struct GroupStatus {
     /// Whether the node still loads this replica's state from its disk.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub loading: bool,
-    /// The entry before which it is paused, since a command in it kills nodes.
+    /// The index of the entry before which the replica is paused, since a command in it crashes nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused_at: Option<u64>,
     /// The node of the primary, as far as known here.
     pub primary: Option<u64>,
     /// The slots that it serves: first and last of each run.
     pub slots: Vec<(u16, u16)>,
-    /// The level by which it applies entries.
+    /// The level (feature version) by which the replica applies entries.
     #[serde(default = "level_first")]
     pub level: u32,
     pub term: u64,
@@ -310,7 +308,7 @@ pub struct GroupStatus {
     pub expiring_keys: u64,
     /// Bytes of keys and values.
     pub logical_bytes: u64,
-    /// What they count against the memory limit. Nodes before 0.4.0 count `logical_bytes`.
+    /// The bytes that count against the memory limit. Nodes before 0.4.0 count `logical_bytes`.
     pub memory_bytes: Option<u64>,
     /// Sessions that have a record here.
     pub sessions: u64,
@@ -318,11 +316,11 @@ pub struct GroupStatus {
     pub waiting_reads: u64,
     /// Requests that wait for the keys of other shards, or for lent ones.
     pub waiting_requests: u64,
-    /// The shards that have keys of this one, each with the number of its loans.
+    /// The shards that have borrowed keys from this shard, each with the number of loans.
     pub lent: Vec<(u64, u64)>,
-    /// The shards in `lent` whose primary this node does not hear.
+    /// The shards in `lent` whose primary is silent, so that the lent keys stay locked.
     pub stuck_at: Vec<u64>,
-    /// The shards of which this one has keys, each with the number of loans.
+    /// The shards from which this shard has borrowed keys, each with the number of loans.
     pub borrowed: Vec<(u64, u64)>,
     /// Bytes of writes that are not in the log yet.
     pub unproposed_bytes: u64,
@@ -348,7 +346,7 @@ pub struct FollowerStatus {
     pub node: u64,
     /// The last entry known to be on its disk.
     pub matched: u64,
-    /// Milliseconds since it was last heard from.
+    /// Milliseconds since the primary last received a message from this follower.
     pub silent_ms: u64,
     /// Its progress, while it is behind.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -415,7 +413,7 @@ impl From<&Status> for NodeStatus {
             groups: status.groups.iter().map(GroupStatus::from).collect(),
             ranges: status.ranges.iter().map(RangeInfo::from).collect(),
             counters: counters(&status.counters),
-            // `vitals` has the other fields.
+            // `Vitals::add_to` fills in the other fields.
             ..Self::default()
         }
     }
@@ -525,13 +523,13 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
 }
 
 impl GroupStatus {
-    /// The bytes that count against the node's memory limit.
+    /// Returns the bytes that count against the node's memory limit.
     #[must_use]
     pub fn counted_bytes(&self) -> u64 {
         self.memory_bytes.unwrap_or(self.logical_bytes)
     }
 
-    /// The progress of this primary's follower on `node`.
+    /// Returns the progress of this primary's follower on `node`.
     #[must_use]
     pub fn follower(&self, node: u64) -> Option<&FollowerStatus> {
         self.followers.iter().find(|follower| follower.node == node)
@@ -539,30 +537,30 @@ impl GroupStatus {
 }
 
 impl NodeStatus {
-    /// The replicas here: of the shard manager, and of shards.
+    /// Returns the replicas here: of the shard manager, and of shards.
     pub fn replicas(&self) -> impl Iterator<Item = &GroupStatus> {
         self.manager.iter().chain(&self.groups)
     }
 
-    /// The bytes that count against `memory_max_bytes`.
+    /// Returns the bytes that count against `memory_max_bytes`.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
         self.replicas().map(GroupStatus::counted_bytes).sum()
     }
 
-    /// About the size of snapshots of all replicas.
+    /// Returns the approximate size of snapshots of all replicas.
     #[must_use]
     pub fn logical_bytes(&self) -> u64 {
         self.replicas().map(|group| group.logical_bytes).sum()
     }
 
-    /// A paused shard would make all its nodes unready. That would cut off the other shards, and stop the
-    /// rollout of a correction.
+    /// Returns the shards that count for readiness. If paused ones did, all their nodes would be unready,
+    /// which would cut off the other shards and stop the rollout of a fix.
     fn unpaused(&self) -> impl Iterator<Item = &GroupStatus> {
         self.groups.iter().filter(|group| group.paused_at.is_none())
     }
 
-    /// Whether it serves, and has loaded all its replicas.
+    /// Checks that the node serves clients, and has loaded all its replicas.
     pub fn ready(&self) -> Result<(), String> {
         self.serves()?;
         match self.unpaused().find(|group| group.loading) {
@@ -571,8 +569,8 @@ impl NodeStatus {
         }
     }
 
-    /// As [`Self::ready`], but other nodes may have left some of its shards without a primary. It must follow
-    /// or lead in some group, or else hear most nodes: a node that is cut off serves no shard.
+    /// Like [`Self::ready`], but tolerates shards that lack a primary because other nodes are down. The node
+    /// must know a primary in some group, or be in contact with most nodes: an isolated node serves no shard.
     pub fn partly_ready(&self) -> Result<(), String> {
         let heard = self
             .peers
@@ -588,7 +586,7 @@ impl NodeStatus {
         }
     }
 
-    /// Whether clients get answers here: directly, or a redirect to a primary.
+    /// Checks that clients get answers here: directly, or as a redirect to a primary.
     pub fn serves(&self) -> Result<(), String> {
         if let Some(reason) = &self.lost {
             return Err(format!("out of service: {reason}"));
@@ -641,7 +639,7 @@ pub struct ProcessStatus {
 }
 
 impl ProcessStatus {
-    /// The release that the process runs. 0.2.0 calls itself 0.1.0, and differs by its level.
+    /// Returns the release that the process runs. 0.2.0 calls itself 0.1.0, and differs by its level.
     #[must_use]
     pub fn release(&self) -> &str {
         match (self.version.as_str(), &self.status) {
@@ -659,7 +657,7 @@ impl ProcessStatus {
         running.or_else(|| here.map(|member| member.node).max())
     }
 
-    /// Whether it is a working member without a replica of any shard.
+    /// Returns true if the process is a working member without a replica of any shard.
     #[must_use]
     pub fn holds_no_data(&self) -> bool {
         let reason = self.status.as_ref().and_then(|status| status.ready().err());

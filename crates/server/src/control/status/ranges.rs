@@ -5,7 +5,7 @@ use kvorum_node::status::RangeNote;
 use kvorum_secret::to_hex;
 use serde::{Deserialize, Serialize};
 
-/// How many characters of a bound a label has at most.
+/// The maximum number of a bound's characters in a label.
 const LABEL_CHARS_MAX: usize = 24;
 
 /// A range, as its primary last reported it.
@@ -30,9 +30,9 @@ pub struct RangeInfo {
     pub bytes: u64,
     /// Requests in the last second.
     pub requests_per_second: u64,
-    /// Whether only an operator joins it with the range below.
+    /// True if only an operator may join this range with the one below it.
     pub fixed: bool,
-    /// Whether it is being split or joined.
+    /// True if the range is being split or joined.
     pub walks: bool,
     /// Whether the bounds are withheld, since the caller has not logged in.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -42,8 +42,8 @@ pub struct RangeInfo {
 impl RangeInfo {
     /// Withholds the bounds, which are prefixes of keys.
     pub(crate) fn redact(&mut self) {
-        // It sorts after all hexadecimal digits, so a program that looks a key up finds no range instead of
-        // a wrong one.
+        // The placeholder sorts after all hexadecimal digits, so a tool that looks a key up finds no range
+        // instead of a wrong one.
         const PLACEHOLDER: &str = "redacted";
         self.from_hex = PLACEHOLDER.to_owned();
         for bound in [&mut self.from, &mut self.to] {
@@ -75,7 +75,7 @@ impl From<&RangeNote> for RangeInfo {
     }
 }
 
-/// A key for a terminal or a page. Clients choose keys, so no control character is passed on.
+/// Escapes a key for a terminal or a page. Clients choose keys, so no control character may pass.
 #[must_use]
 pub fn text_of(key: &[u8]) -> String {
     let chunks = key.utf8_chunks();
@@ -90,8 +90,8 @@ pub fn text_of(key: &[u8]) -> String {
         .collect()
 }
 
-/// Bounds that are letters of one case give the first and the last letter; the ends of the alphabet stand for
-/// what lies beyond them.
+/// Returns a range's short label. Single-letter bounds of one case give the first and last letter, as in
+/// `i-p`; the ends of the alphabet also stand for the keys beyond them.
 fn label_of(bounds: &Bounds) -> String {
     let letters = match (&bounds.from[..], &bounds.to[..]) {
         ([], []) => return "all keys".to_owned(),

@@ -1,4 +1,4 @@
-//! A node's load over the last minutes, so that one question tells a lasting load from a spike.
+//! A node's load over the last minutes, so that a single query can tell a sustained load from a spike.
 
 use std::collections::VecDeque;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kvorum_front::Status;
 use serde::{Deserialize, Serialize};
 
-/// The requests of clients to whom the cluster is one Redis.
+/// The routing state for clients that see the cluster as a single Redis.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, Debug)]
 #[serde(default)]
 pub struct Routing {
@@ -17,7 +17,7 @@ pub struct Routing {
     pub requests_waiting_bytes: usize,
     /// Clients that wait for keys.
     pub clients_blocked: usize,
-    /// The nodes that it knows.
+    /// The nodes that the front end knows.
     pub nodes: Vec<NodeReport>,
     /// Monotonic counters, by name.
     pub counters: BTreeMap<String, u64>,

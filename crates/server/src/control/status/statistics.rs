@@ -8,14 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::metrics::{Kind, Page};
 
-/// Bounds of latencies that Prometheus gets: 32 us to 8 s.
+/// The first and last latency bucket that is exported to Prometheus: 32 us to 8 s.
 const LATENCY_PLACES: (usize, usize) = (5, 23);
 
 /// A histogram with power-of-two buckets.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Spread {
-    /// The number of values.
     pub count: u64,
     pub sum: u64,
     /// Bucket `i` counts values up to `2^i` and above half of that; the last bucket has the rest.
@@ -45,7 +44,6 @@ impl Spread {
     }
 }
 
-/// One command.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CommandStatistics {
@@ -67,9 +65,9 @@ pub struct CommandStatistics {
 pub struct Statistics {
     /// By name.
     pub commands: BTreeMap<String, CommandStatistics>,
-    /// The latencies of `read` and of `write`, each of all such commands together.
+    /// The latencies of all `read` commands together, and of all `write` commands.
     pub latency_us: BTreeMap<String, Spread>,
-    /// Error replies by their first word.
+    /// The number of error replies, by error code.
     pub refusals: BTreeMap<String, u64>,
 }
 

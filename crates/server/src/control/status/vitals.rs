@@ -1,4 +1,4 @@
-//! The parts of a node's status that need the operating system, or a memory of earlier statuses.
+//! The parts of a node's status that come from the operating system, or from earlier statuses.
 //!
 //! A thread of its own measures them and keeps the timeline: a file system that hangs
 //! must stop neither the event loop nor the health checks.
@@ -13,12 +13,12 @@ use crate::control::status::recent::{RecentLoad, Window};
 use crate::control::{Shared, lock};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The minimum window over which the processor's load is averaged.
+/// The minimum window over which the CPU load is averaged.
 const LOAD_MS: u64 = 1500;
 /// How long after an OOM reply a node reports that it refuses writes.
 const REFUSAL_MS: u64 = 10_000;
 
-/// Times are the node's uptime.
+/// The latest measurements. Its timestamps are in milliseconds of the node's uptime.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Vitals {
     disk_total_bytes: u64,
@@ -26,8 +26,8 @@ pub(crate) struct Vitals {
     cpu_percent: u64,
     oom_replies: u64,
     refuses_until_ms: u64,
-    /// The most that this node's moves have sent since a slot last arrived. A move that fails and starts
-    /// again does not pass it.
+    /// The peak of the bytes sent by this node's moves since a slot last arrived. A move that fails and
+    /// restarts does not exceed it, and so shows no progress.
     sent_bytes_peak: u64,
     progress_ms: u64,
     moves_stalled_ms: u64,
@@ -70,7 +70,6 @@ impl Vitals {
     }
 }
 
-/// Starts the thread.
 pub(crate) fn start(shared: Arc<Shared>) -> std::io::Result<()> {
     crate::threads::spawn("kvorum-vitals", move || watch(&shared))
 }
