@@ -1,12 +1,12 @@
-//! Variables of the environment that look like settings and are none.
+//! Warnings for environment variables that look like settings, but are not.
 //!
-//! A misspelt flag is an error, but a misspelt variable would be ignored without a word. It gets a warning
-//! and no more, since other programs may set variables that begin with `KVORUM_`.
+//! A misspelt flag is an error, but a misspelt variable would be ignored silently. It gets only a warning,
+//! since other programs may set variables that begin with `KVORUM_`.
 
 use clap::Command;
 
-/// One sentence for each `KVORUM_` variable that no command of the program reads. Values are left out: one
-/// may be a password.
+/// Returns a warning for each `KVORUM_` variable that no command reads. Values are left out: one may be a
+/// password.
 pub(crate) fn warnings(program: &Command) -> Vec<String> {
     let warning = |name: &str, value: &str| {
         let is_unknown = name.starts_with("KVORUM_")
@@ -24,7 +24,7 @@ pub(crate) fn warnings(program: &Command) -> Vec<String> {
         .collect()
 }
 
-/// Whether this process is a worker of a job on this machine, whose `mr run` has given the warnings.
+/// Returns true if this process is a worker of a job on this machine, whose `mr run` has given the warnings.
 pub(crate) fn is_local_worker() -> bool {
     let words = std::env::args_os().skip(1).take(3);
     words.eq(["mr", "worker", "--job"])
@@ -42,7 +42,7 @@ fn is_for_tests(name: &str) -> bool {
     name.starts_with("KVORUM_TEST_")
 }
 
-/// Whether Kubernetes has set it, for a service whose name begins with `kvorum`.
+/// Returns true if Kubernetes has set this variable, for a service whose name begins with `kvorum`.
 fn is_service_link(name: &str, value: &str) -> bool {
     name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")

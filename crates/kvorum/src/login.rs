@@ -4,7 +4,7 @@ use clap::Args;
 use kvorum_client::Login;
 use kvorum_server::credentials;
 
-/// Who a tool is at the server.
+/// The user and password with which a tool logs in.
 #[derive(Args, Clone, Default)]
 pub(crate) struct LoginFlags {
     /// Log in as this user, with --password [default: default]
@@ -25,7 +25,7 @@ impl LoginFlags {
         Login::new(self.user.clone(), self.password.clone())
     }
 
-    /// Has this process log in so at HTTP ports too.
+    /// Makes this process use the same login at HTTP ports.
     pub(crate) fn use_for_http(&self) {
         if let Some(password) = &self.password {
             credentials::set_login(self.user.as_deref().unwrap_or_default(), password);
@@ -33,7 +33,7 @@ impl LoginFlags {
     }
 }
 
-/// For an order of `ctl`: by the cluster's secret if this process has it, else as the environment says.
+/// Returns the login for an operator's order: the cluster's secret if known, else the environment's user.
 pub(crate) fn of_operator() -> Login {
     let variable = |name| std::env::var(name).ok();
     match credentials::secrets() {

@@ -1,4 +1,4 @@
-//! The kvorum binary: one program for the nodes, the operator, and a whole cluster on one machine.
+//! The kvorum binary: nodes, routers, the operator's tools, and a whole cluster on one machine.
 
 mod bench;
 mod ctl;
@@ -16,12 +16,12 @@ use kvorum_client::printable;
 use kvorum_server::config::NodeOptions;
 use kvorum_server::router::RouterOptions;
 
-/// Every request and reply allocates and frees small pieces on one thread: this allocator does that in
-/// half the time of the system's, at the same memory per key.
+/// Every request and reply allocates and frees small blocks on one thread: this allocator does that in half
+/// the time of the system's, at the same memory per key.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-// Bugs on purpose are for the simulator. No release can be built with them.
+// Planted bugs are for the simulator. No release can be built with them.
 const _: () = assert!(!kvorum_node::PLANTED || cfg!(debug_assertions));
 
 /// A sharded, replicated, linearizable key-value store that speaks the Redis protocol.
@@ -67,7 +67,7 @@ enum Command {
     Manual { folder: PathBuf },
 }
 
-/// An event loop on the calling thread.
+/// Builds a single-threaded tokio runtime.
 fn runtime() -> Result<tokio::runtime::Runtime, String> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build();
@@ -77,7 +77,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, String> {
 fn main() -> ExitCode {
     let command = Arguments::parse().command;
     let warnings = environment::warnings(&Arguments::command());
-    // Nodes and routers write them into their logs, which may be JSON.
+    // Nodes and routers write the warnings into their logs instead, which may be JSON.
     if !matches!(command, Command::Node(_) | Command::Router(_)) && !environment::is_local_worker()
     {
         for warning in &warnings {
@@ -119,11 +119,11 @@ fn main() -> ExitCode {
     }
 }
 
-/// What `kvorum ctl ... | head` ends with when nobody reads on: as if by SIGPIPE, like other tools.
+/// The exit code when the reader of the output exits, as in `kvorum ctl ... | head`: that of SIGPIPE.
 const BROKEN_PIPE: i32 = 128 + 13;
 
-/// Has this process end quietly when its output has no reader any more. Printing panics then, in the
-/// standard library, since Rust programs ignore the signal.
+/// Makes this process exit quietly when its output has no reader any more. The standard library panics then,
+/// since Rust programs ignore SIGPIPE.
 fn end_with_the_reader() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

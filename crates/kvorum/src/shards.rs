@@ -4,15 +4,15 @@ use std::str::FromStr;
 
 use kvorum_server::identity::{Plan, Shape};
 
-/// Shards of a new cluster: with three nodes each is primary of one.
+/// The default number of shards: with three nodes, each is primary of one.
 const SHARDS_DEFAULT: u16 = 3;
-/// Replicas of a shard, where there are as many nodes: one may be lost without being missed.
+/// The default number of replicas per shard, given enough nodes. A shard survives the loss of one.
 pub(crate) const REPLICAS_DEFAULT: u16 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Shards {
     Count(u16),
-    /// One at first, and more for load, memory or size.
+    /// One shard at first, and more as load, memory or size demand.
     Auto,
 }
 
@@ -31,7 +31,7 @@ impl FromStr for Shards {
 }
 
 impl Shards {
-    /// What a cluster was made with.
+    /// Returns the `--shards` with which a cluster was created.
     pub(crate) fn of(plan: &Plan) -> Self {
         if plan.grows {
             Self::Auto
@@ -41,7 +41,7 @@ impl Shards {
     }
 }
 
-/// The shape of a new cluster of so many nodes, by its flags.
+/// Returns the shard and replica counts for a new cluster of `nodes` nodes, filling in the defaults.
 pub(crate) fn shape(shards: Option<Shards>, replicas: Option<u16>, nodes: u16) -> Shape {
     let replicas = replicas.unwrap_or(nodes.min(REPLICAS_DEFAULT));
     let count = match shards {

@@ -37,19 +37,16 @@ use crate::ctl::summary::one_redis_line;
 use crate::ctl::survey::Survey;
 use crate::shards::{Shards, shape};
 
-/// How long the nodes may take to answer at all.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(60);
-/// How long until there is a primary; loading a large directory takes its time.
+/// How long to wait for a primary; loading a large directory is slow.
 const READY_PATIENCE: Duration = Duration::from_secs(600);
-/// After so long the operator is told what the cluster waits for.
+/// After this time, `up` prints what the cluster is waiting for.
 const SILENT_PATIENCE: Duration = Duration::from_secs(10);
-/// How long the nodes may take to end before they are killed.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
-/// How long the router may take to end before it is killed: a little more than a request may.
+/// How long the router may take to end before it is killed: a little more than a request's deadline.
 const ROUTER_STOP_PATIENCE: Duration = Duration::from_secs(10);
-/// How often the processes are looked at.
+/// The interval at which the child processes are polled.
 const LOOK: Duration = Duration::from_millis(50);
-/// Pause before a dead node is started again.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
@@ -57,7 +54,7 @@ pub(crate) struct Options {
     /// Number of nodes; each node is a separate process
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=49))]
     nodes: u16,
-    /// Number of shards of a new cluster; with auto, one at first and more as load or data grows
+    /// Number of shards of a new cluster, or `auto` to start with one and add more as load or data grows
     /// [default: 3]
     #[arg(long, value_name = "N")]
     shards: Option<Shards>,
@@ -65,14 +62,15 @@ pub(crate) struct Options {
     /// nodes if that is smaller]
     #[arg(long, value_name = "N")]
     replicas: Option<u16>,
-    /// How database 0 spreads its keys over the shards [default: hashed, or as the cluster has it]
+    /// How database 0 spreads its keys over the shards [default: hashed, or an existing cluster's setting]
     #[arg(long, value_name = "HOW")]
     keys: Option<Keys>,
     /// Base directory. Node i keeps its data in DIR/node-<i> and logs to DIR/node-<i>.log
     #[arg(long, value_name = "DIR", default_value = "./kvorum-data")]
     dir: PathBuf,
-    /// Node i (from 1) serves clients on PORT + i, replica reads on PORT + 50 + i, the other nodes on
-    /// PORT + 100 + i, the cluster as one Redis on PORT + 150 + i, and HTTP on PORT + 200 + i
+    /// Base port. Node i (from 1) serves cluster clients on PORT + i, replica reads on PORT + 50 + i, the
+    /// other nodes on PORT + 100 + i, the whole cluster as a single Redis on PORT + 150 + i, and HTTP on
+    /// PORT + 200 + i
     #[arg(long, value_name = "PORT", default_value_t = 7000)]
     port: u16,
     /// Port of a router, which presents the cluster as a single Redis server. The router serves
@@ -100,7 +98,7 @@ pub(crate) struct Options {
     /// Write a backup every hour to this folder, or to s3://BUCKET/FOLDER
     #[arg(long, env = "KVORUM_BACKUP_TO", value_name = "FOLDER|URL")]
     backup_to: Option<String>,
-    /// Also write the changes of each such interval, such as 1s
+    /// Also keep a journal of all changes beside the backups, written at this interval, such as 1s
     #[arg(
         long,
         env = "KVORUM_JOURNAL_EVERY",
@@ -108,23 +106,23 @@ pub(crate) struct Options {
         requires = "backup_to"
     )]
     journal_every: Option<Interval>,
-    /// Keep the cluster at its level until `kvorum ctl upgrade finish`, so that the old program can run
-    /// it again
+    /// Do not enable a new version's features until `kvorum ctl upgrade finish`, so that the old version can
+    /// still run this cluster
     #[arg(long, env = "KVORUM_HOLD_UPGRADE")]
     hold_upgrade: bool,
-    /// More arguments of each node
+    /// Extra arguments for each node
     #[arg(skip)]
     node_arguments: Vec<String>,
     /// The binary that the nodes run, if not this one
     #[arg(skip)]
     program: Option<PathBuf>,
-    /// Say nothing
+    /// Print nothing
     #[arg(skip)]
     quiet: bool,
 }
 
 impl Options {
-    /// Nodes that are measured, each with one thread, and no router.
+    /// Returns the options for a benchmark's cluster: one thread per node, and no router.
     pub(crate) fn measured(
         nodes: u16,
         shards: u16,
@@ -158,12 +156,12 @@ impl Options {
         self.tls.then(|| Certificates::of(&self.dir))
     }
 
-    /// What nodes and the router are given for TLS.
+    /// Returns the TLS flags for the nodes and the router.
     fn tls_arguments(&self) -> Vec<String> {
         (self.certificates()).map_or(Vec::new(), |certificates| certificates.arguments())
     }
 
-    /// What a node is given beside its directory and its address.
+    /// Returns a node's flags, other than its directory and its address.
     fn arguments_of(&self, number: u16) -> Vec<String> {
         let mut arguments = vec!["--nodes-here".to_owned(), self.nodes.to_string()];
         let redis_port = self.port + number + REDIS_PORT_OFFSET;
@@ -191,7 +189,7 @@ impl Options {
         shape(self.shards, self.replicas, self.nodes)
     }
 
-    /// What a directory was made with and these options say differently.
+    /// Returns an error text if these options contradict the plan with which the cluster was created.
     fn contradicts(&self, plan: &Plan) -> Option<String> {
         let shards = if plan.grows {
             "a growing number of shards".to_owned()
@@ -208,15 +206,13 @@ impl Options {
     }
 }
 
-/// One node's process.
 struct Node {
     number: u16,
     port: u16,
     dir: PathBuf,
     more_arguments: Vec<String>,
-    /// `None` once it has ended.
+    /// The running process; `None` once it has ended.
     child: Option<Child>,
-    /// When to start it again.
     restart_at: Option<Instant>,
 }
 
@@ -248,7 +244,7 @@ async fn asked_to_stop() {
     }
 }
 
-/// What can be refused before anything is started.
+/// Validates the options and the directories before any process is started.
 pub(crate) fn check(options: &Options) -> Result<(), String> {
     options.shape().check(usize::from(options.nodes))?;
     let offset = if options.sentinel {
@@ -266,7 +262,7 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
     for number in 1..=options.nodes + 1 {
         let dir = node_dir(&options.dir, number);
         if number > options.nodes {
-            // Beside a cluster of the right size it is a node that joined later.
+            // In a cluster of the right size, an extra directory belongs to a node that joined later.
             if !is_made && dir.join(kvorum_server::identity::MANIFEST_FILE).exists() {
                 return Err(format!(
                     "{} holds a cluster of more than {}: start it with its own --nodes",
@@ -311,7 +307,7 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// Has database 0 keep its keys as the operator says.
+/// Applies `--keys` to database 0: makes it ordered, or checks that it is hashed.
 fn spread_keys(keys: Keys, http: &[String], dirs: &[PathBuf]) -> Result<(), String> {
     let is_ordered = ranges::of(&Survey::take(http), 0).next().is_some();
     match (keys, is_ordered) {
@@ -331,7 +327,7 @@ fn node_dir(dir: &Path, number: u16) -> PathBuf {
     dir.join(format!("node-{number}"))
 }
 
-/// All processes.
+/// All processes of `kvorum up`: the nodes and the router.
 pub(crate) struct Cluster {
     options: Options,
     program: PathBuf,
@@ -340,7 +336,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Of processes that are not started yet.
+    /// Prepares the processes, without starting them.
     pub(crate) fn new(options: Options) -> Result<Self, String> {
         let program = options.program.clone();
         let program = program
@@ -379,7 +375,7 @@ impl Cluster {
         })
     }
 
-    /// Starts everything and watches it, until it fails.
+    /// Starts all processes, and supervises them until an error occurs.
     async fn live(&mut self) -> Result<(), String> {
         let Ready {
             http,
@@ -421,14 +417,14 @@ impl Cluster {
         }
     }
 
-    /// Starts everything; returns when clients get answers.
+    /// Starts all processes, and returns when the cluster serves clients.
     pub(crate) async fn begin(&mut self) -> Result<Ready, String> {
         for place in 0..self.nodes.len() {
             self.start(place)?;
         }
         self.wait_for_answers().await?;
         let http: Vec<String> = self.nodes.iter().map(Node::http).collect();
-        // One machine, and the nodes answer at once: this does not hold the loop for long.
+        // This blocks, but briefly: the nodes are local and answer immediately.
         make_cluster(&http, self.options.shape(), None)?;
         if let Some(router) = &mut self.router {
             router.copy_secret(self.nodes.iter().map(|node| &*node.dir))?;
@@ -443,7 +439,7 @@ impl Cluster {
         Ok(ready)
     }
 
-    /// The processes of the nodes that run, with their addresses for clients and for HTTP.
+    /// Returns the process id, the client address and the HTTP address of each running node.
     pub(crate) fn running(&self) -> Vec<(u32, String, String)> {
         let nodes = self.nodes.iter();
         let running = nodes.filter_map(|node| {
@@ -485,7 +481,7 @@ impl Cluster {
     async fn wait_for_answers(&mut self) -> Result<(), String> {
         let begin = Instant::now();
         for place in 0..self.nodes.len() {
-            // An answer of somebody else's process, left over on the same ports, is none.
+            // An answer from an unrelated process that was left over on the same ports does not count.
             while self.nodes[place].status().is_none() {
                 if begin.elapsed() > ANSWER_PATIENCE {
                     return Err(format!("node {} does not answer", self.nodes[place].number));
@@ -519,7 +515,7 @@ impl Cluster {
         }
     }
 
-    /// While the cluster is starting a process that ends has something to say.
+    /// Fails if a process has exited, which during the cluster's start is an error to report.
     fn nobody_may_end(&mut self) -> Result<(), String> {
         let ended = self.nodes.iter_mut().find_map(|node| {
             let status = node.ended()?;
@@ -545,7 +541,7 @@ impl Cluster {
         ))
     }
 
-    /// Notices nodes that died, and starts them again if that was asked for.
+    /// Detects nodes that have died, and restarts them with `--supervise`.
     fn look(&mut self) -> Result<(), String> {
         for place in 0..self.nodes.len() {
             let node = &mut self.nodes[place];
@@ -577,7 +573,7 @@ impl Cluster {
             .iter()
             .any(|node| node.dir.join(SECRET_FILE).exists())
         {
-            // The secret has been changed, or is being changed. What fails is tried at the next look.
+            // The secret may have been rotated. A failed copy is retried at the next poll.
             let running = self.nodes.iter().filter(|node| node.child.is_some());
             let _ = router.copy_secret(running.map(|node| &*node.dir));
         }
@@ -596,8 +592,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Closes the standard inputs of the processes, which they take as a SIGTERM, and waits for them: for the
-    /// router first, since what it has taken is for the nodes to answer.
+    /// Stops the processes by closing their standard input, which acts as a SIGTERM, and waits for them. The
+    /// router goes first, since the nodes must still answer its requests in flight.
     pub(crate) async fn stop(&mut self) {
         self.say("stopping");
         if let Some(router) = &mut self.router {
@@ -633,14 +629,14 @@ impl Node {
         format!("127.0.0.1:{}", self.port + HTTP_PORT_OFFSET)
     }
 
-    /// What our own process says of itself, if it answers.
+    /// Fetches the node's status, if our own child process answers on its port.
     fn status(&self) -> Option<ProcessStatus> {
         let pid = self.child.as_ref().map(Child::id);
         let status = get::<ProcessStatus>(&self.http(), "/api/v1/status");
         status.ok().filter(|status| Some(status.pid) == pid)
     }
 
-    /// The arguments with which anybody can start this node.
+    /// Returns the arguments with which a user could start this node by hand.
     fn arguments(&self) -> Vec<String> {
         let dir = std::path::absolute(&self.dir).unwrap_or_else(|_| self.dir.clone());
         let (dir, listen) = (
@@ -651,7 +647,7 @@ impl Node {
         [&own[..], &self.more_arguments].concat()
     }
 
-    /// How it ended, once.
+    /// Returns the exit status if the process has ended, but only once.
     fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         self.child = None;
@@ -664,7 +660,8 @@ impl Node {
     }
 }
 
-/// A process that writes to a log. Only `--tls` decides on its TLS: the variables may be set for tools.
+/// Builds a command whose output goes to a log file. Only `--tls` decides on its TLS, since the environment's
+/// TLS variables may be meant for tools.
 fn process_of(program: &Path, log_path: &Path) -> Result<Command, String> {
     let log = private_file().append(true).open(log_path);
     let log = log.map_err(|error| format!("cannot write {}: {error}", log_path.display()))?;
@@ -677,7 +674,7 @@ fn process_of(program: &Path, log_path: &Path) -> Result<Command, String> {
     Ok(command)
 }
 
-/// A command as somebody can type it.
+/// Formats a command for pasting into a shell.
 fn command_line(program: &Path, arguments: impl IntoIterator<Item = String>) -> String {
     std::iter::once(program.display().to_string())
         .chain(arguments)
@@ -686,7 +683,7 @@ fn command_line(program: &Path, arguments: impl IntoIterator<Item = String>) -> 
         .join(" ")
 }
 
-/// A word as a shell reads it back.
+/// Quotes an argument for a shell, if needed.
 fn quoted(word: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:=,+@%".contains(&byte);
     if !word.is_empty() && word.bytes().all(plain) {

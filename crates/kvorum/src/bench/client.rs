@@ -15,19 +15,19 @@ use super::run::Shared;
 use super::tally::Class;
 use crate::login::LoginFlags;
 
-/// Requests of a filling client for which it waits together.
+/// The pipeline depth of the clients that write every key before the measurement.
 const FILL_PIPELINE: usize = 64;
-/// Before something that did not happen is tried again.
+/// The pause before a refused request is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
-/// Timers wake up to this much too late by their nature; that is the generator's time, not the server's.
+/// Timers wake up to this much too late. That delay is the load generator's, not the server's latency.
 const TIMER_GRAIN: Duration = Duration::from_millis(1);
-/// Keys that a client draws to find one that its node serves.
+/// The maximum number of keys that a client draws to find one that its node serves.
 const DRAWS_MAX: usize = 1000;
 
-/// What a read is answered with that finds nothing.
+/// The reply to a read of a missing key.
 const NULL: &[u8] = b"$-1\r\n";
 
-/// One request.
+/// One request, with the time at which it is due.
 #[derive(Clone, Copy, Debug)]
 struct Job {
     due: Instant,
@@ -38,30 +38,28 @@ struct Job {
 
 /// Where a client's requests come from.
 pub(crate) enum Source {
-    /// Every key of a share once.
+    /// Write each key of this client's share once.
     Fill { next: u64, step: u64 },
-    /// As soon as the last ones are answered.
+    /// Closed loop: send the next requests as soon as the last ones are answered.
     Closed,
-    /// At fixed moments.
+    /// Open loop: send requests on a fixed schedule.
     Open { next: Instant, step: Duration },
 }
 
-/// How a batch ended.
 enum Ended {
     Answered,
     /// The connection broke; the number of requests that were answered before.
     Broke(usize),
 }
 
-/// A client and its connections.
 pub(crate) struct Client {
     shared: Rc<Shared>,
     source: Source,
     prng: Prng,
-    /// Due, and not sent, or to be sent again.
+    /// The requests that are due, and have not been sent or must be sent again.
     queue: VecDeque<Job>,
     links: BTreeMap<u16, Link>,
-    /// Which of the named servers this client uses while it knows no owner.
+    /// The index of the seed server that this client uses while it does not know a slot's owner.
     seed: usize,
     out: Vec<u8>,
 }
@@ -79,18 +77,18 @@ impl Client {
         }
     }
 
-    /// Connects to the first server, so that the measurement begins with everybody there.
+    /// Connects to the first server, so that all clients are connected when the measurement begins.
     pub(crate) async fn connect(&mut self) -> Result<(), String> {
         let server = self.shared.places.borrow().seed(self.seed);
         self.link(server).await.map(|_| ())
     }
 
-    /// From now on requests are due at fixed moments.
+    /// Switches to an open loop: requests are due every `step`, starting at `first`.
     pub(crate) fn become_open(&mut self, first: Instant, step: Duration) {
         self.source = Source::Open { next: first, step };
     }
 
-    /// Works until the end, or until all is filled.
+    /// Sends requests until the run ends, or until a filling client has written all its keys.
     pub(crate) async fn work(mut self) {
         loop {
             self.draw().await;
@@ -113,7 +111,7 @@ impl Client {
         }
     }
 
-    /// Puts what is due into the queue; waits if nothing is.
+    /// Queues the requests that are due. Waits if none is.
     async fn draw(&mut self) {
         match self.source {
             Source::Fill { .. } => self.draw_fill(),
@@ -149,7 +147,7 @@ impl Client {
         let mut place = None;
         while self.queue.len() < self.pipeline() {
             let job = self.job(due);
-            // A pipeline goes to one server: a client of a cluster has one for each.
+            // A pipeline goes to a single server, as a cluster client keeps one for each.
             let server = self.server_of(job.key);
             if *place.get_or_insert(server) == server {
                 self.queue.push_back(job);
@@ -162,7 +160,7 @@ impl Client {
         if self.queue.is_empty() && next > now {
             sleep_until(next.min(self.shared.end.get()).into()).await;
             now = Instant::now();
-            // Nobody was kept waiting by the server: the timer's own delay is not its latency.
+            // The client was idle, so the timer's own delay does not count as the server's latency.
             if now >= next {
                 let due = now.min(next + TIMER_GRAIN);
                 let job = self.job(due);
@@ -215,7 +213,7 @@ impl Client {
         owner.flatten().unwrap_or_else(|| places.seed(self.seed))
     }
 
-    /// The first request's server, and what of the queue goes there with it.
+    /// Returns the first queued request's server, and a pipeline of the queued requests for that server.
     fn take_batch(&mut self) -> (u16, Vec<Job>) {
         let Some(first) = self.queue.front() else {
             return (0, Vec::new());
@@ -236,7 +234,7 @@ impl Client {
 
     async fn serve(&mut self, server: u16, batch: Vec<Job>) {
         if let Err(error) = self.link(server).await {
-            // Not sent: whoever is tried next may answer.
+            // Nothing was sent, so all requests can be retried at the next server.
             self.shared.note_trouble(&error);
             self.leave(server);
             self.queue.extend(batch);
@@ -250,7 +248,7 @@ impl Client {
         if let Ended::Broke(answered) = self.exchange(server, &batch).await {
             self.leave(server);
             for job in &batch[answered..] {
-                // A read, and a write that says the same twice, may be sent again; another one is lost.
+                // Reads and the idempotent writes of a fill may be resent; other writes count as lost.
                 if job.request.class() == Class::Read || self.is_filling() {
                     self.queue.push_back(*job);
                 } else {
@@ -261,7 +259,7 @@ impl Client {
         }
     }
 
-    /// That server does not answer: forget it, and use another one meanwhile.
+    /// Drops the connection to a server that does not answer, and switches to the next seed server.
     fn leave(&mut self, server: u16) {
         self.links.remove(&server);
         self.shared.places.borrow_mut().lost(server);
@@ -314,7 +312,7 @@ impl Client {
     }
 }
 
-/// Asks a server one thing, before the load.
+/// Sends a server one command on a new connection, before the load begins.
 pub(crate) async fn ask_once(
     address: &str,
     flags: &LoginFlags,
@@ -352,7 +350,7 @@ fn put_request(shared: &Shared, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {
     put_words(out, &words);
 }
 
-/// Whether a read found no value for one of its keys.
+/// Returns true if a read found no value for one of its keys.
 fn is_miss(request: Request, reply: &[u8]) -> bool {
     match request {
         Request::Get => reply == NULL,
@@ -366,7 +364,7 @@ fn is_miss(request: Request, reply: &[u8]) -> bool {
 
 enum Settled {
     Over,
-    /// It did not happen; at once, or after a pause if the server only said "not now".
+    /// The request had no effect, and is retried: immediately, or after a pause if `is_refused`.
     Again {
         is_refused: bool,
     },
@@ -396,7 +394,7 @@ fn settle(shared: &Shared, job: Job, reply: &[u8]) -> Settled {
         tally.missed();
     }
     let now = Instant::now();
-    // With thousands of clients what is on its way at the end would be much of a short measurement.
+    // Ignore late replies: with thousands of clients, they would distort a short measurement.
     if shared.options.warm_up.is_zero() || now <= shared.end.get() {
         tally.answered(job.request.class(), job.due, now);
     }

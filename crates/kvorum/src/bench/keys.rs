@@ -1,4 +1,4 @@
-//! Which key is asked for next.
+//! Chooses the key of the next request.
 
 use std::fmt;
 use std::io::Write;
@@ -14,7 +14,7 @@ use super::RunOptions;
 /// Exponent of the Zipf distribution, as in most benchmarks of stores.
 const ZIPF_EXPONENT: f64 = 0.99;
 
-/// How often each key is asked for.
+/// How the requests are distributed over the keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Distribution {
@@ -33,7 +33,6 @@ impl fmt::Display for Distribution {
     }
 }
 
-/// All keys of a run, and how they are drawn.
 pub(crate) struct Keys {
     count: u64,
     size: usize,
@@ -49,7 +48,7 @@ impl Keys {
             slots: options.slots.clone(),
             zipf: (options.distribution == Distribution::Zipf).then(|| Zipf::new(options.keys)),
         };
-        // A draw tries until it finds one.
+        // Without any key in the slots, `draw` would loop for ever.
         if keys.slots.is_some() && !(0..keys.count).any(|number| keys.has(number)) {
             return Err("none of the keys is in these slots: give more keys or more slots".into());
         }
@@ -60,7 +59,7 @@ impl Keys {
         self.count
     }
 
-    /// Whether this number's key is one of the run's.
+    /// Returns true if the key with this number lies in the slots that the run uses.
     pub(crate) fn has(&self, number: u64) -> bool {
         match &self.slots {
             None => true,
@@ -74,7 +73,7 @@ impl Keys {
         slot_of(&text).get()
     }
 
-    /// The number of the next key.
+    /// Draws the number of the next key.
     pub(crate) fn draw(&self, prng: &mut Prng) -> u64 {
         loop {
             let number = match &self.zipf {
@@ -87,7 +86,6 @@ impl Keys {
         }
     }
 
-    /// Writes the key: "key:" and digits.
     pub(crate) fn put(&self, number: u64, out: &mut Vec<u8>) {
         let digits = self.size - 4;
         write!(out, "key:{number:0digits$}").expect("memory takes all");

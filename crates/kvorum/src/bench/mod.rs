@@ -1,14 +1,14 @@
-//! `kvorum bench`: load for any server that speaks the Redis protocol, and what it answers.
+//! `kvorum bench`: a load generator for any server that speaks the Redis protocol.
 //!
-//! Closed loop: each client sends its next requests when the last ones are answered; what comes out is how
-//! many the server can do. Open loop (`--rate`): requests are due at fixed moments, whatever the server does;
-//! what comes out is how long a request of that load takes. A latency is counted from the moment the request
-//! was due, so a server that stops for a second is charged for all that were due in that second, not for one
-//! (the "coordinated omission" of closed loops).
+//! Closed loop: each client sends its next requests when the last ones are answered, which measures
+//! throughput. Open loop (`--rate`): requests are due on a fixed schedule, whatever the server does, which
+//! measures latency at that load. A latency is counted from the moment the request was due, so a server that
+//! stalls for a second is charged for all requests of that second, not for one (the "coordinated omission" of
+//! closed loops).
 //!
-//! `bench scale` does so with clusters of several sizes, which it starts itself.
+//! `bench scale` measures clusters of several sizes, which it starts itself.
 //!
-//! One thread makes the load. On a machine that also runs the server it takes part of what it measures.
+//! One thread generates the load. On a machine that also runs the server, the two compete for CPU time.
 
 mod client;
 mod keys;
@@ -43,16 +43,16 @@ enum Command {
     Run(Box<RunOptions>),
     /// Start clusters of several sizes on this machine and measure each one
     ///
-    /// At each size, all connections first read and then write, or send each of --loads in turn.
-    /// The command writes a file for the dashboard, a chart and a table. The nodes share the
-    /// machine with each other and with the clients. With --cpu-per-node, each node gets the same
-    /// share of a processor at every size, which shows how a cluster scales.
+    /// At each size, all connections first read and then write, or send each of --loads in turn. The command
+    /// writes a file for the dashboard, a chart and a table. The nodes share the machine with each other and
+    /// with the clients. With --cpu-per-node, each node gets the same share of a CPU at every size, which
+    /// shows how a cluster scales.
     Scale(scale::ScaleOptions),
     /// Redraw the chart of a `bench scale` result, and print its table
     Chart(scale::ChartOptions),
 }
 
-/// What load, on whom.
+/// The load to send, and the servers to send it to.
 #[derive(Args, Clone)]
 pub(crate) struct RunOptions {
     /// Server addresses; the clients spread over them. With --cluster, name any nodes of the
@@ -121,16 +121,15 @@ pub(crate) struct RunOptions {
     out: Option<PathBuf>,
     #[command(flatten)]
     tls: kvorum_tls::Flags,
-    /// How long all clients are at work before it counts
+    /// The warm-up time, in which requests are not counted
     #[arg(skip)]
     warm_up: Duration,
-    /// Processes whose processor time is to be measured, too
+    /// The ids of server processes whose CPU time is also measured
     #[arg(skip)]
     servers: Vec<u32>,
 }
 
 impl RunOptions {
-    /// The number of requests in a pipeline.
     fn depth(&self) -> u32 {
         (self.load.and_then(|load| load.pipeline)).unwrap_or(self.pipeline)
     }
@@ -152,7 +151,6 @@ fn slots(text: &str) -> Result<RangeInclusive<u16>, String> {
     }
 }
 
-/// Measures and prints.
 pub(crate) fn run(options: Options) -> Result<(), String> {
     match options.command {
         Command::Run(mut options) => {
@@ -170,7 +168,7 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
     }
 }
 
-/// A number of bytes within these bounds.
+/// Parses a size between `LEAST` and `MOST` bytes.
 fn size<const LEAST: u32, const MOST: u32>(text: &str) -> Result<u32, String> {
     kvorum_base::size::parse_size(text, LEAST.into()..=MOST.into()).map(|bytes| bytes as u32)
 }

@@ -1,21 +1,21 @@
-//! Processor time of processes, as Linux tells it: of this one and of the servers that it loads.
+//! The CPU time of this process and of the servers under test, as Linux reports it.
 
 use std::fs;
 
-/// Linux tells user space hundredths of a second.
+/// The unit of CPU times in `/proc`.
 const SECONDS_PER_TICK: f64 = 0.01;
 
-/// Processor time that was spent, in seconds.
+/// CPU time that was spent, in seconds.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub(crate) struct Spent {
-    /// By this process.
+    /// The time of this process.
     pub(crate) own: f64,
-    /// By each server whose process is known.
+    /// The time of each server whose process id is known.
     pub(crate) servers: Vec<f64>,
 }
 
 impl Spent {
-    /// What was spent so far.
+    /// Reads the CPU time spent so far by this process and by the processes `servers`.
     pub(crate) fn now(servers: &[u32]) -> Self {
         let of =
             |process: &str| seconds(&fs::read_to_string(format!("/proc/{process}/stat")).ok()?);
@@ -26,7 +26,7 @@ impl Spent {
         }
     }
 
-    /// What was spent since then.
+    /// Returns the CPU time spent since `before`.
     pub(crate) fn since(self, before: &Self) -> Self {
         let servers = self.servers.iter().zip(&before.servers);
         Self {
@@ -36,7 +36,7 @@ impl Spent {
     }
 }
 
-/// Fields 14 and 15. The second one, the program's name in parentheses, may hold spaces.
+/// Sums user and system time, fields 14 and 15 of `stat`. Field 2, the name in parentheses, may hold spaces.
 fn seconds(stat: &str) -> Option<f64> {
     let (_, behind_name) = stat.rsplit_once(')')?;
     let mut fields = behind_name.split_whitespace().skip(11);

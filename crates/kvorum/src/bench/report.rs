@@ -1,4 +1,4 @@
-//! What a run says, on its way and at its end.
+//! The output of a benchmark run: its progress and its result.
 
 use std::thread::available_parallelism;
 
@@ -10,14 +10,14 @@ use super::RunOptions;
 use super::keys::Distribution;
 use super::tally::{Count, Second, Totals};
 
-/// A result: what was asked for, where, and what came of it.
+/// A run's result, with the settings that produced it.
 #[derive(Serialize)]
 struct Measured<'a> {
     addresses: &'a [String],
     is_cluster_client: bool,
     clients: u32,
     pipeline: u32,
-    /// Requests a second that were due; nothing: closed loop.
+    /// The target requests per second; `None` for a closed loop.
     rate: Option<u32>,
     reads_percent: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -33,7 +33,7 @@ struct Measured<'a> {
     totals: &'a Totals,
 }
 
-/// One second, on standard error.
+/// Prints the statistics of one second to standard error.
 pub(crate) fn progress(second: &Second) {
     let Second {
         at_seconds,
@@ -68,7 +68,7 @@ fn brief(name: &str, count: &Count) -> String {
     )
 }
 
-/// The result, on standard output and in a file.
+/// Prints the result to standard output, and writes it to the `--out` file.
 pub(crate) fn print(options: &RunOptions, totals: &Totals) -> Result<(), String> {
     let result = Measured {
         addresses: &options.address,

@@ -1,4 +1,4 @@
-//! One measurement from begin to end.
+//! One measurement from start to finish.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -19,16 +19,16 @@ use super::processor::Spent;
 use super::report;
 use super::tally::{Tally, Totals};
 
-/// Clients that fill.
+/// The number of clients that write every key before the measurement.
 const FILLERS: u64 = 16;
-/// Kinds of trouble that are shown; the counts tell the rest.
+/// The maximum number of kinds of error that are printed. Further ones are only counted.
 const TROUBLES_MAX: usize = 5;
-/// How long a run may go on for replies that are still due at its end.
+/// How long a run waits at its end for outstanding replies.
 const LAST_REPLIES: Duration = Duration::from_secs(5);
-/// From the last connection to the first request.
+/// The delay between the last connection and the first request.
 const LEAD: Duration = Duration::from_millis(20);
 
-/// What all clients of a run have in common. One thread runs them all.
+/// The state that all clients of a run share. One thread runs them all.
 pub(crate) struct Shared {
     pub(crate) options: RunOptions,
     pub(crate) keys: Keys,
@@ -42,10 +42,10 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Shows what went wrong, each kind once.
+    /// Prints an error, but only the first of each kind.
     pub(crate) fn note_trouble(&self, text: &str) {
         let mut troubles = self.troubles.borrow_mut();
-        // Errors differ in slots and addresses: the first words tell the kinds apart.
+        // Errors differ in slots and addresses, so only their first two words identify the kind.
         let kind = text.split(' ').take(2).collect::<Vec<_>>().join(" ");
         if troubles.len() < TROUBLES_MAX && troubles.insert(kind) {
             eprintln!("  {text}");
@@ -53,13 +53,13 @@ impl Shared {
     }
 }
 
-/// Fills if that is wanted, measures, prints.
+/// Writes every key if `--fill` is set, measures, and prints the result.
 pub(crate) fn run(options: &RunOptions) -> Result<(), String> {
     let totals = measure(options)?;
     report::print(options, &totals)
 }
 
-/// Fills if that is wanted, and measures.
+/// Writes every key if `--fill` is set, and measures.
 pub(super) fn measure(options: &RunOptions) -> Result<Totals, String> {
     let runtime = crate::runtime()?;
     let keys = Keys::new(options)?;
@@ -95,7 +95,6 @@ pub(super) fn measure(options: &RunOptions) -> Result<Totals, String> {
     })
 }
 
-/// Loads the script at every named server, and returns its hash.
 async fn load_script(options: &RunOptions) -> Result<Vec<u8>, String> {
     let mut sha = Vec::new();
     for address in &options.address {
@@ -110,7 +109,7 @@ async fn load_script(options: &RunOptions) -> Result<Vec<u8>, String> {
     Ok(sha)
 }
 
-/// Asks the named servers, until one answers, who serves what.
+/// Learns the owners of the slots from the first named server that answers CLUSTER SLOTS.
 async fn learn(shared: &Shared) -> Result<(), String> {
     let mut wrong = String::new();
     for address in &shared.options.address {
@@ -131,9 +130,8 @@ async fn learn(shared: &Shared) -> Result<(), String> {
     Err(wrong)
 }
 
-/// Writes every key once.
 async fn fill(shared: &Rc<Shared>) -> Result<(), String> {
-    // As long as it takes: it ends when all is written.
+    // In effect no time limit: the fill ends when all keys are written.
     shared.end.set(Instant::now() + Duration::from_secs(86_400));
     let mut clients = JoinSet::new();
     for number in 0..FILLERS {
@@ -189,7 +187,7 @@ async fn load(shared: &Rc<Shared>) -> Result<Totals, String> {
     let mut clients = JoinSet::new();
     for (number, mut client) in waiting.into_iter().enumerate() {
         if let Some(rate) = options.rate {
-            // The moments of all clients together are evenly spread.
+            // Stagger the clients, so that their requests together are evenly spaced.
             let apart = Duration::from_secs(1) / rate;
             client.become_open(begin + apart * number as u32, apart * count);
         }
@@ -212,7 +210,7 @@ async fn load(shared: &Rc<Shared>) -> Result<Totals, String> {
     Ok(totals)
 }
 
-/// Shows each second until all clients have ended.
+/// Prints the statistics of each second until all clients have ended.
 async fn watch(shared: &Shared, mut clients: JoinSet<()>) {
     let end = shared.end.get();
     let mut next = Instant::now() + Duration::from_secs(1);

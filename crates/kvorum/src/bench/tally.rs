@@ -1,4 +1,4 @@
-//! What was counted: of the whole run, and second by second.
+//! The statistics of a run, in total and for each second.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,13 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::processor::Spent;
 
-/// Latencies in microseconds, to three digits.
+/// A histogram of latencies in microseconds, with three significant digits.
 type Latencies = Histogram<u64>;
 
-/// An hour; what takes longer counts as that.
+/// An hour. Longer latencies are recorded as this.
 const LATENCY_MAX_MICROS: u64 = 3_600_000_000;
 
-/// Reads or writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Class {
     Read,
@@ -31,7 +30,6 @@ pub(crate) struct Quantiles {
     pub(crate) max_ms: f64,
 }
 
-/// Counted requests of one class.
 #[derive(Serialize, Clone, Debug, Default)]
 pub(crate) struct Count {
     pub(crate) requests: u64,
@@ -43,14 +41,14 @@ pub(crate) struct Count {
 /// One second of a run.
 #[derive(Serialize, Clone, Debug)]
 pub(crate) struct Second {
-    /// Since the measurement began; the moment at which this row was taken.
+    /// The time of this row, in seconds since the measurement began.
     pub(crate) at_seconds: f64,
     pub(crate) reads: Count,
     pub(crate) writes: Count,
     pub(crate) errors: u64,
 }
 
-/// What a run has counted.
+/// The statistics of a run in progress.
 pub(crate) struct Tally {
     begin: Instant,
     whole: [Latencies; 2],
@@ -58,11 +56,11 @@ pub(crate) struct Tally {
     second_begin: Instant,
     second_errors: u64,
     seconds: Vec<Second>,
-    /// Errors by their first word, and connections that broke with requests on their way.
+    /// Counts of error replies by error code, and of connections that broke with requests in flight.
     errors: BTreeMap<String, u64>,
     redirects: u64,
     misses: u64,
-    /// When a write was last acknowledged, to anybody.
+    /// When any client last had a write acknowledged.
     written: Instant,
     pause_max: Duration,
 }
@@ -88,7 +86,7 @@ impl Tally {
         }
     }
 
-    /// A request that was due then has been answered.
+    /// Records the latency of an answered request, from the time when it was due.
     pub(crate) fn answered(&mut self, class: Class, due: Instant, now: Instant) {
         let micros = now.saturating_duration_since(due).as_micros() as u64;
         self.whole[class as usize].saturating_record(micros);
@@ -107,14 +105,14 @@ impl Tally {
         self.redirects += 1;
     }
 
-    /// A request ended in an error, whose first word says which.
+    /// Counts an error reply under its error code.
     pub(crate) fn failed(&mut self, error: &str) {
         let word = error.split(' ').next().unwrap_or_default().to_owned();
         *self.errors.entry(word).or_default() += 1;
         self.second_errors += 1;
     }
 
-    /// Closes a second; what it was.
+    /// Ends the current one-second interval and returns its statistics.
     pub(crate) fn close_second(&mut self, now: Instant) -> &Second {
         let lasted = (now - self.second_begin).as_secs_f64();
         let [reads, writes] =
@@ -130,7 +128,7 @@ impl Tally {
         self.seconds.last().expect("one was pushed")
     }
 
-    /// Everything, at the end.
+    /// Ends the run and returns its totals.
     pub(crate) fn close(mut self, now: Instant, has_writes: bool) -> Totals {
         let lasted = (now - self.begin).as_secs_f64();
         if has_writes {
@@ -153,7 +151,7 @@ impl Tally {
     }
 }
 
-/// What a run came to.
+/// The final statistics of a run.
 #[derive(Serialize, Clone, Debug)]
 pub(crate) struct Totals {
     pub(crate) seconds_measured: f64,
@@ -165,10 +163,10 @@ pub(crate) struct Totals {
     /// Redirects and refusals that were followed or tried again; not errors.
     pub(crate) redirects: u64,
     pub(crate) errors: BTreeMap<String, u64>,
-    /// Between two acknowledged writes of any two clients.
+    /// The longest gap between two acknowledged writes, over all clients.
     pub(crate) longest_time_without_a_write_ms: f64,
     pub(crate) seconds: Vec<Second>,
-    /// Processor time of the measurement.
+    /// The CPU time spent during the measurement.
     #[serde(skip)]
     pub(crate) spent: Spent,
 }

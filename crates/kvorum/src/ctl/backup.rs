@@ -23,7 +23,7 @@ use super::transfer::connector_of;
 use crate::login::LoginFlags;
 
 const POLL: Duration = Duration::from_millis(200);
-/// How long `base` waits for a primary that shows its request.
+/// How long `backup base` waits until a primary's status shows its request.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
@@ -44,8 +44,8 @@ struct Writing {
     /// Write all keys, even if an incremental backup is possible
     #[arg(long)]
     full: bool,
-    /// How long the cluster keeps this backup's views, so that the next backup can be incremental.
-    /// A key that changes in this time uses twice its memory. At most 1h; 0 keeps no views
+    /// How long the cluster keeps this backup's snapshot in memory, so that the next backup can be
+    /// incremental. A key that changes in this time uses twice its memory. At most 1h; 0 keeps no snapshot
     #[arg(long, value_name = "TIME", default_value = "20m", value_parser = up_to_an_hour)]
     hold: Duration,
     /// How long to wait for a shard without a primary. After this time the command writes a partial
@@ -65,8 +65,8 @@ struct Writing {
     /// Like --keep, and in addition to it: keep the last backup of each of the last N weeks
     #[arg(long, value_name = "N")]
     keep_weekly: Option<NonZeroUsize>,
-    /// Write to the folder of another cluster's schedule or journal, if that cluster is gone for
-    /// good. A restore from the folder then gives this cluster's data
+    /// Write to a folder that holds another cluster's scheduled backups or journal. Use this only if that
+    /// cluster is gone for good: a restore from the folder then gives this cluster's data
     #[arg(long)]
     take_over: bool,
     #[command(flatten)]
@@ -86,8 +86,8 @@ fn up_to_an_hour(text: &str) -> Result<Duration, &'static str> {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Have the nodes write a new base for their journal now, and wait for it. A standby that has
-    /// met a damaged batch continues from that base
+    /// Have the nodes write a new base backup for their journal now, and wait for it. A standby that is stuck
+    /// at a damaged part of the journal continues from that backup
     Base {
         #[command(flatten)]
         login: LoginFlags,
@@ -113,7 +113,7 @@ struct Looking {
     /// Backup folder, on this machine or as s3://BUCKET/FOLDER
     #[arg(long, visible_alias = "to", value_name = "FOLDER|URL")]
     from: PathBuf,
-    /// Look only at the backups and the journal of this cluster
+    /// Use only the backups and the journal of the cluster with this id
     #[arg(long, value_name = "ID")]
     of_cluster: Option<String>,
     /// Print the result as JSON
@@ -131,7 +131,7 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
 }
 
 impl Looking {
-    /// The backups of all clusters, unless the flag or a time picks one.
+    /// Reads the backup folder: the backups of all clusters, unless `--of-cluster` or a time selects one.
     fn folder(&self, until_ms: Option<u64>) -> Result<Folder, String> {
         let folder = Folder::read(&self.from)?;
         match self.of_cluster.is_some() || until_ms.is_some() {
@@ -273,7 +273,7 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
     Ok(folder.first().map(drop)?)
 }
 
-/// Adds each span to the row of its base.
+/// Adds each span (an unbroken run of the journal) to the JSON row of its base backup.
 fn with_spans(mut rows: Vec<serde_json::Value>, spans: &[Span]) -> Vec<serde_json::Value> {
     for span in spans {
         let name = name_of_moment(span.from_ms);
@@ -302,7 +302,7 @@ fn tell_spans(folder: &Folder, spans: &[Span], verdict: &str) {
     }
 }
 
-/// Says so if the schedule that made a backup has missed one between it and this moment.
+/// Prints a warning if the schedule missed a backup between `before` and `moment_ms`.
 fn tell_gap(before: Option<&Backup>, moment_ms: u64) {
     let gap = before
         .and_then(|before| Some((moment_ms.saturating_sub(before.moment_ms), before.every_ms?)));

@@ -10,18 +10,18 @@ use kvorum_server::control::health::group_name;
 use super::cluster::{Access, give, layout, print_json};
 use super::survey::Survey;
 
-/// Most shards on a node's line, and most hot slots and steps in the status. `--json` has all.
+/// The maximum number of shards, hot slots or steps in each list of the status. `--json` has all.
 const SHOWN_MAX: usize = 5;
 /// Most characters of a hot key that a line shows.
 const KEY_CHARS_MAX: usize = 100;
 
 #[derive(Subcommand)]
 pub(super) enum Command {
-    /// Show how busy the nodes are, the hot keys, and the last steps with their reasons
+    /// Show how busy the nodes are, the hot keys, and the balancer's last steps with their reasons
     Status,
     /// Move primaries, slots and replicas away from busy nodes (the default of new clusters)
     On,
-    /// Take no more steps for load. A step that has begun finishes, and nothing moves back
+    /// Stop balancing by load. A move that has begun finishes, and nothing moves back
     Off,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn run(nodes: &[String], command: &Command, access: &Access) -> Resul
     }
 }
 
-/// Gives an order about balancing. A node of 0.4.0 would only say that it does not understand the order.
+/// Submits an order about balancing. Explains the error of a node of 0.4.0, which does not know such orders.
 pub(super) fn set(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
     give(nodes, order, access).map_err(|error| match layout(nodes) {
         Ok(layout) if layout.balancing.mode == Mode::Unavailable => NOT_BEGUN.to_owned(),
@@ -53,7 +53,7 @@ fn fetch(nodes: &[String]) -> Result<Balance, String> {
     })
 }
 
-/// The lines of `kvorum ctl status`: that balancing is off, and the hot keys.
+/// Returns the lines for `kvorum ctl status`: a note if balancing is off, and the hot keys.
 pub(super) fn summary(survey: &Survey) -> Vec<String> {
     let note = match survey.layout.as_ref().map(|layout| layout.balancing.mode) {
         Some(Mode::Undecided) => Some(
@@ -129,7 +129,7 @@ fn node_line(node: &NodeLoad) -> String {
     format!("node {}  busy {busy}%{quota}{shards}", node.node)
 }
 
-/// "shard 1 80%, shard 2 5%", without the parts below one percent. `None` if no part is left.
+/// Formats shares as in "shard 1 80%, shard 2 5%", omitting those below 1%. `None` if none is left.
 fn shares(parts: impl Iterator<Item = (String, u64)>, whole_us: u32) -> Option<String> {
     parts
         .map(|(name, work_us)| (name, work_us * 100 / u64::from(whole_us.max(1))))

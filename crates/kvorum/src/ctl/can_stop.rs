@@ -14,9 +14,9 @@ use super::headline::facts;
 use super::hosts;
 use super::survey::Survey;
 
-/// How long replicas may take to apply what was committed at the first look.
+/// How long replicas may take to apply the entries that were committed at the first poll.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two looks at the cluster.
+/// The pause between two polls of the cluster.
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Args)]
@@ -24,15 +24,15 @@ pub(super) struct Options {
     /// Number of the node, or its client or HTTP address
     #[arg(required_unless_present = "host")]
     node: Option<String>,
-    /// Ask for all nodes of this host together instead
+    /// Check all nodes of this host together, instead of one node
     #[arg(long, value_name = "NAME", conflicts_with = "node")]
     host: Option<String>,
-    /// Ask again until the answer is yes, for at most this time, such as 10m
+    /// Keep checking until it is safe to stop, for at most this time, such as 10m
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = humantime::parse_duration)]
     wait: Duration,
 }
 
-/// What is to stop.
+/// The node or host that is to be stopped.
 #[derive(Clone, Copy)]
 enum Target<'a> {
     Node(&'a str),
@@ -102,7 +102,7 @@ fn obstacles(named: &[String], target: Target<'_>) -> Result<Vec<String>, String
     }
 }
 
-/// Whether the process at an address was removed from its cluster, or has none yet.
+/// Returns true if the process at an address was removed from its cluster, or has none yet.
 fn is_in_no_cluster(address: &str) -> bool {
     let ask = || get_soon::<ProcessStatus>(&http_address(address), STATUS_PATH);
     address.parse::<u64>().is_err()

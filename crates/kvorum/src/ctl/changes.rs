@@ -18,10 +18,10 @@ pub(super) struct Options {
     /// Print only changes of keys that match this SCAN pattern
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Begin at this time, or behind the line with this position [default: the oldest change]
+    /// Begin at this time, or after the output line that has this position [default: the oldest change]
     #[arg(long, value_name = "TIME|POSITION")]
     since: Option<Since>,
-    /// Wait for further changes
+    /// Keep running, and print new changes as they arrive
     #[arg(long)]
     follow: bool,
 }

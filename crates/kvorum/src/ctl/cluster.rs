@@ -1,4 +1,4 @@
-//! `kvorum ctl shards|moves|primary|config`: the shard manager, asked and ordered.
+//! `kvorum ctl shards|moves|primary|config`: queries and orders for the shard manager.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ pub(super) enum Shards {
     },
     /// Spread the slots evenly over the shards
     Rebalance,
-    /// Let the cluster add shards for load and size, as with --shards auto, or stop that
+    /// Turn automatic shards on or off. If on, the cluster adds shards as load or data grows
     Auto {
         /// The new setting
         #[arg(value_parser = ["on", "off"])]
@@ -58,7 +58,7 @@ pub(super) enum Shards {
 
 #[derive(Subcommand)]
 pub(super) enum Moves {
-    /// List the open moves
+    /// List the slot moves in progress
     List,
     /// Cancel a move, if it is not too late
     Cancel {
@@ -68,13 +68,14 @@ pub(super) enum Moves {
     /// Limit the number of concurrent moves and replica changes
     #[command(group = clap::ArgGroup::new("limits").required(true).multiple(true))]
     Limit {
-        /// Allow four of each for every node, as in a new cluster. All nodes must run 0.4.0 or later
+        /// Allow four moves and four replica changes per node, as in a new cluster. All nodes must run 0.4.0
+        /// or later
         #[arg(long, group = "limits", conflicts_with_all = ["moves", "changes"])]
         per_node: bool,
-        /// Maximum number of open moves
+        /// Maximum number of concurrent slot moves
         #[arg(long, group = "limits", value_name = "N")]
         moves: Option<u32>,
-        /// Maximum number of shards that change their replicas at once
+        /// Maximum number of shards that change their replicas concurrently
         #[arg(long, group = "limits", value_name = "N")]
         changes: Option<u32>,
     },
@@ -82,8 +83,8 @@ pub(super) enum Moves {
 
 #[derive(Subcommand)]
 pub(super) enum Primary {
-    /// Transfer a shard's primary to a node. It returns there after a fault, until you rebalance the
-    /// shards
+    /// Transfer a shard's primary to a node. The primary returns there after a failover, until you rebalance
+    /// the shards
     Transfer {
         /// Name or number of the shard
         shard: String,
@@ -101,7 +102,7 @@ pub(super) enum Config {
     },
 }
 
-/// What all of them take.
+/// The flags that all commands for the shard manager share.
 #[derive(Args)]
 pub(super) struct Access {
     /// File with the cluster's secret (required to change the cluster from another machine)
@@ -184,7 +185,7 @@ pub(super) fn config(nodes: &[String], command: &Config, access: &Access) -> Res
     Ok(())
 }
 
-/// As many as shards usually have here, or as there are nodes.
+/// Returns the default number of replicas for a new shard: three, or fewer if there are fewer nodes.
 fn replicas_default(nodes: &[String]) -> Result<u8, String> {
     let layout = layout(nodes)?;
     let able = layout.nodes.iter().filter(|node| node.state == "in");
@@ -204,10 +205,10 @@ fn list_shards(nodes: &[String], access: &Access) -> Result<(), String> {
     Ok(())
 }
 
-/// How often an order is given of which nobody knows what became.
+/// The maximum number of attempts to submit an order whose outcome is unknown.
 const GIVES_MAX: usize = 3;
 
-/// Gives an order, and prints the reply and what is still to happen.
+/// Submits an order, and prints the reply and a note on the work that remains.
 pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
     let carried = submit(nodes, order, access)?;
     match access.json {
@@ -220,8 +221,8 @@ pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(
     Ok(())
 }
 
-/// Gives an order, through whichever node takes it. It has an issuer, so that it can be given again where
-/// nobody knows what became of it, and happens once.
+/// Submits an order through any node that accepts it. The order has an idempotency token (an issuer), so it
+/// can be retried after an unknown outcome, and is executed once.
 pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result<Carried, String> {
     let secret = access.secret()?;
     let secret = secret.as_ref();
@@ -247,7 +248,7 @@ pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result
     }
 }
 
-/// What has not happened yet when the shard manager has recorded an order.
+/// Returns a note on the work that remains after the shard manager has recorded `order`.
 fn outstanding(nodes: &[String], order: &Order) -> Option<String> {
     // An order that needs more nodes than there are waits for ever.
     let shortage = |layout: &ClusterLayout, without: Option<u64>, replicas: u8| {
@@ -343,7 +344,7 @@ pub(super) fn print_shards(layout: &ClusterLayout) {
     }
 }
 
-/// The open moves, with how far they are as far as the nodes that send them answer.
+/// Prints the slot moves in progress, each with its progress if its sending node answers.
 fn list_moves(nodes: &[String], access: &Access) -> Result<(), String> {
     let layout = layout(nodes)?;
     let asked = layout.nodes.iter().filter_map(|node| {
@@ -395,7 +396,7 @@ fn progress_text(moving: &MoveStatus) -> String {
     )
 }
 
-/// Runs of slots in few words.
+/// Formats runs of slots briefly, as in `0-99,200`.
 pub(super) fn runs_text(runs: &[(u16, u16)]) -> String {
     const SHOWN: usize = 6;
     let run = |(first, last): &(u16, u16)| match first == last {
@@ -410,7 +411,7 @@ pub(super) fn runs_text(runs: &[(u16, u16)]) -> String {
     format!("{}{more}", shown.join(","))
 }
 
-/// Slots as people write them.
+/// Parses slot numbers and ranges, such as `0-99,200`.
 fn runs(text: &str) -> Result<Vec<(u16, u16)>, String> {
     let run = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));

@@ -24,10 +24,11 @@ pub(super) struct Options {
     /// RDB file to write. The command replaces an existing file only when the new one is complete
     #[arg(long, value_name = "FILE", required_unless_present = "serve")]
     to: Option<PathBuf>,
-    /// Listen here for a Redis or Valkey that attaches with REPLICAOF, and for `redis-cli --rdb`
+    /// Instead of writing a file, listen here for a Redis or Valkey that attaches with REPLICAOF, and for
+    /// `redis-cli --rdb`
     #[arg(long, value_name = "[HOST:]PORT", conflicts_with_all = ["to", "json"])]
     serve: Option<String>,
-    /// The password that replicas give as `masterauth`. It is required beyond loopback
+    /// Password that replicas must send as `masterauth`; required to listen beyond loopback
     #[arg(
         long,
         value_name = "PASSWORD",
@@ -35,7 +36,7 @@ pub(super) struct Options {
         hide_env_values = true
     )]
     serve_password: Option<String>,
-    /// Serve only TLS, with this certificate (PEM)
+    /// With --serve: accept only TLS connections, with this certificate (PEM)
     #[arg(long, value_name = "FILE", requires_all = ["serve", "serve_tls_key"])]
     serve_tls_cert: Option<PathBuf>,
     /// The private key of --serve-tls-cert (PEM)
@@ -53,12 +54,12 @@ pub(super) struct Options {
     /// store expiring hash fields and some streams
     #[arg(long = "for", value_name = "SERVER", value_parser = server_of)]
     server: Option<Server>,
-    /// The server has these modules for documents and Bloom filters [without a value: both]. --serve stops
-    /// at a key that needs another module
+    /// Modules that the target server has for JSON documents and Bloom filters: json, bloom [without a value:
+    /// both]. --serve stops at a key that needs another module
     #[arg(long, value_name = "MODULE,...", value_delimiter = ',')]
     #[arg(num_args = 0..=1, default_missing_value = "json,bloom")]
     with_modules: Vec<Module>,
-    /// Leave out the documents and Bloom filters whose module --with-modules does not name
+    /// Skip JSON documents and Bloom filters unless --with-modules names their module
     #[arg(long)]
     skip_module_keys: bool,
     /// Print the result as JSON

@@ -1,4 +1,4 @@
-//! The first lines of `kvorum ctl status`: the worst thing that is true, and what the operator can do.
+//! The first lines of `kvorum ctl status`: the cluster's worst fault, and what the operator can do.
 
 use kvorum_base::words::counted;
 use kvorum_server::control::cluster::ClusterLayout;
@@ -8,10 +8,10 @@ use kvorum_server::control::status::last_heard;
 
 use super::survey::{Group, Survey};
 
-/// A recovery loses data, so it is mentioned only when a majority has been silent for so many seconds.
+/// A recovery loses data, so it is suggested only when a majority has been silent for this many seconds.
 const LOST_S: u64 = 10;
 
-/// What decides the cluster's health.
+/// Collects the facts from which the cluster's health is judged.
 pub(super) fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a> {
     let members = survey.members.iter().map(|(node, member)| {
         let error = member.error.as_deref().unwrap_or_default();
@@ -28,7 +28,7 @@ pub(super) fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<
     }
 }
 
-/// The first line, and the lines of advice below it.
+/// Returns the first line, and the lines of advice below it.
 pub(super) fn lines(survey: &Survey, facts: &Facts<'_>) -> Vec<String> {
     let has_pause = |node| {
         facts
@@ -75,7 +75,7 @@ fn headline(survey: &Survey, facts: &Facts<'_>) -> String {
     )
 }
 
-/// What a cluster without a fault is doing.
+/// Describes the work in progress of a cluster without faults.
 fn work(survey: &Survey, facts: &Facts<'_>, layout: &ClusterLayout) -> String {
     let is_stuck = |node| {
         survey
@@ -115,7 +115,7 @@ fn majority_advice(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
     })
 }
 
-/// What keeps the cluster at a lower level than some node's program knows.
+/// Explains why the cluster's level (feature version) is below the highest that some node's binary supports.
 fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
     let level_max = |node: u64| match facts.status(node) {
         Some(status) => Some(status.level_max),
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     /// The lines for a settled cluster of three nodes with one shard. A node's status is a sound one of a
-    /// program without levels, with these fields changed; `null` is a node that is down.
+    /// version without levels, with these fields changed; `null` is a node that is down.
     fn said(changes: [Value; 3]) -> String {
         let members = (1..).zip(changes).map(|(node, changes): (u64, Value)| {
             let role = if node == 1 { "leader" } else { "follower" };

@@ -16,7 +16,7 @@ use super::survey::Survey;
 /// Most hosts that an error lists.
 const LISTED_MAX: usize = 20;
 
-/// The members on a host, with those at its address that lack its name; at least one.
+/// Returns the members on a host, including those at its address without its name. Fails if there is none.
 pub(super) fn nodes_on(survey: &Survey, host: &str) -> Result<Vec<u64>, String> {
     let places = survey
         .members
@@ -83,7 +83,7 @@ pub(super) fn drain(
     Ok(())
 }
 
-/// Tells what is still to happen to these drained nodes, and what the cluster then lacks.
+/// Prints what remains to be done for these drained nodes, and what the cluster will lack without them.
 fn tell_outlook(survey: &Survey, nodes: &[u64]) {
     eprintln!(
         "Only the order is recorded. Keep the nodes and their directories until 'kvorum ctl status' shows \

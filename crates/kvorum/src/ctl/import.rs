@@ -15,10 +15,9 @@ use kvorum_transfer::{Address, EfRuntime, Report, file, import, live, survey};
 use super::transfer::{addresses, connector_of, show};
 use crate::login::LoginFlags;
 
-/// How often `--follow` shows its lag.
 const STATUS_PAUSE: Duration = Duration::from_secs(1);
 
-/// What `--from` names.
+/// The source that `--from` names.
 #[derive(Clone)]
 enum Origin {
     Server(Address),
@@ -83,8 +82,8 @@ pub(super) struct Options {
     /// database into database 0]
     #[arg(long)]
     all_databases: bool,
-    /// Use no cluster: read a running server, name the commands and the data that kvorum would refuse,
-    /// and estimate the memory
+    /// Only check a running server, without a cluster: list the commands and data that kvorum would refuse,
+    /// and estimate the memory needed
     #[arg(long, conflicts_with_all = ["replace", "skip", "compare", "follow", "ignore_unsupported"])]
     check: bool,
     /// Write nothing: compare the cluster with a running server, and fail if they differ
@@ -94,7 +93,8 @@ pub(super) struct Options {
     /// its writes and show the lag. Run the same command to resume
     #[arg(long, conflicts_with_all = ["pattern", "skip", "compare"])]
     follow: bool,
-    /// With --follow, after the writers have stopped: catch up, compare both sides, and end the move
+    /// With --follow, after the source's writers have stopped: catch up, compare both sides, and end the
+    /// migration
     #[arg(long, requires = "follow")]
     finish: bool,
     /// Keep existing keys and libraries unchanged
@@ -103,8 +103,8 @@ pub(super) struct Options {
     /// Succeed even if the source has data that kvorum does not support, such as time series
     #[arg(long)]
     ignore_unsupported: bool,
-    /// EF_RUNTIME, which Redis does not reveal, for the HNSW fields of one search index, or for all that
-    /// would get the default. You can repeat this flag [default: 10]
+    /// EF_RUNTIME for imported HNSW vector fields, since Redis does not report it. INDEX=N sets it for one
+    /// search index, and N for all fields that would get the default. You can repeat this flag [default: 10]
     #[arg(long, value_name = "[INDEX=]N", conflicts_with_all = ["check", "compare", "pattern"])]
     ef_runtime: Vec<EfRuntime>,
     /// Skip the comparison of all keys after the copy
@@ -230,7 +230,7 @@ fn line_of(status: Status) -> String {
     )
 }
 
-/// The source is another server than the cluster, with authorities of its own.
+/// Builds the TLS settings for the source, which has its own certificate authorities, not the cluster's.
 fn source_tls(from: &Address, options: &Options) -> Result<Tls, String> {
     let settings = Settings {
         ca: options.from_tls_pin.clone().or(options.from_tls_ca.clone()),

@@ -1,14 +1,14 @@
-//! Making a cluster: ask all, have all agree, tell all.
+//! Creates a cluster by two-phase commit, after a check of all nodes.
 //!
-//! 1. *Ask.* Every node must answer, and none may know another cluster.
-//! 2. *Prepare.* Every node writes down which node of which plan it is. One "no", and the third step never
-//!    comes: no node has started anything.
+//! 1. *Check.* Every node must answer, and none may belong to another cluster.
+//! 2. *Prepare.* Every node records the plan and its own id in it. If one refuses, the third step never
+//!    comes, and no node has started.
 //! 3. *Commit.* Every node starts.
 //!
-//! This process may die anywhere, and nothing is written down here. The nodes know: whoever runs the same
-//! command again finds the plan at the nodes that have agreed, and goes on with it. If one node has
-//! started, all had agreed; so a node that then knows nothing has lost its directory, and must not be made
-//! the same node again: it would vote twice in terms that it has forgotten.
+//! This process may die anywhere, and records nothing itself. The nodes have the state: a second run of the
+//! command finds the plan at the nodes that have agreed, and resumes it. If one node has started, all had
+//! agreed. So a node that then has no plan has lost its directory, and must not get its old id again: it
+//! would vote twice in terms that it has forgotten.
 
 use std::net::ToSocketAddrs;
 
@@ -18,16 +18,15 @@ use kvorum_server::control::client::{Error, get, post};
 use kvorum_server::control::membership::init::{Commit, DrawnSecret, InitState, Prepare};
 use kvorum_server::identity::{Plan, Shape};
 
-/// What came of it.
+/// The result of `kvorum ctl init`.
 #[derive(Debug)]
 pub(crate) struct Made {
-    /// The cluster's id.
     pub(crate) cluster: String,
-    /// Whether anything had to be done.
+    /// False if the nodes already were this cluster.
     pub(crate) made: bool,
 }
 
-/// Makes one cluster of the nodes behind these HTTP addresses.
+/// Creates one cluster from the nodes at these HTTP addresses.
 pub(crate) fn make_cluster(
     nodes: &[String],
     shape: Shape,
@@ -49,7 +48,7 @@ pub(crate) fn make_cluster(
         }
         Decision::GoOn(plan) => plan,
     };
-    // The nodes that have agreed cannot take another plan.
+    // Nodes that have agreed to a plan cannot accept another, so the flags must match it.
     let replicas = plan.shards.first().map_or(0, |shard| shard.replicas.len());
     if (plan.shards.len(), replicas, plan.grows)
         != (shape.shards.into(), shape.replicas.into(), shape.grows)
@@ -94,10 +93,10 @@ fn order(
     post::<serde_json::Value>(address, path, request, secret).map(drop)
 }
 
-/// What is to be done.
+/// The next action, given the states of the nodes.
 #[derive(Debug)]
 enum Decision {
-    /// All of them are this cluster already.
+    /// All nodes have already started with this plan.
     Done(Plan),
     /// A new plan, or the one that an earlier attempt left unfinished.
     GoOn(Plan),
@@ -151,8 +150,8 @@ fn decide(nodes: &[String], states: &[InitState], shape: Shape) -> Result<Decisi
     }
 }
 
-/// Which node of the plan answers there: the one with its addresses, and only that one. Its zone and host
-/// may have changed with a restart.
+/// Returns the id of the plan's only node with this node's addresses. Ignores zone and host, which a restart
+/// may have changed.
 fn node_of(plan: &Plan, state: &InitState) -> Result<u64, String> {
     let mut places = plan
         .members
@@ -171,7 +170,7 @@ fn node_of(plan: &Plan, state: &InitState) -> Result<u64, String> {
     }
 }
 
-/// The secret for nodes that were started without one. It is sent only within this machine.
+/// Returns the secret for nodes that were started without one. It is sent only within this machine.
 fn secret_to_give(
     nodes: &[String],
     states: &[InitState],

@@ -1,4 +1,4 @@
-//! `kvorum ctl`: the operator's side.
+//! `kvorum ctl`: the operator's command-line tool.
 
 #[macro_use]
 mod print;
@@ -96,7 +96,7 @@ enum Command {
         #[command(flatten)]
         access: cluster::Access,
     },
-    /// Show the load of the nodes and the steps that spread it, or turn balancing on or off
+    /// Show the load of the nodes and the balancer's last steps, or turn balancing on or off
     Balance {
         #[command(subcommand)]
         command: balance::Command,
@@ -111,7 +111,7 @@ enum Command {
         #[command(flatten)]
         access: cluster::Access,
     },
-    /// Make a database ordered; list, split, join and move its ranges
+    /// Make a database keep its keys in sorted order; list, split, join and move its key ranges
     Ranges {
         #[command(flatten)]
         options: ranges::Options,
@@ -141,21 +141,21 @@ enum Command {
     },
     /// Recover from one replica after the permanent loss of a majority
     ///
-    /// A shard, or the shard manager, serves only while a majority of its voters answers. If that
-    /// majority will never return, one surviving replica can continue alone. The survivor keeps all
-    /// its data. Writes that only the lost replicas had are lost, even acknowledged writes. Without
-    /// --i-accept-loss, the command changes nothing and shows the surviving replicas and their log
-    /// positions. Without --shard, the command recovers every group that has no majority, the shard
-    /// manager first. The lost replicas never count again, even if their nodes return.
+    /// A shard, or the shard manager, serves only while a majority of its voting replicas answers. If that
+    /// majority will never return, one surviving replica can continue alone. The survivor keeps all its data.
+    /// Writes that only the lost replicas had are lost, even acknowledged writes. Without --i-accept-loss,
+    /// the command changes nothing and shows the surviving replicas and their log positions. Without --shard,
+    /// the command recovers everything that has no majority: first the shard manager, then the shards. The
+    /// lost replicas never count again, even if their nodes return.
     Recover(recover::Options),
-    /// List, retry and skip commands that kill the nodes that apply them
+    /// List, retry and skip commands that have paused a shard because they crash the nodes that apply them
     Paused {
         #[command(subcommand)]
         command: paused::Command,
         #[command(flatten)]
         access: cluster::Access,
     },
-    /// Hold an upgrade so that it can be undone, show its state, or finish it
+    /// Hold an upgrade so that it can be rolled back, show its state, or finish it
     Upgrade {
         #[command(subcommand)]
         command: upgrade::Command,
@@ -181,10 +181,10 @@ enum Command {
     Export(export::Options),
     /// Write a point-in-time backup to a folder or an object store; list and verify backups
     ///
-    /// A backup contains the keys of all databases, the functions, the users and the CONFIG SET
-    /// settings. The cluster pauses writes briefly when a backup starts. If the cluster still holds
-    /// the views of the last backup in the folder, the new backup is incremental. An interrupted
-    /// backup does not harm other backups.
+    /// A backup contains the keys of all databases, the functions, the users and the CONFIG SET settings. The
+    /// cluster pauses writes briefly when a backup starts. If the cluster still has the snapshot of the
+    /// folder's last backup in memory (see --hold), the new backup is incremental. An interrupted backup does
+    /// not harm other backups.
     Backup(backup::Options),
     /// Restore a backup into an empty cluster, or restore selected keys into a cluster in use
     ///
@@ -193,12 +193,12 @@ enum Command {
     /// cluster empty. With --match, the cluster keeps serving clients and the command restores only
     /// keys.
     Restore(restore::Options),
-    /// Keep a copy of another cluster up to date from its journal, and switch to that copy
+    /// Keep this cluster a copy of another by following that cluster's journal, and fail over to the copy
     #[command(subcommand)]
     Standby(standby::Command),
     /// Print the changes in a journal as JSON Lines. This command needs no cluster
     Changes(changes::Options),
-    /// Give all nodes new addresses, or make a copy of the data directories a cluster of its own
+    /// Give all nodes new addresses, or turn a copy of the data directories into a separate cluster
     ///
     /// This command works on the directories of stopped nodes. Run it with the same --to on every
     /// directory, and then start the nodes at their new addresses. Without --to, it shows the addresses
@@ -214,7 +214,7 @@ struct InitOptions {
     /// Client or HTTP addresses of all nodes of the new cluster
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
-    /// Number of shards of the new cluster; with auto, one at first and more as load or data grows
+    /// Number of shards of the new cluster, or `auto` to start with one and add more as load or data grows
     /// [default: 3]
     #[arg(long, value_name = "N")]
     shards: Option<Shards>,
@@ -241,10 +241,10 @@ impl InitOptions {
 
 #[derive(Args)]
 struct StatusOptions {
-    /// Print only the health, and exit as a monitoring plug-in: 0 OK, 1 warning, 2 critical, 3 unknown
+    /// Print only the health, and exit like a monitoring plug-in: 0 OK, 1 warning, 2 critical, 3 unknown
     #[arg(long, conflicts_with_all = ["replicas", "json"])]
     check: bool,
-    /// Show each replica as its node sees it: terms, indexes, hashes
+    /// Show each replica as its node sees it: Raft terms, log indexes and state hashes
     #[arg(long)]
     replicas: bool,
     /// Print the result as JSON
@@ -345,7 +345,7 @@ fn init(options: &InitOptions) -> Result<(), String> {
     Ok(())
 }
 
-/// What this tool shows where an HTTP port asks for a login.
+/// Sets the credentials that this tool sends when an HTTP port asks for a login.
 fn take_credentials(command: &Command) -> Result<(), String> {
     let secret = match command {
         Command::Shards { access, .. }

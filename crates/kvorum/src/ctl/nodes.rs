@@ -12,7 +12,8 @@ use super::{can_stop, hosts};
 pub(super) enum Nodes {
     /// List the nodes
     List,
-    /// Exit with 0 only if the shards and their manager keep up-to-date majorities without a node or host
+    /// Check whether a node or host can stop safely. Exit with 0 only if all shards and the shard manager
+    /// keep an up-to-date majority without it
     CanStop(can_stop::Options),
     /// Move the replicas of a node or host to other nodes, and place no new replicas there
     Drain(Target),
@@ -30,7 +31,7 @@ pub(super) enum Nodes {
 pub(super) struct Target {
     /// Number of the node
     node: Option<u64>,
-    /// All nodes of this host instead
+    /// Apply to all nodes of this host, instead of one node
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
 }
@@ -94,7 +95,7 @@ fn remove(
 ) -> Result<(), String> {
     note_shared_address(survey, node);
     let running = survey.member(node).filter(|member| member.status.is_some());
-    // A removed node hears nothing any more, not even the answer to this order.
+    // Use another node: a removed one receives nothing more, not even the reply to this order.
     if let Some(running) = running.filter(|_| entrances.len() > 1) {
         entrances.retain(|http| *http != running.http);
     }
@@ -108,7 +109,7 @@ fn remove(
     Ok(())
 }
 
-/// Tells the old node from the new one, if an order is about one of two nodes at one address.
+/// Prints a note that tells the old node from the new one, if `node` shares its address with another.
 fn note_shared_address(survey: &Survey, node: u64) {
     let Some(meant) = survey.known(node) else {
         return;

@@ -1,4 +1,4 @@
-//! `kvorum ctl paused`: gets a shard past a command that kills its nodes ([`kvorum_server::crashes`]).
+//! `kvorum ctl paused`: gets a shard past a command that crashes its nodes ([`kvorum_server::crashes`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,9 +12,9 @@ use kvorum_server::crashes::{Crash, Record, Stage};
 use super::cluster::{Access, print_json};
 use super::survey::Survey;
 
-/// How long a shard may stand still after a decision. Loading its state does not count.
+/// How long a shard may make no progress after a retry or skip. Loading its state counts as progress.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// A process that has not answered for so long is taken for dead.
+/// A process that has not answered for this long counts as dead.
 const SILENCE: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(250);
 
@@ -30,16 +30,16 @@ pub(super) enum Command {
         /// Number of the shard
         #[arg(long, value_name = "N")]
         shard: u64,
-        /// Node whose replica tries [default: the one that has been paused longest]
+        /// Node whose replica runs the command [default: the one that has been paused longest]
         #[arg(long, value_name = "N")]
         node: Option<u64>,
     },
-    /// Make all replicas of a shard pass over the command. To resume after an interruption, run it again
+    /// Make all replicas of a shard skip the command at which they are paused. If interrupted, run this again
     Skip {
         /// Number of the shard
         #[arg(long, value_name = "N")]
         shard: u64,
-        /// Index of the command's entry, as `list` shows it
+        /// Log index of the command's entry, as `list` shows it
         #[arg(long, value_name = "INDEX")]
         entry: u64,
         /// Skip the command, and accept the loss of its writes
@@ -56,7 +56,7 @@ struct Nodes<'a> {
     secret: Option<Secret>,
     /// The HTTP address and the records of each node that answers.
     answering: BTreeMap<u64, (String, Vec<Record>)>,
-    /// The nodes that run, and cannot take part: their release is older, or they refuse this tool.
+    /// The running nodes that cannot take part: their release is older, or they refuse this tool.
     unable: BTreeSet<u64>,
     /// The processes that ran before the decision.
     processes: BTreeSet<(u64, u64)>,
@@ -148,7 +148,7 @@ impl<'a> Nodes<'a> {
         })
     }
 
-    /// The furthest pause of a shard. Its replica has applied the commands of all others.
+    /// Returns the latest command at which a replica of the shard is paused; it has applied all earlier ones.
     fn paused_at(&self, shard: u64) -> Result<Crash, String> {
         let crashes = self.pauses(shard).map(|(_, record)| &record.crash);
         let furthest = crashes
@@ -199,7 +199,7 @@ impl<'a> Nodes<'a> {
             .map_err(|error| format!("Node {node}: {error}"))
     }
 
-    /// Only one replica tries, so that its death leaves the other shards their majorities.
+    /// Has one replica run the command again. Only one, so that a crash leaves other shards their majorities.
     fn retry(&self, shard: u64, only: Option<u64>) -> Result<Crash, String> {
         self.paused_at(shard)?;
         let best = self
@@ -228,7 +228,7 @@ impl<'a> Nodes<'a> {
             })
     }
 
-    /// Fails unless every node that any log names as a member has taken the step.
+    /// Sends a step to all nodes. Fails unless every node that any log names as a member has taken it.
     fn order_all(&self, step: Step, crash: &Crash, left_out: &[u64]) -> Result<(), String> {
         let (mut members, mut hosts) = (BTreeSet::new(), BTreeSet::new());
         for node in self.answering.keys() {
@@ -297,7 +297,7 @@ impl<'a> Nodes<'a> {
     }
 }
 
-/// The nodes that answer, each with the number of its start. In a container the process id stays the same.
+/// Returns the answering nodes with their incarnations. A pid would not do: in a container it never changes.
 fn processes_of(survey: &Survey) -> BTreeSet<(u64, u64)> {
     let statuses = survey.statuses();
     statuses

@@ -1,4 +1,4 @@
-//! `kvorum ctl ranges`: ordered databases, and their ranges by hand.
+//! `kvorum ctl ranges`: ordered databases, and manual changes to their key ranges.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -18,11 +18,11 @@ use super::summary::amount;
 use super::survey::{Survey, connector};
 use crate::login;
 
-/// How long a new cluster may take to serve, and a boundary to walk.
+/// How long a new cluster may take to serve, and a split or join to finish.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two looks.
+/// The pause between two polls.
 const LOOK: Duration = Duration::from_millis(100);
-/// `kvorum ctl status` names so many ranges of a shard at most.
+/// The maximum number of a shard's ranges that `kvorum ctl status` names.
 const LABELS_MAX: usize = 8;
 const UNKNOWN_RANGE: &str = "the nodes do not know the range of this key, since a shard has not reported its \
     ranges: see 'kvorum ctl status', then run this command again";
@@ -34,7 +34,8 @@ const NEEDS_LOGIN: &str = "the nodes show the bounds of ranges only after a logi
 pub(crate) enum Keys {
     /// By the hash of each key, as in Redis Cluster
     Hashed,
-    /// In ranges, so that KVORUM.RANGE reads them in order; cluster clients cannot use such a database
+    /// In sorted key ranges, so that KVORUM.RANGE reads keys in order; cluster clients cannot use such a
+    /// database
     Ordered,
 }
 
@@ -52,9 +53,9 @@ pub(super) struct Options {
 enum Command {
     /// List the ranges with their shards, sizes and loads
     List,
-    /// Make an empty database ordered; you cannot undo this
+    /// Make an empty database keep its keys in sorted ranges; you cannot undo this
     Order,
-    /// Make a key the beginning of a range; the cluster never removes this boundary by itself
+    /// Split a range at a key; the cluster never removes this boundary by itself
     Split {
         /// First key of the new range
         key: OsString,
@@ -110,7 +111,7 @@ fn not_ordered(database: u8) -> String {
     )
 }
 
-/// Those of one database.
+/// Returns the ranges of one database.
 pub(crate) fn of(survey: &Survey, database: u8) -> impl DoubleEndedIterator<Item = &RangeInfo> {
     survey
         .ranges()
@@ -118,15 +119,15 @@ pub(crate) fn of(survey: &Survey, database: u8) -> impl DoubleEndedIterator<Item
         .filter(move |range| range.database == database)
 }
 
-/// The range that has a key, given in hexadecimal digits. `None` if the key may lie in a gap of the list: a
-/// node that has restarted knows only the ranges of shards that have had a primary since.
+/// Returns the range that has a key, given in hexadecimal digits. `None` if the key may lie in a gap of the
+/// list: a node that has restarted knows only the ranges of shards that have had a primary since.
 fn range_with<'a>(survey: &'a Survey, database: u8, hex: &str) -> Option<&'a RangeInfo> {
     let next = of(survey, database).find(|range| *range.from_hex > *hex);
     let found = of(survey, database).rfind(|range| *range.from_hex <= *hex);
     found.filter(|range| range.to == next.map_or("", |next| &next.from))
 }
 
-/// Has a database ordered, and waits until the nodes know all of its ranges.
+/// Makes a database ordered, and waits until the nodes know all of its ranges.
 pub(crate) fn order(named: &[String], database: u8) -> Result<(), String> {
     ask(named, &[b"ORDER", database.to_string().as_bytes()])?;
     wait(named, "the nodes do not know the ranges yet", |survey| {
@@ -136,7 +137,7 @@ pub(crate) fn order(named: &[String], database: u8) -> Result<(), String> {
     })
 }
 
-/// The same for database 0 of a cluster that may just have been made.
+/// Waits until a new cluster is ready, and then makes database 0 ordered.
 pub(super) fn order_when_ready(http: &[String]) -> Result<(), String> {
     wait(http, "the cluster is not ready", |survey| {
         let groups = survey.needed_groups();
@@ -151,7 +152,7 @@ pub(super) fn order_when_ready(http: &[String]) -> Result<(), String> {
     order(http, 0)
 }
 
-/// Splits or joins, and waits until the boundary has arrived.
+/// Splits or joins ranges at a key, and waits until the change is complete.
 fn change(named: &[String], (database, key): (u8, &[u8]), verb: &str) -> Result<(), String> {
     require_bounds(&Survey::take(named))?;
     ask(
@@ -231,7 +232,7 @@ fn list(named: &[String], database: Option<u8>, access: &Access) -> Result<(), S
     Ok(())
 }
 
-/// The lines of `kvorum ctl status` below a shard: one for each database of which it has ranges.
+/// Returns the lines of `kvorum ctl status` below a shard: one for each database of which it has ranges.
 pub(super) fn summary(survey: &Survey, shard: u64) -> Vec<String> {
     let ranges: Vec<_> = survey
         .ranges()

@@ -24,12 +24,12 @@ pub(super) struct Options {
     /// Data directories of stopped nodes
     #[arg(value_name = "DIR", required = true)]
     dirs: Vec<PathBuf>,
-    /// New address of every node, such as 1=db1,2=db2:7002. A host keeps the node's ports. With a port for
-    /// clients, the other ports keep their distance from it. CLIENT/REPLICA/PEER/HTTP gives all four
+    /// New address of every node, such as 1=db1,2=db2:7002. HOST alone keeps the node's ports. HOST:PORT sets
+    /// the client port, and shifts the other ports by the same amount. CLIENT/REPLICA/PEER/HTTP sets all four
     /// addresses
     #[arg(long, value_name = "NODE=ADDR,...", value_delimiter = ',')]
     to: Vec<String>,
-    /// Make these directories a cluster of their own, which can run beside the original
+    /// Turn these directories into a separate cluster, which can run beside the original
     #[arg(long, requires = "to")]
     new_cluster: bool,
 }
@@ -54,7 +54,7 @@ pub(super) fn run(options: &Options) -> Result<(), String> {
         changes.push((dir, lock, manifest, new, copy));
     }
     for (dir, _lock, mut manifest, new, copy) in changes {
-        // The id comes first: after a crash in between, the original refuses this node.
+        // Store the new cluster id first: after a crash in between, the original refuses this node.
         manifest.plan.copy = copy.or(manifest.plan.copy);
         manifest
             .store(dir)
@@ -97,7 +97,7 @@ fn print(dir: &Path, manifest: &Manifest, nodes: &Nodes) {
     }
 }
 
-/// Every node must be named: one that kept its address by oversight would be the original's.
+/// Parses `--to`. Every node must be named: one that kept its address by oversight would be the original's.
 fn new_addresses(given: &[String], old: &Nodes) -> Result<Nodes, String> {
     let (mut new, mut taken) = (Nodes::new(), BTreeSet::new());
     for text in given
@@ -137,7 +137,7 @@ fn new_addresses(given: &[String], old: &Nodes) -> Result<Nodes, String> {
     }
 }
 
-/// The addresses that a text of `--to` stands for.
+/// Expands one address of `--to` into a node's four addresses.
 fn moved(old: Option<&Advertised>, text: &str) -> Option<Advertised> {
     let four: Vec<String> = match old.filter(|_| !text.contains('/')) {
         None => text.split('/').map(str::to_owned).collect(),
@@ -177,7 +177,7 @@ fn id_of_copy(manifest: &Manifest, new: &Nodes) -> u64 {
     manifest.plan.cluster ^ (high << 32 | low | 1)
 }
 
-/// A cluster that moves must no longer run at the addresses that it leaves.
+/// Checks that the cluster no longer runs at the addresses that it leaves.
 fn check_stopped(manifest: &Manifest, old: &Nodes, new: &Nodes) -> Result<(), String> {
     let name = Some(manifest.plan.cluster_name());
     for at in old
@@ -196,8 +196,8 @@ fn check_stopped(manifest: &Manifest, old: &Nodes, new: &Nodes) -> Result<(), St
     Ok(())
 }
 
-/// A copy must have no address of its original, even of a stopped one: a node forwards requests to whoever
-/// has the secret. `given` are the addresses of an earlier run of this command.
+/// Checks that a copy has no address of its original, even of a stopped one: a node forwards requests to any
+/// process with the secret. `given` are the addresses of an earlier run of this command.
 fn check_apart(old: &Nodes, given: &Moved, new: &Nodes) -> Result<(), String> {
     let of_original = old.iter().filter(|(node, _)| !given.0.contains_key(node));
     let of_original: BTreeSet<_> = of_original.flat_map(|(_, at)| at.all()).collect();

@@ -1,9 +1,10 @@
 //! `kvorum ctl recover`: one replica goes on alone where a majority is lost for good.
 //!
-//! First all nodes are asked what they have, and it is shown. Only with a node named and the loss accepted is
-//! anything done: the shard manager first, by its own node, since it cannot order anything without its
-//! majority; then each shard, by the manager's order. Whether a majority is really silent is looked at again
-//! by the node that goes on; nothing that is believed here can make a group with a majority lose it.
+//! The command first queries all nodes and prints their replicas. It changes something only if the operator
+//! names a node and accepts the loss. The shard manager comes first, by a request to the survivor's node,
+//! since it cannot issue orders without its majority; then each shard, by the manager's order. The surviving
+//! node checks again that the majority is silent, so stale information here cannot make a group lose a live
+//! majority.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -23,15 +24,16 @@ use super::survey::Survey;
 
 /// How long a group without a primary may take to elect one before it counts as lost.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a recovery may take: the node first makes sure that it hears nobody.
+/// How long a recovery may take: the node first makes sure that the other replicas are silent.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Between two looks, and how many of them between two orders.
+/// The pause between two polls. An order is repeated after `LOOKS` of them.
 const LOOK: Duration = Duration::from_millis(250);
 const LOOKS: u32 = 8;
 
 #[derive(Args)]
 pub(super) struct Options {
-    /// Name or number of the shard to recover, or `manager` [default: all that have no majority]
+    /// Name or number of the shard to recover, or `manager` for the shard manager [default: all that have no
+    /// majority]
     #[arg(long, value_name = "SHARD")]
     shard: Option<String>,
     /// Node with the surviving replica to recover from
@@ -50,29 +52,29 @@ pub(super) struct Options {
     pub(super) access: Access,
 }
 
-/// A replica that is left.
+/// A surviving replica.
 #[derive(Clone)]
 struct Left {
     node: u64,
     http: String,
     replica: GroupStatus,
-    /// What the node needs first, if it is out of service.
+    /// The request that lifts the node's suspension first, if it is out of service.
     pardon: Option<Pardon>,
 }
 
 impl Left {
-    /// How far it is: of two logs the one with the newer last entry has more, then the longer one.
+    /// Returns the last term and index, which order logs as in a Raft election.
     fn progress(&self) -> (u64, u64) {
         (self.replica.last_term, self.replica.last)
     }
 
-    /// Whether it has a state to go on with.
+    /// Returns true if the replica has a state to continue with, and is not waiting for a snapshot.
     fn is_whole(&self) -> bool {
         self.replica.role != "waiting"
     }
 }
 
-/// A group, and what is left of it.
+/// A group and its surviving replicas.
 struct Group {
     number: u64,
     name: String,
@@ -84,7 +86,7 @@ impl Group {
         self.left.iter().any(|left| left.replica.role == "leader")
     }
 
-    /// A primary whose followers have just died calls itself one until its election timeout.
+    /// Returns true if a leader and a majority answer. A leader alone may just not have timed out yet.
     fn is_surely_led(&self) -> bool {
         self.left.iter().any(|Left { replica, .. }| {
             let answering = replica
@@ -112,7 +114,7 @@ impl Group {
         terms.max().unwrap_or(0)
     }
 
-    /// As people call it.
+    /// Returns the group's name for messages.
     fn title(&self) -> String {
         match self.number {
             MANAGER => "the shard manager".to_owned(),
@@ -120,7 +122,7 @@ impl Group {
         }
     }
 
-    /// As `--shard` takes it.
+    /// Returns the value of `--shard` that selects this group.
     fn argument(&self) -> String {
         match self.number {
             MANAGER => "manager".to_owned(),
@@ -129,18 +131,18 @@ impl Group {
     }
 }
 
-/// Which replica each group goes on with; and the groups that have none on that node.
+/// The replica that each group continues with, and the groups that have none on the chosen node.
 struct Choice<'a> {
     chosen: Vec<(&'a Group, &'a Left)>,
     others: Vec<&'a Group>,
 }
 
-/// What was recovered.
+/// A recovered group.
 #[derive(Serialize)]
 struct Recovered {
     shard: u64,
     node: u64,
-    /// The last entry that was kept.
+    /// The index of the last entry that was kept.
     kept: u64,
     keys: u64,
     #[serde(skip)]
@@ -160,7 +162,7 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
     if !options.even_if_starting {
         refuse_starting_nodes(nodes)?;
     }
-    // It may have more of the log than any other, and its shard may only lack a primary until it has loaded.
+    // A loading replica may have the longest log, and its shard may lack a primary only until it has loaded.
     if let Some(left) = lost
         .iter()
         .flat_map(|group| &group.left)
@@ -209,7 +211,7 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-/// A node that still reads its log shows no replica and sends no heartbeat, but it is not lost.
+/// Fails if a node is starting. Such a node shows no replica and sends no heartbeat, but it is not lost.
 fn refuse_starting_nodes(nodes: &[String]) -> Result<(), String> {
     let survey = Survey::take(nodes);
     let starting = survey.running().find(|process| process.status.is_none());
@@ -222,7 +224,7 @@ fn refuse_starting_nodes(nodes: &[String]) -> Result<(), String> {
     })
 }
 
-/// A lost entry can be one half of a transaction over shards. Names the shards where that is likeliest.
+/// Warns of shards with open loans to or from a recovered one: a lost entry may be half of a transaction.
 fn open_loans(nodes: &[String], chosen: &[(&Group, &Left)]) -> Vec<String> {
     let (all, mut warnings) = (look(nodes, None).unwrap_or_default(), Vec::new());
     let deals = |left: &Left, with: &Group| {
@@ -245,7 +247,7 @@ fn open_loans(nodes: &[String], chosen: &[(&Group, &Left)]) -> Vec<String> {
     warnings
 }
 
-/// Asks all nodes what they have, until every group that is meant has a primary or had the time to elect one.
+/// Polls all nodes until every selected group has a primary, or has had the time to elect one.
 fn look_until_sure(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
     let begin = Instant::now();
     loop {
@@ -257,7 +259,7 @@ fn look_until_sure(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, S
     }
 }
 
-/// The groups that are meant, with the replicas that are left.
+/// Returns the selected groups with their surviving replicas.
 fn look(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
     let layout = layout(nodes)?;
     let group = |number, name: &str| Group {
@@ -327,7 +329,7 @@ fn print(group: &Group) {
     }
 }
 
-/// Decides what is done, or says why nothing is.
+/// Chooses the replicas to recover from, or fails with the reason why nothing is done.
 fn choose<'a>(lost: &'a [Group], options: &Options) -> Result<Choice<'a>, String> {
     let Some(node) = options.from_node else {
         let best = lost.iter().find_map(Group::best);
@@ -420,7 +422,7 @@ fn carry_out(
     Ok(recovered)
 }
 
-/// Gives the order until the replica leads: the first may come before its node is sure that nobody is heard.
+/// Repeats the order until the replica leads: its node refuses until it is sure that the others are silent.
 fn recover(
     nodes: &[String],
     group: &Group,
@@ -456,7 +458,7 @@ fn recover(
             }
             std::thread::sleep(LOOK);
         }
-        // Its election may only have taken long.
+        // The group may only have been slow to elect a primary.
         let now = look(nodes, Some(&group.argument()))?;
         let mut leaders = now.iter().flat_map(|group| &group.left);
         if leaders.any(|one| one.replica.role == "leader" && !one.replica.recovered) {
@@ -466,7 +468,7 @@ fn recover(
     Err(error)
 }
 
-/// Whether the shard manager knows it, and so everybody can be shown it.
+/// Returns true if the shard manager has recorded the recovery, so that all tools can show it.
 fn is_recorded(left: &Left) -> bool {
     let layout = client::get::<ClusterLayout>(&left.http, "/api/v1/cluster");
     let recoveries = layout.map(|layout| layout.recoveries);
@@ -474,8 +476,8 @@ fn is_recorded(left: &Left) -> bool {
     recoveries.is_ok_and(|all| all.iter().any(|one| is_it((one.shard, one.node))))
 }
 
-/// Slots of which a recovered shard and the shard manager disagree whose they are: the entry by which they
-/// came or went was among those that are lost. Slots in an open move may differ for a while.
+/// Warns of slots on whose owner a recovered shard and the shard manager disagree, because the entry that
+/// moved them was lost. Slots in a running move may differ temporarily.
 fn misplaced(nodes: &[String], recovered: &[Recovered]) -> Vec<String> {
     let layout = match layout(nodes) {
         Ok(layout) => layout,
@@ -516,7 +518,7 @@ fn slots_of(runs: &[(u16, u16)]) -> BTreeSet<u16> {
     runs.flat_map(|(first, last)| *first..=*last).collect()
 }
 
-/// The replica, if it leads.
+/// Returns the replica's current status, if it is the leader.
 fn led_by(left: &Left) -> Option<GroupStatus> {
     let status: ProcessStatus = client::get(&left.http, "/api/v1/status").ok()?;
     let status = status.status?;

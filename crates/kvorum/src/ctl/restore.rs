@@ -25,8 +25,8 @@ pub(super) struct Options {
     /// Backup folder, on this machine or as s3://BUCKET/FOLDER
     #[arg(long, value_name = "FOLDER|URL", required_unless_present = "give_up")]
     from: Option<PathBuf>,
-    /// Restore the backup with this name, or the last backup or mark of the journal up to this
-    /// time [default: the last one]. To restore a partial backup, give its name
+    /// Restore the backup with this name, or the latest state up to this time from the backups and the
+    /// journal [default: the latest state]. To restore a partial backup, give its name
     #[arg(long, value_name = "TIME", value_parser = until_of)]
     at: Option<u64>,
     /// Restore only from this cluster, if the folder has the backups of several; `backup list`
@@ -46,7 +46,7 @@ pub(super) struct Options {
     /// How to restore the expiry times of keys and fields
     #[arg(long, value_enum, default_value_t = Deadlines::Keep)]
     deadlines: Deadlines,
-    /// Open the cluster even if it has evicted some of the restored keys, as a full cache does
+    /// Finish the restore even if the cluster has evicted some of the restored keys, as a full cache does
     #[arg(long, conflicts_with = "pattern")]
     allow_eviction: bool,
     /// Abort an interrupted restore: remove the restored keys and serve clients again

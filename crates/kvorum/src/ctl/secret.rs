@@ -19,7 +19,7 @@ use kvorum_server::secrets::{Secrets, Step, fingerprint};
 
 use super::cluster::{Access, layout, print_json};
 
-/// Between two questions to a node that the change waits for.
+/// The pause between two polls of a node that the rotation waits for.
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Subcommand)]
@@ -49,7 +49,7 @@ struct Change<'a> {
     waits: bool,
     /// Nodes that have missed a step. They get no later one.
     silent: BTreeSet<String>,
-    /// Who has links that the last step closes.
+    /// The processes whose links still use the old secret, and are closed by the last step.
     outdated: BTreeSet<String>,
 }
 
@@ -160,10 +160,10 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// The name and the HTTP address of each node that takes part. Nodes may join at any time.
+    /// Returns the name and the HTTP address of each node that takes part. Nodes may join at any time.
     fn nodes(&self) -> Result<Vec<(String, String)>, String> {
         let layout = layout(self.entrances).or_else(|_| {
-            // With --http-login, a node at which the old secret has ended wants the new one.
+            // With --http-login, a node that has retired the old secret needs the new one.
             credentials::set_secrets(Secrets::new(self.new.clone(), None));
             layout(self.entrances)
         })?;
@@ -187,7 +187,7 @@ impl Change<'_> {
             overrides: !self.waits,
             secret: is_safe.then(|| self.new.to_hex()),
         };
-        // The node knows the one or the other.
+        // The node knows either the new secret or the old one.
         client::post(http, PATH, &order, Some(&self.new)).or_else(|error| match &self.old {
             Some(old) if error.to_string().ends_with(client::OTHER_SECRET) => {
                 client::post(http, PATH, &order, Some(old))

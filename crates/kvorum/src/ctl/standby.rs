@@ -20,12 +20,11 @@ use super::transfer::connector_of;
 use crate::login::LoginFlags;
 
 const POLL: Duration = Duration::from_millis(100);
-/// How long a command waits for the nodes to do their part.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Subcommand)]
 pub(super) enum Command {
-    /// Make this cluster a standby. It then follows by itself, and refuses clients
+    /// Make this cluster a standby: it keeps applying another cluster's journal, and refuses clients
     Follow {
         /// The source's backup folder, which all nodes must share, or s3://BUCKET/FOLDER
         #[arg(long, value_name = "FOLDER|URL")]
@@ -33,16 +32,17 @@ pub(super) enum Command {
         /// Follow this cluster, if the folder has several; `backup list` names them
         #[arg(long, value_name = "ID")]
         of_cluster: Option<String>,
-        /// Delete the keys that this cluster has, once the source's journal is seen to be whole and running
+        /// Delete this cluster's keys, after checking that the source's journal is intact and still being
+        /// written
         #[arg(long)]
         replace: bool,
-        /// With --replace: accept a journal that gets no new marks, since its source is stopped or lost
+        /// With --replace: accept a journal that is no longer written, because its source is stopped or lost
         #[arg(long, requires = "replace")]
         even_if_stopped: bool,
         /// With --replace: accept a journal that is older than this cluster's keys, or empty
         #[arg(long, requires = "replace")]
         i_accept_loss: bool,
-        /// Return only when the standby has all that the journal has now
+        /// Return only when the standby has caught up with the journal's current end
         #[arg(long)]
         wait: bool,
         #[command(flatten)]
@@ -60,15 +60,16 @@ pub(super) enum Command {
     Pause(LoginFlags),
     /// Let a paused standby follow again
     Resume {
-        /// If the standby has paused by itself: give up the keys and writes that only it has
+        /// If the standby has paused by itself: discard the keys and writes that the source does not have
         #[arg(long)]
         i_accept_loss: bool,
         #[command(flatten)]
         login: LoginFlags,
     },
-    /// Open a standby to clients, with the last mark that it can reach. The source may be gone
+    /// Open a standby to clients, with the latest state that the journal gives it. The source may be gone
     Promote {
-        /// Refuse unless the source is closed and the standby has all its writes, and memory for them
+        /// Promote only if nothing is lost: the source must be closed, and the standby must have all its
+        /// writes and enough memory for them
         #[arg(long)]
         planned: bool,
         #[command(flatten)]
@@ -77,9 +78,9 @@ pub(super) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// At the source, for a planned switch: refuse clients, and write the last mark
+    /// Run at the source for a planned switchover: refuse clients, and write the last changes to the journal
     Close(LoginFlags),
-    /// Open a closed source again, or a standby that has no whole copy. A copy that has begun is deleted
+    /// Reopen a closed source, or a standby whose first copy is incomplete. The incomplete copy is deleted
     Cancel(LoginFlags),
 }
 
@@ -150,7 +151,7 @@ fn look<T>(cluster: &[String], read: impl Fn(&Facts<'_>) -> T) -> T {
     read(&facts(&Survey::take(cluster), &[]))
 }
 
-/// The nodes whose memory is too small for a promotion. Warns of those that do not tell their limit.
+/// Names the nodes whose memory is too small for a promotion. Warns of those that do not report their limit.
 fn find_shortage(cluster: &[String]) -> Result<Option<String>, String> {
     let survey = Survey::take_answered(cluster)?;
     let facts = facts(&survey, &[]);
@@ -161,7 +162,7 @@ fn find_shortage(cluster: &[String]) -> Result<Option<String>, String> {
     Ok(facts.memory_shortage())
 }
 
-/// Waits until the nodes can read the journal too, or until they have all that it had at the order.
+/// Waits until the nodes can read the journal too or, with `is_copy_needed`, have caught up with it.
 fn await_follower(
     cluster: &[String],
     ordered: &Ordered,
@@ -275,7 +276,7 @@ fn status(cluster: &[String], as_json: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// What `ctl status` says of the journal and the standby.
+/// Returns the lines of `ctl status` about the journal and the standby.
 pub(super) fn lines(facts: &Facts<'_>) -> Vec<String> {
     let closed = facts.is_closed().then(|| {
         "CLOSED to clients for a switch; 'kvorum ctl standby cancel' opens the cluster again."

@@ -1,4 +1,4 @@
-//! `kvorum ctl status`: what all nodes say, as one summary, or side by side.
+//! `kvorum ctl status`: the statuses of all nodes, as one summary or side by side.
 
 use std::time::{Duration, Instant};
 
@@ -14,14 +14,14 @@ use super::cluster::print_json;
 use super::survey::{Survey, at_once};
 use super::{headline, summary};
 
-/// The pause between two questions to a node that has not reached its milestones.
+/// The pause between two polls of a node whose replicas have not caught up with their primaries.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Asks the named nodes, and all that they know of, and prints what they say.
+/// Queries the named nodes and all that they know of, and prints their statuses.
 pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), String> {
     let survey = Survey::take(named);
     if json {
-        // Scripts find a node that answers in the first place.
+        // Put a node that answers first, where scripts look for one.
         let mut answers: Vec<_> = survey.all().collect();
         answers.sort_by_key(|answer| answer.status.is_none());
         print_json(&answers)?;
@@ -61,7 +61,7 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
     }
 }
 
-/// `--check`: prints the health as a monitoring plug-in does, and gives the exit code. `prepared` says
+/// Prints the health as a monitoring plug-in does (`--check`), and returns the exit code. `prepared` says
 /// whether this process could read its own certificates.
 pub(super) fn check(named: &[String], prepared: Result<(), String>) -> i32 {
     if let Err(reason) = prepared {
@@ -87,7 +87,7 @@ pub(super) fn check(named: &[String], prepared: Result<(), String>) -> i32 {
     code
 }
 
-/// The facts, once all replicas have reached their milestones or have had their time for it.
+/// Returns the health facts, after giving lagging replicas up to `LAG_MAX` to catch up.
 fn facts_with_lag<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a> {
     let facts = headline::facts(survey, routers);
     let (began, mut due) = (Instant::now(), facts.milestones());
@@ -106,7 +106,7 @@ fn facts_with_lag<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a
     Facts { due, ..facts }
 }
 
-/// The routers as a node sees them, if any has a link. This machine may not reach them.
+/// Fetches the routers' statuses through a node, since this machine may not reach the routers.
 fn routers(survey: &Survey) -> Vec<RouterView> {
     if survey.statuses().all(|node| node.routers.is_empty()) {
         return Vec::new();
@@ -121,7 +121,7 @@ fn routers(survey: &Survey) -> Vec<RouterView> {
         .routers
 }
 
-/// Whether the lines of the shards, the nodes or the backups explain a fault.
+/// Returns true if the lines about shards, nodes or backups already explain this kind of fault.
 fn has_own_lines(kind: Kind) -> bool {
     use Kind::{BackupFailed, NoMajority, NoPrimary, NodeDown, NodeNotReady, RunningTwice};
     matches!(
@@ -136,7 +136,7 @@ fn print_fault(fault: &Fault) {
     }
 }
 
-/// A healthy shard refuses the keys that it has lent to one without a primary.
+/// Prints the shards that refuse some keys because they have lent them to a shard without a primary.
 fn print_stuck_loans(survey: &Survey) {
     let groups = survey.statuses().flat_map(|status| &status.groups);
     for group in groups.filter(|group| group.role == "leader") {

@@ -11,7 +11,6 @@ use super::MANAGER;
 use super::survey::{Answer, Group, Survey};
 use super::{balance, ranges, together};
 
-/// Prints a line for each group and each node.
 pub(super) fn print(survey: &Survey) {
     for (id, group) in &survey.groups() {
         println!("  {}", line_of(*id, group, survey.layout.as_ref()));
@@ -40,7 +39,7 @@ pub(super) fn print(survey: &Survey) {
     }
 }
 
-/// A line for each replica that a primary brings up to date, and for each move that it sends.
+/// Returns a line for each replica that a primary brings up to date, and for each move that it sends.
 fn transfers(survey: &Survey, primary: &GroupStatus) -> impl Iterator<Item = String> {
     let running = primary
         .followers
@@ -71,7 +70,7 @@ fn transfers(survey: &Survey, primary: &GroupStatus) -> impl Iterator<Item = Str
     }))
 }
 
-/// The single zones and hosts that the cluster cannot do without. That may be as the operator wants it.
+/// Names each zone or host whose loss the cluster would not survive. The operator may intend that.
 fn survival_note(layout: &ClusterLayout) -> Option<String> {
     let zones = layout.vital_zones.iter().map(|zone| format!("zone {zone}"));
     let all: Vec<_> = zones
@@ -85,7 +84,7 @@ fn survival_note(layout: &ClusterLayout) -> Option<String> {
     })
 }
 
-/// The name of a node's host and its zone, as far as it has them, for the end of its line.
+/// Returns the name of a node's host and its zone, as far as it has them, for the end of its line.
 pub(super) fn labels_of(survey: &Survey, node: u64) -> String {
     let place = survey.place_of(node).unwrap_or_default();
     let labels = [("host", place.host_name()), ("zone", place.zone())];
@@ -94,14 +93,14 @@ pub(super) fn labels_of(survey: &Survey, node: u64) -> String {
     shown.concat()
 }
 
-/// The one-Redis ports of these nodes, if they have any.
+/// Returns the one-Redis ports of these nodes, if they have any.
 pub(crate) fn one_redis_line<'a>(nodes: impl Iterator<Item = &'a ProcessStatus>) -> Option<String> {
     let members = nodes.filter(|node| !node.removed);
     let addresses: Vec<_> = members.filter_map(|node| node.redis.as_deref()).collect();
     (!addresses.is_empty()).then(|| format!("one Redis at each of {}", addresses.join(", ")))
 }
 
-/// A group: what it has, and who has it.
+/// Formats the line of a group: its data, and the nodes of its replicas.
 fn line_of(id: u64, group: &Group<'_>, manager: Option<&ClusterLayout>) -> String {
     let (leader, newest) = (group.primary(), group.newest());
     let shard = manager.and_then(|manager| manager.shards.iter().find(|shard| shard.shard == id));
@@ -155,7 +154,7 @@ fn follower_of(leader: &GroupStatus, follower: &FollowerStatus) -> String {
     format!("{}{how}", follower.node)
 }
 
-/// A node of the cluster: where it is, and how it does.
+/// Formats the line of a member: its address and its state.
 pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String {
     let state = match survey.known(node) {
         _ if survey.is_drained(node) => "  drained".to_owned(),
@@ -186,7 +185,7 @@ pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String
     )
 }
 
-/// A named address at which no node of the cluster is.
+/// Formats the line of a named address at which no member of the cluster runs.
 pub(super) fn outsider_line(survey: &Survey, outsider: &Answer) -> String {
     let Some(status) = &outsider.status else {
         return outsider.error.clone().unwrap_or_default();

@@ -9,14 +9,14 @@ use super::cluster::{Access, give, layout, print_json, runs_text};
 
 #[derive(Subcommand)]
 pub(super) enum Together {
-    /// List the slots that the cluster has brought together, with the reasons
+    /// List the slots that the cluster keeps on one shard, with the reasons
     List,
     /// Move slots to one shard when requests use them together (the default)
     On,
-    /// Stop bringing slots together. Slots that are already together stay in place
+    /// Stop moving slots to one shard. Slots that are already together stay in place
     Off,
-    /// Release all slots that the cluster has brought together. If requests still use them
-    /// together, the cluster brings them together again
+    /// Release all slots that the cluster keeps on one shard. If requests still use them together, the
+    /// cluster brings them together again
     Forget,
 }
 
@@ -54,7 +54,7 @@ fn list(layout: &ClusterLayout, access: &Access) -> Result<(), String> {
     Ok(())
 }
 
-/// The line of `kvorum ctl status`, if there is anything to say.
+/// Returns the line of `kvorum ctl status`, if there is anything to say.
 pub(super) fn summary(layout: &ClusterLayout) -> Option<String> {
     let text = match (bundled(layout), layout.together.on == Some(false)) {
         (0, false) => return None,

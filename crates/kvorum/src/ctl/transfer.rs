@@ -11,17 +11,17 @@ use kvorum_transfer::progress::{self, Event};
 
 use crate::login::LoginFlags;
 
-/// How often progress is shown: in a terminal, where the line is written over, and elsewhere.
+/// The interval of progress updates in a terminal, which overwrites the line. `LINE_PAUSE` applies elsewhere.
 const LIVE_PAUSE: Duration = Duration::from_millis(200);
 const LINE_PAUSE: Duration = Duration::from_secs(5);
 
-/// The way to the nodes of the cluster that has these nodes or routers.
+/// Returns a connector to the cluster that has these nodes or routers.
 pub(super) fn connector_of(named: &[String], flags: &LoginFlags) -> Connector {
     flags.use_for_http();
     connector(named, flags.login())
 }
 
-/// The client addresses that a flag has `named`, or else those of the cluster's nodes.
+/// Returns the client addresses that a flag has `named`, or else those of the cluster's nodes.
 pub(super) fn addresses(
     cluster: &[String],
     named: &[String],

@@ -1,4 +1,4 @@
-//! `kvorum ctl upgrade`: holds the cluster's level, so that an upgrade can be undone, and ends that hold.
+//! `kvorum ctl upgrade`: holds the cluster's level, so that an upgrade can be rolled back, and ends the hold.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,17 +20,16 @@ const LOOK: Duration = Duration::from_millis(200);
 
 #[derive(Subcommand)]
 pub(super) enum Command {
-    /// Keep the cluster at its level until `finish`, so that all nodes can go back to their old program
+    /// Do not enable a new version's features until `finish`, so that all nodes can still be rolled back
     ///
     /// Run this before the last node is upgraded. The nodes may still run the old release.
     Hold,
-    /// Show each node's version, the cluster's level, and whether you can go back
+    /// Show each node's version, the cluster's feature level, and whether you can still roll back
     Status,
-    /// End the hold, and wait until all shards have the new level. After that there is no way back
+    /// End the hold, and wait until all shards have enabled the new features. After that you cannot roll back
     Finish,
 }
 
-/// The state of an upgrade.
 #[derive(Serialize)]
 struct Report {
     /// Whether an order or a node's flag keeps the level from rising.
@@ -39,9 +38,9 @@ struct Report {
     level: u32,
     /// The oldest release that can still run the cluster.
     oldest_release: String,
-    /// Whether all nodes answer, and every group has the level of their programs.
+    /// True if all nodes answer, and every group has the highest level that their binaries support.
     finished: bool,
-    /// The shards that get that level only when their pause has ended. They do not count for `finished`.
+    /// The paused shards, which get that level only after their pause. They do not count for `finished`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     paused: Vec<u64>,
     nodes: Vec<NodeReport>,
@@ -92,7 +91,7 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
     Ok(())
 }
 
-/// Whether a hold keeps the cluster below the level of some node's program.
+/// Returns true if a hold keeps the cluster below the level of some node's binary, so it can be rolled back.
 pub(crate) fn keeps_way_back(survey: &Survey) -> bool {
     let report = Report::of(survey);
     report.held && report.level < report.newest()
@@ -154,7 +153,7 @@ fn finish(named: &[String], before: &Report) -> Result<Report, String> {
     wait(named, &what, |report| report.finished && !report.held)
 }
 
-/// Only nodes of older programs do not report the order themselves.
+/// Reads the hold from the catalog if all nodes run older versions, which do not report it themselves.
 fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
     if !report.has_catalog() || report.holders().next().is_some() {
         return Ok(false);
@@ -166,7 +165,7 @@ fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
 fn catalog(named: &[String], order: Option<Order>) -> Result<Catalog, String> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
-    // A standby and a closed cluster serve only this name.
+    // A standby or a closed cluster serves only clients with this name.
     nodes.call(STANDBY_WRITER);
     Ok(match order {
         Some(order) => nodes.change_row(ROW, |_| order.row())?,
@@ -226,13 +225,13 @@ impl Report {
         }
     }
 
-    /// The highest level that the program of any answering node knows; 0 if none answers.
+    /// Returns the highest level that the binary of any answering node supports; 0 if none answers.
     fn newest(&self) -> u32 {
         let levels = self.nodes.iter().filter_map(|node| node.level_max);
         levels.max().unwrap_or(0)
     }
 
-    /// The answering nodes whose programs can hold an upgrade.
+    /// Returns the answering nodes whose binaries can hold an upgrade.
     fn holders(&self) -> impl Iterator<Item = &NodeReport> {
         let can_hold = |node: &&NodeReport| node.level_max >= Some(LEVEL_HOLDS);
         self.nodes.iter().filter(can_hold)

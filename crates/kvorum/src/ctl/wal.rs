@@ -1,5 +1,5 @@
-//! `kvorum ctl wal dump`: a node's log for people. Changes nothing, and needs no lock: a running node's log
-//! can be read too, up to where it was written when it was read.
+//! `kvorum ctl wal dump`: prints a node's log as text. It changes nothing and needs no lock, so it also works
+//! on a running node, up to the log's current end.
 
 use std::io::Write;
 use std::path::Path;
@@ -9,7 +9,6 @@ use kvorum_node::log::dump as dump_segment;
 use kvorum_server::disk::segments::{list, path_of};
 use kvorum_server::identity::Manifest;
 
-/// Prints every record of this directory's log.
 pub(crate) fn dump(dir: &Path) -> Result<(), String> {
     let manifest = Manifest::load(dir)?
         .ok_or_else(|| format!("{} is not a node's directory", dir.display()))?;
@@ -17,7 +16,7 @@ pub(crate) fn dump(dir: &Path) -> Result<(), String> {
         list(dir, 0).map_err(|error| format!("cannot read {}: {error}", dir.display()))?;
     let out = std::io::stdout().lock();
     match print(out, dir, manifest.log_salt, &segments) {
-        // Whoever reads has seen enough.
+        // The reader of the output, such as `head`, has exited.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
         result => result.map_err(|error| format!("cannot read {}: {error}", dir.display())),
     }

@@ -9,15 +9,14 @@ use kvorum_mapreduce::{Jobs, Result, command};
 use kvorum_server::config::Settings;
 use kvorum_server::control::http::jobs::ReadJobs;
 
-/// The commands.
 pub(crate) use kvorum_mapreduce::command::Options;
 
-/// Runs one of them. Workers are started by the same words.
+/// Runs a `kvorum mr` command. Worker processes are started as `kvorum mr ...` too.
 pub(crate) fn run(options: Options) -> Result<ExitCode> {
     command::run(options, Vec::new(), &["mr"])
 }
 
-/// What reads the jobs for a node's pages: as a client of that node, which knows where each of them is.
+/// Creates the reader of MapReduce jobs for a node's HTTP pages. It connects to that node as a client.
 pub(crate) fn pages(settings: &Settings) -> Arc<ReadJobs> {
     let mut address = settings.listen;
     match address {

@@ -15,7 +15,7 @@ const HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 pub(super) struct Certificates(PathBuf);
 
 impl Certificates {
-    /// Those of this directory. They need not be there yet.
+    /// Returns the certificate folder of `dir`, which need not exist yet.
     pub(super) fn of(dir: &Path) -> Self {
         let folder = dir.join("tls");
         Self(std::path::absolute(&folder).unwrap_or(folder))
@@ -25,7 +25,7 @@ impl Certificates {
         self.0.exists()
     }
 
-    /// Makes them unless the folder is there, checks them, and has this process trust them.
+    /// Creates the certificates if their folder is missing, checks them, and has this process trust them.
     pub(super) fn prepare(&self) -> Result<(), String> {
         if !self.exist() {
             self.make()?;
@@ -41,7 +41,7 @@ impl Certificates {
         tool?.install(report_on_stderr)
     }
 
-    /// The folder appears whole or not at all.
+    /// Generates the certificates. Their folder appears atomically.
     fn make(&self) -> Result<(), String> {
         let authority = Authority::new("kvorum up")?;
         let server = authority.issue("localhost", &HOSTS)?;
@@ -63,7 +63,7 @@ impl Certificates {
         write().map_err(|error| format!("cannot write {}: {error}", self.0.display()))
     }
 
-    /// What a node or a router is given.
+    /// Returns the TLS flags for a node or a router.
     pub(super) fn arguments(&self) -> Vec<String> {
         let files = [
             ("ca", "ca.crt"),
@@ -74,7 +74,7 @@ impl Certificates {
         files.map(argument).to_vec()
     }
 
-    /// The authority's file, as a word for a shell.
+    /// Returns the path of the authority's certificate, quoted for a shell.
     pub(super) fn authority(&self) -> String {
         quoted(&self.0.join("ca.crt").display().to_string())
     }

@@ -1,8 +1,8 @@
 //! When the nodes of `kvorum up` count as ready.
 //!
-//! The operator may have changed the cluster since it was made. A node that is drained, removed or damaged
+//! The operator may have changed the cluster since it was created. A node that is drained, removed or damaged
 //! never serves, and is not waited for. A node that joined later is not started here, and matters only if a
-//! shard has no primary without it. Nor is a replica waited for that loads while its shard has a primary.
+//! shard has no primary without it. Nor is a loading replica waited for while its shard has a primary.
 
 use crate::ctl::MANAGER;
 use crate::ctl::survey::Survey;
@@ -12,13 +12,13 @@ use crate::ctl::upgrade::keeps_way_back;
 pub(crate) struct Ready {
     /// The HTTP address of a node that is a working member.
     pub(super) http: String,
-    /// Its address for clients.
+    /// That node's client address.
     pub(super) client: String,
     /// A line for each node that does not serve, or still loads.
     pub(super) notes: Vec<String>,
 }
 
-/// Asks the nodes with these HTTP addresses, node 1 first; the error says what the cluster waits for.
+/// Checks the nodes at these HTTP addresses, node 1 first. An error says what the cluster is waiting for.
 pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     let survey = Survey::take(own);
     let later = survey.members.range(own.len() as u64 + 1..);
@@ -61,14 +61,14 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     })
 }
 
-/// The highest level of the nodes' binary, which under `bench scale --kvorum` is not the running one.
+/// Returns the highest level of the nodes' binary, which under `bench scale --kvorum` is not the running one.
 fn level_max(survey: &Survey) -> u32 {
     let levels = survey.statuses().map(|status| status.level_max);
     levels.max().unwrap_or(0)
 }
 
-/// A new cluster begins at the first level, where scripts reach only one shard. The level only rises
-/// while every group has a primary, and no upgrade is held.
+/// Returns true while a new cluster is still raising its level; at the first, scripts reach only one shard.
+/// The level only rises while every group has a primary, and no upgrade is held.
 fn is_level_rising(survey: &Survey) -> bool {
     let groups = survey.needed_groups().into_iter();
     let levels: Option<Vec<u32>> = groups
@@ -78,8 +78,8 @@ fn is_level_rising(survey: &Survey) -> bool {
         && !keeps_way_back(survey)
 }
 
-/// Nothing for a node that is ready, a line for one that only loads or will never serve, and an error for one
-/// that is waited for.
+/// Returns `None` for a ready node, a note for one that is only loading or will never serve, and an error for
+/// one that must be waited for.
 fn note_on(survey: &Survey, node: u64) -> Result<Option<String>, String> {
     let Some(member) = survey.member(node) else {
         return Ok(Some(format!("node {node} was removed from the cluster")));

@@ -11,22 +11,20 @@ use kvorum_server::identity::Manifest;
 use kvorum_server::router::http::RouterReport;
 use kvorum_server::secrets::Secrets;
 
-/// A router's process.
 pub(super) struct RouterProcess {
     port: u16,
-    /// The nodes, by their addresses for clients.
+    /// The nodes' client addresses, separated by commas.
     cluster: String,
-    /// Holds the cluster's secret, for its owner alone: all users can read arguments.
+    /// The private file that passes the cluster's secret, since all users can read a process's arguments.
     secret_file: PathBuf,
     flags: Vec<String>,
-    /// `None` once it has ended.
+    /// The running process; `None` once it has ended.
     child: Option<Child>,
-    /// When to start it again.
     pub(super) restart_at: Option<Instant>,
 }
 
 impl RouterProcess {
-    /// A router that is not started yet.
+    /// Prepares a router's process, without starting it.
     pub(super) fn new(port: u16, nodes: &[u16], dir: &Path, flags: Vec<String>) -> Self {
         let secret_file = dir.join("router.secret");
         let addresses: Vec<String> = nodes
@@ -43,8 +41,8 @@ impl RouterProcess {
         }
     }
 
-    /// Gives it the secret of the nodes in these directories, unless it has that. A node may have missed a
-    /// change.
+    /// Copies the newest secret in the nodes' `dirs` to the router's file. A single node may have missed a
+    /// rotation.
     pub(super) fn copy_secret<'a>(
         &self,
         dirs: impl DoubleEndedIterator<Item = &'a Path>,
@@ -57,7 +55,7 @@ impl RouterProcess {
             .map_err(|error| format!("cannot write {}: {error}", self.secret_file.display()))
     }
 
-    /// Starts it and says so.
+    /// Starts the router, and prints its process id and ports.
     pub(super) fn start(&mut self, program: &Path, dir: &Path) -> Result<(), String> {
         let child = super::process_of(program, &dir.join("router.log"))?
             .args(self.arguments())
@@ -75,7 +73,7 @@ impl RouterProcess {
         Ok(())
     }
 
-    /// The arguments with which anybody can start it.
+    /// Returns the arguments with which a user could start the router by hand.
     pub(super) fn arguments(&self) -> Vec<String> {
         let own = [
             "router".to_owned(),
@@ -89,7 +87,7 @@ impl RouterProcess {
         [&own[..], &self.flags].concat()
     }
 
-    /// Whether our own process gets requests to nodes; else why not.
+    /// Checks that our own router process answers, and can forward requests to nodes.
     pub(super) fn ready(&self) -> Result<(), String> {
         let http = format!("127.0.0.1:{}", self.port + 1);
         let report: RouterReport = get(&http, "/api/v1/status")?;
@@ -99,7 +97,7 @@ impl RouterProcess {
         report.reason.map_or(Ok(()), Err)
     }
 
-    /// How it ended, once.
+    /// Returns the exit status if the process has ended, but only once.
     pub(super) fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         self.child = None;
@@ -111,7 +109,7 @@ impl RouterProcess {
         self.child.is_some()
     }
 
-    /// Closes its standard input, which it takes as a SIGTERM.
+    /// Closes the router's standard input, which acts as a SIGTERM.
     pub(super) fn ask_to_stop(&mut self) {
         if let Some(child) = &mut self.child {
             drop(child.stdin.take());
@@ -125,7 +123,7 @@ impl RouterProcess {
     }
 }
 
-/// The cluster's secrets, from the directory of the node that has heard of the most changes.
+/// Loads the cluster's secrets from the directory of the node that has completed the most rotations.
 pub(super) fn newest_secrets<'a>(
     dirs: impl DoubleEndedIterator<Item = &'a Path>,
 ) -> Result<Secrets, String> {

@@ -18,13 +18,13 @@ const GRID: &str = "#e5e8eb";
 
 const WIDTH: f64 = 1000.0;
 const CAPTION_HEIGHT: f64 = 60.0;
-/// From the top of the image to that of the panels, and to their lower end.
+/// The y coordinates of the panels' top and bottom.
 const TOP: f64 = 110.0;
 const BOTTOM: f64 = 420.0;
 /// Characters of a caption that fit one line.
 const CAPTION_CHARS: usize = 150;
 
-/// Bar charts side by side.
+/// The number of bar charts in a row.
 const BAR_COLUMNS: usize = 3;
 /// The height of a bar, and the room between the bars of two sizes.
 const BAR: f64 = 14.0;
@@ -53,7 +53,6 @@ fn referred(point: &ReferencePoint) -> Row {
     (point.nodes, figures)
 }
 
-/// One of the two charts.
 struct Panel<'a> {
     left: f64,
     right: f64,
@@ -62,7 +61,7 @@ struct Panel<'a> {
     is_dashed: bool,
 }
 
-/// The image.
+/// Returns the chart as SVG.
 pub(crate) fn draw(result: &ScaleResult) -> String {
     let mut body = String::new();
     let bottom = match Comparison::of(&result.points) {
@@ -228,7 +227,7 @@ impl Panel<'_> {
     }
 }
 
-/// The names take the colours of [`LINES`] in order.
+/// Draws the legend. The names get the colours of [`LINES`] in order.
 fn legend(svg: &mut String, names: &[String]) {
     for (place, (name, (_, colour))) in names.iter().zip(LINES).enumerate() {
         let x = WIDTH / 2.0 - 70.0 * names.len() as f64 + 150.0 * place as f64;
@@ -262,7 +261,7 @@ fn escaped(text: &str) -> String {
     text.replace('>', "&gt;")
 }
 
-/// The distance of the lines of the grid: 1, 2 or 5 and zeros, about five of them.
+/// Returns the spacing for about five grid lines: 1, 2 or 5 times a power of ten.
 fn step_for(highest: f64) -> f64 {
     let rough = highest / 5.0;
     let ten = 10f64.powf(rough.log10().floor());
@@ -280,7 +279,7 @@ fn short(value: f64) -> String {
     }
 }
 
-/// A text in lines that fit.
+/// Wraps a caption into lines of at most `CAPTION_CHARS`.
 fn wrapped(text: &str) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {

@@ -6,7 +6,6 @@ use super::options::Size;
 use super::result::{LoadPoint, Point};
 use crate::bench::keys::Distribution;
 
-/// Characters in a column of figures.
 const COLUMN_CHARS: usize = 13;
 
 /// The figures of one load at one size: the mean, if the size was measured several times.
@@ -30,7 +29,6 @@ pub(super) struct Comparison<'a> {
     pub(super) rows: Vec<Row<'a>>,
 }
 
-/// Drops repeated items, and keeps the order.
 pub(super) fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<T> {
     let mut seen = Vec::new();
     for item in items {
@@ -42,7 +40,7 @@ pub(super) fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<
 }
 
 impl<'a> Comparison<'a> {
-    /// `None` for a result that has only reads and writes by number of nodes.
+    /// Builds the comparison. Returns `None` for a result with only reads and writes by number of nodes.
     pub(super) fn of(points: &'a [Point]) -> Option<Self> {
         let sizes = distinct(points.iter().map(Point::size));
         let runs = points.iter().flat_map(|point| &point.loads);

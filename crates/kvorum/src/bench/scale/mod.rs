@@ -1,13 +1,13 @@
-//! `kvorum bench scale`: how much clusters of several sizes do, all on this machine.
+//! `kvorum bench scale`: the throughput of clusters of several sizes, all on this machine.
 //!
 //! For each size a new cluster is started, by default with one shard for each node, so that each is primary
 //! of one. Then the clients send each load in turn: by default GET, and after that SET. Each client belongs
 //! to one node. At a cluster port it asks only for keys that its node serves, at a one-Redis port for any.
 //!
-//! On one machine more nodes share the same processors, and do not do more. What can be seen so is what a
-//! request costs. With a slice for each node ([`slices`]) every node has as much as it would have at any
-//! other size, as on machines of their own: that shows how a cluster grows. A node with a tenth of a
-//! processor is ten times slower in everything, so its election timeout is ten times as long.
+//! On one machine, more nodes share the same CPUs and gain no throughput; such a run shows only the cost of a
+//! request. With a fixed CPU share for each node ([`slices`]), a node has the same capacity at every size, as
+//! on a machine of its own: that shows how a cluster scales. A node with a tenth of a CPU is ten times slower
+//! in everything, so its election timeout is ten times as long.
 
 pub(super) mod chart;
 mod loads;
@@ -36,21 +36,20 @@ use super::{RunOptions, write};
 use crate::shards::REPLICAS_DEFAULT;
 use crate::up::{self, Cluster};
 
-/// The shortest election timeout of a node with a whole processor, in milliseconds.
+/// The minimum election timeout of a node with a whole CPU, in milliseconds.
 const ELECTION_MS: u64 = 500;
-/// The longest that a node takes.
+/// The longest election timeout that a node accepts.
 const ELECTION_MS_MAX: u64 = 60_000;
-/// Connections of a node that are not this program's load.
+/// The connections that a node allows beyond the benchmark's clients.
 const OTHER_CLIENTS: u32 = 100;
-/// How long all clients are at work before it counts: thousands of connections are taken first.
+/// The warm-up time before a measurement, in which the nodes accept thousands of connections.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// How long primaries may take to be spread over the nodes.
 const HOME_PATIENCE: Duration = Duration::from_secs(90);
 const LOOK: Duration = Duration::from_millis(100);
-/// How often a node is asked what it has counted. Under load it may be slow to answer.
+/// The maximum number of attempts to fetch a node's counters. Under load it may be slow to answer.
 const ASKED_MAX: u32 = 10;
 
-/// Measures all sizes; prints and writes the result.
 pub(super) fn run(options: &ScaleOptions) -> Result<(), String> {
     options.check()?;
     let binary = options.kvorum.iter().map(|path| path.display());
@@ -101,7 +100,7 @@ pub(super) fn run(options: &ScaleOptions) -> Result<(), String> {
     Ok(())
 }
 
-/// The slice that every node gets, if that was asked for; an error if the system does not permit it.
+/// Returns each node's CPU share, if `--cpu-per-node` is set. Fails if the system does not permit it.
 fn permitted_slice(options: &ScaleOptions) -> Result<Option<Slice>, String> {
     let Some(part) = options.cpu_per_node else {
         return Ok(None);
@@ -111,7 +110,7 @@ fn permitted_slice(options: &ScaleOptions) -> Result<Option<Slice>, String> {
     Ok(Some(slice))
 }
 
-/// A warning, if the machine cannot give all slices and the clients theirs.
+/// Returns a warning if the machine has too few CPUs for all nodes' shares plus the clients.
 fn overbooked(options: &ScaleOptions, slice: Option<Slice>) -> Option<String> {
     let most = options.nodes_max();
     let wanted = f64::from(most) * slice?.processors;
@@ -129,7 +128,7 @@ fn election_ms(slice: Option<Slice>) -> u64 {
     ((ELECTION_MS as f64 / processors) as u64).min(ELECTION_MS_MAX)
 }
 
-/// One size: a new cluster, which is gone afterwards.
+/// Measures one size on a new cluster, and removes that cluster afterwards.
 fn measure_size(options: &ScaleOptions, settings: &Settings, size: Size) -> Result<Point, String> {
     let Size { nodes, shards } = size;
     eprintln!("nodes: {nodes}, shards: {shards}");
@@ -140,7 +139,7 @@ fn measure_size(options: &ScaleOptions, settings: &Settings, size: Size) -> Resu
     let clients = settings.clients + OTHER_CLIENTS;
     let arguments = [
         ("--election-ms", settings.election_ms.to_string()),
-        // It must be at least ten of those.
+        // This must be at least ten election timeouts.
         ("--node-dead-ms", (settings.election_ms * 100).to_string()),
         ("--max-clients", clients.to_string()),
     ];
@@ -157,7 +156,7 @@ fn measure_size(options: &ScaleOptions, settings: &Settings, size: Size) -> Resu
     );
     up::check(&cluster)?;
     let mut cluster = Cluster::new(cluster)?;
-    // They can only be removed when the nodes have ended.
+    // The control groups can only be removed when the nodes have ended.
     let mut slices = settings.slice.map(|_| Slices::new()).transpose()?;
     let point = runtime
         .block_on(cluster.begin())
@@ -169,7 +168,7 @@ fn measure_size(options: &ScaleOptions, settings: &Settings, size: Size) -> Resu
     point
 }
 
-/// Writes every key, and then limits the nodes. Returns the options of a cluster client.
+/// Writes every key, and then limits the nodes' CPU time. Returns the options of a cluster client.
 fn prepare(
     settings: &Settings,
     size: Size,
@@ -213,7 +212,6 @@ fn prepare(
     Ok(run)
 }
 
-/// Measures each load with each distribution.
 fn measure_loads(
     options: &ScaleOptions,
     size: Size,
@@ -294,7 +292,7 @@ fn status(http: &str) -> Option<NodeStatus> {
     get::<ProcessStatus>(http, "/api/v1/status").ok()?.status
 }
 
-/// Waits until the primaries are spread evenly. After some time it is measured as it is.
+/// Waits until the primaries are spread evenly over the nodes, or until a timeout.
 fn wait_for_home(http: &[&str], size: Size) {
     let begin = Instant::now();
     let (nodes, shards) = (usize::from(size.nodes), usize::from(size.shards));
@@ -316,14 +314,14 @@ fn wait_for_home(http: &[&str], size: Size) {
     }
 }
 
-/// What all nodes together have counted.
+/// The counters of all nodes, summed.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 struct Counted {
     replicated: u64,
     writes: u64,
 }
 
-/// Asks every node, each again until it answers: with one left out the sum would say nothing.
+/// Sums the counters of all nodes. Retries each node, since the sum is useless if one is missing.
 fn counted(http: &[&str], ask: impl Fn(&str) -> Option<NodeStatus>) -> Result<Counted, String> {
     let mut all = Counted::default();
     for http in http {
@@ -341,7 +339,7 @@ fn counted(http: &[&str], ask: impl Fn(&str) -> Option<NodeStatus>) -> Result<Co
     Ok(all)
 }
 
-/// How many copies were made of each write. What was written before the measurement and behind it counts too.
+/// Returns the replicated copies per write. That includes writes just before and after the measurement.
 fn copies(before: Counted, after: Counted) -> Result<f64, String> {
     let replicated = after.replicated.checked_sub(before.replicated);
     let writes = after.writes.checked_sub(before.writes);
@@ -425,7 +423,6 @@ pub(crate) struct ChartOptions {
     out: Option<PathBuf>,
 }
 
-/// Draws the chart of an earlier result, and prints its table.
 pub(super) fn redraw(options: &ChartOptions) -> Result<(), String> {
     let result = ScaleResult::read(&options.result)?;
     let beside = || options.result.with_extension("svg");

@@ -11,13 +11,12 @@ use crate::bench::keys::Distribution;
 use crate::bench::load::Load;
 use crate::shards::{Shards, shape};
 
-/// The ports of more nodes would overlap.
+/// The maximum number of nodes; the ports of more would overlap.
 const NODES_MAX: u16 = 49;
 
 #[derive(Args, Clone)]
 pub(crate) struct ScaleOptions {
-    /// Cluster sizes to measure: nodes, or nodes:shards. Without a number of shards, each node has
-    /// one
+    /// Cluster sizes to measure, each as NODES or NODES:SHARDS. By default there is one shard per node
     #[arg(
         long,
         value_name = "N[:SHARDS],...",
@@ -39,7 +38,7 @@ pub(crate) struct ScaleOptions {
         default_value = "uniform"
     )]
     pub(super) distribution: Vec<Distribution>,
-    /// Connect the clients to the nodes' one-Redis ports instead of their cluster ports
+    /// Connect the clients to the ports that serve the cluster as a single Redis, not to the cluster ports
     #[arg(long)]
     pub(super) one_redis: bool,
     /// Number of concurrent clients
@@ -73,10 +72,10 @@ pub(crate) struct ScaleOptions {
         value_parser = crate::bench::size::<1, 1_048_576>
     )]
     pub(super) value_size: u32,
-    /// Limit each node to this share of a processor, at most 1. Uses a control group and needs root
+    /// Limit each node to this share of one CPU, at most 1. Uses a control group (cgroup) and needs root
     #[arg(long, value_name = "PART", value_parser = part)]
     pub(super) cpu_per_node: Option<f64>,
-    /// Period of the control group, in milliseconds. It grows if a node's share of it is below 1 ms
+    /// Scheduling period for --cpu-per-node, in milliseconds. It grows if a node's share of it is below 1 ms
     #[arg(
         long, value_name = "MS", default_value_t = 5, requires = "cpu_per_node",
         value_parser = value_parser!(u32).range(1..=1000)
@@ -96,7 +95,6 @@ pub(crate) struct ScaleOptions {
     pub(super) json: bool,
 }
 
-/// The size of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Size {
     pub(super) nodes: u16,
@@ -142,7 +140,7 @@ impl ScaleOptions {
         }
     }
 
-    /// Whether reads and writes by number of nodes are not enough to show the result.
+    /// Returns true if the result needs a comparison of loads, not only reads and writes by number of nodes.
     pub(super) fn compares_loads(&self) -> bool {
         !self.loads.is_empty()
             || self.distribution != [Distribution::Uniform]

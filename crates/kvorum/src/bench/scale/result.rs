@@ -12,33 +12,31 @@ use super::slices::Slice;
 use crate::bench::keys::Distribution;
 use crate::bench::tally::Quantiles;
 
-/// What tells such a file from others.
+/// The tag that identifies a result file.
 const KIND: &str = "kvorum-scale";
 const VERSION: u32 = 1;
-/// The title of the chart.
 const TITLE: &str = "Key-Value Store Performance";
 
-/// One measurement of clusters of several sizes.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(crate) struct ScaleResult {
     kind: String,
     version: u32,
     pub(crate) title: String,
-    /// In Unix seconds.
+    /// The time of the measurement, in Unix seconds.
     pub(crate) measured_at: u64,
-    /// The version of the program.
+    /// The version of kvorum.
     kvorum: String,
     pub(crate) machine: Machine,
     pub(crate) settings: Settings,
     /// The line below the chart.
     pub(crate) caption: String,
-    /// What a reader should know to judge the figures.
+    /// Caveats that a reader needs to judge the figures.
     pub(crate) notes: Vec<String>,
     pub(crate) points: Vec<Point>,
     pub(crate) reference: Reference,
 }
 
-/// Where it was measured: nodes and clients on one machine.
+/// The machine that ran both the nodes and the clients.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(crate) struct Machine {
     pub(crate) processors: usize,
@@ -47,12 +45,12 @@ pub(crate) struct Machine {
     kernel: String,
 }
 
-/// How it was measured.
+/// The settings of the measurement.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(crate) struct Settings {
     /// The number of clients of the largest cluster.
     pub(crate) clients: u32,
-    /// Without it, every size has the same number of clients.
+    /// The clients per node; if `None`, every size has the same number of clients.
     #[serde(default)]
     pub(crate) clients_per_node: Option<u32>,
     /// Whether the clients use the nodes' one-Redis ports instead of their cluster ports.
@@ -63,7 +61,7 @@ pub(crate) struct Settings {
     pub(crate) keys: u64,
     pub(crate) key_bytes: u32,
     pub(crate) value_bytes: u32,
-    /// What each node could use; without it, all that the machine had.
+    /// Each node's CPU share; `None` if the nodes were not limited.
     pub(crate) slice: Option<Slice>,
     /// The shortest election timeout, in milliseconds; the longest is twice that.
     pub(crate) election_ms: u64,
@@ -82,11 +80,11 @@ pub(crate) struct Point {
     pub(crate) replicated_per_second: f64,
     pub(crate) read_latency: Quantiles,
     pub(crate) write_latency: Quantiles,
-    /// Processor time of all nodes together for one read, in microseconds.
+    /// CPU time of all nodes together for one read, in microseconds.
     pub(crate) cpu_per_read_us: f64,
-    /// The same for one write.
+    /// CPU time of all nodes together for one write, in microseconds.
     pub(crate) cpu_per_write_us: f64,
-    /// Of the processor time of clients and nodes together, what the clients used.
+    /// The clients' share of the CPU time of clients and nodes together.
     pub(crate) clients_cpu_share: f64,
     pub(crate) errors: u64,
     /// Empty if the fields above say it all: GET and SET of uniform keys, with a shard for each node.
@@ -118,7 +116,7 @@ pub(crate) struct LoadPoint {
     pub(crate) errors: u64,
 }
 
-/// Figures that were not measured here, to be shown beside.
+/// Reference figures that were not measured here, shown for comparison.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(crate) struct Reference {
     pub(crate) name: String,
@@ -134,7 +132,7 @@ pub(crate) struct ReferencePoint {
 }
 
 impl Reference {
-    /// The chart that this one is compared with.
+    /// Returns the built-in reference figures.
     fn known() -> Self {
         const FIGURES: [(u16, f64, f64, f64); 4] = [
             (1, 15_000.0, 8_000.0, 6_500.0),
@@ -196,7 +194,6 @@ impl ScaleResult {
         }
     }
 
-    /// Reads a result file.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let text = fs::read_to_string(path)
             .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
@@ -258,7 +255,7 @@ fn mean_at(points: &[Point], nodes: u16) -> Option<Point> {
     })
 }
 
-/// What the figures say, in words.
+/// Summarises the figures in sentences.
 fn findings(points: &[Point]) -> Vec<String> {
     let at = |nodes| mean_at(points, nodes);
     let ratio = |new: f64, old: f64| new / old.max(1e-9);

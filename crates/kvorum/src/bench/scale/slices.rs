@@ -1,9 +1,9 @@
-//! A fixed part of a processor for each node, by the kernel's control groups: so one machine shows how a
-//! cluster grows that would need many.
+//! A fixed CPU share (a *slice*) for each node, enforced by control groups. So one machine can show how a
+//! cluster of many would scale.
 //!
-//! A group may run for a *quota* in each *period*. The period should be short: a node that has used its
-//! quota up stands still until the next one begins, and with it everything that waits for its answer. The
-//! kernel takes no quota under a millisecond, so the smallest slices have longer periods.
+//! A group may run for a *quota* in each *period*. The period should be short: a node that has used up its
+//! quota is frozen until the next one begins, and so is everything that waits for its answer. The kernel
+//! accepts no quota under a millisecond, so the smallest slices have longer periods.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,22 +13,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::bench::write;
 
-/// The least that the kernel takes.
+/// The smallest CPU quota that the kernel accepts.
 const QUOTA_US_MIN: u32 = 1000;
 
-/// What each node may use.
+/// The CPU share of one node.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Slice {
-    /// Of one processor.
+    /// The share as a fraction of one CPU.
     pub(crate) processors: f64,
-    /// So many microseconds...
+    /// The CPU time that the node may use in each period.
     pub(crate) quota_us: u32,
-    /// ...of each so many.
+    /// The length of the period.
     pub(crate) period_us: u32,
 }
 
 impl Slice {
-    /// The period is longer than `period_us` if the kernel's smallest quota demands it.
+    /// Computes the quota for a CPU share. Lengthens the period if the kernel's smallest quota demands it.
     pub(crate) fn of(processors: f64, period_us: u32) -> Self {
         let quota_us = (f64::from(period_us) * processors).round() as u32;
         if quota_us >= QUOTA_US_MIN {
@@ -46,14 +46,14 @@ impl Slice {
     }
 }
 
-/// The two generations of the kernel's interface.
+/// The version of the cgroup interface.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Generation {
     One,
     Two,
 }
 
-/// Groups with one node each. They are removed when this is dropped, if their processes have ended.
+/// Control groups with one node each. Dropping this removes them, if their processes have ended.
 #[derive(Debug)]
 pub(crate) struct Slices {
     generation: Generation,
@@ -62,7 +62,7 @@ pub(crate) struct Slices {
 }
 
 impl Slices {
-    /// Finds out where groups can be made.
+    /// Finds the cgroup hierarchy of the CPU controller.
     pub(crate) fn new() -> Result<Self, String> {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         let (generation, root) =
@@ -78,7 +78,7 @@ impl Slices {
         Ok(slices)
     }
 
-    /// In the second generation a group's children are limited only if it says so.
+    /// Enables the CPU controller for child groups, which cgroup v2 requires.
     fn hand_down(&self) -> Result<(), String> {
         let path = self.root.join("cgroup.subtree_control");
         let now = fs::read_to_string(&path).unwrap_or_default();
@@ -88,13 +88,13 @@ impl Slices {
         }
     }
 
-    /// Gives a process, with all its threads, its slice.
+    /// Moves a process, with all its threads, into a new control group with this CPU share.
     pub(crate) fn put(&mut self, process: u32, slice: Slice) -> Result<(), String> {
         let group = self.make(&format!("kvorum-bench-{process}"), slice)?;
         write(&group.join("cgroup.procs"), &process.to_string())
     }
 
-    /// Makes a group with this slice.
+    /// Creates a control group with this CPU share.
     pub(crate) fn make(&mut self, name: &str, slice: Slice) -> Result<PathBuf, String> {
         let group = self.root.join(name);
         fs::create_dir(&group)
@@ -126,14 +126,14 @@ impl Drop for Slices {
     }
 }
 
-/// Where the groups for processor time are, by the list of what is mounted.
+/// Finds the mount point of the cgroup CPU controller in the list of mounts.
 fn controller(mounts: &str) -> Option<(Generation, PathBuf)> {
     let rows = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
         Some((fields.next()?, fields.next()?, fields.next()?))
     });
     let mut rows: Vec<_> = rows.collect();
-    // Where both generations are mounted the processor belongs to the first one, if that has it.
+    // If both cgroup versions are mounted, prefer v1 if it has the CPU controller.
     rows.sort_by_key(|(_, kind, _)| *kind);
     rows.into_iter()
         .find_map(|(place, kind, options)| match kind {
