@@ -17,7 +17,7 @@ pub struct Address {
 }
 
 impl Address {
-    /// Fails if the URL names one database, although this flag is about all.
+    /// Fails if the URL names a single database, since `flag` applies to all databases.
     pub(crate) fn refuse_database(&self, flag: &str) -> Result<()> {
         match self.database {
             0 => Ok(()),
@@ -64,13 +64,13 @@ impl FromStr for Address {
     }
 }
 
-/// The login by the arguments of AUTH.
+/// Builds a login from the arguments of AUTH: a password, or a user and a password.
 fn login_of(mut words: Vec<String>) -> Login {
     let password = words.pop();
     Login::new(words.pop(), password)
 }
 
-/// Text in which `%` and two digits stand for a byte.
+/// Decodes percent-encoded text.
 fn unescaped(text: &str) -> Option<String> {
     let mut parts = text.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();

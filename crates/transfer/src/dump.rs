@@ -23,25 +23,24 @@ use crate::streams::Words;
 use crate::target::is_unfinished;
 use crate::{fields, parts};
 
-/// A collection of up to this size is read by one command, and so at one moment. About as much is asked for
-/// at once.
+/// A collection up to this size is read by one command, and so atomically. One batch requests about as much.
 const WHOLE_BYTES: u64 = 4 << 20;
-/// How often a key is read again that clients replace meanwhile.
+/// The maximum number of rereads of a key that clients keep replacing.
 const TIMES_AGAIN: u32 = 100;
-/// How often a list is read again that clients change meanwhile: each pop moves all its indexes.
+/// The maximum number of rereads of a list that clients keep changing: each pop shifts all its indexes.
 const LIST_TIMES_AGAIN: u32 = 2;
 
-/// The deadline of a key that a file of differences names as gone. Redis passes over it.
+/// The expiry time that marks a key as deleted in a differential file. Redis skips such a key.
 pub(crate) const GONE: i64 = 0;
 
 /// The server that will load a file.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Server {
-    /// How it lays out streams.
+    /// The server's encoding of streams.
     pub dialect: Dialect,
-    /// `None` if nobody has named the server: then fields must not have deadlines.
+    /// The server's RDB version; `None` if the operator named no server. Then hash fields must not expire.
     pub(crate) version: Option<Version>,
-    /// Whether it has XNACK and XADD IDMP.
+    /// True if the server has XNACK and XADD IDMP.
     pub(crate) has_extended_streams: bool,
 }
 
@@ -71,7 +70,7 @@ pub(crate) fn scratch_file(folder: &Path) -> Result<(File, PathBuf)> {
     Ok((file, path))
 }
 
-/// A file that is being written.
+/// An RDB file that is being written.
 pub(crate) struct Dump<'a> {
     file: &'a File,
     path: &'a Path,
@@ -80,13 +79,13 @@ pub(crate) struct Dump<'a> {
     has_extended_streams: bool,
     database: u64,
     pub(crate) progress: &'a mut Progress,
-    /// So many bytes of the file are in the progress.
+    /// The bytes of the file that were already reported as progress.
     counted: u64,
     /// Keys that were read in parts while clients changed them.
     pub(crate) changed: Named,
     /// Streams that only servers of the chosen dialect can read.
     pub(crate) unportable: Named,
-    /// Hashes whose deadlines the version cannot hold.
+    /// Hashes whose fields' expiry times this RDB version cannot hold.
     pub(crate) endless: Named,
     /// Streams with state that only Redis 8.8 holds.
     pub(crate) simplified: Named,
@@ -148,7 +147,7 @@ impl<'a> Dump<'a> {
         })
     }
 
-    /// Writes all keys in these pages of a view. One that is gone becomes a key that ended at [`GONE`].
+    /// Writes all keys in these pages of a view. A deleted key is written as one that expired at [`GONE`].
     pub(crate) fn add_pages(&mut self, mut pages: Pages<'_, '_>) -> Result<()> {
         while let Some(head) = pages.key()? {
             let (database, key) = parts_of(&head.name);
@@ -195,7 +194,7 @@ impl<'a> Dump<'a> {
         self.writer.library(source);
     }
 
-    /// Ends the file, and gives its length.
+    /// Finishes the file, and returns its length.
     pub(crate) fn finish(self) -> Result<u64> {
         self.progress.end();
         let len = self
@@ -297,7 +296,7 @@ impl<'a> Dump<'a> {
         self.modules.skips_others
     }
 
-    /// Whether the file holds the deadlines that the fields of this key have.
+    /// Returns true if the file can hold the expiry times of this hash's fields. Reports the key otherwise.
     fn holds_deadlines(&mut self, key: &[u8]) -> Result<bool> {
         let name = name_in(self.database, key);
         let version = self.version.ok_or_else(|| needs_server(&name))?;
@@ -314,7 +313,7 @@ impl<'a> Dump<'a> {
         bytes: u64,
         time: u32,
     ) -> Result<()> {
-        // A file says at the beginning of a hash whether its fields have deadlines.
+        // An RDB file states at the start of a hash whether its fields expire, so such a hash is rewritten.
         match self.in_parts(store, what, (bytes, time), None) {
             Err(Error::FieldDeadline) => {
                 self.writer.take_back();
@@ -325,7 +324,8 @@ impl<'a> Dump<'a> {
         }
     }
 
-    /// `is_timed` says whether deadlines of fields are written; `None` if none is expected.
+    /// Writes a large value in parts. `is_timed` says whether fields' expiry times are written; `None` if
+    /// none is expected.
     fn in_parts(
         &mut self,
         store: &mut impl Store,
@@ -392,7 +392,7 @@ impl<'a> Dump<'a> {
     }
 }
 
-/// The error for a hash whose fields have deadlines, if nobody has named the server.
+/// Returns the error for a hash with expiring fields, if the operator named no server.
 pub(crate) fn needs_server(name: &str) -> Error {
     failed!(
         "fields of {name} have deadlines, which Redis and Valkey keep differently: name the server \
@@ -424,7 +424,7 @@ fn ask_end(key: &[u8]) -> Request {
     Request::new(key, &[b"PEXPIRETIME", key])
 }
 
-/// `None` if the key is gone; otherwise its deadline, if it has one.
+/// Parses a key's expiry time: `None` if the key is gone, `Some(None)` if it does not expire.
 fn end_in(store: &impl Store, reply: &[u8]) -> Result<Option<Option<i64>>> {
     let told = Elements::new(reply)
         .integer()

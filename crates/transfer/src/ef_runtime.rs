@@ -38,18 +38,18 @@ impl FromStr for EfRuntime {
     }
 }
 
-/// A field with a graph, within the words of a definition.
+/// An HNSW field, located within the arguments of an index definition.
 struct Graph {
     name: Vec<u8>,
-    /// The place of the number of words that its options have.
+    /// The position of the argument that counts the field's options.
     count_at: usize,
     count: usize,
-    /// The place of the value of EF_RUNTIME.
+    /// The position of the value of EF_RUNTIME.
     value_at: Option<usize>,
 }
 
 impl Import {
-    /// Gives each field with a graph its EF_RUNTIME, before the indexes are copied.
+    /// Gives each HNSW field its EF_RUNTIME, before the indexes are copied.
     pub(crate) async fn complete_indexes(
         &mut self,
         indexes: &mut Indexes,
@@ -64,7 +64,7 @@ impl Import {
         }
         for (index, words) in &mut indexes.0 {
             let there = self.index_in_target(index).await?.unwrap_or_default();
-            // From the last field on, so that an insertion moves no place that is still needed.
+            // Go backwards, so that an insertion shifts no position that is still needed.
             for graph in graphs(words).into_iter().rev() {
                 let existing = graphs(&there)
                     .into_iter()
@@ -100,7 +100,7 @@ impl Graph {
         parsed(words.get(self.value_at?)?)
     }
 
-    /// Puts a new option last, where kvorum's FT.INFO has it, so that equal definitions have equal words.
+    /// Sets EF_RUNTIME. A new option goes last, as in kvorum's FT.INFO, so that equal definitions match.
     fn set(&self, words: &mut Words, value: Vec<u8>) {
         if let Some(at) = self.value_at {
             words[at] = value;
@@ -112,7 +112,7 @@ impl Graph {
     }
 }
 
-/// The value for a field. Warns if it may not be the one that the operator expects.
+/// Chooses a field's EF_RUNTIME. Warns if it may not be the one that the operator expects.
 fn choose((index, field): (&[u8], &[u8]), known: Option<u32>, given: &[EfRuntime]) -> u32 {
     let given_for = |index: Option<&[u8]>| {
         let found = given
@@ -145,7 +145,7 @@ fn choose((index, field): (&[u8], &[u8]), known: Option<u32>, given: &[EfRuntime
     }
 }
 
-/// Finds the fields with graphs in words from FT.INFO, where every field has AS.
+/// Finds the HNSW fields in a definition that was built from FT.INFO, where every field has AS.
 fn graphs(words: &[Vec<u8>]) -> Vec<Graph> {
     let graph_at = |(at, head): (usize, &[Vec<u8>])| {
         let is_graph = head[0] == b"AS" && head[2] == b"VECTOR" && head[3] == b"HNSW";

@@ -9,9 +9,9 @@
 
 use serde_json::Value;
 
-/// The doubles between two equivalent floats. Numbers of up to 15 digits are always further apart.
+/// The largest distance of two equivalent floats, in ULPs. Numbers of up to 15 digits are further apart.
 const STEPS_MAX: u64 = 4;
-/// The digits that tell all floats of 32 bits apart.
+/// The number of digits that distinguishes all 32-bit floats.
 const NARROW_DIGITS_MAX: usize = 9;
 /// The significant bits and the least exponent of float32, float16 and bfloat16.
 const NARROW_TYPES: [(i32, i32); 3] = [(24, -126), (11, -14), (8, -126)];
@@ -44,7 +44,7 @@ fn is_same_value(source: &Value, cluster: &Value) -> bool {
     }
 }
 
-/// `None` unless both are floats: integers must be equal.
+/// Returns both values as floats, or `None` unless both are floats: integers must be equal.
 fn floats(one: &Value, other: &Value) -> Option<(f64, f64)> {
     (one.as_f64().zip(other.as_f64())).filter(|_| one.is_f64() && other.is_f64())
 }
@@ -53,7 +53,7 @@ fn is_near((one, other): (f64, f64)) -> bool {
     one.to_bits().abs_diff(other.to_bits()) <= STEPS_MAX
 }
 
-/// Whether `exact` is a value of a narrow type, and `printed` is that value with fewer digits.
+/// Returns true if `exact` is a value of a narrow type, and `printed` is that value with fewer digits.
 fn is_narrow_spelling((printed, exact): (f64, f64)) -> bool {
     let shortened =
         |value: f64, decimals: usize| format!("{value:.decimals$e}").parse().unwrap_or(value);

@@ -11,18 +11,16 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// Why a transfer has failed. The text is for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The cluster gives no reply.
+    /// The cluster does not reply.
     #[error(transparent)]
     Cluster(#[from] kvorum_client::Error),
-    /// The source of an import gives no reply.
+    /// The source of an import does not reply.
     #[error("the source: {0}")]
     Source(#[source] kvorum_client::Error),
     /// The source of an import has answered a command with an error.
     #[error("the source {server} refuses {command}: {reply}")]
     SourceRefuses {
-        /// The source's address.
         server: String,
-        /// The command's name.
         command: String,
         /// The text of the error reply.
         reply: String,
@@ -48,7 +46,7 @@ pub enum Error {
     /// The cluster's memory is full; with its error reply.
     #[error("the target refuses to write: {0}")]
     OutOfMemory(String),
-    /// No node has a pinned view, or the earlier view that differences rest on.
+    /// No node still has a pinned view, or the earlier view that a differential backup builds on.
     #[error(
         "no node has the view of a shard any more: its replicas were restarted or replaced, or the shard \
          was removed. Run the command again"
@@ -57,7 +55,7 @@ pub enum Error {
     /// A client has replaced a value that was read in parts.
     #[error("the value was replaced while it was read")]
     Replaced,
-    /// A hash that was begun in a file as one without deadlines has some.
+    /// A hash that was begun in the file as one without expiring fields turns out to have some.
     #[error("a field has a deadline")]
     FieldDeadline,
     /// The source's stream cannot be followed from the stored position, for this reason.
@@ -90,12 +88,12 @@ impl Error {
         Self::Reply(reply_text(reply))
     }
 
-    /// Whether this is an error reply that begins with this text.
+    /// Returns true if this is an error reply that begins with this text.
     pub(crate) fn is_reply(&self, prefix: &str) -> bool {
         matches!(self, Self::Reply(reply) | Self::SourceRefuses { reply, .. } if reply.starts_with(prefix))
     }
 
-    /// Whether a server is only down or busy, so that a later try may succeed.
+    /// Returns true if a server is only down or busy, so that a later try may succeed.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Cluster(error) | Self::Source(error) => !error.is_denied(),
@@ -108,7 +106,7 @@ impl Error {
         }
     }
 
-    /// Whether a read has failed only since the key does not hold that value, or no longer.
+    /// Returns true if a read failed only because the key no longer holds the expected value.
     pub(crate) fn is_replaced(&self) -> bool {
         let replies = ["WRONGTYPE", "NOGROUP", "ERR no such key", "ERR not found"];
         matches!(self, Self::Replaced) || replies.iter().any(|prefix| self.is_reply(prefix))

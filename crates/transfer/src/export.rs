@@ -1,6 +1,6 @@
 //! Writes the keys and the libraries of a cluster into an RDB file.
 //!
-//! It reads views of one moment ([`crate::moment`]). Where it cannot have those, it reads key after key.
+//! It reads point-in-time views ([`crate::moment`]). If it cannot get those, it reads one key after another.
 //!
 //! The file gets its name only when it is complete and on the disk, so an earlier export stays until then.
 
@@ -28,11 +28,10 @@ use crate::report::Named;
 use crate::store::Cluster;
 use crate::target::Target;
 
-/// What an export does.
+/// The options of an export.
 pub struct Options {
     /// Client addresses of routers or nodes.
     pub from: Vec<String>,
-    /// The file to write.
     pub to: PathBuf,
     /// Only keys that match this SCAN pattern are written, and no libraries.
     pub pattern: Option<String>,
@@ -45,21 +44,18 @@ pub struct Options {
 /// How an export ended.
 #[derive(Serialize)]
 pub struct Report {
-    /// The number of keys in the file.
     pub keys: u64,
-    /// Libraries of functions.
+    /// The number of function libraries in the file.
     pub libraries: usize,
-    /// The length of the file.
     pub bytes: u64,
-    /// How long the export took.
     pub seconds: f64,
-    /// Why the file is not of one moment, if it is not.
+    /// Why the file is no point-in-time snapshot, if it is not.
     pub no_moment: Option<String>,
     /// Keys that were read in parts while clients changed them.
     pub changed: Named,
     /// Streams for which `--for` matters.
     pub unportable: Named,
-    /// Hashes that are written without the deadlines of their fields.
+    /// Hashes that are written without the expiry times of their fields.
     pub endless: Named,
     /// Streams that are written without the state of XNACK and XADD IDMP.
     pub simplified: Named,
@@ -69,7 +65,7 @@ pub struct Report {
 
 /// Writes the file. SIGINT and SIGTERM remove the unfinished file, and end the process.
 pub fn run(connector: &Connector, options: &Options) -> Result<Report> {
-    // A link keeps pointing to the file.
+    // Resolve a symbolic link, so that it keeps pointing to the new file.
     let path = options
         .to
         .canonicalize()
@@ -85,7 +81,7 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Report> {
             publish(&file, &unfinished, &path).map_err(unwritten(&path))?;
             Ok(report)
         });
-    // The first failure is the one to tell.
+    // Report the first failure, not that of the cleanup.
     report.inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
 
@@ -115,7 +111,7 @@ pub fn server_of(server: &str) -> Result<Server, &'static str> {
     })
 }
 
-/// Ends the program at a signal, without leaving the unfinished file behind.
+/// Waits for a signal, removes the unfinished file, and exits the process.
 async fn remove_at(kind: SignalKind, unfinished: PathBuf) {
     if let Ok(mut signals) = signal(kind)
         && signals.recv().await.is_some()
@@ -125,7 +121,7 @@ async fn remove_at(kind: SignalKind, unfinished: PathBuf) {
     }
 }
 
-/// Writes one moment, or else key after key.
+/// Writes a point-in-time snapshot if possible, and otherwise one key after another.
 fn write(
     cluster: &mut Cluster<'_>,
     connector: &Connector,

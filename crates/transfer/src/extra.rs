@@ -23,8 +23,8 @@ pub(crate) fn refuse_any(cluster: &mut Cluster<'_>, databases: Range<u8>) -> Res
     Ok(())
 }
 
-/// Reports those keys, or removes them if it `prunes`. `absent` gets some keys of a database, and gives the
-/// ones that the source lacks.
+/// Reports the cluster's extra keys, or removes them if `prunes` is set. `absent` gets some keys of a
+/// database, and returns those that the source lacks.
 pub(crate) fn find(
     cluster: &mut Cluster<'_>,
     (databases, pattern): (Range<u8>, Option<&str>),

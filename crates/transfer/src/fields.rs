@@ -1,7 +1,7 @@
-//! Deadlines of the fields of a hash: asked for beside its words, written with them, and compared.
+//! The expiry times of hash fields: fetching, writing and comparing them along with the fields.
 //!
-//! *Ends* are one number for each field, as HPEXPIRETIME tells them; none at all if every field is there and
-//! has no deadline.
+//! *Ends* are one number for each field, as HPEXPIRETIME returns them. The list is empty if every field
+//! exists and none expires.
 
 use kvorum_resp::answer::Elements;
 use kvorum_resp::request::put_words;
@@ -12,7 +12,7 @@ use crate::source::{NO_END, NO_KEY};
 use crate::streams::{Words, words};
 use crate::target::END_TOLERANCE_MS;
 
-/// Asks for the ends of the fields among these words of a hash.
+/// Appends an HPEXPIRETIME request for the fields in `pairs`, which alternates fields and values.
 pub(crate) fn put_ask(key: &[u8], pairs: &[&[u8]], out: &mut Vec<u8>) {
     let count = (pairs.len() / 2).to_string();
     let mut request = vec![&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()];
@@ -20,8 +20,8 @@ pub(crate) fn put_ask(key: &[u8], pairs: &[&[u8]], out: &mut Vec<u8>) {
     put_words(out, &request);
 }
 
-/// The ends in the reply to that. A server that does not know the command has none, nor has a key that holds
-/// something else by now.
+/// Parses the reply to HPEXPIRETIME. Returns no times if the server lacks the command, or the key is no
+/// longer a hash.
 pub(crate) fn ends_in(reply: &[u8]) -> Result<Vec<i64>> {
     let no_ends = [&b"-ERR unknown command"[..], b"-WRONGTYPE"];
     if no_ends.iter().any(|text| reply.starts_with(text)) {
@@ -38,7 +38,7 @@ pub(crate) fn ends_in(reply: &[u8]) -> Result<Vec<i64>> {
     Ok(ends)
 }
 
-/// Whether two servers tell the same ends.
+/// Returns true if two servers report the same expiry times, within a tolerance.
 pub(crate) fn are_same(found: &[i64], wanted: &[i64]) -> bool {
     let is_same = |(found, wanted): (&i64, &i64)| {
         found == wanted || found.min(wanted) >= &0 && found.abs_diff(*wanted) <= END_TOLERANCE_MS
@@ -46,8 +46,8 @@ pub(crate) fn are_same(found: &[i64], wanted: &[i64]) -> bool {
     found.len() == wanted.len() && found.iter().zip(wanted).all(is_same)
 }
 
-/// The commands that add words to a collection: one, or one for each run of fields with the same end. Fields
-/// that are gone are left out.
+/// Returns the commands that add elements to a collection: one, or one for each run of fields with the same
+/// expiry time. Fields that are gone are left out.
 pub(crate) fn adding(name: &[u8], kind: PlainType, all: &[&[u8]], ends: &[i64]) -> Vec<Words> {
     if ends.is_empty() {
         return vec![words(&kind.add(name, all))];

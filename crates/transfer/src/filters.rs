@@ -1,4 +1,4 @@
-//! Bloom filters: read with BF.SCANDUMP, and made with BF.LOADCHUNK.
+//! Bloom filters: read with BF.SCANDUMP, and written with BF.LOADCHUNK.
 
 use kvorum_rdb::Part;
 use kvorum_rdb::bloom::{CHUNK_BYTES, HEADER_CURSOR, Header, offset_of};
@@ -12,7 +12,7 @@ use crate::target::Target;
 
 pub(crate) const SCANDUMP: &[u8] = b"BF.SCANDUMP";
 
-/// How far a filter is read. Layers that it gains meanwhile are left out.
+/// The progress of reading a Bloom filter. Layers that it gains meanwhile are left out.
 #[derive(Default)]
 pub(crate) struct Chunks {
     cursor: u64,
@@ -21,14 +21,14 @@ pub(crate) struct Chunks {
 }
 
 impl Chunks {
-    /// The argument for the next request; `None` at the end.
+    /// Returns the cursor for the next BF.SCANDUMP; `None` at the end.
     pub(crate) fn cursor(&self) -> Option<Vec<u8>> {
         self.last
             .is_none_or(|last| self.cursor < last)
             .then(|| text(&self.cursor))
     }
 
-    /// Reads the reply to that request.
+    /// Parses a reply to BF.SCANDUMP, and advances the cursor.
     pub(crate) fn take<'a>(&mut self, reply: &'a [u8]) -> Result<Part<'a>> {
         self.next(reply)
             .map(|(cursor, chunk)| Part::Chunk(cursor, chunk))
@@ -50,7 +50,8 @@ impl Chunks {
     }
 }
 
-/// The commands that put a chunk into a new filter. Redis makes chunks of megabytes, often all zeros.
+/// Returns the commands that load a chunk into a new filter. Splits it and skips zeros, since Redis makes
+/// chunks of megabytes, often all zeros.
 pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<Item = Words> {
     let mut end = offset_of(cursor, chunk);
     chunk.chunks(CHUNK_BYTES as usize).filter_map(move |piece| {
@@ -63,7 +64,7 @@ pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<I
     })
 }
 
-/// A chunk's share of a sum that does not depend on where the chunks end.
+/// Returns a chunk's term of a digest that does not depend on the chunk boundaries.
 pub(crate) fn digest(cursor: u64, chunk: &[u8]) -> u64 {
     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
     // The bits per item are a logarithm of the error rate, whose last bit depends on the server's C library.

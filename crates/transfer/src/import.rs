@@ -1,12 +1,12 @@
 //! Copies and compares keys: the steps of every import, and the passes over a running server.
 //!
-//! Two passes over the keys of the source. The first copies, the second compares every value and deadline.
-//! Nothing is remembered between two runs: with `--replace` what is the same already is left alone, so an
-//! import that was interrupted, or whose source has changed since, goes on by being run again. That is right
-//! whatever happened in between, which a file with a position would not be.
+//! An import makes two passes over the keys of the source. The first copies, the second compares every value
+//! and expiry time. Nothing is remembered between two runs: with `--replace`, keys that are already equal are
+//! left alone. So an import that was interrupted, or whose source has changed since, resumes by being run
+//! again. That is correct whatever happened in between, which a saved position would not be.
 //!
-//! The source is only read, and may be written to meanwhile; what changes after it was copied is found by the
-//! second pass.
+//! The source is only read, and clients may write to it meanwhile. The second pass finds the keys that
+//! changed after they were copied.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,22 +26,21 @@ use crate::source::{Head, Load, NO_KEY, Reader, Record, Source};
 use crate::structured;
 use crate::target::{Put, Target, is_too_long};
 
-/// How often keys are copied or compared again that were written or ended meanwhile, and the pause before a
-/// comparison.
+/// How often a key that changed or expired meanwhile is copied or compared again.
 const TIMES_AGAIN: u32 = 5;
 const COMPARE_PAUSE: Duration = Duration::from_millis(300);
 /// A part of a large collection is sent in requests of about this size: one element may have megabytes.
 const REQUEST_BYTES: usize = 1 << 20;
-/// Keys that are named when an import is refused.
+/// The maximum number of keys that are named when an import is refused.
 const NAMED_MAX: usize = 3;
 
 pub(crate) const TOO_LONG: &str = "a value exceeds kvorum's size limit";
 
-/// What an import does.
+/// The options of an import.
 pub struct Options {
     /// Client addresses of routers or nodes.
     pub to: Vec<String>,
-    /// The login there.
+    /// The login at the target cluster.
     pub login: Login,
     /// Only keys that match this SCAN pattern are copied, and no libraries.
     pub pattern: Option<String>,
@@ -66,18 +65,18 @@ enum Task {
     Compare,
 }
 
-/// An import that is on its way.
+/// A running import.
 pub(crate) struct Import {
     pub(crate) target: Target,
-    /// It writes over what is there.
+    /// True if existing keys are overwritten.
     pub(crate) replaces: bool,
-    /// The target has keys, some of them perhaps as they should be: those are not written again.
+    /// True if the target has keys, so each key is compared first and not written again if it is equal.
     pub(crate) compares_first: bool,
     pub(crate) report: Report,
     pub(crate) progress: Progress,
-    /// Keys that are known to differ.
+    /// The keys that are known to differ, and so are not reported by the comparison.
     pub(crate) excused: BTreeSet<Vec<u8>>,
-    /// Keys that were not the same when they were compared.
+    /// The keys that differed at their first comparison, and are compared again.
     doubtful: Vec<Vec<u8>>,
 }
 
@@ -94,18 +93,18 @@ impl Import {
         }
     }
 
-    /// What is said when the copying fails.
+    /// Adds the progress, and advice on how to resume, to the error of a failed copy.
     pub(crate) fn interrupted(&self, error: &Error) -> Error {
         let copied = counted(self.progress.keys, "keys are copied");
         failed!("{error}\n{copied}; run the command with --replace to resume")
     }
 
-    /// A key of the selected database, for people.
+    /// Formats a key of the selected database for a message.
     pub(crate) fn name_of(&self, key: &[u8]) -> String {
         name_in(self.target.database().into(), key)
     }
 
-    /// Ends the import before it has begun if the target has some of the keys.
+    /// Fails before the import writes anything if the target already has some of the keys.
     pub(crate) async fn refuse_what_is_there(
         &mut self,
         sources: &mut [Source],
@@ -159,7 +158,7 @@ impl Import {
             if reader.changed.is_empty() {
                 break;
             }
-            // What is left in the end is found by the comparison.
+            // The comparison finds any keys that still differ after the last attempt.
             reader = Reader::of(reader.source, reader.changed);
         }
         Ok(())
@@ -183,13 +182,13 @@ impl Import {
             }
             Some(Put::There) => self.kept(key),
             Some(Put::Refused(why)) => self.refused(key, why),
-            // What is gone is none of the comparison's either.
+            // The key is gone, so the comparison will not see it either.
             None => {}
         }
         Ok(())
     }
 
-    /// Compares all keys, and those again that differ.
+    /// Compares all keys, and rechecks those that differ.
     pub(crate) async fn compare(
         &mut self,
         source: &mut Source,
@@ -210,7 +209,7 @@ impl Import {
                 if is_same || self.excused.contains(&key) {
                     break;
                 }
-                // It may be written to just now.
+                // A client may be writing the key just now.
                 sleep(COMPARE_PAUSE).await;
             }
             if !is_same && !self.excused.contains(&key) {
@@ -233,7 +232,7 @@ impl Import {
         Ok(())
     }
 
-    /// Does it with all keys that the reader finds. The next ones are read meanwhile.
+    /// Copies or compares all keys that the reader finds. The next keys are read concurrently.
     async fn pass(&mut self, reader: &mut Reader<'_>, task: Task) -> Result<()> {
         let mut load = reader.next().await?;
         while let Some(now) = load {
@@ -271,7 +270,7 @@ impl Import {
             };
         }
         if task == Task::Compare {
-            // What is gone at the source has to be gone at the target.
+            // Keys that are gone at the source must be gone at the target too.
             let gone = std::mem::take(&mut reader.gone);
             let there = self.target.there(gone).await?;
             let changed = std::mem::take(&mut reader.changed);
@@ -332,7 +331,7 @@ impl Import {
                 Put::Refused(why) => self.refused(&record.key, why),
             }
         }
-        // SCAN tells some keys twice: then it is there because it was just copied.
+        // SCAN returns some keys twice, and such a key exists only because it was just copied.
         let same = self.target.same(&there).await?;
         for (record, is_same) in there.into_iter().zip(same) {
             match is_same {
@@ -357,14 +356,14 @@ impl Import {
         self.excused.insert(key.to_vec());
     }
 
-    /// The target has another value under this key, and keeps it.
+    /// Records that the target keeps its own, different value for this key.
     pub(crate) fn kept(&mut self, key: &[u8]) {
         self.report.kept.insert(self.name_of(key));
         self.excused.insert(key.to_vec());
     }
 
-    /// Copies a large collection part by part. Whether it did, or knows why not: otherwise another value has
-    /// taken its place meanwhile.
+    /// Copies a large collection part by part. Returns false if another value replaced it meanwhile; true if
+    /// it was copied, or the reason against that was reported.
     async fn copy_large(&mut self, source: &mut Source, head: &Head) -> Result<bool> {
         if self.compares_first && self.is_same(source, head).await? {
             self.report.same += 1;
@@ -409,7 +408,7 @@ impl Import {
         Ok(true)
     }
 
-    /// Whether a string that is too long to be read whole is the same at the target.
+    /// Returns true if a string that is too long to be read whole is the same at the target.
     async fn is_same_string(&mut self, source: &mut Source, key: &[u8]) -> Result<bool> {
         for first in (0..).step_by(REQUEST_BYTES) {
             let [first, last] = [first, first + REQUEST_BYTES - 1].map(|at| at.to_string());
@@ -423,7 +422,7 @@ impl Import {
         self.target.ends(key, source.end(key).await?).await
     }
 
-    /// Whether a large collection is the same at the target.
+    /// Returns true if a large collection is the same at the target.
     async fn is_same(&mut self, source: &mut Source, head: &Head) -> Result<bool> {
         let there = (&head.key[..], head.kind);
         let end = source.end(&head.key).await?;
@@ -444,7 +443,7 @@ impl Import {
     }
 }
 
-/// Splits words into requests of about [`REQUEST_BYTES`]; `width` of them belong together.
+/// Splits arguments into requests of about [`REQUEST_BYTES`], keeping each group of `width` together.
 fn requests_of<'a, 'b>(words: &'b [&'a [u8]], width: usize) -> Vec<&'b [&'a [u8]]> {
     let (mut requests, mut begin, mut bytes) = (Vec::new(), 0, 0);
     for at in (0..words.len()).step_by(width) {

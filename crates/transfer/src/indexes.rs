@@ -1,4 +1,4 @@
-//! The definitions of search indexes, and how they come into the cluster.
+//! The definitions of search indexes, and how they are copied into the cluster.
 //!
 //! Their format in Redis's files changes with each release, so they are read from a running server, by
 //! FT.INFO. A backup has them as rows of the catalog.
@@ -20,17 +20,17 @@ use crate::report::{Report, name_of};
 use crate::source::Source;
 use crate::streams::{Words, texts};
 
-/// What a report says of the indexes in a file.
+/// The report's text for the indexes in a file.
 pub(crate) const IN_FILES: &str = "modules have search indexes, which are not read from files: run FT.CREATE \
     again, or import from the running server";
 const NOT_COPIED: &str = "search indexes are not copied";
 
-/// The words behind FT.CREATE, by the names of their indexes.
+/// The arguments of FT.CREATE, by index name.
 #[derive(Default)]
 pub(crate) struct Indexes(pub(crate) BTreeMap<Vec<u8>, Words>);
 
 impl Indexes {
-    /// Adds those of a server. One without search has none.
+    /// Adds the index definitions of a server. One without a search module has none.
     pub(crate) async fn add(&mut self, source: &mut Source, report: &mut Report) -> Result<()> {
         let listed = source.reply_to(&[b"FT._LIST"]).await?;
         if listed.starts_with(b"-NOPERM") {
@@ -49,7 +49,7 @@ impl Indexes {
     }
 }
 
-/// The command for the cluster, if this one of a replication stream changes indexes.
+/// Translates an index command of a replication stream for the cluster; `None` for other commands.
 pub(crate) fn replicated(command: &[&[u8]]) -> Option<Words> {
     let (name, rest) = command.split_first()?;
     let verb = name
@@ -62,7 +62,7 @@ pub(crate) fn replicated(command: &[&[u8]]) -> Option<Words> {
         .or(verb.strip_suffix(b"IFX"))
         .unwrap_or(verb)
     {
-        // The stream has a DEL for each document that goes with its index.
+        // The stream has its own DEL for each document that is dropped with its index.
         b"DROP" | b"DROPINDEX" => (&b"DROPINDEX"[..], rest.get(..1)?),
         verb @ (b"CREATE" | b"ALTER" | b"ALIASADD" | b"ALIASUPDATE" | b"ALIASDEL") => (verb, rest),
         _ => return None,
@@ -76,8 +76,8 @@ pub(crate) fn replicated(command: &[&[u8]]) -> Option<Words> {
 }
 
 impl Import {
-    /// Defines indexes in the cluster. One that is there with another definition ends the import before any
-    /// key is copied, unless the import replaces or `skips`.
+    /// Defines indexes in the cluster. An existing one with another definition ends the import before any key
+    /// is copied, unless the import replaces or `skips`.
     pub(crate) async fn copy_indexes(&mut self, indexes: &Indexes, skips: bool) -> Result<()> {
         for (name, words) in &indexes.0 {
             match self.index_in_target(name).await? {
@@ -102,7 +102,7 @@ impl Import {
                 .into_iter()
                 .chain(words.iter().map(Vec::as_slice));
             let reply = self.target.read(b"", &Vec::from_iter(create)).await?;
-            // A request that was sent again has met its own index.
+            // A retried request may have failed on the index that its first attempt created.
             match self.index_in_target(name).await? {
                 Some(_) => self.report.indexes += 1,
                 None => drop(self.report.refused.insert(shown(name), reply_text(&reply))),
@@ -177,7 +177,7 @@ pub(crate) fn restore_missing(
     Ok(added.iter().map(|(name, _)| name_of(&name[1..])).collect())
 }
 
-/// An index among the keys of a report.
+/// Formats an index's name for a report's list of keys.
 fn shown(name: &[u8]) -> String {
     format!("{} (index)", name_of(name))
 }

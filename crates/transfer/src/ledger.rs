@@ -13,7 +13,7 @@ use crate::store::{Cluster, Store};
 use crate::streams::texts;
 use crate::transaction::Transaction;
 
-/// A writer's hold on a checkpoint, which is stored as JSON.
+/// A writer's handle on a checkpoint, which is stored as JSON in a key.
 pub(crate) struct Ledger<T> {
     pub(crate) database: u8,
     key: &'static [u8],
@@ -51,8 +51,7 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
     }
 
     /// Runs the commands, and sets or removes the checkpoint. This happens once, however often it is called
-    /// with the same `next`. Gives the index and the error of each command that failed, unless the reply was
-    /// lost.
+    /// with the same `next`. Returns the index and error of each failed command, unless the reply was lost.
     pub(crate) fn commit(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -108,7 +107,7 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
     }
 }
 
-/// `None` if the watched key had changed.
+/// Returns the index and error of each failed command in a reply; `None` if the watched key had changed.
 fn failures_in(reply: &[u8]) -> Option<Vec<(usize, String)>> {
     let mut replies = Elements::new(reply);
     let failures =

@@ -1,9 +1,9 @@
-//! Moves data into a cluster and out of it. The binary has the flags and prints.
+//! Moves data into a cluster and out of it. The flags and the printing are in the binary's crate.
 //!
 //! | modules | job |
 //! |---|---|
 //! | [`live`], [`mod@file`] | copy a running Redis, or its RDB and AOF files |
-//! | [`survey`] | tell beforehand what kvorum would refuse of it |
+//! | [`survey`] | report beforehand which of its data kvorum would refuse |
 //! | [`follow`] | replicate a running Redis until the cut-over |
 //! | [`import`], `extra`, `logged` | the steps that imports share |
 //! | [`export`], [`backup`] | write RDB files of one moment; keep and restore backups |

@@ -1,4 +1,4 @@
-//! Libraries of functions: those of a server or of files, and how they come into the cluster.
+//! Function libraries: reading them from a server or from files, and copying them into the cluster.
 //!
 //! They are few and belong to no database, so they are held whole and copied before the keys.
 
@@ -13,26 +13,26 @@ use crate::report::name_of;
 use crate::streams::{lists, text_in};
 use crate::target::Target;
 
-/// The request whose reply [`Libraries::add_listed`] takes.
+/// The request whose reply [`Libraries::add_listed`] parses.
 pub(crate) const LIST: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
 
-/// How many bytes of sources are held, so that memory does not grow with a file: more than a cluster takes.
+/// The most source code that is held, so that memory does not grow with a file: more than a cluster accepts.
 /// The report names the first library beyond it as refused.
 const HELD_BYTES_MAX: usize = 16 << 20;
 const TOO_MANY: &str = "this library would take the libraries over kvorum's size limit";
 
-/// Sources by the names of their libraries.
+/// The source code of function libraries, by name.
 #[derive(Default)]
 pub(crate) struct Libraries {
     sources: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Of all sources together.
+    /// The size of all sources together.
     bytes: usize,
-    /// The name of the first one that found no room.
+    /// The name of the first library that exceeded `HELD_BYTES_MAX`.
     dropped: Option<Vec<u8>>,
 }
 
 impl Libraries {
-    /// Those that a cluster has.
+    /// Fetches the libraries of a cluster.
     pub(crate) async fn of_cluster(target: &mut Target) -> Result<Self> {
         let (reply, mut libraries) = (target.read(b"", &LIST).await?, Self::default());
         libraries
@@ -41,7 +41,7 @@ impl Libraries {
         Ok(libraries)
     }
 
-    /// Adds a library, in place of one of its name.
+    /// Adds a library, replacing any with the same name.
     pub(crate) fn add(&mut self, source: Vec<u8>) {
         let name = name_in_source(&source).to_vec();
         self.remove(&name);
@@ -53,7 +53,7 @@ impl Libraries {
         self.sources.insert(name, source);
     }
 
-    /// Adds those in a reply to [`LIST`]. A server that does not know the command has none.
+    /// Adds the libraries in a reply to [`LIST`]. A server that does not know the command has none.
     pub(crate) fn add_listed(&mut self, reply: &[u8]) -> Result<()> {
         if reply.starts_with(b"-") && !reply.starts_with(b"-ERR unknown") {
             return Err(Error::of_reply(reply));
@@ -64,7 +64,7 @@ impl Libraries {
         Ok(())
     }
 
-    /// Does what FUNCTION did with these arguments. A server logs only what took effect.
+    /// Applies a logged FUNCTION command with these arguments. A server logs only commands that took effect.
     pub(crate) fn replay(&mut self, words: &[Vec<u8>]) -> Result<()> {
         let is = |word: &[u8], wanted: &str| word.eq_ignore_ascii_case(wanted.as_bytes());
         match words {
@@ -95,8 +95,8 @@ impl Libraries {
 }
 
 impl Import {
-    /// Loads libraries into the cluster. One that is there with another source ends the import before it has
-    /// begun, unless the import replaces or `skips`.
+    /// Loads libraries into the cluster. An existing one with other code ends the import before it has begun,
+    /// unless the import replaces or `skips`.
     pub(crate) async fn copy_libraries(
         &mut self,
         libraries: &Libraries,
@@ -113,7 +113,7 @@ impl Import {
         for (name, source) in &libraries.sources {
             let differs = there.sources.get(name).is_some_and(|other| other != source);
             if self.replaces || !differs {
-                // The same one goes again too: an interrupted load may not have reached all shards.
+                // Load an identical library again too: an interrupted load may not have reached all shards.
                 due.push((name, source));
             } else if skips {
                 self.report.kept.insert(shown(name));
@@ -125,7 +125,7 @@ impl Import {
                 ));
             }
         }
-        // A function that has moved to another library is free only when its former one is replaced.
+        // Retry refusals: a function that changed its library is free only once the former one is replaced.
         let mut refused = Vec::new();
         for (name, source) in due {
             if self.load_library(source).await?.is_some() {
@@ -151,7 +151,7 @@ impl Import {
         Ok(())
     }
 
-    /// Tells why the cluster refuses the library, if it does. With REPLACE the request may be sent again.
+    /// Loads a library, and returns the cluster's refusal, if any. REPLACE makes the request idempotent.
     async fn load_library(&mut self, source: &[u8]) -> Result<Option<String>> {
         let words: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", source];
         let reply = self.target.read(b"", &words).await?;
@@ -161,12 +161,12 @@ impl Import {
     }
 }
 
-/// A library among the keys of a report.
+/// Formats a library's name for a report's list of keys.
 fn shown(name: &[u8]) -> String {
     format!("{} (library)", name_of(name))
 }
 
-/// The name of a library whose source begins with `#!lua name=NAME`. The name may stand in quotes.
+/// Returns the name of a library whose source begins with `#!lua name=NAME`. The name may stand in quotes.
 fn name_in_source(source: &[u8]) -> &[u8] {
     const BEFORE: &[u8] = b"name=";
     let at = source

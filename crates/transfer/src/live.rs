@@ -21,10 +21,10 @@ use crate::source::Source;
 use crate::store::Cluster;
 use crate::target::Target;
 
-/// What is left out, as the report says it behind a count.
+/// The report's text for skipped databases; it follows a count.
 const HIGH_DATABASES: &str = "databases have keys, but kvorum has no database above 15";
 
-/// A database of the source, and the one of the cluster that takes its keys.
+/// A database of the source, and the database of the cluster that gets its keys.
 type Pair = (u32, u8);
 
 struct Live<'a> {
@@ -72,7 +72,7 @@ pub fn compare(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
     Ok(live.import.report)
 }
 
-/// The databases of the cluster that an import covers.
+/// Returns the databases of the cluster that an import covers.
 fn databases_of(options: &Options) -> Range<u8> {
     0..if options.all_databases { DATABASES } else { 1 }
 }
@@ -130,7 +130,7 @@ impl<'a> Live<'a> {
         Ok(keys == 0 && self.pairs.len() == 1)
     }
 
-    /// Selects a database on both sides for a pass, which the progress calls `done`.
+    /// Selects a database on both sides for a pass. `done` is the verb in the progress line.
     async fn begin(&mut self, (from, to): Pair, done: &'static str) -> Result<()> {
         let mut total = 0;
         self.import.target.select(to);
@@ -138,7 +138,7 @@ impl<'a> Live<'a> {
             source.select(from).await?;
             total += source.keys().await?;
         }
-        // How many keys match is not known before all were seen.
+        // With a pattern, the total is unknown until all keys have been seen.
         self.import.progress = Progress::new(done, self.options.pattern.is_none().then_some(total));
         Ok(())
     }

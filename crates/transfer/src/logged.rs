@@ -1,7 +1,7 @@
 //! Commands as a server logs them, in an AOF or for its replicas, and their equivalents in kvorum.
 //!
-//! A server logs only what took effect, so conditions are dropped. Each deadline becomes an absolute time in
-//! milliseconds.
+//! A server logs only what took effect, so conditions are dropped. Each expiry time becomes an absolute time
+//! in milliseconds.
 
 use kvorum_resp::ArgsBuf;
 
@@ -11,7 +11,7 @@ use crate::units::now_ms;
 
 const MALFORMED: &str = "its arguments are malformed";
 
-/// The commands of kvorum, with every deadline put off by `delay_ms`. The name must be in upper case.
+/// Translates a command with an upper-case name for kvorum, postponing every expiry time by `delay_ms`.
 pub(crate) fn translate(words: &[&[u8]], delay_ms: i64) -> Result<Vec<ArgsBuf>> {
     match words {
         [b"XADD" | b"XTRIM", _, ..] => add_or_trim(words),
@@ -21,7 +21,7 @@ pub(crate) fn translate(words: &[&[u8]], delay_ms: i64) -> Result<Vec<ArgsBuf>> 
 
 fn with_absolute_deadlines(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
     let join = |parts: &[&[&[u8]]]| parts.iter().copied().flatten().collect::<ArgsBuf>();
-    // Zero is refused by some commands, and means no deadline to others.
+    // Avoid zero: some commands refuse it, and to others it means no expiry.
     let text = |end: i64| {
         end.max(0)
             .saturating_add(delay_ms)
@@ -59,14 +59,14 @@ fn with_absolute_deadlines(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
                 b"RESTORE", key, &end, payload, b"REPLACE", b"ABSTTL",
             ]]))
         }
-        // Servers log all ways to give a field a deadline as one of these two.
+        // Servers log all ways to set a field's expiry time as one of these two.
         [b"HPEXPIREAT", _, time, ref rest @ ..] => Ok(join(&[
             &words[..2],
             &[&text(deadline(b"PXAT", time)?)],
             rest,
         ])),
         [b"HSETEX", _, ref rest @ ..] => {
-            // Options may stand before `FIELDS count ...` and behind it.
+            // Options may come before and after `FIELDS count ...`.
             let at = rest
                 .iter()
                 .position(|word| is(word, &["FIELDS"]))
@@ -84,7 +84,7 @@ fn with_absolute_deadlines(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
     }
 }
 
-/// One SET for each key of MSET and its like; `None` for any other command.
+/// Splits MSET and similar commands into one SET for each key; `None` for any other command.
 pub(crate) fn sets_of<'a>(words: &[&'a [u8]]) -> Option<Vec<Vec<&'a [u8]>>> {
     let (pairs, options) = match words {
         [b"JSON.MSET", triples @ ..] => {
@@ -116,8 +116,8 @@ pub(crate) fn deadline_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Opti
         .transpose()
 }
 
-/// Leaves out the options of Redis 8 that change no entry. IDMP cannot stand beside the logged id, so its
-/// request gets a command of its own.
+/// Translates XADD or XTRIM, dropping the options of Redis 8 that change no entry. IDMP cannot be combined
+/// with the logged id, so its request gets a command of its own.
 fn add_or_trim(words: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
     let (mut plain, mut rest, mut sender) = (words[..2].to_vec(), &words[2..], None);
     while let Some(option) = rest.first() {
@@ -127,7 +127,7 @@ fn add_or_trim(words: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
             b"IDMP" => (3, false),
             b"NOMKSTREAM" | b"DELREF" | b"ACKED" => (1, true),
             b"MAXLEN" | b"MINID" => (2 + usize::from(matches!(rest, [_, b"=" | b"~", ..])), true),
-            // The server has made the threshold exact, and kvorum takes no limit with that.
+            // The server has made the threshold exact, and kvorum accepts no LIMIT with that.
             b"LIMIT" => (2, false),
             _ => break,
         };
@@ -153,7 +153,7 @@ fn add_or_trim(words: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
     }
 }
 
-/// What the options of SET or HSETEX say about the deadline.
+/// The expiry that the options of SET or HSETEX specify.
 #[derive(Clone, Copy)]
 enum Life {
     Kept,
@@ -177,14 +177,14 @@ impl Life {
     }
 }
 
-/// The deadline that an option of SET means.
+/// Converts an expiry option of SET, such as `EX 10`, to Unix milliseconds.
 fn deadline(unit: &[u8], time: &[u8]) -> Result<i64> {
     let time: i64 = parsed(time).ok_or(MALFORMED)?;
     let ms = time.saturating_mul(if is(unit, &["EX", "EXAT"]) { 1000 } else { 1 });
     Ok(ms.saturating_add(if is(unit, &["EX", "PX"]) { now_ms() } else { 0 }))
 }
 
-/// Whether a word is one of these options.
+/// Returns true if an argument is one of these options, ignoring case.
 pub(crate) fn is(word: &[u8], options: &[&str]) -> bool {
     options
         .iter()

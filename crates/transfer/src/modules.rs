@@ -11,12 +11,12 @@ use crate::error::Error;
 pub struct Modules {
     /// The types for which the server has a module.
     pub present: Vec<Kind>,
-    /// Whether the keys that need another module stay out.
+    /// True if keys that need another module are skipped.
     pub skips_others: bool,
 }
 
 impl Modules {
-    /// For a file that kvorum reads itself.
+    /// Returns all modules, for a file that kvorum reads itself.
     pub(crate) fn all() -> Self {
         Self {
             present: vec![Kind::Json, Kind::Bloom],
@@ -24,13 +24,13 @@ impl Modules {
         }
     }
 
-    /// Whether a type needs a module that the server is not known to have.
+    /// Returns true if a type needs a module that the server is not known to have.
     pub(crate) fn lacks(&self, kind: Kind) -> bool {
         matches!(kind, Kind::Json | Kind::Bloom) && !self.present.contains(&kind)
     }
 }
 
-/// The type whose module has this command; `None` for a command of the server itself.
+/// Returns the type whose module has this command; `None` for a command of the server itself.
 pub(crate) fn kind_of(command: &[u8]) -> Option<Kind> {
     match command {
         [b'J', b'S', b'O', b'N', b'.', ..] => Some(Kind::Json),
@@ -39,7 +39,7 @@ pub(crate) fn kind_of(command: &[u8]) -> Option<Kind> {
     }
 }
 
-/// The error for a key that a replica may be unable to hold.
+/// Returns the error for a key that a replica may be unable to hold.
 pub(crate) fn needs_module(name: &str) -> Error {
     Error::UnfitReplica(format!(
         "the key {name} is a JSON document or a Bloom filter, which a replica holds only with a module. The \

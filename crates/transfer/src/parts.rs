@@ -1,4 +1,4 @@
-//! Reads a value of any size out of a store, as the parts that a file has.
+//! Reads a value of any size out of a store, as the parts that an RDB file has.
 //!
 //! Clients may write meanwhile. The parts then need not be of one moment, but they always make a value that
 //! Redis loads: no member comes twice, and no group of a stream is ahead of the stream.
@@ -20,7 +20,7 @@ const PENDING_AT_ONCE: &[u8] = b"1000";
 
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(Part<'_>) -> Result<()>;
 
-/// Reads a large value of about so many `bytes`. Tells whether a client changed it meanwhile.
+/// Reads a large value of about `bytes` bytes. Returns true if a client changed it meanwhile.
 pub(crate) fn read(
     store: &mut impl Store,
     (key, kind): (&[u8], kvorum_rdb::Kind),
@@ -48,8 +48,8 @@ pub(crate) fn read(
     reading.has_changed()
 }
 
-/// Hands the words of a reply over as parts, those of a hash with their ends. Fields that are gone are left
-/// out.
+/// Passes the elements of a reply to `visit`, hash fields with their expiry times. Skips fields that are
+/// gone.
 pub(crate) fn visit_words(
     kind: PlainType,
     words: &[&[u8]],
@@ -70,7 +70,7 @@ struct Reading<'a, S> {
     store: &'a mut S,
     key: &'a [u8],
     bytes: u64,
-    /// That of the key before the first part.
+    /// The key's version before the first part was read.
     version: Vec<u8>,
 }
 
@@ -96,7 +96,7 @@ impl<S: Store> Reading<'_, S> {
         Ok(self.ask(&[b"KVORUM.VERSIONS", self.key])? != self.version)
     }
 
-    /// How many of `len` elements are asked for at once.
+    /// Returns how many of a collection's `len` elements to request at a time.
     fn at_once(&self, len: u64) -> usize {
         (PART_BYTES * len / self.bytes.max(1)).clamp(1, PART_ELEMENTS_MAX) as usize
     }
@@ -144,8 +144,8 @@ impl<S: Store> Reading<'_, S> {
         self.store.field_ends_in(&reply)
     }
 
-    /// A collection that has become small is told whole, whatever the cursor is. Only its length in the same
-    /// step shows that members have come twice.
+    /// Reads the last part together with the length. A collection that has become small is returned whole,
+    /// whatever the cursor, and only its length in the same step shows that members have come twice.
     fn last_part(&mut self, kind: PlainType, requests: &[Request; 2]) -> Result<Vec<u8>> {
         let commands = requests.each_ref().map(Request::words);
         let both = lists(&self.store.ask(Request::step(self.key, &[], &commands))?);
@@ -210,7 +210,7 @@ impl<S: Store> Reading<'_, S> {
         )
     }
 
-    /// Repeats a command with two ids between its words, until it has told all entries up to `last`.
+    /// Repeats a range command with two ids among its arguments, until it has read all entries up to `last`.
     fn range(
         &mut self,
         (before, behind): (&[&[u8]], &[&[u8]]),

@@ -1,7 +1,7 @@
 //! The requests that read, write and compare a value, made from the description of its type.
 //!
-//! The *words* of a value are what its read command replies: of a hash fields and values in turn, of a sorted
-//! set members and scores. A part of a value is as good as the whole: so one that is large goes in pieces.
+//! The *words* of a value are the reply to its read command: for a hash, fields and values in turn; for a
+//! sorted set, members and scores. A part of a value has the same form, so a large one is copied in chunks.
 
 use kvorum_kv::types::{Copying, ValueType};
 use kvorum_rdb::{Kind, Part};
@@ -22,7 +22,7 @@ impl PlainType {
         of.copying.as_ref().map(|copying| Self { of, copying })
     }
 
-    /// The type that TYPE calls by this name.
+    /// Returns the type that TYPE calls by this name.
     pub(crate) fn of(name: &[u8]) -> Option<Self> {
         Self::new(ValueType::named(name)?)
     }
@@ -39,12 +39,12 @@ impl PlainType {
         self.of.rdb == Kind::String
     }
 
-    /// Whether the whole value is one word, as a string or a document is.
+    /// Returns true if the whole value is one argument, as a string or a document is.
     pub(crate) fn is_single(self) -> bool {
         self.copying.single.is_some()
     }
 
-    /// Whether a collection is read by indexes, like a list, instead of by a cursor.
+    /// Returns true if a collection is read by indexes, like a list, instead of by a cursor.
     pub(crate) fn is_indexed(self) -> bool {
         self.copying.scan.is_none()
     }
@@ -53,7 +53,7 @@ impl PlainType {
         self.copying.has_deadlines
     }
 
-    /// Number of words in one element.
+    /// Returns the number of arguments that make up one element.
     pub(crate) fn width(self) -> usize {
         self.copying.width
     }
@@ -62,20 +62,20 @@ impl PlainType {
         (self.copying.part)(element, deadline)
     }
 
-    /// Asks for the whole value.
+    /// Appends the request that reads the whole value.
     pub(crate) fn put_read(self, key: &[u8], out: &mut Vec<u8>) {
         let (command, options) = self.copying.read;
         let options = options.iter().map(|option| option.as_bytes());
         put_words(out, &request(command, key, options));
     }
 
-    /// Asks how many elements there are.
+    /// Appends the request for the number of elements.
     pub(crate) fn put_len(self, key: &[u8], out: &mut Vec<u8>) {
         put_words(out, &self.of.len_request(key));
     }
 
-    /// Asks for the next part of a collection, of about `count` elements: of a list those from `index` on, of
-    /// the others those behind `cursor`.
+    /// Appends the request for about `count` more elements: of a list from `index` on, of others after
+    /// `cursor`.
     pub(crate) fn put_walk(
         self,
         key: &[u8],
@@ -96,7 +96,7 @@ impl PlainType {
         put_words(out, &request(self.copying.look, key, ends));
     }
 
-    /// The command that adds words to a value.
+    /// Returns the command that adds these elements to a value.
     pub(crate) fn add<'a>(self, key: &'a [u8], words: &[&'a [u8]]) -> Vec<&'a [u8]> {
         let (command, order) = self.copying.add;
         if order.is_sorted() {
@@ -114,7 +114,7 @@ impl PlainType {
         request(command, key, words)
     }
 
-    /// Asks the other side for the same words: of a list those from `index` on.
+    /// Appends the request that reads the same elements from the other side; for a list, from `index` on.
     pub(crate) fn put_look(self, key: &[u8], words: &[&[u8]], index: usize, out: &mut Vec<u8>) {
         if self.is_single() {
             put_words(out, &[self.copying.look.as_bytes(), key]);
@@ -126,7 +126,7 @@ impl PlainType {
         }
     }
 
-    /// Whether the reply to [`Self::put_look`] confirms the words.
+    /// Returns true if the reply to [`Self::put_look`] matches `words`.
     pub(crate) fn is_same(self, words: &[&[u8]], reply: &[u8]) -> bool {
         let (mut reply, confirms) = (Elements::new(reply), self.copying.confirms);
         if self.is_single() {
@@ -154,7 +154,7 @@ fn request<'a>(
     [name.as_bytes(), key].into_iter().chain(rest).collect()
 }
 
-/// The words of a reply: a string, or a list of them. `None` if there is no value.
+/// Parses a reply as a string or an array of strings. Returns `None` if there is no value.
 pub(crate) fn words_of(reply: &[u8]) -> Option<Vec<&[u8]>> {
     let mut elements = Elements::new(reply);
     if reply.first() != Some(&b'*') {

@@ -1,4 +1,4 @@
-//! How far long work is. Like a logger, the observer belongs to the process; a node sets none.
+//! Progress reports of long operations. Like a logger, the observer is global; a node sets none.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use kvorum_base::words::counted;
 
 use crate::units::amount;
 
-/// News for the operator.
+/// A progress event for the operator.
 #[derive(Clone, Copy)]
 pub enum Event<'a> {
     /// A line that replaces the last such line.
@@ -37,17 +37,17 @@ fn tell(event: Event<'_>) {
     }
 }
 
-/// How far one pass over all keys is.
+/// The progress of one pass over all keys.
 pub(crate) struct Progress {
-    /// What is done with the keys: "copied".
+    /// The verb for the progress line, such as "copied".
     done: &'static str,
-    /// How many there are, if that is known.
+    /// The total number of keys, if it is known.
     total: Option<u64>,
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
     began: Instant,
     shown: Instant,
-    /// The pass that counts instead, if this is one thread's part of it.
+    /// The shared progress that this one adds to, if it is one thread's part of a pass.
     whole: Option<Arc<Mutex<Self>>>,
 }
 
@@ -64,7 +64,7 @@ impl Progress {
         }
     }
 
-    /// Parts for any number of threads, which all count towards this pass.
+    /// Splits this progress into parts for any number of threads, which all count towards it.
     pub(crate) fn into_parts(self) -> impl Iterator<Item = Self> {
         let (done, whole) = (self.done, Arc::new(Mutex::new(self)));
         std::iter::repeat_with(move || Self {
@@ -73,7 +73,7 @@ impl Progress {
         })
     }
 
-    /// So much more is done.
+    /// Adds finished keys and bytes, and reports the progress if that is due.
     pub(crate) fn add(&mut self, keys: u64, bytes: u64) {
         if let Some(Ok(mut whole)) = self.whole.as_deref().map(Mutex::lock) {
             return whole.add(keys, bytes);
@@ -91,7 +91,7 @@ impl Progress {
         }
     }
 
-    /// One key of the total needs nothing done.
+    /// Removes a skipped key from the total.
     pub(crate) fn pass_over(&mut self) {
         if let Some(Ok(mut whole)) = self.whole.as_deref().map(Mutex::lock) {
             return whole.pass_over();
@@ -119,7 +119,7 @@ impl Progress {
         line
     }
 
-    /// Takes the line away that is written over.
+    /// Ends the pass, which clears the progress line.
     pub(crate) fn end(&self) {
         tell(Event::Ended);
     }

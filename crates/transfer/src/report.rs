@@ -9,14 +9,14 @@ use kvorum_base::words::counted;
 
 use crate::units::amount;
 
-/// Names that are printed of each list. With `--json` all are.
+/// The maximum number of names that are printed of each list. `--json` prints all.
 const NAMES_MAX: usize = 100;
-/// Names that are kept of each list about a file, so that memory does not grow with it.
+/// The maximum number of names kept in each list about a file, so that memory does not grow with it.
 const KEPT_NAMES_MAX: usize = 1000;
-/// Bytes of a key that are shown.
+/// The maximum bytes of a key that are shown.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// How many things of a sort there are, and the names of the first ones.
+/// A count of items, with the names of the first ones.
 #[derive(Default, Debug, Serialize)]
 pub struct Named {
     count: usize,
@@ -39,13 +39,13 @@ impl Named {
         }
     }
 
-    /// The count followed by `what`, and a line for each name; nothing if there are none.
+    /// Returns the count followed by `what`, and a line for each name; nothing if there are none.
     pub fn listed(&self, what: &str) -> impl fmt::Display {
         fmt::from_fn(move |f| write_names(f, what, &self.names, self.count - self.names.len()))
     }
 }
 
-/// How many more keys belong to the lists of a [`Report`] than they name.
+/// For each list of a [`Report`], the number of keys that were counted but whose names were dropped.
 #[derive(Default, Debug, Serialize)]
 struct Unnamed {
     kept: usize,
@@ -67,19 +67,19 @@ pub struct Report {
     /// Search indexes that were defined.
     pub(crate) indexes: u64,
     pub(crate) seconds: f64,
-    /// Keys that the target had with other values, and has still.
+    /// Keys that the target already had with other values, and that were left unchanged.
     pub(crate) kept: BTreeSet<String>,
     /// Keys with types that are not copied, by type.
     pub(crate) unsupported: BTreeMap<String, BTreeSet<String>>,
     /// Other databases of the source that have keys.
     pub(crate) other_databases: BTreeSet<u32>,
-    /// Hashes of the source whose fields have deadlines.
+    /// The number of source hashes with expiring fields.
     pub(crate) hashes_with_ends: u64,
     /// Keys that the target refused, and why.
     pub(crate) refused: BTreeMap<String, String>,
     /// Keys that were compared afterwards; none with `--no-verify`.
     pub(crate) compared: Option<u64>,
-    /// Those that were not the same.
+    /// The compared keys that differed.
     pub(crate) different: BTreeSet<String>,
     /// Keys that only the target has, and how many such keys were removed.
     pub(crate) extra: Named,
@@ -87,9 +87,9 @@ pub struct Report {
     /// The run has only compared, so every difference is a failure.
     #[serde(skip)]
     pub(crate) is_comparison: bool,
-    /// Keys of a file whose deadline had passed.
+    /// The number of keys in a file that had already expired.
     pub ended: u64,
-    /// What else a file has and kvorum has not, by a sentence about it.
+    /// Other data in a file that kvorum does not support, by its description.
     pub(crate) left_out: BTreeMap<&'static str, Named>,
     unnamed: Unnamed,
 }
@@ -106,7 +106,7 @@ impl Report {
         self.left_out.entry(what).or_default().add(name);
     }
 
-    /// The same for a thing that may have been named before.
+    /// Like `leave_out`, but ignores a name that is already listed.
     pub(crate) fn leave_out_once(&mut self, what: &'static str, name: String) {
         if !self
             .left_out
@@ -117,7 +117,7 @@ impl Report {
         }
     }
 
-    /// Takes back all that was left out for this reason, and returns whether there was any.
+    /// Removes the entries that were left out for this reason, and returns true if there were any.
     pub(crate) fn take_back(&mut self, what: &'static str) -> bool {
         self.left_out.remove(what).is_some()
     }
@@ -164,7 +164,7 @@ impl Report {
             .count();
     }
 
-    /// What is missing, if anything is.
+    /// Describes the keys that were not copied or differ, if that makes the import a failure.
     pub fn complaint(&self, may_keep: bool, may_lack: bool) -> Option<String> {
         let unsupported: usize = self.unsupported.values().map(BTreeSet::len).sum();
         let unsupported = unsupported + self.unnamed.unsupported.values().sum::<usize>();
@@ -209,7 +209,7 @@ impl Report {
     }
 }
 
-/// Lines for people.
+/// Formats the report as lines of text.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (copied, seconds) = (self.copied, self.seconds);
@@ -322,7 +322,7 @@ fn write_names(
     Ok(())
 }
 
-/// A key for people: as it is if it is text, with escapes otherwise. Of a long one its beginning.
+/// Formats a key for a message: as it is if it is text, escaped otherwise, and truncated if it is long.
 pub(crate) fn name_of(key: &[u8]) -> String {
     let begin = &key[..key.len().min(NAME_BYTES_MAX)];
     let name = match std::str::from_utf8(begin) {
@@ -335,7 +335,7 @@ pub(crate) fn name_of(key: &[u8]) -> String {
     }
 }
 
-/// The same with its database, unless that is 0.
+/// Formats a key for a message, with its database unless that is 0.
 pub(crate) fn name_in(database: u64, key: &[u8]) -> String {
     match database {
         0 => name_of(key),

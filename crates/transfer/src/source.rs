@@ -1,4 +1,4 @@
-//! The server that is copied: its keys by SCAN, their values in groups, large ones in parts.
+//! Reads the source server: its keys by SCAN, small values in groups, and large ones in parts.
 
 use std::collections::VecDeque;
 
@@ -19,36 +19,36 @@ use crate::report::Report;
 use crate::store::number;
 use crate::units::now_ms;
 
-/// Keys that are asked for at once.
+/// The number of keys that one SCAN or one pipeline requests.
 pub(crate) const KEYS_AT_ONCE: usize = 1000;
-/// Values that are read together have about so much at the source: more would fill the memory here.
+/// The approximate size, at the source, of the values that are read together. It bounds the memory here.
 pub(crate) const GROUP_BYTES: u64 = 2 << 20;
-/// A collection that has more at the source is copied in parts of about this size, since all replicas take
-/// each part in one step.
+/// A larger collection is copied in parts of about this size, since every replica applies a part in one step.
 pub(crate) const PART_BYTES: u64 = 256 << 10;
-/// Elements of a part.
+/// The maximum number of elements in one part of a large collection.
 pub(crate) const PART_ELEMENTS_MAX: u64 = 4096;
-/// Words of a value that is written in one step: small ones take a server little memory, and as much time.
+/// The most arguments of a value that is written in one step: small ones take little memory, but as much
+/// time.
 pub(crate) const WORDS_MAX: usize = 32 * 1024;
 /// The size of an element if the source denies MEMORY USAGE. A high guess only makes the parts smaller.
 const GUESSED_ELEMENT_BYTES: u64 = 512;
 
-/// What is left out, as the report says it behind a count.
+/// The report's text for servers whose libraries are skipped; it follows a count.
 const UNLISTED: &str = "servers refuse FUNCTION LIST, so their libraries are not copied";
 
-/// A key that does not end, as PEXPIRETIME says it.
+/// The reply of PEXPIRETIME for a key that does not expire.
 pub(crate) const NO_END: i64 = -1;
-/// A key that is not there.
+/// The reply of PEXPIRETIME for a key that does not exist.
 pub(crate) const NO_KEY: i64 = -2;
 
-/// A key, and what is known of it before its value is read.
+/// A key with its type and size, before its value is read.
 #[derive(Clone, Debug)]
 pub(crate) struct Head {
     pub(crate) key: Vec<u8>,
     pub(crate) kind: PlainType,
-    /// What it takes at the source, about.
+    /// The approximate memory usage at the source.
     bytes: u64,
-    /// It is copied in parts.
+    /// True if the value is copied in parts.
     is_large: bool,
 }
 
@@ -57,9 +57,9 @@ pub(crate) struct Head {
 pub(crate) struct Record {
     pub(crate) key: Vec<u8>,
     pub(crate) kind: PlainType,
-    /// When it ends, in ms since 1970, or [`NO_END`].
+    /// The key's expiry time in Unix milliseconds, or [`NO_END`].
     pub(crate) end: i64,
-    /// When the fields of a hash end: see [`fields`].
+    /// The expiry times of a hash's fields: see [`fields`].
     pub(crate) field_ends: Vec<i64>,
     /// The reply that has the value.
     reply: Vec<u8>,
@@ -90,34 +90,33 @@ impl Record {
     }
 }
 
-/// How far a large collection is read.
+/// The progress of reading a large collection.
 #[derive(Debug)]
 pub(crate) struct Walk {
-    /// `None` at the end.
+    /// The cursor of the next part; `None` at the end.
     cursor: Option<Vec<u8>>,
-    /// Elements before the next part, of a list.
+    /// For a list, the index of the next part's first element.
     index: usize,
-    /// Elements of a part, about.
+    /// The approximate number of elements per part.
     count: usize,
-    /// It has ended early: another type of value is there now.
+    /// True if the walk ended early because the key now has another type.
     pub(crate) is_broken: bool,
 }
 
-/// A connection to one server.
 pub(crate) struct Source {
     server: String,
     link: Link,
     /// All slots, unless it is a primary of a cluster.
     slots: SlotSet,
     database: u32,
-    /// It tells when a key ends (Redis 7); others tell what is left.
+    /// True if the server has PEXPIRETIME (Redis 7). Older ones report only the remaining TTL.
     tells_ends: bool,
-    /// Its fields can have deadlines.
+    /// True if the server supports expiring hash fields.
     pub(crate) has_field_ends: bool,
 }
 
 impl Source {
-    /// The server at this address, or all primaries if it is one of a cluster.
+    /// Connects to the server at this address, or to all primaries if it belongs to a Redis Cluster.
     pub(crate) async fn all(address: &Address, tls: &Tls) -> Result<Vec<Self>> {
         let mut first = Self::connect(&address.server, address, tls).await?;
         let Some(primaries) = first.primaries().await? else {
@@ -133,7 +132,7 @@ impl Source {
         Ok(sources)
     }
 
-    /// The address and the slots of each primary; `None` if the server is no node of a cluster.
+    /// Returns the address and the slots of each primary; `None` if the server is no node of a cluster.
     pub(crate) async fn primaries(&mut self) -> Result<Option<Vec<(String, SlotSet)>>> {
         let info = self.ask(&[b"INFO", b"cluster"]).await?;
         if !String::from_utf8_lossy(&info).contains("cluster_enabled:1") {
@@ -145,7 +144,7 @@ impl Source {
             .map_err(Error::Source)?;
         let host = self.server.rsplit_once(':').map_or("", |(host, _)| host);
         let primaries = places.shares().into_iter().map(|(server, slots)| {
-            // A node that was never met does not know its own host.
+            // A node that has never met another does not know its own host.
             let unknown = if server.starts_with(':') { host } else { "" };
             (format!("{unknown}{server}"), slots)
         });
@@ -168,7 +167,7 @@ impl Source {
         put_words(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
         fields::put_ask(b"kvorum", &[b"field", b""], &mut request);
         let replies = source.exchange(&request, 2).await?;
-        // Of a cluster perhaps another node has this key: that one says so, and knows the command.
+        // In a cluster, another node may own the probe's key. A redirect also shows that the command exists.
         source.tells_ends = replies[0].starts_with(b":") || replies[0].starts_with(b"-MOVED");
         source.has_field_ends = !replies[1].starts_with(b"-ERR");
         Ok(source)
@@ -189,14 +188,14 @@ impl Source {
         replies.map_err(Error::Source)
     }
 
-    /// Asks one thing. The reply may be an error.
+    /// Sends one command, and returns its reply, which may be an error reply.
     pub(crate) async fn reply_to(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
         let mut request = Vec::new();
         put_words(&mut request, words);
         Ok(self.exchange(&request, 1).await?.pop().unwrap_or_default())
     }
 
-    /// Asks one thing that is not refused.
+    /// Sends one command, and fails on an error reply.
     pub(crate) async fn ask(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
         let reply = self.reply_to(words).await?;
         match reply.strip_prefix(b"-") {
@@ -205,7 +204,7 @@ impl Source {
         }
     }
 
-    /// A reply about one key, which may have another type by now. Other errors are about all keys.
+    /// Checks a reply about one key. Tolerates only WRONGTYPE, since the key may have changed its type.
     fn answer(&self, command: &[u8], reply: Option<Vec<u8>>) -> Result<Vec<u8>> {
         let reply = reply.unwrap_or_default();
         match reply.strip_prefix(b"-") {
@@ -222,7 +221,6 @@ impl Source {
         }
     }
 
-    /// How many keys there are.
     pub(crate) async fn keys(&mut self) -> Result<u64> {
         let reply = self.ask(&[b"DBSIZE"]).await?;
         Ok(Elements::new(&reply)
@@ -230,13 +228,13 @@ impl Source {
             .map_or(0, |keys| keys.max(0) as u64))
     }
 
-    /// What no read tells.
+    /// Fetches from INFO the facts that reading the keys does not reveal.
     pub(crate) async fn facts(&mut self) -> Result<Facts> {
         let info = self.ask(&[b"INFO", b"keyspace"]).await?;
         Ok(Facts::of(&String::from_utf8_lossy(&info), self.database))
     }
 
-    /// Adds its libraries of functions. A user that may only read keys is not told them.
+    /// Adds the server's function libraries. Reports if the user may not list them.
     pub(crate) async fn add_libraries(
         &mut self,
         found: &mut Libraries,
@@ -249,7 +247,7 @@ impl Source {
         Ok(())
     }
 
-    /// Some keys from this cursor on, and the next cursor, which is `None` at the end. A key may come twice.
+    /// Runs one SCAN. Returns the next cursor, `None` at the end, and some keys. A key may come twice.
     pub(crate) async fn scan(
         &mut self,
         cursor: &[u8],
@@ -266,7 +264,7 @@ impl Source {
         Ok((next, keys.into_iter().map(<[u8]>::to_vec).collect()))
     }
 
-    /// What these keys are: the type, by the server's name, and the size.
+    /// Fetches the type name and the memory usage of each key.
     async fn look(&mut self, keys: &[Vec<u8>]) -> Result<Vec<(String, u64)>> {
         let mut requests = Vec::new();
         for key in keys {
@@ -287,7 +285,7 @@ impl Source {
         Ok(looks)
     }
 
-    /// Fills in the sizes that MEMORY USAGE has not told, by the lengths of the values.
+    /// Estimates from the values' lengths the sizes that MEMORY USAGE has not reported.
     async fn guess_sizes(&mut self, keys: &[Vec<u8>], looks: &mut [(String, u64)]) -> Result<()> {
         let (mut requests, mut unknown) = (Vec::new(), Vec::new());
         for (key, (name, bytes)) in keys.iter().zip(looks) {
@@ -310,7 +308,7 @@ impl Source {
         Ok(())
     }
 
-    /// Those of some keys that belong to this server's slots, and do not exist.
+    /// Returns those of `keys` that belong to this server's slots, and do not exist.
     pub(crate) async fn absent(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Vec<u8>>> {
         let is_own = |key: &&Vec<u8>| self.slots.contains(slot_of_key(key));
         let (own, mut requests) = (Vec::from_iter(keys.iter().filter(is_own)), Vec::new());
@@ -325,7 +323,7 @@ impl Source {
         Ok(absent.map(|(key, _)| key.clone()).collect())
     }
 
-    /// Reads whole values. Keys that are gone or have another type by now are given apart.
+    /// Reads whole values. Keys that are gone or have another type by now are returned separately.
     async fn read(&mut self, heads: Vec<Head>) -> Result<(Vec<Record>, Vec<Vec<u8>>)> {
         let mut requests = Vec::new();
         for head in &heads {
@@ -368,7 +366,7 @@ impl Source {
         Ok(())
     }
 
-    /// When the fields among these words of a large collection end.
+    /// Fetches the expiry times of the hash fields in `words`, which is a part of a large collection.
     pub(crate) async fn field_ends(&mut self, head: &Head, words: &[&[u8]]) -> Result<Vec<i64>> {
         if !self.has_field_ends || !head.kind.has_deadlines() {
             return Ok(Vec::new());
@@ -384,7 +382,7 @@ impl Source {
             .map_err(|error| self.refusal(b"HPEXPIRETIME", error.to_string().as_bytes()))
     }
 
-    /// When a key ends, or [`NO_END`] or [`NO_KEY`].
+    /// Fetches a key's expiry time, or [`NO_END`] or [`NO_KEY`].
     pub(crate) async fn end(&mut self, key: &[u8]) -> Result<i64> {
         let mut request = Vec::new();
         self.put_end(key, &mut request);
@@ -409,7 +407,7 @@ impl Source {
         }
     }
 
-    /// Begins to read a large collection, and says how many elements it has.
+    /// Begins to read a large collection, and returns its number of elements.
     pub(crate) async fn walk(&mut self, head: &Head) -> Result<(Walk, usize)> {
         let mut request = Vec::new();
         head.kind.put_len(&head.key, &mut request);
@@ -427,7 +425,7 @@ impl Source {
         Ok((walk, len as usize))
     }
 
-    /// The next part of it, as a reply that has its words; `None` at the end.
+    /// Reads the next part of a large collection, as a RESP array; `None` at the end.
     pub(crate) async fn part(&mut self, head: &Head, walk: &mut Walk) -> Result<Option<Vec<u8>>> {
         while let Some(cursor) = walk.cursor.take() {
             let mut request = Vec::new();
@@ -463,7 +461,7 @@ impl Source {
     }
 }
 
-/// The next cursor of a reply to SCAN and its like, `None` at the end, and the elements.
+/// Splits a reply to SCAN or a similar command into the next cursor, `None` at the end, and the elements.
 pub(crate) fn walked(reply: &[u8]) -> Option<(Option<Vec<u8>>, &[u8])> {
     let mut elements = Elements::new(reply);
     elements.array().filter(|len| *len == 2)?;
@@ -472,12 +470,12 @@ pub(crate) fn walked(reply: &[u8]) -> Option<(Option<Vec<u8>>, &[u8])> {
     Some((next, elements.raw()?))
 }
 
-/// What INFO says of the keys that are there.
+/// The facts about the source's keys that INFO reports.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Facts {
-    /// Hashes with fields that end by themselves: Redis 7.4 and Valkey 9 have them.
+    /// The number of hashes with expiring fields, which Redis 7.4 and Valkey 9 support.
     pub(crate) hashes_with_ends: u64,
-    /// Databases besides the one that is copied in which there are keys.
+    /// The non-empty databases other than the one that is copied.
     pub(crate) other_databases: Vec<u32>,
 }
 
@@ -509,7 +507,7 @@ fn with_ends(facts: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// What is copied or compared next.
+/// The next values to copy or compare.
 pub(crate) enum Load {
     Small(Vec<Record>),
     Large(Head),
@@ -517,22 +515,22 @@ pub(crate) enum Load {
     TooLong(Vec<u8>),
 }
 
-/// Reads all keys of a source that match, or some that are named.
+/// Reads all keys of a source that match a pattern, or a given list of keys.
 pub(crate) struct Reader<'a> {
     pub(crate) source: &'a mut Source,
     pattern: Option<&'a str>,
-    /// `None` at the end.
+    /// The SCAN cursor; `None` at the end.
     cursor: Option<Vec<u8>>,
-    /// Keys to look at.
+    /// The keys whose type and size are yet to be fetched.
     keys: Vec<Vec<u8>>,
     heads: VecDeque<Head>,
-    /// Keys that were told and are not there any more.
+    /// The keys that were listed but no longer exist.
     pub(crate) gone: Vec<Vec<u8>>,
     /// Keys that changed while they were read.
     pub(crate) changed: Vec<Vec<u8>>,
     /// Keys with a type that is not copied, and the type.
     pub(crate) others: Vec<(String, Vec<u8>)>,
-    /// What the keys so far take at the source.
+    /// The source's memory usage for the keys so far.
     pub(crate) source_bytes: u64,
 }
 
@@ -559,7 +557,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next values, until there are none.
+    /// Returns the next values, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Load>> {
         loop {
             if let Some(head) = self.heads.pop_front_if(|head| head.is_large) {
@@ -582,7 +580,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Finds out what the next keys are.
+    /// Fetches the type and size of the next keys.
     async fn look(&mut self) -> Result<()> {
         let rest = self.keys.split_off(self.keys.len().min(KEYS_AT_ONCE));
         let keys = std::mem::replace(&mut self.keys, rest);
@@ -595,7 +593,7 @@ impl<'a> Reader<'a> {
                     kind,
                     bytes,
                     is_large: match kind.is_string() {
-                        // Room for more, which servers keep with strings, is no more than that.
+                        // A server allocates at most twice a string's length, so this one is too long.
                         true => bytes > 2 * WRITE_BYTES_MAX as u64,
                         false => !kind.is_single() && bytes > PART_BYTES,
                     },
@@ -618,7 +616,7 @@ impl<'a> Reader<'a> {
         }
         let (mut records, changed) = self.source.read(group).await?;
         self.changed.extend(changed);
-        // The size was an estimate from some elements.
+        // The size was only an estimate from some elements, so a value may turn out to be large.
         let is_large = |record: &mut Record| {
             !record.kind.is_single()
                 && (record.bytes() > 4 * PART_BYTES || record.words().len() > WORDS_MAX)

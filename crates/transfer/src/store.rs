@@ -17,23 +17,23 @@ use crate::target::Target;
 
 const KEYS_AT_ONCE: &[u8] = b"1000";
 
-/// Answers commands in one database at a time.
+/// A store of keys that answers commands, in one database at a time.
 pub(crate) trait Store {
-    /// The replies in their order, errors too.
+    /// Sends the requests, and returns the replies in their order, including error replies.
     fn exchange(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>>;
 
-    /// The deadline that PEXPIRETIME means by this number.
+    /// Converts a reply of PEXPIRETIME to the key's true expiry time.
     fn end_of(&self, told: i64) -> i64 {
         told
     }
 
-    /// Shows the parts of a stream, if the store can do that without commands. No command lists the requests
-    /// of producers, or the order of released entries.
+    /// Passes a stream's parts to the visitor, if the store can do that without commands. No command lists
+    /// the IDMP requests of producers, or the order of released entries.
     fn read_stream(&mut self, _key: &[u8], _visit: Visit<'_>) -> Option<Result<()>> {
         None
     }
 
-    /// The ends of fields in a reply to [`fields::put_ask`].
+    /// Parses the expiry times of fields in a reply to [`fields::put_ask`].
     fn field_ends_in(&self, reply: &[u8]) -> Result<Vec<i64>> {
         let ends = fields::ends_in(reply)?.into_iter();
         Ok(ends
@@ -41,12 +41,12 @@ pub(crate) trait Store {
             .collect())
     }
 
-    /// Some keys from a cursor on, and the next cursor, which is 0 at the end. No key comes twice.
+    /// Returns the next cursor, which is 0 at the end, and some keys from `cursor` on. No key comes twice.
     fn scan(&mut self, cursor: u64, pattern: &[u8]) -> Result<(u64, Words)> {
         scan_all(self, cursor, pattern)
     }
 
-    /// One reply, which is no error.
+    /// Sends one request, and fails on an error reply.
     fn ask(&mut self, request: Request) -> Result<Vec<u8>> {
         let reply = self.exchange(&[request])?.pop().ok_or(Error::Protocol)?;
         match reply.starts_with(b"-") {
@@ -56,21 +56,21 @@ pub(crate) trait Store {
     }
 }
 
-/// A cluster, for callers that wait for each answer.
+/// A blocking client of a cluster.
 pub(crate) struct Cluster<'a> {
     pub(crate) runtime: &'a Runtime,
     pub(crate) target: &'a mut Target,
 }
 
 impl Cluster<'_> {
-    /// How many keys the selected database has.
+    /// Returns how many keys the selected database has.
     pub(crate) fn count(&mut self) -> Result<u64> {
         if !self.target.is_node {
             return number(&self.ask(Request::new(b"", &[b"DBSIZE"]))?);
         }
         let (sign, mut next, mut count) = (sign_of(self.target.database()), Some(0), 0);
         while let Some(first) = next {
-            // A shard counts all its runs of slots, so the first question only finds where this run ends.
+            // A shard counts all its runs of slots, so the first request only finds where this run ends.
             let (last, _) = self.sweep(&[b"COUNT", &sign], (first, SLOT_COUNT - 1), &[])?;
             let (last, keys) = self.sweep(&[b"COUNT", &sign], (first, last), &[])?;
             count += number(&keys)?;
@@ -79,7 +79,8 @@ impl Cluster<'_> {
         Ok(count)
     }
 
-    /// Asks the owner of the first slot. Gives the end of the first run that it covered, and its answer.
+    /// Sends KVORUM.SLOTS to the first slot's owner. Returns the end of the first covered run, and the
+    /// result.
     fn sweep(
         &mut self,
         before: &[&[u8]],
@@ -106,7 +107,7 @@ impl Store for Cluster<'_> {
         self.runtime.block_on(self.target.ask(requests))
     }
 
-    /// SCAN at each node would miss the slots that move or get a new primary meanwhile.
+    /// Scans slot by slot. A SCAN at each node would miss slots that move or get a new primary meanwhile.
     fn scan(&mut self, cursor: u64, pattern: &[u8]) -> Result<(u64, Words)> {
         if !self.target.is_node {
             return scan_all(self, cursor, pattern);
@@ -165,7 +166,7 @@ fn scan_all(
     scanned(&store.ask(Request::new(b"", &words))?).ok_or(Error::Protocol)
 }
 
-/// The cursor and the words of a reply to SCAN and its like.
+/// Parses a reply to SCAN or a similar command into the cursor and the elements.
 pub(crate) fn scanned(reply: &[u8]) -> Option<(u64, Words)> {
     let (next, words) = walked(reply)?;
     let words = crate::streams::words(&words_of(words).unwrap_or_default());
@@ -176,7 +177,7 @@ fn slot_behind(slot: u16) -> Option<u16> {
     (slot < SLOT_COUNT - 1).then(|| slot + 1)
 }
 
-/// A reply that counts something.
+/// Parses a reply that is a count.
 pub(crate) fn number(reply: &[u8]) -> Result<u64> {
     let number = Elements::new(reply)
         .integer()

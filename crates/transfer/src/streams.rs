@@ -1,7 +1,7 @@
-//! Streams: entries, groups of consumers, and what is pending with each consumer.
+//! Copies and compares streams: entries, consumer groups, and each consumer's pending entries.
 //!
-//! They have more than words, so they go their own way: made beside their key like any large collection, in
-//! the same steps as they came to be, with the ids that they have.
+//! A stream is more than a list of elements, so it has its own code. Like any large collection it is built
+//! under a temporary name, by the commands that created it, and with its original ids.
 
 use std::cell::RefCell;
 
@@ -18,11 +18,11 @@ use crate::store::{number, parsed};
 use crate::target::{Put, Target, is_too_long};
 use crate::units::now_ms;
 
-/// Entries of one request, and bytes from which on it is sent.
+/// The number of entries that one request reads.
 const ENTRIES_AT_ONCE: &[u8] = b"500";
 const STEP_BYTES: usize = 1 << 20;
 const STEPS_MAX: usize = 1000;
-/// The largest stream whose DUMP is asked for. The source serves no other client meanwhile.
+/// The largest stream whose DUMP is requested. The source serves no other client meanwhile.
 const DUMPED_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) type Words = Vec<Vec<u8>>;
@@ -31,14 +31,14 @@ pub(crate) fn words(text: &[&[u8]]) -> Words {
     text.iter().map(|word| word.to_vec()).collect()
 }
 
-/// Commands that make a value under a name, sent in steps.
+/// A value that is being built under a temporary name, by commands that are sent in batches.
 pub(crate) struct Making<'a> {
     target: &'a mut Target,
     pub(crate) name: Vec<u8>,
     steps: Vec<Words>,
     bytes: usize,
     words: usize,
-    /// Why the value is not taken, if so.
+    /// Why the target has refused the value, if it has.
     refused: Option<String>,
 }
 
@@ -88,13 +88,13 @@ impl<'a> Making<'a> {
         Ok(())
     }
 
-    /// Removes what was made of a value that is gone at its source. Returns its refusal, if it had one.
+    /// Removes the partial copy of a value that is gone at its source. Returns its refusal, if it had one.
     pub(crate) async fn abandon(self) -> Result<Option<Put>> {
         self.target.abandon(&self.name).await?;
         Ok(self.refused.map(Put::Refused))
     }
 
-    /// Puts the value into the place of its key, unless a part of it was refused.
+    /// Renames the finished value to its key, unless a part of it was refused.
     pub(crate) async fn finish(mut self, key: &[u8], end: i64, replaces: bool) -> Result<Put> {
         self.send().await?;
         match self.refused {
@@ -116,7 +116,7 @@ pub(crate) fn empty_stream(name: &[u8]) -> [Words; 2] {
     ]
 }
 
-/// The command that makes an entry pending.
+/// Returns the command that makes an entry pending.
 pub(crate) fn claim(
     [name, group, consumer]: [&[u8]; 3],
     id: &[u8],
@@ -130,7 +130,7 @@ pub(crate) fn claim(
     command
 }
 
-/// The groups are read first: an entry that is pending but deleted needs a placeholder among the entries.
+/// Copies a stream. Reads the groups first: a pending but deleted entry needs a placeholder entry.
 pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u8]) -> Result<()> {
     let groups = groups(async |words| source.ask(words).await, key).await?;
     let pending = groups
@@ -156,7 +156,7 @@ pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u
     let info = source.ask(&[b"XINFO", b"STREAM", key]).await?;
     builder.put(Part::Counters(Counters {
         last: id_in(&info, b"last-generated-id")?,
-        // Both are told since Redis 7.
+        // Redis reports these two only from version 7 on.
         deleted: id_in(&info, b"max-deleted-entry-id").unwrap_or_default(),
         added: number_in(&info, b"entries-added").unwrap_or(len),
     }))?;
@@ -173,7 +173,7 @@ pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u
     making.send().await
 }
 
-/// The retention in a reply to XINFO STREAM, unless it is the default or the server has none.
+/// Returns the IDMP retention in a reply to XINFO STREAM, unless it is the default or the server has none.
 pub(crate) fn retention_in(info: &[u8]) -> Option<Part<'static>> {
     match (
         number_in(info, b"idmp-duration")?,
@@ -184,7 +184,7 @@ pub(crate) fn retention_in(info: &[u8]) -> Option<Part<'static>> {
     }
 }
 
-/// Copies the requests that a stream remembers of its producers. Only its payload shows them.
+/// Copies the IDMP requests that a stream remembers of its producers. Only its DUMP payload has them.
 async fn put_requests(source: &mut Source, key: &[u8], builder: &mut Builder<'_>) -> Result<()> {
     let bytes = number(&source.reply_to(&[b"MEMORY", b"USAGE", key]).await?);
     let reply = match bytes {
@@ -208,7 +208,6 @@ async fn put_requests(source: &mut Source, key: &[u8], builder: &mut Builder<'_>
     })
 }
 
-/// A group of consumers.
 struct Group {
     name: Vec<u8>,
     last: Id,
@@ -219,7 +218,7 @@ struct Group {
 
 pub(crate) struct Pending {
     id: Id,
-    /// `None` if the entry is released.
+    /// The consumer that owns the entry; `None` if it was released by XNACK.
     consumer: Option<Vec<u8>>,
     delivered_ms: i64,
     times: u64,
@@ -261,14 +260,14 @@ impl Group {
             .chain(self.pending.iter().map(Pending::part))
     }
 
-    /// What two copies must agree on. Redis does not tell its own replicas of all repeated deliveries.
+    /// Returns the state that two copies must agree on. Redis does not replicate all repeated deliveries.
     fn essence(&self) -> impl PartialEq {
         let pending = self.pending.iter().map(|entry| (entry.id, &entry.consumer));
         (&self.name, self.last, pending.collect::<Vec<_>>())
     }
 }
 
-/// The groups of a stream at the server that `ask` sends commands to.
+/// Returns the groups of a stream at the server that `ask` sends commands to.
 async fn groups(
     mut ask: impl AsyncFnMut(&[&[u8]]) -> Result<Vec<u8>>,
     key: &[u8],
@@ -301,7 +300,7 @@ async fn groups(
     Ok(groups)
 }
 
-/// Whether a stream is the same at the target.
+/// Returns true if a stream is the same at the target.
 pub(crate) async fn compare(source: &mut Source, target: &mut Target, key: &[u8]) -> Result<bool> {
     let asked: [&[u8]; 3] = [b"XINFO", b"STREAM", key];
     let (here, there) = (source.ask(&asked).await?, target.read(key, &asked).await?);
@@ -333,7 +332,7 @@ pub(crate) async fn compare(source: &mut Source, target: &mut Target, key: &[u8]
         .eq(there.iter().map(Group::essence)))
 }
 
-/// The entries from an id on, and the id behind them; `None` if there is none.
+/// Reads the entries from an id on, and returns the id after them; `None` if there is no entry.
 async fn page(
     source: &mut Source,
     key: &[u8],
@@ -353,7 +352,7 @@ async fn page(
     Ok(last.map(|next| (next, entries)))
 }
 
-/// The next id.
+/// Returns the stream id that directly follows `id`.
 fn behind(id: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(id);
     let (ms, sequence) = text.split_once('-').unwrap_or((&text, "0"));
@@ -365,7 +364,7 @@ fn behind(id: &[u8]) -> Vec<u8> {
     .into_bytes()
 }
 
-/// The elements of a list, each as a reply.
+/// Splits an array reply into its elements, each still encoded as a reply.
 pub(crate) fn lists(reply: &[u8]) -> Vec<Vec<u8>> {
     let mut elements = Elements::new(reply);
     let count = elements.array().unwrap_or(0);
@@ -374,7 +373,7 @@ pub(crate) fn lists(reply: &[u8]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// The elements of a list of texts and numbers, as texts.
+/// Returns the strings and numbers of an array reply, as strings.
 pub(crate) fn texts(reply: &[u8]) -> Words {
     lists(reply)
         .iter()
@@ -392,7 +391,7 @@ fn text_of(element: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// What stands behind a name in a list of names and values, if it is a text or a number.
+/// Returns the value of `name` in a reply of names and values, if it is a string or a number.
 pub(crate) fn text_in(reply: &[u8], name: &[u8]) -> Option<Vec<u8>> {
     let all = lists(reply);
     let mut pairs = all.chunks_exact(2);

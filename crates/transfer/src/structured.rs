@@ -1,5 +1,5 @@
-//! Copies and compares the values of a running server that are more than [words](crate::plain): streams and
-//! Bloom filters. Each goes alone.
+//! Copies and compares the values of a running server that are more than a [list of elements](crate::plain):
+//! streams and Bloom filters. Each is handled separately.
 
 use kvorum_rdb::Kind;
 
@@ -32,7 +32,7 @@ pub(crate) async fn copy(
     }
 }
 
-/// Whether a value and its deadline are the same at the target.
+/// Returns true if a value and its expiry time are the same at the target.
 pub(crate) async fn is_same(
     source: &mut Source,
     target: &mut Target,
@@ -46,7 +46,7 @@ pub(crate) async fn is_same(
         _ => streams::compare(source, target, key).await,
     };
     match compared {
-        // It has expired or was deleted meanwhile.
+        // The key has expired or was deleted meanwhile.
         Err(error) if error.is_replaced() => {
             Ok(source.end(key).await? == NO_KEY && target.ends(key, NO_KEY).await?)
         }

@@ -23,18 +23,18 @@ use crate::report::{Named, Report, name_of};
 use crate::source::{Head, Load, Reader, Source};
 use crate::units::amount;
 
-/// Commands that servers send to each other, so that no program misses them.
+/// Commands that only servers send to each other, so that no application would miss them.
 const OF_REPLICATION: [&str; 3] = ["psync", "replconf", "sync"];
 
 /// The result of `ctl import --check`.
 #[derive(Default, Debug, Serialize)]
 pub struct Survey {
     keys: u64,
-    /// The source's count, which is near kvorum's.
+    /// The memory usage as the source counts it, which is near kvorum's.
     bytes: u64,
     /// The calls of each command since the source's start.
     commands: BTreeMap<String, u64>,
-    /// The reason for each of them that kvorum lacks.
+    /// The called commands that kvorum lacks, each with the reason.
     refused_commands: BTreeMap<String, &'static str>,
     /// Keys and indexes, by what is wrong with them.
     refused: BTreeMap<String, Named>,
@@ -52,7 +52,7 @@ pub fn of_server(from: &Address, tls: &Tls, pattern: Option<&str>) -> Result<Sur
             survey.add_commands(&String::from_utf8_lossy(
                 &source.ask(&[b"INFO", b"commandstats"]).await?,
             ));
-            // Reading must not change what the server evicts next. An old one does not know this.
+            // Reading must not change which keys the server evicts next. Old servers lack this command.
             source.reply_to(&[b"CLIENT", b"NO-TOUCH", b"ON"]).await?;
             Indexes::default().add(source, &mut report).await?;
             for database in [vec![from.database], source.facts().await?.other_databases].concat() {
@@ -76,7 +76,7 @@ pub fn of_server(from: &Address, tls: &Tls, pattern: Option<&str>) -> Result<Sur
 }
 
 impl Survey {
-    /// Whether kvorum would refuse nothing.
+    /// Returns true if kvorum would refuse nothing.
     #[must_use]
     pub fn fits(&self) -> bool {
         self.refused.is_empty() && self.refused_commands.is_empty()
@@ -168,7 +168,7 @@ fn why_refused(name: &str) -> Option<&'static str> {
     reason.or((!is_known).then_some("kvorum does not know it"))
 }
 
-/// Whether a word is longer than a cluster takes by default.
+/// Returns true if an argument is longer than a cluster accepts by default.
 fn is_too_long(words: &[&[u8]]) -> bool {
     const _: () = assert!(BULK_BYTES_DEFAULT == 128 << 20, "the text says so");
     words.iter().any(|word| word.len() > BULK_BYTES_DEFAULT)
@@ -184,7 +184,7 @@ async fn has_long_element(source: &mut Source, head: &Head) -> Result<bool> {
     Ok(false)
 }
 
-/// Lines for people.
+/// Formats the survey as lines of text.
 impl fmt::Display for Survey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (size, planned) = (amount(self.bytes), amount(self.bytes / 5 * 9));

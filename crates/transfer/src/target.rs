@@ -1,11 +1,11 @@
 //! The cluster that is written to or exported, through a router or any node.
 //!
-//! Every request here may be sent again: a value is written whole, in one step, and a part of a large one
-//! through a session. So an unknown outcome is none: the request is repeated until there is an answer.
+//! Every request here is idempotent: a value is written whole, in one step, and a part of a large one through
+//! a session. So after an unknown outcome the request is simply retried until there is an answer.
 //!
-//! A collection is made under a name that nobody asks for, in the slot of its key, and takes the key's place
-//! when it is complete. So who reads the key sees all of it or nothing, also after an interruption; what is
-//! left under the other name ends by itself.
+//! A collection is built under a temporary name in the slot of its key, and is renamed when it is complete.
+//! So a reader of the key sees all of it or nothing, even after an interruption; a leftover under the
+//! temporary name expires by itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,44 +23,44 @@ use crate::plain::PlainType;
 use crate::source::{NO_END, Record};
 use crate::store::number;
 
-/// How long one request is repeated: a failover takes a second, a router that is started again some more.
+/// How long one request is retried: a failover takes a second, and a router's restart somewhat longer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// How long writes are repeated that all get OOM: nodes tell each other of free memory with a delay.
+/// How long writes are retried that all get OOM: nodes report free memory to each other with a delay.
 const MEMORY_PATIENCE: Duration = Duration::from_secs(3);
-/// Between two tries.
+/// The pause between two attempts.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
-/// Two deadlines that are no further apart are one: older servers tell what is left, and that takes time.
+/// Expiry times this close count as equal: older servers report only a TTL, which ages in transit.
 pub(crate) const END_TOLERANCE_MS: u64 = 1000;
-/// How long an unfinished collection stays without another part.
+/// The TTL of an unfinished collection; each part renews it.
 const UNFINISHED_MS: &[u8] = b"3600000";
-/// How its name begins.
+/// The prefix of an unfinished collection's temporary name.
 const UNFINISHED_PREFIX: &[u8] = b"kvorum-import:{";
-/// How it ends in an ordered database, where it begins with the key.
+/// The suffix of that temporary name in an ordered database, where the name begins with the key.
 const UNFINISHED_SUFFIX: &[u8] = b"\0kvorum-import";
-/// How long a session is used, and for how long it is opened.
+/// How long a session is used before a new one is opened.
 const SESSION_USE: Duration = Duration::from_secs(3600);
 const SESSION_SECONDS: &[u8] = b"86400";
 
-/// Has a node find the shards of keys, if a database is ordered. A server that refuses it has none.
+/// Makes a node route keys to their shards, for an ordered database. A server that refuses this has none.
 const ROUTED: &[&[u8]] = &[b"KVORUM.ROUTED"];
 
-/// Whether this is the name of an unfinished collection.
+/// Returns true if this is the name of an unfinished collection.
 pub(crate) fn is_unfinished(name: &[u8]) -> bool {
     name.starts_with(UNFINISHED_PREFIX) || name.ends_with(UNFINISHED_SUFFIX)
 }
 
-/// The patterns that match those names.
+/// Returns the patterns that match the temporary names of unfinished collections.
 pub(crate) fn unfinished_patterns() -> [Vec<u8>; 2] {
     [[UNFINISHED_PREFIX, b"*"], [b"*", UNFINISHED_SUFFIX]].map(|parts| parts.concat())
 }
 
-/// What became of a value.
+/// The outcome of writing a value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Put {
     Done,
-    /// Not written: the key is there.
+    /// Not written, because the key exists.
     There,
-    /// Not written, and never will be.
+    /// Not written, because the cluster refuses this value for the given reason.
     Refused(String),
 }
 
@@ -68,18 +68,17 @@ pub(crate) enum Put {
 struct Session {
     token: Vec<u8>,
     opened: Instant,
-    /// Requests so far.
+    /// The number of requests in this session so far.
     number: u64,
 }
 
-/// The cluster.
 pub(crate) struct Target {
     cluster: Cluster,
-    /// A node, which counts and serves only its own part.
+    /// True if connected to a node's cluster port, which counts and serves only its own slots.
     pub(crate) is_node: bool,
     /// The ordered databases, as bits.
     pub(crate) ordered: u16,
-    /// For each slot a text that lies in it.
+    /// For each slot, a hash tag that maps to it.
     tags: Arc<[String]>,
     /// The number of requests of this client and its siblings that got another reply than OOM.
     accepted: Arc<AtomicUsize>,
@@ -87,7 +86,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Takes the first of some routers or nodes that answers.
+    /// Connects to the first of these routers or nodes that answers.
     pub(crate) async fn connect(addresses: &[String], login: &Login) -> Result<Self> {
         let mut result = Err("there is no address to write to".into());
         for at in 0..addresses.len() {
@@ -148,18 +147,18 @@ impl Target {
         self.cluster.database = database;
     }
 
-    /// Sends all further requests over connections of this name.
+    /// Sets the client name of all further connections, by which a closed cluster admits a tool.
     pub(crate) fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
 
-    /// Whether there is certainly no key.
+    /// Returns true if the selected database certainly has no key.
     pub(crate) async fn is_empty(&mut self) -> Result<bool> {
         let reply = self.ask(&[Request::new(b"", &[b"DBSIZE"])]).await?;
         Ok(!self.is_node && reply[0] == b":0\r\n")
     }
 
-    /// Those of some keys that are there.
+    /// Returns those of `keys` that exist.
     pub(crate) async fn there(&mut self, mut keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>> {
         let requests = keys.iter().map(|key| Request::new(key, &[b"EXISTS", key]));
         let replies = self.ask(&requests.collect::<Vec<_>>()).await?;
@@ -168,19 +167,19 @@ impl Target {
         Ok(keys)
     }
 
-    /// Deletes keys, and counts those that were there.
+    /// Deletes keys, and returns how many existed.
     pub(crate) async fn remove(&mut self, keys: &[Vec<u8>]) -> Result<u64> {
         let requests = keys.iter().map(|key| Request::new(key, &[b"DEL", key]));
         let replies = self.ask(&requests.collect::<Vec<_>>()).await?;
         replies.iter().map(|reply| number(reply)).sum()
     }
 
-    /// For each value whether it is the same here.
+    /// Returns for each record whether the cluster has the same value.
     pub(crate) async fn same(&mut self, records: &[Record]) -> Result<Vec<bool>> {
         self.same_by(records, PlainType::is_same).await
     }
 
-    /// Like [`Self::same`], where `confirms` compares the words of a value with the cluster's reply.
+    /// Like [`Self::same`], but `confirms` compares a value's elements with the cluster's reply.
     pub(crate) async fn same_by(
         &mut self,
         records: &[Record],
@@ -215,7 +214,7 @@ impl Target {
         Ok(same.collect())
     }
 
-    /// Whether a collection has this length and ends then, here too.
+    /// Returns true if the cluster's collection has this length and this expiry time.
     pub(crate) async fn is_like(
         &mut self,
         (key, kind): (&[u8], PlainType),
@@ -230,7 +229,7 @@ impl Target {
         Ok(is_same_end(&replies[0], end) && is_len(&replies[1], len))
     }
 
-    /// Whether a collection has these words, a hash with these ends; a list has them from `index` on.
+    /// Returns true if a collection has these elements: a hash with these expiry times, a list at `index`.
     pub(crate) async fn has(
         &mut self,
         (key, kind): (&[u8], PlainType),
@@ -250,7 +249,7 @@ impl Target {
                 .is_none_or(|reply| are_same_ends(reply, ends)))
     }
 
-    /// Writes values, each in one step; over what is there if it `replaces`.
+    /// Writes values, each atomically. Overwrites existing keys if `replaces` is set.
     pub(crate) async fn put(&mut self, records: &[Record], replaces: bool) -> Result<Vec<Put>> {
         let requests = records.iter().map(|record| {
             let (key, end) = (&record.key[..], text_of(record.end));
@@ -277,8 +276,8 @@ impl Target {
         replies.iter().map(|reply| outcome(reply)).collect()
     }
 
-    /// Begins a large collection: gives the name that it has until it is complete. No other has it, since the
-    /// session is in it, and how many requests that had.
+    /// Begins a large collection, and returns its temporary name. The name is unique, since it includes the
+    /// session and its request count.
     pub(crate) async fn begin(&mut self, key: &[u8]) -> Result<Vec<u8>> {
         let young = self.session.take();
         let young = young.filter(|session| session.opened.elapsed() < SESSION_USE);
@@ -306,7 +305,7 @@ impl Target {
         Ok(name)
     }
 
-    /// Adds to it. It ends by itself if nothing more comes.
+    /// Adds elements to an unfinished collection, which expires by itself if no more come.
     pub(crate) async fn add(
         &mut self,
         name: &[u8],
@@ -318,28 +317,28 @@ impl Target {
             .await
     }
 
-    /// The same by these commands.
+    /// Runs these commands on an unfinished collection, exactly once, and renews its TTL.
     pub(crate) async fn run(&mut self, name: &[u8], steps: &[Vec<Vec<u8>>]) -> Result<Put> {
         let mut commands = borrowed(steps);
         commands.push(command(&[b"PEXPIRE", name, UNFINISHED_MS]));
         let put = self.once(name, &commands).await?;
-        // SCAN may tell an element twice: then nothing is added, which is as good.
+        // SCAN may return an element twice. Then nothing is added, which counts as success.
         Ok(if put == Put::There { Put::Done } else { put })
     }
 
-    /// What a command is answered with that may be sent again, such as a read of this key.
+    /// Sends an idempotent command, such as a read of `key`, and returns its reply.
     pub(crate) async fn read(&mut self, key: &[u8], words: &[&[u8]]) -> Result<Vec<u8>> {
         let replies = self.ask(&[Request::new(key, words)]).await?;
         Ok(replies.into_iter().next().unwrap_or_default())
     }
 
-    /// Whether a key is there and ends then.
+    /// Returns true if the key has the expiry time `end`.
     pub(crate) async fn ends(&mut self, key: &[u8], end: i64) -> Result<bool> {
         let reply = self.read(key, &[b"PEXPIRETIME", key]).await?;
         Ok(is_same_end(&reply, end))
     }
 
-    /// Puts it into the place of its key; over what is there if it `replaces`.
+    /// Renames a finished collection to its key. Overwrites an existing key if `replaces` is set.
     pub(crate) async fn finish(
         &mut self,
         (name, key): (&[u8], &[u8]),
@@ -351,14 +350,14 @@ impl Target {
         self.once(name, &commands).await
     }
 
-    /// Removes what was made of a large collection that does not come to its place.
+    /// Removes an unfinished collection that will not be completed.
     pub(crate) async fn abandon(&mut self, name: &[u8]) -> Result<()> {
         self.ask(&[Request::new(name, &[b"DEL", name])])
             .await
             .map(drop)
     }
 
-    /// A name in the slot of a key. In an ordered database a boundary can separate the two, but rarely does.
+    /// Returns a temporary name in the key's slot. In an ordered database a boundary may rarely part them.
     fn name_beside(&self, key: &[u8], more: &[u8]) -> Vec<u8> {
         if is_among(self.ordered, self.cluster.database) {
             let key = &key[..key.len().min(KEY_BYTES_MAX / 2)];
@@ -368,7 +367,7 @@ impl Target {
         command(&[UNFINISHED_PREFIX, tag.as_bytes(), b"}", more]).concat()
     }
 
-    /// Does something that must not happen twice.
+    /// Runs commands exactly once, through the session.
     async fn once(&mut self, name: &[u8], commands: &[Vec<&[u8]>]) -> Result<Put> {
         let session = self.session.as_mut().ok_or("no session is open")?;
         session.number += 1;
@@ -379,7 +378,7 @@ impl Target {
         outcome(&replies[0])
     }
 
-    /// Sends requests until each has an answer; gives the answers in their order.
+    /// Retries requests until each has an answer, and returns the answers in their order.
     pub(crate) async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
         let mut replies = self.cluster.ask(requests, PATIENCE).await?;
         // A pipeline gets only a share of the free memory at a time, so OOM is final only if it lasts. A
@@ -408,7 +407,6 @@ impl Target {
     }
 }
 
-/// Words as one command.
 fn command<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
     words.to_vec()
 }
@@ -422,13 +420,12 @@ fn are_same_ends(reply: &[u8], wanted: &[i64]) -> bool {
     fields::ends_in(reply).is_ok_and(|found| fields::are_same(&found, wanted))
 }
 
-/// When a key ends, as an argument; `None` if it does not.
+/// Formats an expiry time as an argument; `None` if the key does not expire.
 fn text_of(end: i64) -> Option<Vec<u8>> {
     (end != NO_END).then(|| end.to_string().into_bytes())
 }
 
-/// The commands that put a complete collection into the place of its key. The last but one tells whether they
-/// did.
+/// Returns the commands that rename a finished collection to its key. The last but one reports success.
 fn take_place<'a>(
     name: &'a [u8],
     key: &'a [u8],
@@ -447,7 +444,7 @@ fn take_place<'a>(
     commands
 }
 
-/// What a write is answered with.
+/// Interprets the reply to a write.
 ///
 /// # Errors
 /// If every other write would be refused as well.
@@ -461,12 +458,12 @@ fn outcome(reply: &[u8]) -> Result<Put> {
     };
     for at in 0..count {
         match elements.element() {
-            // It has ended meanwhile, so there is nothing to take the place.
+            // The collection has expired meanwhile, so there is nothing to rename.
             Some(Element::Error(error)) if error.starts_with(b"ERR no such key") => {}
             Some(Element::Error(error)) => {
                 return refusal(String::from_utf8_lossy(error).into_owned());
             }
-            // See `take_place`.
+            // RENAMENX found the key; see `take_place`.
             Some(Element::Integer(0)) if at + 2 == count => return Ok(Put::There),
             _ => {}
         }
@@ -474,7 +471,7 @@ fn outcome(reply: &[u8]) -> Result<Put> {
     Ok(Put::Done)
 }
 
-/// What an error means: only this value is refused, or everything is.
+/// Classifies an error reply: it refuses only this value, or it ends the whole import.
 fn refusal(text: String) -> Result<Put> {
     let is_general = ["MISCONF", "NOAUTH", "SESSIONLIMIT"];
     match is_general.iter().any(|word| text.starts_with(word)) {
@@ -484,7 +481,7 @@ fn refusal(text: String) -> Result<Put> {
     }
 }
 
-/// Whether some of these words are longer than any cluster takes. For shorter ones the cluster decides, and
+/// Returns true if an argument is longer than any cluster accepts. For shorter ones the cluster decides, and
 /// its refusal names `proto-max-bulk-len`.
 pub(crate) fn is_too_long(words: &[&[u8]]) -> bool {
     words.iter().any(|word| word.len() > WRITE_BYTES_MAX)
@@ -501,7 +498,7 @@ fn is_same_end(reply: &[u8], wanted: i64) -> bool {
     }
 }
 
-/// The first number that lies in each slot.
+/// Returns a hash tag for each slot: the first number that hashes to it.
 fn tags() -> Vec<String> {
     let mut tags = vec![String::new(); usize::from(SLOT_COUNT)];
     let (mut left, mut number) = (tags.len(), 0_u32);

@@ -13,7 +13,6 @@ pub struct Connector {
 
 /// A cluster, as its running nodes describe it.
 pub struct Topology {
-    /// The cluster's id.
     pub cluster: Option<String>,
     /// The nodes that answer; at least one.
     pub nodes: Vec<Node>,
@@ -23,17 +22,14 @@ pub struct Topology {
     pub lacks_primary: bool,
     /// The bytes that `--max-memory` counts for one replica of each shard.
     pub memory_bytes: u64,
-    /// Their size before packing, which is about that of their files.
+    /// The uncompressed size of the shards' data, which is about that of their backup files.
     pub logical_bytes: u64,
-    /// The ordered databases.
     pub ordered: Vec<u8>,
-    /// The lowest level of any shard.
+    /// The lowest level (feature version) of any shard.
     pub level: u32,
 }
 
-/// A running node.
 pub struct Node {
-    /// The node's id.
     pub id: u64,
     /// The address for cluster clients.
     pub client: String,
@@ -47,16 +43,14 @@ pub struct Node {
 
 /// A shard that has a primary.
 pub struct Shard {
-    /// The slots that it serves.
     pub slots: SlotSet,
     /// The client address of the primary.
     pub primary: String,
-    /// The number of keys.
     pub keys: u64,
 }
 
 impl Connector {
-    /// `survey` asks the nodes anew at each call.
+    /// Creates a connector that calls `survey` each time it needs the current topology.
     pub fn new(login: Login, survey: impl Fn() -> Result<Topology> + 'static) -> Self {
         Self {
             login,

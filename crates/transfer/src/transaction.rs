@@ -3,20 +3,20 @@
 use kvorum_client::Request;
 use kvorum_resp::ArgsBuf;
 
-/// A transaction takes no further unit from this size on: it locks its keys until it ends.
+/// A transaction accepts no further unit from this many commands on: it locks its keys until it ends.
 const COMMANDS_FULL: usize = 8192;
 const BYTES_FULL: usize = 4 << 20;
 
 #[derive(Clone, Default)]
 pub(crate) struct Transaction {
-    /// For each command the number of its arguments, and then these.
+    /// For each command, the number of its arguments followed by the arguments.
     arguments: ArgsBuf,
     commands: usize,
     bytes: usize,
     database: Option<u8>,
 }
 
-/// A place between two commands of a transaction.
+/// A position between two commands of a transaction.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Boundary {
     arguments: usize,
@@ -25,14 +25,14 @@ pub(crate) struct Boundary {
 }
 
 impl Boundary {
-    /// The index in the whole transaction of a reply to the [part](Transaction::part) that begins here.
+    /// Converts a reply's index in the [part](Transaction::part) that begins here to its index in the whole.
     pub(crate) fn index_of(self, in_part: usize) -> usize {
         (self.commands + in_part).saturating_sub(1)
     }
 }
 
 impl Transaction {
-    /// Adds a command, and gives the index of its reply.
+    /// Adds a command, and returns the index of its reply.
     pub(crate) fn add(&mut self, database: u8, words: &[&[u8]]) -> usize {
         self.select(database);
         self.arguments.push(words.len().to_string().as_bytes());
@@ -50,7 +50,7 @@ impl Transaction {
         }
     }
 
-    /// The place behind the last command.
+    /// Returns the position after the last command.
     pub(crate) fn end(&self) -> Boundary {
         Boundary {
             arguments: self.arguments.as_args().len(),
@@ -59,7 +59,7 @@ impl Transaction {
         }
     }
 
-    /// One SELECT, and the commands between two places.
+    /// Returns a transaction with one SELECT and the commands between two positions.
     pub(crate) fn part(&self, from: Boundary, to: Boundary) -> Self {
         let (mut part, all) = (Self::default(), self.arguments.as_args());
         part.select(from.database.unwrap_or(0));
@@ -79,7 +79,7 @@ impl Transaction {
         self.commands >= COMMANDS_FULL || self.bytes >= BYTES_FULL
     }
 
-    /// The request, which does nothing unless the watched key has this version.
+    /// Returns the request, which does nothing unless the watched key has this version.
     pub(crate) fn request(&self, watched: &[u8], version: &[u8]) -> Request {
         let count = self.commands.to_string();
         let mut words = vec![

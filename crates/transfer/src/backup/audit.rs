@@ -1,4 +1,5 @@
-//! Finds files that have vanished from a place. It reads only lists and names, so a schedule can repeat it.
+//! Finds files that have vanished from a backup location. It reads only manifests and listings, so a schedule
+//! can repeat it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,12 +14,12 @@ use crate::journal::{Producer, files};
 pub struct Audit {
     /// What is missing or damaged, if anything is.
     pub loss: Option<String>,
-    /// About how many requests the place has answered.
+    /// The approximate number of requests that the audit sent to the backup location.
     pub requests: u32,
 }
 
-/// Checks that a place still has a backup, the backups that it depends on, and the batches that `journal` has
-/// written since. An error says only that the place has not answered.
+/// Checks that a location still has a backup, the backups that it depends on, and the batches that `journal`
+/// has written since. An error means only that the location did not answer.
 pub fn audit(place: &Path, name: &str, journal: Option<&Producer>) -> Result<Audit> {
     let (place, mut audit) = (Place::new(place)?, Audit::default());
     let mut next = Some(name.to_owned());
@@ -47,7 +48,7 @@ pub fn audit(place: &Path, name: &str, journal: Option<&Producer>) -> Result<Aud
 }
 
 impl Folder {
-    /// For each backup that lacks a file, by its name: which file, or why that cannot be told.
+    /// Returns, by backup name, a missing file of each incomplete backup, or why it could not be listed.
     pub fn missing_files(&self) -> BTreeMap<String, String> {
         let found = concurrently(&Vec::from_iter(&self.backups), |(name, backup)| {
             let why = match files::list(&self.place, name) {
@@ -60,7 +61,7 @@ impl Folder {
     }
 }
 
-/// Names a file of a backup that is not among these sorted names.
+/// Returns a message for the first file of `backup` that is not among the sorted `names`.
 fn missing_file(place: &Place, backup: &Backup, names: &[String]) -> Option<String> {
     let mut pieces = backup.pieces();
     let piece = pieces.find(|piece| names.binary_search(&piece.name).is_err())?;

@@ -1,10 +1,10 @@
-//! Several clusters in one place: which of them may add a backup, and whose data a reader gets.
+//! Several clusters in one backup location: which of them may add a backup, and whose data a reader gets.
 //!
-//! A place belongs to the cluster of its last backup. A restore takes that cluster's data, and no other
-//! cluster's schedule writes there. So a single backup by hand takes the place over. That is right for the
+//! A location belongs to the cluster of its last backup. A restore uses that cluster's data, and no other
+//! cluster's schedule writes there. So a single manual backup takes the location over. That is right for the
 //! successor of a lost cluster, and wrong for a staging copy.
 //!
-//! Both were restored from the place, so only the order of events tells them apart: the lost cluster wrote
+//! Both were restored from the location, so only the order of events tells them apart: the lost cluster wrote
 //! nothing after the restore of its successor.
 
 use std::collections::BTreeSet;
@@ -19,11 +19,11 @@ use crate::journal::is_late;
 use crate::progress::notice;
 use crate::units::now_ms;
 
-/// A takeover waits at most so long to see whether the other cluster still writes.
+/// The longest time that a takeover waits to see whether the other cluster still writes.
 const WATCH_MS_MAX: u64 = 30_000;
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// The last mark or scheduled backup of a cluster.
+/// A cluster's last scheduled write to the location: a mark of its journal, or a backup.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Activity {
     moment_ms: u64,
@@ -31,7 +31,7 @@ struct Activity {
     every_ms: u64,
 }
 
-/// A cluster that wants to add a backup to the place of another one.
+/// A cluster that wants to add a backup to another cluster's backup location.
 pub(super) struct Claim<'a> {
     pub(super) cluster: Option<&'a str>,
     /// When the cluster was last restored or promoted, in Unix milliseconds; 0 if never.
@@ -41,21 +41,21 @@ pub(super) struct Claim<'a> {
 }
 
 impl Backup {
-    /// The id of its cluster, for a message.
+    /// Returns the id of the backup's cluster, for a message.
     pub fn cluster_name(&self) -> &str {
         name_of(self.cluster.as_deref())
     }
 }
 
 impl Folder {
-    /// The ids of the clusters that have a backup here.
+    /// Returns the ids of the clusters that have a backup here.
     pub fn clusters(&self) -> BTreeSet<Option<&str>> {
         let all = self.backups.values();
         all.map(|backup| backup.cluster.as_deref()).collect()
     }
 
-    /// Leaves only the backups of the `chosen` cluster. Without a choice, fails if another cluster wrote
-    /// beside the one that a restore up to `until_ms` would take.
+    /// Keeps only the backups of the `chosen` cluster. Without a choice, fails if another cluster wrote
+    /// concurrently with the one that a restore up to `until_ms` would use.
     pub fn choose_cluster(mut self, chosen: Option<&str>, until_ms: Option<u64>) -> Result<Self> {
         let all = Vec::from_iter(self.clusters().into_iter().map(name_of)).join(", ");
         if let Some(chosen) = chosen {
@@ -90,7 +90,7 @@ impl Folder {
         Ok(self)
     }
 
-    /// An earlier cluster of this place that went on writing after the cluster of `last` had taken over.
+    /// Finds an earlier cluster that kept writing here after the cluster of `last` had taken over.
     fn writer_beside<'a>(&'a self, last: &'a Backup) -> Option<&'a str> {
         let earlier = || self.backups.range(..=last.name()).map(|(_, backup)| backup);
         let own = earlier()
@@ -105,7 +105,7 @@ impl Folder {
         others.into_iter().find(went_on).map(name_of)
     }
 
-    /// Refuses a backup that would take the place from the schedule or the journal of another cluster.
+    /// Refuses a backup that would take the location from the schedule or the journal of another cluster.
     pub(super) fn check_claim(&self, claim: &Claim<'_>) -> Result<()> {
         let (place, journals) = (&self.place, Archive::clusters(&self.place)?);
         let own_ms = (self.newest_first(claim.cluster).first()).map(|own| own.moment_ms);
@@ -164,11 +164,11 @@ impl Folder {
         }
     }
 
-    /// `None` for a cluster that has only backups by hand here.
+    /// Returns a cluster's last scheduled write here; `None` if it has only manual backups.
     fn activity_of(&self, cluster: Option<&str>) -> Option<Activity> {
         let own = self.newest_first(cluster);
         let scheduled = own.into_iter().find(|backup| backup.every_ms.is_some());
-        // An old journal may be unreadable, as in an archive tier. Its bases still tell of the cluster.
+        // An old journal may be unreadable, as in an archive tier. Its base backups still show the activity.
         let mark = Archive::new(self.place.clone(), cluster).last_readable_mark();
         let mark = mark.ok().flatten().filter(|mark| {
             scheduled.is_none_or(|last| last.journal.is_some() || last.moment_ms <= mark.moment_ms)
@@ -184,7 +184,7 @@ impl Folder {
     }
 }
 
-/// The oldest lists name no cluster.
+/// Returns a cluster's id for a message. The oldest manifests name no cluster.
 fn name_of(cluster: Option<&str>) -> &str {
     cluster.unwrap_or("unknown")
 }

@@ -1,4 +1,4 @@
-//! The backups in a [place](super::place): their lists, and what rests on what.
+//! The backups in a [backup location](super::place): their manifests, and which backup depends on which.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,47 +21,47 @@ use crate::file::open::Opened;
 use crate::journal::batch::BatchId;
 use crate::moment::View;
 
-/// Requests to a place that wait at the same time. A chain has hundreds of files, and a store may be far.
+/// The number of concurrent requests to a location. A chain has hundreds of files, and a store may be far.
 pub(crate) const REQUESTS_AT_ONCE: usize = 32;
 pub(super) const FORMAT: u32 = 1;
 
-/// The list of a backup.
+/// The manifest of a backup, stored as `backup.json`.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct Backup {
     pub(super) format: u32,
-    /// Its moment, in milliseconds since 1970.
+    /// The moment that the backup shows, in Unix milliseconds.
     pub moment_ms: u64,
-    /// The id of its cluster.
+    /// The id of the cluster that was backed up.
     #[serde(default)]
     pub cluster: Option<String>,
-    /// After this time the next one was due, if a schedule made it.
+    /// The interval of the schedule that made the backup, if one did.
     #[serde(default)]
     pub every_ms: Option<u64>,
-    /// The slots of shards without a primary: it has none of their keys.
+    /// The slots of shards that had no primary. The backup has none of their keys.
     #[serde(default)]
     pub missing: Vec<(u16, u16)>,
-    /// The slots with keys that were lent: a transaction may lack its part there.
+    /// The slots with keys that were lent to another shard: a transaction may be incomplete there.
     #[serde(default)]
     pub uncertain: Vec<(u16, u16)>,
-    /// The ordered databases. With one the slots of its files say nothing about keys, so it is always whole,
-    /// and no backup rests on it.
+    /// The ordered databases. If there is one, a file's slots say nothing about its keys, so the backup is
+    /// always full, and is no parent of a differential backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) ordered: Vec<u8>,
-    /// The backup that its differences rest on.
+    /// The name of the backup that this differential backup builds on.
     pub parent: Option<String>,
     /// About how many keys the cluster had, and how many bytes `--max-memory` counted for them.
     pub keys: u64,
     pub(super) memory_bytes: u64,
-    /// The last backups before sharp drops in keys. The lists of 0.2.0 lack them, so reading fills them in.
+    /// The last backups before sharp drops in keys. Manifests of 0.2.0 lack them, so reading fills them in.
     #[serde(default)]
     pub(super) peaks: Option<Vec<Peak>>,
-    /// The batch of the journal that ends at its moment. With one it is a *base*, and always whole.
+    /// The journal batch that ends at the backup's moment. With one, the backup is a *base*, and always full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) journal: Option<BatchId>,
-    /// The views that it was read from, unless they belong to the journal.
+    /// The views that the backup was read from, unless they belong to the journal.
     pub(super) views: Vec<View>,
     pub(super) functions: Piece,
-    /// Each slot that is not missing is in one of them.
+    /// The RDB files with the keys. Each slot that is not missing is in exactly one of them.
     pub(crate) files: Vec<Piece>,
     /// The names and values of the catalog's rows for users and settings.
     pub(super) rows: Vec<(Vec<u8>, Vec<u8>)>,
@@ -72,15 +72,15 @@ pub struct Backup {
 pub(crate) struct Piece {
     pub(super) name: String,
     pub(super) slots: Vec<(u16, u16)>,
-    /// It has only the keys that are not as in the parent.
+    /// True if the file has only the keys that differ from the parent backup.
     pub(super) is_difference: bool,
     pub(super) keys: u64,
     pub(super) bytes: u64,
-    /// The CRC64 that it ends with.
+    /// The CRC64 at the end of the file.
     pub(super) checksum: String,
 }
 
-/// A list as it is stored. The checksum is that of the backup as compact JSON with sorted names.
+/// A manifest as it is stored. The checksum covers the backup as compact JSON with sorted names.
 #[derive(Serialize, Deserialize)]
 struct Sealed {
     backup: serde_json::Value,
@@ -88,17 +88,17 @@ struct Sealed {
 }
 
 impl Backup {
-    /// Its name, which is its moment in UTC.
+    /// Returns the backup's name, which is its moment in UTC.
     pub fn name(&self) -> String {
         name_of_moment(self.moment_ms)
     }
 
-    /// The size of its files.
+    /// Returns the total size of the backup's files.
     pub fn bytes(&self) -> u64 {
         self.pieces().map(|piece| piece.bytes).sum()
     }
 
-    /// The number of keys in its files.
+    /// Returns the number of keys in the backup's own files.
     pub fn keys_written(&self) -> u64 {
         self.files.iter().map(|piece| piece.keys).sum()
     }
@@ -107,12 +107,12 @@ impl Backup {
         self.files.iter().chain([&self.functions])
     }
 
-    /// Whether a shard had no primary at its moment.
+    /// Returns true if the backup is incomplete because a shard had no primary.
     pub fn is_partial(&self) -> bool {
         !self.missing.is_empty() || !self.uncertain.is_empty()
     }
 
-    /// What a partial one lacks.
+    /// Describes what a partial backup lacks.
     pub fn flaws(&self) -> String {
         let named = |runs: &[(u16, u16)]| {
             let runs = runs.iter().map(|(first, last)| match first == last {
@@ -181,19 +181,19 @@ pub(super) const CHECKSUM_BYTES: usize = 8;
 /// The backups in a folder or an object store.
 pub struct Folder {
     pub(crate) place: Place,
-    /// By name, and so the oldest first.
+    /// The readable backups by name, and so the oldest first.
     pub(crate) backups: BTreeMap<String, Backup>,
-    /// Why the lists of others cannot be read.
+    /// The backups whose manifests cannot be read, with the reasons.
     pub(super) damaged: BTreeMap<String, String>,
-    /// The names of those without a list, in an object store.
+    /// The names of the backups that have no manifest yet, in an object store.
     pub(super) unfinished: Vec<String>,
-    /// Set for a restore that could not pin its backup.
+    /// Local copies of the files, for a restore that could not pin its backup against retention.
     pub(super) copies: OnceLock<Copies>,
     lock: Option<File>,
 }
 
 impl Folder {
-    /// Reads the lists of all backups at a path or a URL.
+    /// Reads the manifests of all backups at a path or a URL.
     pub fn read(named: &Path) -> Result<Self> {
         Self::of(Place::new(named)?, None)
     }
@@ -204,7 +204,7 @@ impl Folder {
         Self::of(place, lock)
     }
 
-    /// Lets other writers in again.
+    /// Releases the folder's lock, so that other backups can write.
     pub(super) fn unlock(&mut self) {
         drop(self.lock.take());
     }
@@ -246,7 +246,7 @@ impl Folder {
         })
     }
 
-    /// A backup and those that it rests on, the newest first.
+    /// Returns a backup and the backups that it depends on, the newest first.
     pub fn chain(&self, name: &str) -> Result<Vec<&Backup>> {
         let (mut chain, mut next) = (Vec::new(), Some(name));
         while let Some(link) = next {
@@ -265,7 +265,7 @@ impl Folder {
         Ok(chain)
     }
 
-    /// The names of all backups, of damaged ones too, the oldest first.
+    /// Returns the names of all backups, of damaged ones too, the oldest first.
     pub fn names(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self
             .backups
@@ -277,19 +277,19 @@ impl Folder {
         names
     }
 
-    /// The bases of journals with their batches, the newest first.
+    /// Returns the journals' base backups, each with the batch that ends at it, the newest first.
     pub(crate) fn bases(&self) -> impl Iterator<Item = (&Backup, BatchId)> {
         let all = self.backups.values().rev();
         all.filter_map(|backup| Some((backup, backup.journal?)))
     }
 
-    /// The name of the oldest backup.
+    /// Returns the name of the oldest backup.
     pub fn first(&self) -> Result<&str> {
         let first = self.names().into_iter().next();
         first.ok_or_else(|| failed!("{} has no backup", self.place))
     }
 
-    /// The name of the last backup, or of the last one up to a moment. A partial one counts only by its name.
+    /// Returns the name of the last backup, or the last up to `until_ms`. A partial one counts only if named.
     pub fn last(&self, until_ms: Option<u64>) -> Result<&str> {
         let (first, place, mut names) = (self.first()?, &self.place, self.names());
         names.retain(|name| until_ms.is_none() || moment_of_name(name) <= until_ms);
@@ -305,7 +305,7 @@ impl Folder {
         })
     }
 
-    /// A file of a backup, if it is as long as the list says and ends with its checksum.
+    /// Opens a file of a backup, and checks its length and its trailing checksum against the manifest.
     pub(crate) fn open(&self, backup: &Backup, piece: &Piece) -> Result<Opened> {
         let opened = match self.copies.get() {
             Some(copies) => copies.open(&self.place, &backup.name(), &piece.name)?,
@@ -323,7 +323,7 @@ impl Folder {
         Ok(opened)
     }
 
-    /// Whether all files of these backups can be [opened](Self::open).
+    /// Returns true if all files of these backups can be [opened](Self::open).
     pub(super) fn has_files_of(&self, backups: &[&Backup]) -> bool {
         let files = backups
             .iter()
@@ -334,7 +334,7 @@ impl Folder {
         !opened.contains(&false)
     }
 
-    /// The last backups before sharp drops in keys that this backup remembers, as far as they still exist.
+    /// Returns the still existing backups that `backup` records as the last before a sharp drop in keys.
     pub fn peaks_of<'a>(&self, backup: &'a Backup) -> impl Iterator<Item = &'a Peak> {
         let exists = |name| self.backups.contains_key(name) || self.damaged.contains_key(name);
         backup
@@ -344,7 +344,7 @@ impl Folder {
             .filter(move |peak| exists(&peak.name))
     }
 
-    /// The largest of them from which the number of keys has not recovered.
+    /// Returns the largest backup before a sharp drop from which the number of keys has not recovered.
     pub fn peak_above<'a>(&self, backup: &'a Backup) -> Option<&'a Peak> {
         let above = self
             .peaks_of(backup)
@@ -352,7 +352,7 @@ impl Folder {
         above.max_by_key(|peak| peak.keys)
     }
 
-    /// Makes a backup of files that were written.
+    /// Completes a backup by writing its manifest, after its other files.
     pub(super) fn publish(&mut self, backup: Backup, scratch: &Path) -> Result<()> {
         if let Some(parent) = &backup.parent
             && self.place.list_of(parent)?.is_none()
@@ -372,7 +372,7 @@ impl Folder {
         Ok(())
     }
 
-    /// The backups of one cluster.
+    /// Returns the backups of one cluster, the newest first.
     pub(super) fn newest_first(&self, cluster: Option<&str>) -> Vec<&Backup> {
         let all = self.backups.values().rev();
         all.filter(|backup| backup.cluster.as_deref() == cluster)
@@ -380,7 +380,7 @@ impl Folder {
     }
 }
 
-/// The results of `ask` for all items, in their order.
+/// Calls `ask` for all items on several threads, and returns the results in the items' order.
 pub(crate) fn concurrently<T: Sync, A: Send>(items: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec<A> {
     let ask_all = |share: &[T]| Vec::from_iter(share.iter().map(&ask));
     let shares = items.chunks(items.len().div_ceil(REQUESTS_AT_ONCE).max(1));
@@ -394,7 +394,7 @@ pub(crate) fn concurrently<T: Sync, A: Send>(items: &[T], ask: impl Fn(&T) -> A 
             )
         };
         let started = Vec::from_iter(shares.map(start));
-        // A node must not end where the system has no further thread.
+        // A node must survive a failure to spawn a thread, so that share runs here.
         let answers = started
             .into_iter()
             .flat_map(|(share, thread)| match thread {

@@ -1,6 +1,6 @@
 //! Loads the files of a chain of backups, several at a time.
 //!
-//! The backups go from the newest to the full one, and a key counts where it is met first. The files of one
+//! The backups are read from the newest to the full one, and a key's first occurrence wins. The files of one
 //! backup share no key. So each key is written once, and the order of the writes does not matter.
 //!
 //! Each *reader* thread decodes a file, and hands batches of small values to the *writer* threads. Each
@@ -42,12 +42,12 @@ type KeyName = (u64, Vec<u8>);
 struct Worker {
     runtime: Runtime,
     import: Import,
-    /// The keys that a reader has met in the differences of the current backup.
+    /// The keys that a reader has seen in the differential files of the current backup.
     met: Vec<KeyName>,
     deadlines: Deadlines,
 }
 
-/// A histogram of the deadlines of the loaded keys, which bounds the number of keys that have expired since.
+/// A histogram of the loaded keys' expiry times, which bounds the number of keys that have expired since.
 #[derive(Clone)]
 pub(super) struct Deadlines {
     began_ms: i64,
@@ -58,19 +58,19 @@ pub(super) struct Deadlines {
 /// Decides which keys of the current backup are written.
 struct Selection<'a> {
     options: &'a Options,
-    /// The slots of which no newer backup has a whole file.
+    /// The slots for which no newer backup has a full file.
     open: SlotSet,
-    /// The keys in the differences of newer backups.
+    /// The keys in the differential files of newer backups.
     met: HashSet<KeyName>,
 }
 
-/// How many files are read at a time for a cluster of so many nodes.
+/// Returns how many files are read concurrently for a cluster of `nodes` nodes.
 pub(super) fn readers_for(nodes: usize) -> usize {
     // Each thread may connect to every node, and 1,024 descriptors are a usual limit.
     nodes.clamp(4, 12).min(160 / nodes.max(1)).max(1)
 }
 
-/// Reads all files to their checksums.
+/// Reads all files of the chain to their ends, and verifies their checksums.
 pub(super) fn check_all(folder: &Folder, chain: &[&Backup], readers: usize) -> Result<()> {
     let pool = Pool::default();
     let mut parts = Vec::from_iter(Progress::new("checked", None).into_parts().take(readers));
@@ -87,7 +87,7 @@ pub(super) fn check_all(folder: &Folder, chain: &[&Backup], readers: usize) -> R
 }
 
 /// Writes the keys with the settings of `import`, and adds to its report. The keys that were `replayed`
-/// replace those of the chain, and `state` describes the result. `may_write` is asked before each write.
+/// replace those of the chain, and `state` describes the result. `may_write` is called before each write.
 pub(super) fn load(
     import: &mut Import,
     (folder, chain): (&Folder, &[&Backup]),
@@ -158,7 +158,7 @@ pub(super) fn load(
     pool.finish().map(|()| deadlines)
 }
 
-/// The readers, followed by their writers. `total` is the number of keys, if it is known.
+/// Returns the readers, followed by their writers. `total` is the number of keys, if it is known.
 fn workers_for(
     like: &Import,
     readers: usize,
@@ -198,7 +198,7 @@ impl Deadlines {
         }
     }
 
-    /// Counts a key whose deadline is `later_ms` behind `end`. One that had expired is not written.
+    /// Counts a key that expires `later_ms` after `end`. One that has already expired is not written.
     fn add(&mut self, end: Option<i64>, later_ms: i64) {
         let end_ms = end.map(|end| end.saturating_add(later_ms));
         if let Some(end_ms) = end_ms.filter(|end_ms| *end_ms >= self.began_ms) {
@@ -212,7 +212,7 @@ impl Deadlines {
         }
     }
 
-    /// At most this many of the written keys have expired by now.
+    /// Returns an upper bound on the number of written keys that have expired by now.
     pub(super) fn maybe_passed(&self) -> u64 {
         self.counts[..=self.bucket_of(now_ms() + CLOCK_SKEW_MS)]
             .iter()
@@ -235,7 +235,7 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// The files to read. Neighbours in the backup mostly go to one shard, so they are not read together.
+    /// Returns the files to read, interleaved: neighbouring files mostly go to the same shard.
     fn files<'b>(&self, backup: &'b Backup, readers: usize) -> impl Iterator<Item = &'b Piece> {
         let needed = backup
             .files
@@ -254,7 +254,7 @@ impl<'a> Selection<'a> {
             && (self.met.is_empty() || !self.met.contains(&name_of(key)))
     }
 
-    /// Goes on from a backup that these readers have read to the next older one.
+    /// Records the keys and slots that `backup` has covered, before the next older backup is read.
     fn pass(&mut self, backup: &Backup, readers: &mut [Worker]) {
         for reader in readers {
             self.met.extend(std::mem::take(&mut reader.met));

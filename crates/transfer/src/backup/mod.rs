@@ -1,9 +1,9 @@
-//! Backups of one moment, in a folder or an object store.
+//! Point-in-time backups, in a folder or an object store.
 //!
-//! [`make`] writes one, [`verify`] reads them, and [`restore`] is the way back.
+//! [`make`] writes one, [`verify`] checks them, and [`restore`] loads one into a cluster.
 //!
-//! Any replica tells a view in pages, or only its differences from an earlier view. `ctl` makes RDB files of
-//! the pages, and a restore imports those files. During a restore, a row of the catalog makes every front
+//! Any replica returns a view in pages, or only its differences from an earlier view. `ctl` makes RDB files
+//! of the pages, and a restore imports those files. During a restore, a row of the catalog makes every front
 //! end answer `LOADING`. Another row makes the shards count sessions from a number that follows the clock,
 //! and refuse lower ones.
 
@@ -34,10 +34,10 @@ pub use self::write::{Made, Order, ask_for_base, make};
 use crate::error::{Result, failed};
 use crate::progress::Progress;
 
-/// The check of a file reports its progress after so many bytes.
+/// The check of a file reports its progress every this many bytes.
 const PROGRESS_BYTES: u64 = 64 << 10;
 
-/// Reads all backups, or the chain of the last one up to a moment. `tell` gets each name with its result.
+/// Verifies all backups, or the chain of the last one up to `until_ms`. `tell` gets each name and result.
 pub fn verify(
     folder: &Folder,
     until_ms: Option<u64>,
@@ -70,7 +70,7 @@ pub fn verify(
     Ok(())
 }
 
-/// Reads a file with all its values to its checksum. `progress` gets the keys and bytes since its last call.
+/// Decodes a whole file and verifies its checksum. `progress` gets the keys and bytes since its last call.
 pub(crate) fn check(
     folder: &Folder,
     backup: &Backup,

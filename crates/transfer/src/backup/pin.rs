@@ -1,10 +1,10 @@
 //! Keeps the files of a running restore safe from retention.
 //!
-//! A restore leaves a *pin* in the place: an empty file named `restoring.CLUSTER.BACKUP.TIME`. For a day,
-//! retention keeps that backup, the base before it, and the batches since that base.
+//! A restore leaves a *pin* in the backup location: an empty file named `restoring.CLUSTER.BACKUP.TIME`. For
+//! a day, retention keeps that backup, the base before it, and the batches since that base.
 //!
-//! A restore that may only read the place copies each file at its first use instead. It checks all files
-//! before it changes the cluster, so from then on it needs the place no more.
+//! A restore with read-only access copies each file at its first use instead. It checks all files before it
+//! changes the cluster, so from then on it no longer needs the location.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -27,13 +27,13 @@ const PREFIX: &str = "restoring.";
 const LIFE_MS: u64 = 24 * 3_600_000;
 const COPY_BUFFER_BYTES: usize = 1 << 20;
 
-/// Removes its file when it is dropped.
+/// A marker file that protects a backup from retention during a restore. Dropping this removes the file.
 #[must_use]
 pub(crate) struct Pin<'a> {
     place: &'a Place,
     /// The start of the names of all pins of this cluster and backup.
     stem: String,
-    /// `None` if there is nothing to remove.
+    /// The name of the pin's file; `None` if there is nothing to remove.
     name: Option<String>,
 }
 
@@ -48,7 +48,7 @@ struct Scratch {
 }
 
 impl Folder {
-    /// Protects what a restore into `cluster` needs, if `last` is the last backup up to its time.
+    /// Pins the files that a restore into `cluster` needs; `last` is the last backup up to the restored time.
     pub(crate) fn pin(&self, last: &Backup, cluster: Option<&str>) -> Pin<'_> {
         let stem = format!("{PREFIX}{}.{}.", cluster.unwrap_or_default(), last.name());
         let name = format!("{stem}{}", now_ms());
@@ -68,7 +68,7 @@ impl Folder {
         }
     }
 
-    /// The backups that pins name now, and their bases. Removes the pins that have expired.
+    /// Returns the backups that running restores have pinned, and their bases. Removes expired pins.
     pub(super) fn pinned(&self) -> Result<Vec<&Backup>> {
         let mut pinned = Vec::new();
         for name in files::list(&self.place, "")? {
@@ -92,12 +92,12 @@ impl Folder {
 }
 
 impl Pin<'_> {
-    /// Leaves the pin in the place, for a restore that will be resumed.
+    /// Keeps the pin's file, for a restore that will be resumed.
     pub(crate) fn leave(mut self) {
         self.name = None;
     }
 
-    /// Removes the pins that interrupted tries of this restore have left, too.
+    /// Removes this pin, and those that interrupted attempts of the same restore have left.
     pub(crate) fn finish(mut self) {
         if self.name.take().is_some() {
             let names = files::list(self.place, "").unwrap_or_default();
@@ -127,7 +127,7 @@ impl Copies {
         Self(Mutex::new(scratch.inspect_err(warn_of).ok()))
     }
 
-    /// Opens the copy of a file, which the first call makes. Without room for it, opens the original.
+    /// Opens the local copy of a file, which the first call makes. Without space for it, opens the original.
     pub(super) fn open(&self, place: &Place, backup: &str, name: &str) -> Result<Opened> {
         let key = (backup.to_owned(), name.to_owned());
         if let Some(Scratch { file, parts, .. }) = &*self.lock()
@@ -164,7 +164,7 @@ impl Copies {
     }
 }
 
-/// The backup that a pin names, and the time of the pin in Unix milliseconds.
+/// Returns the backup that a pin names, and the time of the pin in Unix milliseconds.
 fn parse(name: &str) -> Option<(&str, u64)> {
     let (_cluster, rest) = name.strip_prefix(PREFIX)?.split_once('.')?;
     let (backup, time) = rest.rsplit_once('.')?;

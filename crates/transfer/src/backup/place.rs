@@ -1,4 +1,4 @@
-//! Where backups are: a folder of this machine, or one in an object store.
+//! A backup location: a folder of this machine, or one in an object store.
 //!
 //! ```text
 //! 2026-03-01T02-00-00.000Z/     a backup, named by its moment
@@ -7,11 +7,12 @@
 //! journal/                      see [`crate::journal::archive`]
 //! ```
 //!
-//! *On a disk* a writer holds the file `lock`. A backup has `.unfinished` behind its name until all of it is
-//! synced, and again while it is removed.
+//! *On a disk* a writer locks the file `lock`. A backup's name has the suffix `.unfinished` until all of it
+//! is synced, and again while it is removed.
 //!
-//! *An object store* has neither locks nor renames. A backup is there while its list is: that is written last
-//! and removed first. Other files may be those of a writer at work, so they stay for a day.
+//! *An object store* has neither locks nor renames. A backup exists while its manifest `backup.json` does:
+//! that is written last and removed first. Other files may belong to a running writer, so they stay for a
+//! day.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -35,7 +36,7 @@ pub(crate) enum Place {
     Store { bucket: Bucket, folder: String },
 }
 
-/// Leaves out the options of a URL, so the text does not open the place again.
+/// Omits the options of a URL, so the text may not suffice to open the location again.
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -45,7 +46,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// Checks the name of a place without a request. The error does not repeat the name, which may hold a secret.
+/// Validates a location's name without a request. The error does not quote the name, which may hold a secret.
 pub fn check_place(named: &str) -> Result<()> {
     match named.split_once("://") {
         None | Some(("file", _)) => Ok(()),
@@ -82,7 +83,7 @@ impl Place {
         }
     }
 
-    /// The names that backups have here, or will have.
+    /// Lists the names of the backups here, including unfinished ones in an object store.
     pub(super) fn names(&self) -> Result<Vec<String>> {
         let mut names = match self {
             Self::Disk(path) => {
@@ -94,7 +95,7 @@ impl Place {
         Ok(names)
     }
 
-    /// The list of a backup; `None` if it is unfinished.
+    /// Reads the manifest of a backup; `None` if the backup is unfinished.
     pub(super) fn list_of(&self, name: &str) -> Result<Option<Vec<u8>>> {
         match self {
             Self::Disk(path) => {
@@ -142,7 +143,7 @@ impl Place {
         Ok(Some(lock))
     }
 
-    /// Begins a backup. On a disk only its owner may look into it: it has hashes of passwords.
+    /// Begins a backup. On a disk only the owner may read its folder, since it has hashes of passwords.
     pub(super) fn begin(&self, name: &str) -> Result<()> {
         let Self::Disk(path) = self else {
             return Ok(());
@@ -154,8 +155,8 @@ impl Place {
             .map_err(unwritten(&path))
     }
 
-    /// Has `write` fill a file of a backup that was begun, and makes it durable. A file for an object store
-    /// is made in `scratch`, without a name.
+    /// Has `write` fill a file of an unfinished backup, and makes it durable. A file for an object store is
+    /// first written to an unnamed file in `scratch`.
     pub(super) fn write<T>(
         &self,
         (name, file): (&str, &str),
@@ -180,7 +181,7 @@ impl Place {
         }
     }
 
-    /// Makes a backup of the files that were written.
+    /// Completes a backup: writes its manifest and, on a disk, gives its folder the final name.
     pub(super) fn publish(&self, name: &str, list: &[u8], scratch: &Path) -> Result<()> {
         self.write((name, LIST), scratch, |mut file, path| {
             file.write_all(list).map_err(unwritten(path))

@@ -1,7 +1,7 @@
 //! Removes the backups and batches that [retention](super::retention) does not keep.
 //!
-//! Nothing goes before the newest backup has been read back, and nothing that a restore has
-//! [pinned](super::pin).
+//! Nothing is removed before the newest backup has been verified, nor while a restore has
+//! [pinned](super::pin) it.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +13,11 @@ use crate::error::{Error, Result, failed};
 use crate::journal::archive::Archive;
 use crate::progress::Progress;
 
-/// No writer is at work on an unfinished backup that is so much older than a finished one.
+/// An unfinished backup counts as abandoned if it is this much older than a finished one.
 const ABANDONED_MS: u64 = 24 * 3_600_000;
 
 impl Folder {
-    /// Removes what interrupted writers left long before this moment.
+    /// Removes the unfinished backups that interrupted writers abandoned long before `now_ms`.
     pub(super) fn tidy(&mut self, now_ms: u64) -> Result<()> {
         let before_ms = Some(now_ms.saturating_sub(ABANDONED_MS));
         let mut abandoned = self
@@ -26,8 +26,8 @@ impl Folder {
         abandoned.try_for_each(|name| self.place.remove(&name))
     }
 
-    /// Removes all backups of a cluster but the kept ones and those that they rest on; gives their names. The
-    /// journal is cut first, so that no batch is left without its base.
+    /// Removes a cluster's backups, except the retained ones and those that they depend on. Returns the
+    /// removed names. The journal is cut first, so that no batch is left without its base.
     pub(super) fn thin(&self, cluster: Option<&str>, keep: Retention) -> Result<Vec<String>> {
         let (archive, own) = (
             Archive::new(self.place.clone(), cluster),
@@ -72,7 +72,7 @@ impl Folder {
         }
     }
 
-    /// Reads all files that a restore of this backup needs, to their checksums.
+    /// Verifies the checksums of all files that a restore of this backup needs.
     fn read_back(&self, newest: &Backup) -> Result<()> {
         let (name, mut progress) = (newest.name(), Progress::new("checked", None));
         let read = self.chain(&name)?.into_iter().try_for_each(|backup| {
@@ -87,12 +87,12 @@ impl Folder {
         })
     }
 
-    /// The newest come first, so that an interruption leaves none without its parent.
+    /// Returns the backups to remove, newest first, so that an interruption leaves none without its parent.
     fn unneeded(&self, cluster: Option<&str>, keep: Retention, spared: &[&Backup]) -> Vec<String> {
         let own = self.newest_first(cluster);
         let mut kept = keep.kept(&own);
         kept.extend(spared.iter().map(|backup| backup.name()));
-        // A backup whose list is not there yet, or cannot be read now, may rest on the one before it.
+        // A backup whose manifest is missing or unreadable may depend on the backup before it.
         let in_use = (self.unfinished.iter().chain(self.damaged.keys()))
             .filter_map(|name| self.backups.range(..name.clone()).next_back());
         let mut needed = BTreeSet::new();
@@ -115,8 +115,8 @@ mod tests {
     use super::*;
     use crate::backup::name_of_moment;
 
-    /// The moments of the backups that go. A letter stands for each: full, differences, partial, of another
-    /// cluster, unreadable, unfinished.
+    /// Returns the moments of the backups to remove. A letter stands for each: full, differential, partial,
+    /// of another cluster, unreadable, unfinished.
     fn unneeded(letters: &str, keep: usize) -> Vec<u64> {
         let mut folder =
             Folder::read(env!("CARGO_MANIFEST_DIR").as_ref()).expect("a folder without backups");

@@ -1,4 +1,4 @@
-//! The row of the catalog in which every backup notes how it has ended, so that all nodes know.
+//! The row of the catalog in which every backup records its outcome, so that all nodes know it.
 
 use kvorum_kv::catalog::{Catalog, LAST_BACKUP_ROW};
 use serde::{Deserialize, Serialize};
@@ -7,21 +7,21 @@ use crate::error::Result;
 use crate::moment::nodes::Nodes;
 use crate::units::now_ms;
 
-/// The catalog has no more of a failure's text.
+/// The maximum length of a failure's text in the catalog.
 const WHY_CHARS_MAX: usize = 500;
 
-/// The row of the catalog.
+/// The outcomes of the latest backups, stored as a row of the catalog.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
     /// The last good backup.
     pub last: Option<Good>,
-    /// The last try, if it has failed.
+    /// The last attempt, if it failed.
     pub failure: Option<Failure>,
-    /// The last base of the journal.
+    /// The journal's last base backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base: Option<Good>,
-    /// The number of the operator's last request for a base. The numbers rise.
+    /// The sequence number of the operator's last request for a base backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_requested: Option<u64>,
     /// The number of the last such request that the schedule has answered, with a base or a failure.
@@ -29,28 +29,26 @@ pub struct Record {
     pub base_answered: Option<u64>,
 }
 
-/// A backup that has all keys.
+/// A successful backup that has all keys.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Good {
-    /// Its name.
     pub name: String,
-    /// Its moment, in Unix milliseconds.
+    /// The moment that the backup shows, in Unix milliseconds.
     pub moment_ms: u64,
-    /// Where it is.
+    /// The backup location.
     pub place: String,
 }
 
-/// A try that gave no such backup.
+/// An attempt that failed, or gave only a partial backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Failure {
-    /// When it ended, in Unix milliseconds.
+    /// When the attempt ended, in Unix milliseconds.
     pub at_ms: u64,
-    /// Why.
     pub why: String,
 }
 
 impl Failure {
-    /// One that has just happened.
+    /// Creates a failure with the current time.
     #[must_use]
     pub fn now(why: &str) -> Self {
         Self {
@@ -60,13 +58,13 @@ impl Failure {
     }
 }
 
-/// Whether a schedule has missed a backup: the last good one is older than twice the interval.
+/// Returns true if a schedule has missed a backup: the last good one is older than twice the interval.
 #[must_use]
 pub fn is_late(age_ms: u64, every_ms: u64) -> bool {
     age_ms > every_ms.saturating_mul(2)
 }
 
-/// One short line, without the queries of URLs: they may have signatures.
+/// Sanitises a text for the status: one short line, without the queries of URLs, which may have signatures.
 #[must_use]
 pub fn for_all_to_read(text: &str) -> String {
     let words = text.split(|letter: char| letter == ' ' || letter.is_control());
@@ -83,7 +81,7 @@ pub fn for_all_to_read(text: &str) -> String {
 }
 
 impl Record {
-    /// What a catalog says.
+    /// Reads the record from a catalog.
     #[must_use]
     pub fn of(catalog: &Catalog) -> Self {
         let row = catalog.rows().get(LAST_BACKUP_ROW);
@@ -91,7 +89,7 @@ impl Record {
             .unwrap_or_default()
     }
 
-    /// Changes the row, and returns it as it is then.
+    /// Changes the record in the catalog, and returns the new record.
     pub(super) fn update(nodes: &mut Nodes<'_>, change: impl Fn(&mut Self)) -> Result<Self> {
         let catalog = nodes.change_row(LAST_BACKUP_ROW, |catalog| {
             let mut record = Self::of(catalog);

@@ -1,14 +1,14 @@
 //! Writes the keys of a backup into a cluster, as an import of its files would.
 //!
-//! 1. All files are read to their checksums, so a damaged backup changes nothing. A journal is
+//! 1. The checksums of all files are verified, so a damaged backup changes nothing. A journal is
 //!    [replayed](crate::journal::replay) into further files.
 //! 2. A row of the catalog closes the cluster to its clients, and names the backup. The command
 //!    [claims](claim) that restore. Another row ends all sessions: their replies are in no backup.
 //! 3. The files are [loaded](super::load), and the cluster's keys are counted.
 //! 4. One change of the catalog brings the users, the settings and the indexes, and removes the first row.
 //!
-//! So a restore that was interrupted has left that row. The next one finds it, and writes what is not there
-//! yet. With `--match` the cluster stays open, and gets only keys and missing indexes.
+//! So an interrupted restore has left that row. The next one finds it, and writes the keys that are still
+//! missing. With `--match` the cluster stays open, and gets only keys and missing indexes.
 
 mod advice;
 mod claim;
@@ -49,10 +49,10 @@ use crate::units::{amount, now_ms};
 /// A change of the catalog has reached all nodes and routers after this time.
 pub(crate) const SPREAD: Duration = Duration::from_secs(1);
 
-/// A cluster opens sessions less often than this, as a mean since its last restore.
+/// A cluster opens at most one session in this time, on average. This maps the clock to session numbers.
 pub(crate) const MS_PER_SESSION: u64 = 4;
 
-/// How often the restored keys are counted. A count misses keys that pass between two ranges meanwhile.
+/// The maximum number of attempts to count the restored keys. A count misses keys that move between ranges.
 const COUNTS_MAX: u32 = 5;
 
 const ROLLED_BACK: &str = "The backup does not fit, so the restore was undone: the cluster has no keys \
@@ -62,9 +62,8 @@ const IN_USE: &str = "the cluster has keys, so nothing was restored. Restore int
 const CLOSED: &str = "Clients get LOADING errors. Run the same command to resume, or run 'kvorum \
      ctl restore --give-up' to leave the cluster empty";
 
-/// What a restore does.
+/// The options of a restore.
 pub struct Options {
-    /// A folder or a URL.
     pub from: PathBuf,
     /// The last backup or mark up to this Unix time in milliseconds is restored; `None` for the last one.
     pub at: Option<u64>,
@@ -91,9 +90,9 @@ impl Options {
 
 /// The result of a restore.
 pub struct Restored {
-    /// The backup, or the list that a backup of the mark would have.
+    /// The restored backup's manifest or, for a mark of the journal, the manifest that it would have.
     pub backup: Backup,
-    /// What became of the keys.
+    /// The outcome for the keys.
     pub report: Report,
     /// The search indexes and aliases that a restore with a pattern has defined.
     pub indexes: Vec<String>,
@@ -196,7 +195,7 @@ impl Restore<'_> {
         Ok((libraries, Some(changes.replay(self.folder, self.options)?)))
     }
 
-    /// Fills a closed cluster and opens it. With `goes_on` it has keys of an interrupted restore.
+    /// Fills a closed cluster and opens it. `goes_on` is true if it has keys of an interrupted restore.
     fn whole(
         &self,
         nodes: &mut Nodes<'_>,
@@ -229,7 +228,7 @@ impl Restore<'_> {
                 (readers, may_write),
             )
         })?;
-        // Giving up cannot bring back a library that was replaced, so libraries come after the keys.
+        // A rollback cannot bring back a library that was replaced, so libraries come after the keys.
         check_report(&import.report)?;
         runtime.block_on(import.copy_libraries(libraries, false))?;
         check_report(&import.report)?;
@@ -244,7 +243,7 @@ impl Restore<'_> {
         Ok(import.report)
     }
 
-    /// Adds the keys that match to a cluster in use. Returns also the indexes that it has defined.
+    /// Adds the keys that match the pattern to a cluster in use. Also returns the indexes that it defined.
     fn matching(
         &self,
         nodes: &mut Nodes<'_>,
@@ -313,7 +312,7 @@ fn check_count(
     ))
 }
 
-/// Orders these databases, and connects to the cluster for writing.
+/// Makes the databases in `ordered` keep their keys in order, and connects to the cluster for writing.
 fn order_and_connect(
     (runtime, connector): (&Runtime, &Connector),
     nodes: &mut Nodes<'_>,
@@ -326,13 +325,13 @@ fn order_and_connect(
     let mut target = runtime.block_on(Target::connect(&nodes.addresses, &connector.login))?;
     target.call(RESTORER);
     for database in ordered {
-        // The node that was asked may not know it yet.
+        // The node that was queried may not know yet that the database is ordered.
         (target.ordered, target.is_node) = (target.ordered | 1 << database, false);
     }
     Ok(target)
 }
 
-/// The list that a backup of the last mark of these changes would have, without its own files.
+/// Returns the manifest that a backup at the last mark of these changes would have, without its own files.
 fn list_after(folder: &Folder, changes: &Changes<'_>) -> Backup {
     let mut list = Backup {
         moment_ms: changes.last.moment_ms,
@@ -347,8 +346,7 @@ fn list_after(folder: &Folder, changes: &Changes<'_>) -> Backup {
     list
 }
 
-/// Says how to go on. The same command would meet full memory again, so then the cluster does not stay
-/// closed.
+/// Adds advice to a restore's error. After running out of memory a retry would fail too, so it rolls back.
 fn after_failure(nodes: &mut Nodes<'_>, claim: &mut Claim, why: &Error) -> Error {
     match why {
         _ if claim.is_lost(nodes).is_ok_and(|is_lost| is_lost) => LOST.into(),
@@ -357,7 +355,7 @@ fn after_failure(nodes: &mut Nodes<'_>, claim: &mut Claim, why: &Error) -> Error
     }
 }
 
-/// The backup whose restore has not ended, if there is one.
+/// Returns the backup whose restore has not ended, if there is one.
 fn unfinished(catalog: &Catalog) -> Result<Option<String>> {
     if catalog.is_closed() {
         return Err("the cluster is a standby, or closed: see 'kvorum ctl standby status'".into());
@@ -375,7 +373,7 @@ pub(crate) fn count_keys(nodes: &mut Nodes<'_>) -> Result<u64> {
     shards.iter().map(|shard| number(&shard.result)).sum()
 }
 
-/// Refuses a cluster that cannot take the backup. Returns the catalog that this decision rests on.
+/// Refuses a cluster that cannot take the backup. Returns the catalog on which this decision is based.
 fn may_begin(
     nodes: &mut Nodes<'_>,
     topology: &Topology,
@@ -430,7 +428,7 @@ pub(crate) fn end_sessions(nodes: &mut Nodes<'_>, moment_ms: u64) -> Result<()> 
     nodes.install(&catalog)
 }
 
-/// Removes the large collections that an interrupted restore had begun.
+/// Removes the half-written large collections of an interrupted restore.
 fn remove_unfinished(cluster: &mut Cluster<'_>) -> Result<()> {
     for database in 0..DATABASES {
         cluster.target.select(database);

@@ -1,7 +1,7 @@
 //! Which backups stay: the last ones, one of each hour, day and week, and those before a sharp drop in keys.
 //!
-//! A drop is noted in the list of the first backup behind it, and later lists inherit the note. To find drops
-//! by comparing neighbours would fail:
+//! A drop is recorded in the manifest of the first backup after it, and later manifests inherit the record.
+//! Finding drops by comparing neighbours would fail:
 //!
 //! 1. FLUSHALL empties the cluster, and the next backup has no keys.
 //! 2. Clients write many new keys, and retention removes the empty backup.
@@ -21,36 +21,36 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// 1970 began on a Thursday, and weeks begin on Monday.
 const WEEK_OFFSET_MS: u64 = 3 * DAY_MS;
-/// How long a peak stays although the number of keys has recovered.
+/// How long the backup before a sharp drop is kept, even if the number of keys has recovered.
 const PEAK_LIFE_MS: u64 = 30 * DAY_MS;
-/// A cluster that holds queues may drop every hour. Beyond this many peaks the smallest older one goes.
+/// The maximum number of backups that are kept for sharp drops, which a cluster with queues may have hourly.
+/// Beyond it, the smallest older one goes.
 const PEAKS_MAX: usize = 3;
 
-/// How many backups stay. Each rule keeps its own; without any rule all stay.
+/// The retention rules. Each rule keeps its own backups; without any rule, all are kept.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Retention {
-    /// The number of newest backups.
+    /// The number of newest backups to keep.
     pub last: Option<NonZeroUsize>,
     /// The number of hours whose last backup stays. Hours without a backup do not count.
     pub hourly: Option<NonZeroUsize>,
-    /// The number of such days, in UTC.
+    /// The number of days, in UTC, whose last backup stays.
     pub daily: Option<NonZeroUsize>,
-    /// The number of such weeks.
+    /// The number of weeks whose last backup stays.
     pub weekly: Option<NonZeroUsize>,
 }
 
 /// The last backup before a sharp drop: the next one had under half of its keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Peak {
-    /// The backup's name.
     pub name: String,
     /// The backup's number of keys.
     pub keys: u64,
 }
 
 impl Retention {
-    /// The names that stay of one cluster's backups, which come newest first. Partial backups push no whole
-    /// one out.
+    /// Returns the names to keep of one cluster's `backups`, given newest first. Partial ones displace no
+    /// complete one.
     pub(super) fn kept(self, backups: &[&Backup]) -> BTreeSet<String> {
         let count = |rule: Option<NonZeroUsize>| rule.map_or(0, NonZeroUsize::get);
         let last = if self == Self::default() {
@@ -74,9 +74,9 @@ impl Retention {
         kept
     }
 
-    /// The bases whose journal stays, of backups that come newest first: those among the last backups. Two
-    /// always stay, or a new base would leave no second before it, and no batch for a standby that lags.
-    /// Without any rule the journal is not cut, and none is named.
+    /// Returns the base backups whose journal is kept: those among the last `backups`, given newest first.
+    /// Two always stay, or a new base would leave no second before it, and no batch for a lagging standby.
+    /// Returns none without any rule, and then the journal is not cut.
     pub(super) fn journal_bases<'a>(self, backups: &[&'a Backup]) -> Vec<&'a Backup> {
         let is_base = |backup: &&&Backup| backup.journal.is_some() && self != Self::default();
         let last = backups.iter().take(self.last.map_or(0, NonZeroUsize::get));
@@ -86,7 +86,7 @@ impl Retention {
 }
 
 impl Peak {
-    /// Points the operator from a later backup to this one.
+    /// Returns the advice to restore this backup instead of the much smaller `later` one.
     pub fn advice(&self, later: &Backup) -> String {
         let Self { name, keys } = self;
         format!(
@@ -98,12 +98,12 @@ impl Peak {
     }
 }
 
-/// Whether under half of the earlier number of keys is left.
+/// Returns true if under half of the earlier number of keys is left.
 pub(crate) fn is_sharp_drop(keys_before: u64, keys_after: u64) -> bool {
     keys_after.saturating_mul(2) < keys_before
 }
 
-/// The peaks that a backup notes, oldest first, given the backups before it.
+/// Returns the backups before sharp drops in keys that `backup` must record, the oldest first.
 pub(super) fn peaks_before(backup: &Backup, earlier: &BTreeMap<String, Backup>) -> Vec<Peak> {
     let is_comparable = |other: &&Backup| other.cluster == backup.cluster && !other.is_partial();
     let Some(before) = earlier.values().rfind(is_comparable) else {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-/// The year 10000 has no name.
+/// The last millisecond of the year 9999. RFC 3339 cannot express a later one.
 pub(super) const MOMENT_MS_MAX: u64 = 253_402_300_799_999;
 
 fn ms_of(time: &str) -> Option<u64> {
@@ -10,18 +10,18 @@ fn ms_of(time: &str) -> Option<u64> {
     Some(time.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64)
 }
 
-/// A moment as RFC 3339, in UTC.
+/// Returns a moment as RFC 3339, in UTC.
 pub fn time_of(moment_ms: u64) -> String {
     let moment = UNIX_EPOCH + Duration::from_millis(moment_ms.min(MOMENT_MS_MAX));
     humantime::format_rfc3339_millis(moment).to_string()
 }
 
-/// The name of the backup of this moment.
+/// Returns the name of the backup of this moment.
 pub fn name_of_moment(moment_ms: u64) -> String {
     time_of(moment_ms).replace(':', "-")
 }
 
-/// The moment of the backup of this name.
+/// Returns the moment of the backup of this name.
 pub(super) fn moment_of_name(name: &str) -> Option<u64> {
     let (date, time) = name
         .split_once('T')
@@ -29,17 +29,17 @@ pub(super) fn moment_of_name(name: &str) -> Option<u64> {
     ms_of(&format!("{date}T{}", time.replace('-', ":")))
 }
 
-/// The last millisecond that a time stands for: a day, a minute and a second include their ends.
+/// Parses a time to its last millisecond: a day, a minute or a second includes its end.
 pub fn until_of(text: &str) -> Result<u64, &'static str> {
     moment_of(text, ["23:59", ":59.999", ".999"])
 }
 
-/// The first millisecond that a time stands for.
+/// Parses a time to its first millisecond.
 pub(crate) fn since_of(text: &str) -> Result<u64, &'static str> {
     moment_of(text, ["00:00", ":00", ""])
 }
 
-/// Parses a time, and completes a day, a minute or a second with these texts.
+/// Parses a time. A text that stops at the day, the minute or the second is completed by these suffixes.
 fn moment_of(text: &str, [of_day, of_minute, of_second]: [&str; 3]) -> Result<u64, &'static str> {
     const FORM: &str = "give the name of a backup, or a time such as 2026-03-01, '2026-03-01 14:30' or \
         2026-03-01T14:30:00+01:00; without an offset it is UTC";

@@ -1,7 +1,7 @@
 //! Writes a backup: files of the shards' views, and a note in the catalog.
 //!
-//! The views stay in the cluster for a while. If the next backup finds them, it writes only what differs;
-//! slots that have moved meanwhile are written whole.
+//! The views stay pinned in the cluster for the time of `--hold`. If the next backup finds them, it is
+//! differential; slots that have moved meanwhile are written in full.
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -33,22 +33,21 @@ use crate::progress::{Progress, notice};
 use crate::topology::{Connector, Topology};
 use crate::units::{amount, now_ms, time};
 
-/// So many backups at most rest on one full backup.
+/// The maximum number of differential backups that build on one full backup.
 const DIFFERENCES_MAX: usize = 100;
-/// A file has about so many bytes of keys at most: one for an object store is on this machine first.
+/// The approximate size limit of a backup's file. One for an object store is written to this machine first.
 const FILE_BYTES: u64 = 256 << 20;
-/// Between two looks for a primary.
+/// The pause between two polls while a shard has no primary.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// What an operator or a schedule asks for.
+/// A request for a backup, from an operator or a schedule.
 pub struct Order {
-    /// A folder or a URL.
     pub to: PathBuf,
-    /// All keys are written, even if differences are possible.
+    /// True to write all keys, even if a differential backup is possible.
     pub full: bool,
-    /// For how long the cluster holds the views afterwards.
+    /// How long the cluster keeps the views afterwards, so that the next backup can be differential.
     pub hold: Duration,
-    /// For how long a shard without a primary is waited for.
+    /// How long to wait for a shard without a primary.
     pub wait: Duration,
     /// Which older backups stay.
     pub keep: Retention,
@@ -58,27 +57,27 @@ pub struct Order {
     pub every_ms: Option<u64>,
     /// The journal whose base the backup becomes.
     pub journal: Option<Arc<Producer>>,
-    /// Whether a backup that cannot become a base is of no use. It would only push older ones out.
+    /// True if the backup is useless unless it becomes the journal's base. It would only push older ones out.
     pub needs_base: bool,
-    /// The operator's request for a base that this backup answers.
+    /// The number of the operator's request for a base that this backup answers.
     pub request: Option<u64>,
-    /// Whether the operator has said that the cluster which wrote to the place before is gone.
+    /// True if the operator has confirmed that the location's previous cluster is gone.
     pub takes_over: bool,
 }
 
-/// A backup that is in its place.
+/// The result of a backup that was written.
 pub struct Made {
-    /// Its list.
+    /// The backup's manifest.
     pub backup: Backup,
     took: Duration,
     /// Points to an earlier backup, if the number of keys has dropped sharply.
     pub warning: Option<String>,
-    /// The older ones that went, or why some have stayed.
+    /// The names of the older backups that were removed, or why that failed.
     pub removed: Result<Vec<String>>,
 }
 
 impl Made {
-    /// One line about it.
+    /// Returns a one-line summary.
     pub fn line(&self) -> String {
         let Self { backup, took, .. } = self;
         let (keys, bytes) = (backup.keys_written(), amount(backup.bytes()));
@@ -93,7 +92,7 @@ impl Made {
         )
     }
 
-    /// What the operator has to hear of, if anything.
+    /// Returns a message for the operator if the backup is partial, or older ones could not be removed.
     pub fn complaint(&self) -> Option<String> {
         let Self {
             backup, removed, ..
@@ -112,7 +111,7 @@ impl Made {
     }
 }
 
-/// Makes a backup, and notes in the catalog how that has ended.
+/// Makes a backup, and records its outcome in the catalog.
 pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
     let runtime = &Runtime::new()?;
     let (mut nodes, topology) = await_primaries(runtime, connector, order)?;
@@ -132,7 +131,7 @@ pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
         place: for_all_to_read(&order.to.to_string_lossy()),
     });
     let failure = why.as_deref().map(Failure::now);
-    // Without the note the last backup seems older than it is, which is the safe side.
+    // Ignore a failure to record: the last backup then seems older than it is, which is the safe side.
     drop(Record::update(&mut nodes, |record| {
         record.last = last.clone().or(record.last.take());
         record.base = last.clone().filter(|_| is_base).or(record.base.take());
@@ -142,12 +141,12 @@ pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
     made
 }
 
-/// Asks the schedule of a cluster for a base. Returns the number of the request.
+/// Requests a base backup from the cluster's schedule. Returns the number of the request.
 pub fn ask_for_base(connector: &Connector) -> Result<Option<u64>> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, connector)?;
     let record = Record::update(&mut nodes, |record| {
-        // The numbers follow the clock, since an older program that writes the row drops them.
+        // The numbers follow the clock, since an older version that writes the row drops them.
         let next = record
             .base_requested
             .map_or(0, |last| last.saturating_add(1));
@@ -183,7 +182,7 @@ fn back_up(
     let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
     let mut folder = open_place(nodes, topology, order).map_err(not_made)?;
     let last = folder.backups.values().next_back().cloned();
-    // Before the mark: this reads from the place for any time, and nothing would renew the views meanwhile.
+    // Do this before the mark: reading the location may take long, and nothing would renew the views.
     let parent = last
         .as_ref()
         .filter(|last| !order.full && is_fit_parent(&folder, last));
@@ -198,7 +197,7 @@ fn back_up(
     };
     let mut backup = list_of(moment.map_err(not_made)?, topology, last.as_ref(), order);
     backup.journal = lent.as_ref().map(|(batch, _)| *batch);
-    // Asked after the moment: a database may have become ordered just before it.
+    // Query this after the moment: a database may have become ordered just before it.
     backup.ordered = connector.topology().map_err(not_made)?.ordered;
     backup.peaks = Some(peaks_before(&backup, &folder.backups));
     let parent = parent.filter(|_| backup.ordered.is_empty() && lent.is_none());
@@ -213,7 +212,7 @@ fn back_up(
         folder.place.begin(&backup.name())?;
         let place = (&folder.place, order);
         fill(&mut backup, nodes, place, parent, topology.logical_bytes)
-            // The first failure is the one to tell.
+            // Report the first failure, not that of the cleanup.
             .inspect_err(|_| drop(folder.place.remove(&backup.name())))
     });
     // The journal drops its own views.
@@ -234,7 +233,7 @@ fn back_up(
     Ok(conclude(&mut folder, backup, began.elapsed(), order.keep))
 }
 
-/// Removes what the new backup has made unneeded.
+/// Applies retention after a new backup, and returns the result.
 fn conclude(folder: &mut Folder, backup: Backup, took: Duration, keep: Retention) -> Made {
     let removed = folder
         .tidy(backup.moment_ms.min(now_ms() as u64))
@@ -247,7 +246,7 @@ fn conclude(folder: &mut Folder, backup: Backup, took: Duration, keep: Retention
     }
 }
 
-/// Opens the place for writing, if this cluster may add a backup to it.
+/// Opens the backup location for writing, if this cluster may add a backup to it.
 fn open_place(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> Result<Folder> {
     let mut folder = Folder::for_writing(&order.to)?;
     let last = folder.backups.values().next_back();
@@ -266,7 +265,7 @@ fn open_place(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> Resu
     Ok(folder)
 }
 
-/// Refuses what a schedule must not do by itself.
+/// Refuses a scheduled backup into another cluster's location, or too soon after a partial backup.
 fn check_schedule(
     folder: &Folder,
     last: &Backup,
@@ -274,7 +273,7 @@ fn check_schedule(
     every_ms: u64,
 ) -> Result<()> {
     if last.cluster != topology.cluster {
-        // Its empty backups would hide the one that an operator is about to restore.
+        // This cluster's empty backups would hide the one that an operator is about to restore.
         let unread = folder.damaged.range(last.name()..).next_back();
         if let Some((_, why)) = unread {
             return Err(why.clone().into());
@@ -287,7 +286,7 @@ fn check_schedule(
             last.cluster_name()
         ));
     }
-    // A failure is tried again soon, and so many partial backups would fill the place.
+    // A failure is retried soon, and that many partial backups would fill the location.
     match last.is_partial()
         && topology.lacks_primary
         && (now_ms() as u64) < last.moment_ms + every_ms
@@ -300,7 +299,7 @@ fn check_schedule(
     }
 }
 
-/// The list of a backup, without its files.
+/// Creates the manifest of a backup, without its files.
 fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &Order) -> Backup {
     let mut missing = SlotSet::all();
     for view in &moment.views {
@@ -323,8 +322,8 @@ fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &O
     }
 }
 
-/// A restore reads the whole chain, and remembers the name of every key in a difference. So the chain ends
-/// when those are half as many as all keys.
+/// Returns true if `last` can be the parent of a differential backup. A restore remembers the name of every
+/// key in the chain's differential files, so the chain ends when those are half as many as all keys.
 fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
     folder.chain(&last.name()).is_ok_and(|chain| {
         let files = chain.iter().flat_map(|backup| &backup.files);
@@ -336,7 +335,7 @@ fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
     })
 }
 
-/// Writes the files of a backup, and enters them into its list.
+/// Writes the files of a backup, and adds them to its manifest.
 fn fill(
     backup: &mut Backup,
     nodes: &mut Nodes<'_>,
@@ -404,7 +403,7 @@ struct Files<'a> {
 }
 
 impl Files<'_> {
-    /// Writes an RDB file, in the first version that has deadlines of fields.
+    /// Writes an RDB file, in the first RDB version that has expiry times of hash fields.
     fn write(
         &mut self,
         name: String,

@@ -1,7 +1,7 @@
-//! Turns the parts of a value into the commands that make it.
+//! Turns the parts of a value into the commands that create it.
 //!
-//! An entry of a stream can be pending although it was deleted or trimmed, and XCLAIM takes only entries that
-//! are there. So such an entry is added as a placeholder, claimed, and removed again.
+//! An entry of a stream can be pending although it was deleted or trimmed, and XCLAIM accepts only entries
+//! that exist. So such an entry is added as a placeholder, claimed, and removed again.
 
 use std::collections::BTreeSet;
 
@@ -21,23 +21,23 @@ pub(crate) struct Builder<'a> {
     /// `None` for a stream or a Bloom filter.
     kind: Option<PlainType>,
     run: Run<'a>,
-    /// Words for the next command.
+    /// The buffered arguments for the next command.
     held: Words,
     held_ends: Vec<i64>,
     held_bytes: usize,
-    /// Pending entries behind the last one that was added.
+    /// The ids of the pending entries after the last entry that was added.
     pending: BTreeSet<Id>,
-    /// Placeholders before the first entry, and the ids of the others.
+    /// The number of placeholders before the first entry. `deleted` has the ids of the others.
     trimmed: u64,
     deleted: Vec<Id>,
-    /// Entries and placeholders from the first entry on.
+    /// The number of entries and placeholders from the first entry on.
     len: u64,
     counters: Counters,
     group: Vec<u8>,
 }
 
 impl<'a> Builder<'a> {
-    /// Makes a value under a `name` that is free. `pending` is from its outline.
+    /// Starts building a value under `name`, which must be unused. `pending` comes from the value's outline.
     pub(crate) fn new(
         name: &'a [u8],
         kind: kvorum_rdb::Kind,
@@ -91,14 +91,14 @@ impl<'a> Builder<'a> {
                 self.add_placeholders(counters.last)?;
                 self.set_counters(counters.added.max(self.trimmed + self.len))
             }
-            // The outline has told of these.
+            // The outline has already reported these.
             Part::Foreign(_) | Part::TooLarge => return Ok(()),
             _ => return self.put_behind_counters(part),
         };
         (self.run)(command)
     }
 
-    /// Takes a part of a stream's groups or producers.
+    /// Emits the command for a part of a stream's consumer groups or idempotent producers.
     fn put_behind_counters(&mut self, part: Part<'_>) -> Result<()> {
         let name = self.name;
         let command = match part {
@@ -156,7 +156,7 @@ impl<'a> Builder<'a> {
             Part::Request(producer, request, id) if id <= self.counters.last => {
                 words(&[b"XIDMPRECORD", name, producer, request, &text(&id)])
             }
-            // No command sets the counters of requests, or records one beyond the last id.
+            // No command sets the counters of IDMP requests, or records a request beyond the last id.
             _ => return Ok(()),
         };
         (self.run)(command)

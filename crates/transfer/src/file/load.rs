@@ -1,6 +1,6 @@
 //! Writes the keys of files into the cluster, and compares them.
 //!
-//! Small values go many at a time. A large value or a stream is read twice: for its outline, and to send it.
+//! Small values are written in batches. A large value or a stream is read twice: to outline and to send it.
 
 use std::sync::mpsc::SyncSender;
 
@@ -31,11 +31,11 @@ pub(crate) struct Loader<'a> {
     pub(super) import: &'a mut Import,
     /// By database: small values that are not written yet, and their bytes. A file may mix its databases.
     held: [(Vec<Record>, u64); DATABASES as usize],
-    /// Deadlines before this have passed. Both readings of a value must agree on that.
+    /// Expiry times before this have passed. Both reads of a value must use the same time.
     now_ms: i64,
-    /// All deadlines are so much later than the file says.
+    /// The offset that is added to every expiry time in the file.
     pub(crate) later_ms: i64,
-    /// Leads to other threads that write the batches, so that several are in flight.
+    /// The channel to other threads that write the batches, so that several are in flight.
     pub(crate) writers: Option<SyncSender<Batch>>,
 }
 
@@ -86,7 +86,7 @@ impl<'a> Loader<'a> {
         Ok(true)
     }
 
-    /// Ends the import before it has begun if the target has some of the keys.
+    /// Fails before the import writes anything if the target already has some of the keys.
     pub(super) fn refuse_what_is_there(&mut self, contents: &Contents<'_>) -> Result<()> {
         let mut all: [Vec<Vec<u8>>; DATABASES as usize] = Default::default();
         let (runtime, now_ms) = (self.runtime, self.now_ms);
@@ -118,12 +118,12 @@ impl<'a> Loader<'a> {
         self.flush()
     }
 
-    /// Writes a key, or holds it until the next [`Self::flush`].
+    /// Writes a key, or buffers it until the next [`Self::flush`].
     pub(crate) fn take(&mut self, key: Key, file: &Opened, reader: &mut Reader<'_>) -> Result<()> {
         self.take_observed(key, file, reader, |_| {})
     }
 
-    /// Like [`Self::take`], and shows `observe` each part of the value, also a field that has expired.
+    /// Like [`Self::take`], but passes each part of the value to `observe`, including expired fields.
     pub(crate) fn take_observed(
         &mut self,
         key: Key,
@@ -177,7 +177,7 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Reports what a key loses. Gives its database and name, if it is copied.
+    /// Reports any data that a key loses. Returns its database and name if it is to be copied.
     fn admit<'k>(&mut self, key: &'k Key, outline: &mut Outline) -> Option<(u8, &'k [u8])> {
         let report = &mut self.import.report;
         if key.end.is_some_and(|end| end < self.now_ms)
@@ -233,7 +233,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Writes a batch, and compares it if the import does that.
+    /// Writes a batch, and reads it back for comparison unless verification is off.
     pub(crate) fn write(&mut self, batch: Batch) -> Result<()> {
         self.import.target.select(batch.database);
         let keys = batch.records.len() as u64;
@@ -337,7 +337,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// `ends` are those of the key and its fields.
+    /// Records a comparison. A difference is excused if one of `ends`, the expiry times, may have passed.
     fn compared(&mut self, key: &[u8], ends: &[i64], is_same: bool) {
         let may_have_passed =
             |end: &i64| *end != NO_END && *end <= now_ms() + END_TOLERANCE_MS as i64;
@@ -350,14 +350,14 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Drops what would grow with the file.
+    /// Drops the bookkeeping that would otherwise grow with the file.
     fn forget(&mut self) {
         self.import.excused.clear();
         self.import.report.trim();
     }
 }
 
-/// Hands parts on with the deadlines of their fields so much later.
+/// Wraps `take` so that the expiry times of hash fields are postponed by `later_ms`.
 fn delayed(
     later_ms: i64,
     mut take: impl FnMut(Part<'_>) -> Result<()>,

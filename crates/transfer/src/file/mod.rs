@@ -32,12 +32,12 @@ use crate::store::Cluster;
 use crate::target::Target;
 use crate::units::now_ms;
 
-// What is left out, as the report says it behind a count.
+// The report's texts for skipped data; each follows a count.
 const MODULE_DATA: &str = "modules have data outside of keys, which is not copied";
 const HIGH_DATABASES: &str = "keys are in databases above 15, which kvorum does not have";
 const NOTES: &str = "keys are copied without the metadata of modules";
 
-/// Types that a report tells apart: a file can name any number.
+/// The maximum number of distinct types in a report, since a file can name any number.
 const TYPES_MAX: usize = 32;
 
 /// Why a key is not copied.
@@ -66,13 +66,13 @@ impl Loss {
     }
 }
 
-/// The keys that the files hold in the end.
+/// The keys that the files hold once all their commands are replayed.
 struct Contents<'a> {
     base: Option<&'a Opened>,
     log: Log<'a>,
-    /// The keys that commands have changed.
+    /// A temporary RDB file with the keys that commands have changed.
     replayed: Option<Opened>,
-    /// Digests of the keys that the replay could not make.
+    /// The digests of the keys that the replay could not rebuild.
     lost: Vec<u64>,
     pattern: &'a [u8],
     /// How many keys there are, if that is known.
@@ -119,7 +119,7 @@ impl<'a> Contents<'a> {
         })
     }
 
-    /// A sorted digest of the database and the name of each key that has not expired.
+    /// Returns the sorted digests of the database and name of each key that has not expired.
     fn digests(&self) -> Result<Vec<u64>> {
         let (mut digests, now_ms) = (self.lost.clone(), now_ms());
         self.each(|key, _, _| {
@@ -131,7 +131,7 @@ impl<'a> Contents<'a> {
         Ok(digests)
     }
 
-    /// Hands each key that matches to `take`, with its file and a reader that stands before its value.
+    /// Passes each matching key to `take`, with its file and a reader that is positioned at its value.
     fn each(
         &self,
         mut take: impl FnMut(Key, &Opened, &mut Reader<'_>) -> Result<()>,
@@ -207,8 +207,7 @@ pub fn import(path: &Path, options: &Options) -> Result<Report> {
     Ok(import.report)
 }
 
-/// Reads an RDB file to its checksum, takes its libraries, and names what else is no key. Counts its keys and
-/// bytes.
+/// Verifies an RDB file, collects its libraries, and reports other non-key data. Returns its keys and bytes.
 pub(crate) fn check(
     file: &Opened,
     libraries: &mut Libraries,
@@ -242,12 +241,12 @@ pub(crate) fn each_key(
     Ok(())
 }
 
-/// As in SCAN, where `*` also finds the empty key.
+/// Matches a key against a pattern as SCAN does, where `*` also matches the empty key.
 pub(crate) fn matches(pattern: &[u8], key: &[u8]) -> bool {
     pattern == b"*" || glob::matches(pattern, key)
 }
 
-/// The database of this number, if kvorum has it.
+/// Returns the database of this number, if kvorum has it.
 pub(crate) fn known_database(number: u64) -> Option<u8> {
     u8::try_from(number)
         .ok()

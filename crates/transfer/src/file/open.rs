@@ -1,4 +1,4 @@
-//! The files behind `--from`.
+//! Opens the files that `--from` names.
 //!
 //! An import reads them several times. They stay open and keep the length that they had at first, so every
 //! pass sees the same bytes, even if a server appends to them or replaces them meanwhile.
@@ -16,10 +16,10 @@ use kvorum_rdb::aof;
 
 use crate::error::{Error, Result, failed};
 
-/// A manifest has a short line for each of a few files.
+/// The size limit of an AOF manifest, which has a short line for each of a few files.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
-/// Hexadecimal digits with which a server ends a transfer. `redis-cli --rdb -` leaves them in the file.
+/// The length of the marker that ends a diskless transfer. `redis-cli --rdb -` leaves it in the file.
 const MARK_BYTES: usize = 40;
 
 pub(crate) struct Opened {
@@ -35,7 +35,7 @@ enum Source {
     Object(Object),
 }
 
-/// The rest of a file. Several can be read at the same time.
+/// A reader of a file from an offset on. Several can read the same file concurrently.
 pub(crate) struct Rest<'a> {
     opened: &'a Opened,
     offset: u64,
@@ -57,7 +57,7 @@ impl Read for Rest<'_> {
 }
 
 impl Opened {
-    /// One file, or those of a manifest or of its folder in their order.
+    /// Opens a single file or, for an AOF manifest or its folder, all listed files in order.
     pub(super) fn all(path: &Path) -> Result<Vec<Self>> {
         let first = match path.is_dir() {
             true => Self::new(&manifest_in(path)?)?,
@@ -131,7 +131,7 @@ impl Opened {
         Ok(bytes)
     }
 
-    /// Whether nothing but the mark of a transfer follows this place.
+    /// Returns true if only the end marker of a diskless transfer follows `offset`.
     pub(super) fn ends_with_mark(&self, offset: u64) -> bool {
         let mut mark = [0; MARK_BYTES];
         self.len - offset == MARK_BYTES as u64

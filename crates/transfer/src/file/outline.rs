@@ -1,4 +1,4 @@
-//! What one reading of a value tells: whether kvorum can take it, its size and its digest.
+//! The result of one read of a value: whether kvorum can store it, its size and its digest.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -20,21 +20,21 @@ use crate::target::is_too_long;
 pub(crate) struct Outline {
     kind: Option<Kind>,
     is_single: bool,
-    /// Fields whose deadline is before this do not count.
+    /// Fields that expire before this time do not count.
     now_ms: i64,
-    /// Why the value cannot be taken.
+    /// Why kvorum cannot store the value, if it cannot.
     pub(super) loss: Option<Loss>,
-    /// The whole value, if it is small enough for one step.
+    /// The whole value as arguments, if it is small enough for one write.
     pub(super) words: Option<Words>,
     pub(super) parts: u64,
     pub(super) bytes: u64,
-    /// The same for the same value, in whatever order its members come. Times of streams are not in it.
+    /// A digest of the value that does not depend on the order of its members. It omits the times of streams.
     pub(super) digest: u64,
-    /// The digest of the group that the next parts belong to.
+    /// The digest of the consumer group that the next parts belong to.
     group: u64,
     /// Entries that are pending in any group.
     pub(crate) pending: BTreeSet<Id>,
-    /// The ends of the fields among the words, and the earliest of all.
+    /// The expiry times of the fields in `words`. `first_end` is the earliest of the whole value.
     pub(super) field_ends: Vec<i64>,
     pub(super) first_end: Option<i64>,
 }
@@ -51,7 +51,7 @@ impl Outline {
         }
     }
 
-    /// Takes the parts of a value. It never fails.
+    /// Returns a callback that consumes the parts of a value. It never fails.
     pub(crate) fn visitor(&mut self) -> impl FnMut(Part<'_>) -> Result<()> {
         |part| {
             if !has_ended(part, self.now_ms) {
@@ -98,7 +98,7 @@ impl Outline {
             Part::Pending { .. } | Part::TooLarge => {
                 self.loss = Some(Loss::Refused(TOO_LONG.into()));
             }
-            // Requests expire, so they are not compared.
+            // IDMP requests expire, so they are not compared.
             Part::Retention(..) | Part::Request(..) | Part::RequestCounters(..) => {}
             Part::Foreign(name) => self.loss = Some(Loss::Type(name.into())),
         }
@@ -112,7 +112,7 @@ impl Outline {
         self.parts += 1;
         self.bytes += words.iter().map(|word| word.len() as u64).sum::<u64>();
         self.digest = self.digest.wrapping_add(digest_of((words, more)));
-        // A longer string is sent in pieces, which every cluster takes.
+        // A longer string is sent in chunks, which every cluster accepts.
         let is_small = self.bytes
             <= if self.is_single {
                 VALUE_BYTES_MAX as u64
@@ -128,12 +128,12 @@ impl Outline {
     }
 }
 
-/// Whether this is a field whose deadline has passed.
+/// Returns true if `part` is a hash field that has expired.
 pub(super) fn has_ended(part: Part<'_>, now_ms: i64) -> bool {
     matches!(part, Part::Field(_, _, Some(end)) if end < now_ms)
 }
 
-/// A score as an argument. The addition makes zero of minus zero, as kvorum does.
+/// Formats a score as an argument. Adding 0.0 turns minus zero into zero, as kvorum does.
 pub(super) fn score_text(score: f64) -> Vec<u8> {
     format!("{:?}", score + 0.0).into_bytes()
 }

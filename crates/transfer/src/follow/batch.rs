@@ -1,4 +1,4 @@
-//! Turns commands of the stream into the next transaction for the cluster, and tells the tracker of each.
+//! Turns commands of the replication stream into the next transaction, and reports each to the tracker.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::streams::{Words, words};
 use crate::target::is_too_long;
 use crate::transaction::{Boundary, Transaction};
 
-/// Keys that cannot be copied are named up to this number. The comparison at the end names all.
+/// At most this many keys that cannot be copied get a warning. The comparison at the end names all.
 const NAMED_MAX: usize = 100;
 
 /// The index of a feed, with its new offset and database.
@@ -26,15 +26,15 @@ pub(super) type Advance = (usize, (u64, u64));
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) transaction: Transaction,
-    /// The places at which the transaction may be split: behind each unit and each fresh copy.
+    /// The points at which the transaction may be split: after each unit of the stream and each fresh copy.
     pub(super) cuts: Vec<(Boundary, Option<Advance>)>,
     pub(super) tracker: Tracker,
-    /// FUNCTION and FT.* commands, which no transaction can hold. They may be repeated, and run just before
+    /// FUNCTION and FT.* commands, which no transaction can hold. They are idempotent, and run just before
     /// it.
     pub(super) definitions: Vec<Words>,
     /// For each command on keys: the index of its reply, its keys, and whether it is a fresh copy.
     commands: Vec<(usize, Words, bool)>,
-    /// Stale keys of which no fresh copy can be made.
+    /// The stale keys that cannot be copied again from the source.
     abandoned: BTreeSet<Vec<u8>>,
 }
 
@@ -46,7 +46,7 @@ impl Batch {
         }
     }
 
-    /// Adds a command of the stream. `is_of_cluster` says that its server has only some of the keys.
+    /// Adds a command of the stream. `is_of_cluster` is true if its server is one primary of a Redis Cluster.
     pub(super) fn add(
         &mut self,
         database: u64,
@@ -93,7 +93,7 @@ impl Batch {
                 }
                 _ => words(command),
             }),
-            // The comparison at the end names such databases.
+            // kvorum has no such database. The comparison at the end reports it.
             (_, None) => self.distrust(&Vec::from_iter(destination(command))),
             _ if is_too_long(command) => {
                 return Err(Error::NeedsSnapshot(format!(
@@ -109,7 +109,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Overwrites a stale key with a payload of DUMP and its deadline, or deletes it.
+    /// Overwrites a stale key with a payload of DUMP and its expiry time, or deletes it.
     pub(super) fn refresh(&mut self, name: Vec<u8>, payload: Option<&[u8]>, deadline: Option<i64>) {
         let ((database, key), end) = (parts_of(&name), deadline.unwrap_or(0).to_string());
         let at = match payload {
@@ -137,7 +137,7 @@ impl Batch {
         self.cuts.push((self.transaction.end(), advance));
     }
 
-    /// Gives a stale key up, and leaves it to the comparison at the end.
+    /// Stops trying to repair a stale key, and leaves it to the comparison at the end.
     pub(super) fn abandon(&mut self, name: &[u8], why: &str) {
         self.tracker.overwrite(name, None);
         if self.abandoned.insert(name.to_vec()) && self.abandoned.len() <= NAMED_MAX {
@@ -149,7 +149,8 @@ impl Batch {
         }
     }
 
-    /// The transaction has committed before this time of the cluster, with these errors. Begins the next.
+    /// Handles the `failures` of a transaction that committed before the cluster's `now_ms`, and begins the
+    /// next.
     pub(super) fn settle(&mut self, failures: Vec<(usize, String)>, now_ms: i64) {
         self.tracker.settle(now_ms);
         self.transaction = Transaction::default();
@@ -189,7 +190,7 @@ impl Batch {
         let mut names = Vec::from_iter(kvorum_kv::keys_of(spec, args).map(name));
         names.extend(destination(&command));
         self.track(&command, &names);
-        // An expired field would ask again for the copy that cannot be made.
+        // An expired field would otherwise request again the copy that cannot be made.
         for name in names.iter().filter(|name| self.abandoned.contains(*name)) {
             self.tracker.forget_field_deadlines(name);
         }
@@ -211,7 +212,7 @@ impl Batch {
                 return tracker.add_field_deadlines(&names[0], FieldDeadlines::of_payload(payload));
             }
             [b"HDEL", ..] => tracker.expose(names, false),
-            // These replace their fields, so only the deadline of the hash can be lost.
+            // These replace their fields, so only the expiry time of the hash can be lost.
             [b"HSET" | b"HMSET", ..] | [b"HSETEX", _, b"PXAT" | b"FIELDS", ..] => {
                 tracker.expose(names, tracker.deadline(&names[0]).is_some());
             }
@@ -242,8 +243,8 @@ impl Batch {
     }
 }
 
-/// Whether a command asks for a Bloom filter with an error rate over 0.25. kvorum lowers such a rate, as
-/// newer versions of RedisBloom do, while older ones keep it.
+/// Returns true if a command asks for a Bloom filter with an error rate over 0.25. kvorum lowers such a rate,
+/// as newer versions of RedisBloom do, while older ones keep it.
 fn has_capped_rate(command: &[&[u8]]) -> bool {
     let rate = match command {
         [b"BF.RESERVE", _, rate, ..] => Some(*rate),
@@ -256,7 +257,7 @@ fn has_capped_rate(command: &[&[u8]]) -> bool {
     rate.and_then(parsed::<f64>).is_some_and(|rate| rate > 0.25)
 }
 
-/// The name of the key that MOVE or COPY makes in a database that it names.
+/// Returns the name of the key that MOVE or COPY creates in an explicitly named database.
 fn destination(command: &[&[u8]]) -> Option<Vec<u8>> {
     let (key, database) = match *command {
         [b"MOVE", key, database] => (key, database),

@@ -1,6 +1,6 @@
 //! Commits a batch: as one transaction, or in parts if the whole is beyond a limit of the cluster.
 //!
-//! The importer cannot tell that beforehand. A short command may take long, or send a large value between two
+//! The importer cannot know that beforehand. A short command may take long, or send a large value between two
 //! shards.
 
 use kvorum_client::Request;
@@ -17,7 +17,7 @@ use crate::units::now_ms;
 pub(super) struct Committer<'a> {
     ledger: &'a mut Ledger,
     source: &'a str,
-    /// The most units in one transaction. A refusal halves it, and it grows again with each batch.
+    /// The most stream units in one transaction. A refusal halves it; each batch raises it again.
     units_max: usize,
 }
 
@@ -79,7 +79,7 @@ impl<'a> Committer<'a> {
         self.ledger.commit(cluster, &last, None).map(drop)
     }
 
-    /// Gives the index and the error of each command that failed.
+    /// Commits a batch in one or more parts. Returns the index and the error of each command that failed.
     fn commit_parts(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -145,7 +145,7 @@ fn change_set(transaction: &mut Transaction, command: &[u8], names: &[Vec<u8>]) 
     }
 }
 
-/// Repeats a request while the cluster is down or full. To give up would drop the spool.
+/// Retries a request while the cluster is down or full. Failing would discard the spooled stream.
 fn patiently<T>(mut request: impl FnMut() -> Result<T>) -> Result<T> {
     loop {
         match request() {

@@ -1,7 +1,7 @@
-//! All that comes from one server: its stream, fresh copies of stale keys, and how far the importer lags.
+//! The input from one source server: its stream, fresh copies of stale keys, and the importer's lag.
 //!
-//! A fresh copy is read in one transaction with the server's offset, and takes its place in the stream at
-//! exactly that offset. So no command is lost or repeated on it.
+//! A fresh copy is read in one transaction with the server's offset, and is inserted into the stream at
+//! exactly that offset. So no command on the key is lost or repeated.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -21,14 +21,14 @@ use crate::source::Source;
 use crate::store::number;
 use crate::streams::lists;
 
-/// Stale keys that are read at once.
+/// The maximum number of stale keys that are read in one request.
 const COPIES_MAX: usize = 2048;
-/// A copy must fit into one write of 32 MiB, beside a full transaction.
+/// The size limit of a fresh copy: it must fit into one write of 32 MiB, beside a full transaction.
 const COPY_BYTES_MAX: usize = 24 << 20;
 /// Limits the load of copies on both sides: a large hash may become stale again and again.
 const COPY_BYTES_PER_MS: usize = 5000;
 
-/// A key as it was at an offset.
+/// A fresh copy: a key as it was at a replication offset of the source.
 struct Fresh {
     offset: u64,
     name: Vec<u8>,
@@ -48,7 +48,7 @@ pub(super) struct Feed {
     next_copies: Instant,
     /// Offsets of the server that are not applied yet, each with a time just before it was read.
     samples: VecDeque<(u64, Instant)>,
-    /// All that the server did before this time is applied.
+    /// All writes that the server executed before this time are applied.
     pub(super) applied_until: Option<Instant>,
     began: Instant,
 }
@@ -70,7 +70,7 @@ impl Feed {
         }
     }
 
-    /// The place behind the last unit that was taken.
+    /// Returns the stream position after the last unit that was taken.
     pub(super) fn position(&self) -> Position {
         Position {
             slots: self.upstream.slots.runs().collect(),
@@ -80,7 +80,7 @@ impl Feed {
         }
     }
 
-    /// The offset and the database of that position.
+    /// Returns only the offset and the selected database of the current position.
     pub(super) fn place(&self) -> (u64, u64) {
         (self.parser.offset, self.parser.database)
     }
@@ -115,7 +115,7 @@ impl Feed {
             .map_or_else(|| shared.spool.pop_into(self.parser.input()), Err)
     }
 
-    /// The bytes that are not applied, and the age of the oldest; `None` while the server does not answer.
+    /// Returns the unapplied bytes and the age of the oldest; `None` while the server does not answer.
     pub(super) fn lag(&self) -> Option<(u64, Duration)> {
         self.source.as_ref()?;
         Some(self.samples.back().map_or((0, Duration::ZERO), |last| {
@@ -126,7 +126,7 @@ impl Feed {
         }))
     }
 
-    /// Asks the server for copies and for its offset. All units that were taken must be committed.
+    /// Fetches fresh copies and the current offset from the server. All units taken so far must be committed.
     pub(super) async fn poll(&mut self, batch: &mut Batch) -> Result<()> {
         match self.ask_server(batch).await {
             Err(error) if !error.is_transient() => return Err(error),
@@ -156,7 +156,7 @@ impl Feed {
         }
         let info = String::from_utf8_lossy(&info);
         let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
-        // The offsets of another history say nothing, nor do those of a replica without its primary.
+        // Ignore the offset of another replication history, and of a replica that has lost its primary.
         if field("master_replid:") == Some(&self.id) && field("master_link_status:") != Some("down")
         {
             let offset = field("master_repl_offset:")
@@ -222,7 +222,7 @@ impl Feed {
 fn copy_in(source: &Source, name: &[u8], reply: &[u8]) -> Option<Fresh> {
     let [role, payload, end] = lists(reply).try_into().ok()?;
     Some(Fresh {
-        // The last number in the reply of a primary, and in that of a replica.
+        // The offset is the last number in the reply to ROLE, both of a primary and of a replica.
         offset: lists(&role)
             .iter()
             .rev()

@@ -1,8 +1,8 @@
-//! What the importer remembers about the deadlines of a hash's fields.
+//! What the importer remembers about the expiry times of a hash's fields.
 
 use kvorum_rdb::{Kind, Part, open_payload, read_value};
 
-/// Bounds for all field deadlines of one hash, in milliseconds since 1970.
+/// The bounds of the expiry times of one hash's fields, in Unix milliseconds.
 #[derive(Clone, Copy)]
 pub(super) struct FieldDeadlines {
     pub(super) earliest: i64,
@@ -29,7 +29,7 @@ impl FieldDeadlines {
         }
     }
 
-    /// The deadlines in a payload of DUMP. An unreadable payload has none, since the cluster refuses it.
+    /// Returns the bounds for a payload of DUMP. An unreadable one has none, since the cluster refuses it.
     pub(super) fn of_payload(payload: &[u8]) -> Option<Self> {
         let (encoding, value) = open_payload(payload).ok()?;
         let mut all = None;

@@ -1,4 +1,4 @@
-//! The loop that applies the streams: fill a transaction, commit it, ask the source how far it is.
+//! The loop that applies the streams: fill a transaction, commit it, and query the source's offset.
 
 use std::collections::HashSet;
 use std::thread::sleep;
@@ -21,18 +21,18 @@ use crate::source::NO_KEY;
 use crate::store::{Cluster, Store, each_page};
 use crate::units::now_ms;
 
-/// From one transaction to the next, unless it is full. With ten small ones in a second, the shard manager
-/// would move their slots together.
+/// The interval between transactions that are not full. With ten small ones in a second, the shard manager
+/// would move their slots to one shard.
 const STEP_INTERVAL: Duration = Duration::from_millis(125);
 /// How far the cluster's clock may be ahead of the source's.
 const CLOCK_MARGIN: Duration = Duration::from_secs(5);
-/// How often old deadlines are forgotten.
+/// The interval at which long-passed expiry times are forgotten.
 const TIDY: Duration = Duration::from_secs(60);
 
-/// What the tracker knows of the keys in the cluster.
+/// Which of the cluster's keys the tracker knows the expiry times of.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Knowledge {
-    /// Nothing: the importer has resumed.
+    /// None of them: the importer has resumed after a restart.
     None,
     /// The keys that had not expired at this time.
     Since(Instant),
@@ -48,7 +48,7 @@ pub(super) struct Follower<'a, 'c> {
     next_step: Instant,
     tidied: Instant,
     commands: u64,
-    /// The number of commands that expiry cannot have caused.
+    /// The number of applied commands that were certainly client writes, and not caused by expiry.
     pub(super) writes: u64,
 }
 
@@ -74,7 +74,7 @@ impl<'a, 'c> Follower<'a, 'c> {
         }
     }
 
-    /// Applies one transaction's worth of what has been received.
+    /// Applies one transaction's worth of the received stream.
     pub(super) fn step(&mut self) -> Result<Status> {
         sleep(self.next_step.saturating_duration_since(Instant::now()));
         let began = Instant::now();
@@ -102,7 +102,7 @@ impl<'a, 'c> Follower<'a, 'c> {
         })
     }
 
-    /// All that the source did before this time is applied.
+    /// Returns the time before which all writes of the source are applied.
     pub(super) fn applied_until(&self) -> Option<Instant> {
         self.feeds
             .iter()
@@ -111,12 +111,12 @@ impl<'a, 'c> Follower<'a, 'c> {
             .flatten()
     }
 
-    /// Removes the checkpoint, so that no importer goes on from it.
+    /// Removes the checkpoint, so that no importer resumes from it.
     pub(super) fn end(self) -> Result<()> {
         self.committer.end(self.cluster)
     }
 
-    /// Takes one unit of each feed. Tells whether any had one.
+    /// Takes one unit from each feed. Returns true if any feed had one.
     fn take_units(&mut self) -> Result<bool> {
         let mut has_taken = false;
         for at in 0..self.feeds.len() {
@@ -139,8 +139,8 @@ impl<'a, 'c> Follower<'a, 'c> {
         Ok(has_taken)
     }
 
-    /// Tells the tracker of all keys in the cluster. This waits for the first write, so that a run that only
-    /// finishes the move does not pay for it.
+    /// Loads the expiry times of all keys in the cluster into the tracker. This is deferred until the first
+    /// write, so that a run that only finishes the migration does not pay for it.
     fn maybe_read_deadlines(&mut self) -> Result<()> {
         if self.knowledge != Knowledge::None {
             return Ok(());
@@ -189,7 +189,7 @@ impl<'a, 'c> Follower<'a, 'c> {
         let Some(applied) = self.applied_until() else {
             return;
         };
-        // The keys that had expired unseen are gone at the source by now, or have become stale.
+        // The keys that expired unseen are gone at the source by now, or have become stale.
         if matches!(self.knowledge, Knowledge::Since(read) if applied > read + CLOCK_MARGIN) {
             (self.knowledge, self.batch.tracker.known) = (Knowledge::All, None);
         }

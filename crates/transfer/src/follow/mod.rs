@@ -12,8 +12,8 @@
 //! Where the stream is not enough there are two repairs. A single key is copied again (`stale`). For anything
 //! larger, such as SWAPDB or a lost backlog, the importer starts over with a snapshot (`start`).
 //!
-//! Keys get their true deadlines at once. To put these off until the end would need no repairs, but a cluster
-//! whose importer was merely stopped would keep its keys for ever.
+//! Keys get their true expiry times immediately. Postponing these until the end would need no repairs, but a
+//! cluster whose importer was merely stopped would keep its keys for ever.
 
 mod batch;
 mod commit;
@@ -47,28 +47,27 @@ use crate::store::Cluster;
 use crate::target::Target;
 use crate::topology::Connector;
 
-/// Before a new start after a failure.
+/// The pause before the importer restarts after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 const STILL_WRITTEN: &str =
     "clients still write to the source. Stop them, and run the command again";
 const NO_PORT: &str = "--follow needs a one-Redis port or a router: name one with --to";
 
-/// What to follow, and how.
+/// The options of `ctl import --follow`.
 pub struct Order {
-    /// The source, or any node of it.
     pub from: Address,
     /// The encryption of the source's connections.
     pub tls: Tls,
-    /// The cluster. `prune` allows one that has other keys.
+    /// The options for the target cluster. `prune` allows one that has other keys.
     pub options: Options,
-    /// The run catches up, compares both sides, and ends the move if they are equal.
+    /// True to catch up, compare both sides, and end the migration if they are equal.
     pub finish: bool,
-    /// Data that kvorum does not support is no difference.
+    /// True if data that kvorum does not support does not count as a difference.
     pub ignore_unsupported: bool,
 }
 
-/// How far the importer is.
+/// The importer's progress and lag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Status {
     /// The commands that were applied since the last snapshot or start.
@@ -91,7 +90,7 @@ pub fn run(
     order.from.refuse_database("--follow")?;
     order.options.all_databases = true;
     let runtime = &Runtime::new()?;
-    // A wrong address must fail at once; later the importer waits for the source.
+    // A wrong address must fail immediately; later the importer waits for the source.
     let mut upstreams = runtime.block_on(Upstream::all(&order.from, &order.tls))?;
     let target = &mut runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
     if target.is_node {
@@ -151,7 +150,7 @@ fn finish(
     order: &Order,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
-    // Keys of the source go on expiring, so the stream need never stand still. Only writes count.
+    // Keys of the source keep expiring, so the stream may never be idle. Only client writes count.
     let mut writes = None;
     let mut catch_up = || {
         let began = Some(Instant::now());
@@ -167,7 +166,7 @@ fn finish(
             }
         }
     };
-    // The second time finds busy writers before the long comparison.
+    // Catch up twice: the second time detects active writers before the long comparison.
     catch_up()?;
     catch_up()?;
     let report = match order.options.no_verify {

@@ -12,13 +12,13 @@ pub(super) type Unit = Vec<(u64, Words)>;
 
 #[derive(Default)]
 pub(super) struct Parser {
-    /// The offset and the selected database behind the last whole unit.
+    /// The replication offset and the selected database after the last complete unit.
     pub(super) offset: u64,
     pub(super) database: u64,
     input: Vec<u8>,
     taken: usize,
     scanner: Scanner,
-    /// The unit that is not whole yet: its commands, its bytes, and the database that it has selected.
+    /// The incomplete unit: its commands, its bytes, and the database that it has selected.
     open: Unit,
     open_bytes: u64,
     selected: Option<u64>,
@@ -34,13 +34,12 @@ impl Parser {
         }
     }
 
-    /// The buffer to which further bytes are appended.
     pub(super) fn input(&mut self) -> &mut Vec<u8> {
         self.input.drain(..std::mem::take(&mut self.taken));
         &mut self.input
     }
 
-    /// The next unit, if all its bytes are there. It is empty if it changes no data.
+    /// Returns the next unit, if all its bytes have arrived. The unit is empty if it changes no data.
     pub(super) fn unit(&mut self) -> Result<Option<Unit>> {
         while let Some(len) = self
             .scanner

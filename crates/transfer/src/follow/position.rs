@@ -6,11 +6,11 @@ use crate::error::{Error, Result};
 use crate::store::Cluster;
 use crate::transaction::Transaction;
 
-/// Keys of database 0. Backups, exports and comparisons pass over names that begin so.
+/// The importer's own keys, in database 0. Backups, exports and comparisons skip names with this prefix.
 pub(super) const POSITION_KEY: &[u8] = b"kvorum-import:{follow}:position";
 pub(super) const STALE_KEY: &[u8] = b"kvorum-import:{follow}:stale";
 
-/// A place in the stream of one server.
+/// A position in the replication stream of one server.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     pub(super) slots: Vec<(u16, u16)>,
@@ -24,13 +24,13 @@ pub(super) struct Position {
 /// The value of [`POSITION_KEY`], as JSON.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
-    /// A random number of the transaction that wrote it.
+    /// A random number that makes each checkpoint unique.
     stamp: u64,
     /// The server that `--from` named.
     pub(super) source: String,
-    /// Empty while a snapshot is loaded.
+    /// The position in each server's stream; empty while a snapshot is loaded.
     pub(super) positions: Vec<Position>,
-    /// No field of a hash has had a deadline up to these positions. Release 0.3.0 does not record that.
+    /// True if no hash field has had an expiry time up to these positions. 0.3.0 does not record that.
     #[serde(default)]
     pub(super) no_field_deadlines: bool,
 }
@@ -49,7 +49,7 @@ impl Checkpoint {
 }
 
 impl Ledger {
-    /// Takes over from an earlier importer, which ends if it still runs.
+    /// Opens the checkpoint, and takes over from an earlier importer, which ends if it still runs.
     pub(super) fn open(cluster: &mut Cluster<'_>) -> Result<Self> {
         loop {
             let mut ledger = Self::read(cluster, 0, POSITION_KEY)?;

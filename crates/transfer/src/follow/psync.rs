@@ -24,9 +24,9 @@ use crate::error::{Error, Result, failed};
 use crate::file::open::Opened;
 use crate::progress::{Progress, notice};
 
-/// A source sends PING every ten seconds. Its own replicas give up after this time, too.
+/// The timeout for a silent source, which sends PING every ten seconds. Redis's replicas use the same.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Between two acknowledgements, and between two tries to connect.
+/// The pause between two acknowledgements, and between two attempts to connect.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Keeps the connection open and confirms no write. The source counts a replica for WAIT, and makes it
 /// the primary in a FAILOVER, once the replica has acknowledged its offset. A new source has the offset 0,
@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const KEEP_ALIVE: &str = "REPLCONF ACK 1";
 /// After a read of fewer bytes, the thread sleeps briefly instead of waking for every command.
 const SHORT_READ_BYTES: usize = 4096;
-/// Longer lines are not of this protocol.
+/// The length limit of a line. A longer one cannot be of this protocol.
 const LINE_BYTES_MAX: usize = 4096;
 
 /// The handle of the thread, which ends soon after this is dropped.
@@ -54,7 +54,7 @@ pub(super) struct Shared {
 pub(super) type Snapshot = (Opened, u64);
 
 impl Receiver {
-    /// Continues the stream behind a position, or else downloads a snapshot first.
+    /// Resumes the stream after a position, or else downloads a snapshot first.
     pub(super) fn start(
         upstream: &Upstream,
         from: Option<&Position>,
@@ -101,7 +101,7 @@ impl Thread {
     async fn connect(&mut self) -> Result<(Link, Option<Snapshot>)> {
         let mut link = self.upstream.link().await?;
         link.set_patience(SILENCE_MAX);
-        // Valkey writes deadlines of fields only for a replica of version 9. Redis refuses the option.
+        // Valkey sends the expiry times of fields only to a replica of version 9. Redis refuses the option.
         send(&mut link, "REPLCONF version 9.0.0").await?;
         line(&mut link).await?;
         command(&mut link, "REPLCONF capa eof capa psync2").await?;
@@ -129,7 +129,7 @@ impl Thread {
         Ok((link, snapshot))
     }
 
-    /// Reconnects by itself, since the source's backlog may be gone when the spool is applied.
+    /// Receives the stream, and reconnects by itself: once the spool is applied, the backlog may be gone.
     async fn run(&mut self, mut link: Link) -> Result<()> {
         loop {
             match self.receive(&mut link).await {
@@ -178,7 +178,7 @@ async fn send(link: &mut Link, command: &str) -> Result<()> {
         .map_err(Error::Source)
 }
 
-/// The reply to a command of the handshake.
+/// Sends a command of the handshake, and returns its reply.
 async fn command(link: &mut Link, command: &str) -> Result<String> {
     send(link, command).await?;
     let reply = line(link).await?;
@@ -200,7 +200,7 @@ async fn command(link: &mut Link, command: &str) -> Result<String> {
     })
 }
 
-/// The next line that is not empty.
+/// Reads the next line that is not empty.
 async fn line(link: &mut Link) -> Result<String> {
     loop {
         match link.unread().iter().position(|byte| *byte == b'\n') {

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 
 /// Disk space is freed in files of this size.
 const SEGMENT_BYTES: u64 = 64 << 20;
-/// The most bytes that one call takes out.
+/// The maximum number of bytes that one call dequeues.
 const READ_BYTES: u64 = 256 << 10;
 
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Moves the oldest bytes to the end of `out`. Tells whether there were any.
+    /// Moves the oldest bytes to the end of `out`. Returns true if there were any.
     pub(super) fn pop_into(&mut self, out: &mut Vec<u8>) -> Result<bool> {
         let Some(first) = self.0.front_mut() else {
             return Ok(false);

@@ -1,17 +1,17 @@
-//! Finds the *stale* keys: those whose copy the stream alone may not keep right.
+//! Finds the *stale* keys: those whose copy may be wrong even though the whole stream is applied.
 //!
 //! A replica of Redis expires no key by itself, but the cluster does:
 //!
-//! 1. A key has the deadline 12:00:05.
-//! 2. At 12:00:04 a client of the source prolongs it.
+//! 1. A key expires at 12:00:05.
+//! 2. At 12:00:04 a client of the source extends its TTL.
 //! 3. The importer lags by two seconds. The command finds no key in the cluster, and the value is lost.
 //!
-//! So the importer knows every deadline. A command *exposes* its keys if it builds on a value that has one.
-//! They are stale if the deadline had passed when the transaction committed. A key stays stale until a
+//! So the importer knows every expiry time. A command *exposes* its keys if it builds on a value that has
+//! one. They are stale if that time had passed when the transaction committed. A key stays stale until a
 //! command overwrites it, and infects the keys that it shares a command with.
 //!
 //! The fields of a hash expire too early in the same way. A hash that loses its last field also loses its own
-//! deadline, so even a write to another field can build on an expired one.
+//! expiry time, so even a write to another field can build on an expired one.
 //!
 //! A set in the cluster lists the stale and the exposed keys, for the importer that comes after a kill. Keys
 //! are known by their [names](kvorum_base::name), which include the database.
@@ -21,35 +21,35 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use super::field_deadlines::FieldDeadlines;
 use crate::file::outline::digest_of;
 
-/// How far the clocks of the shards may be ahead of the node that tells the time.
+/// How far the clocks of the shards may be ahead of the node whose time the importer reads.
 const CLOCK_MARGIN_MS: i64 = 1000;
 /// No transaction commits later than this after its importer was killed.
 const HORIZON_MS: i64 = 120_000;
-/// In place of a deadline: the value is in doubt whatever the time.
+/// A pseudo expiry time for a value that is in doubt whatever the time.
 const ALWAYS: i64 = i64::MIN;
 
 #[derive(Default)]
 pub(super) struct Tracker {
-    /// By the digest of a name.
+    /// The expiry time of each key, by the digest of its name.
     deadlines: HashMap<u64, i64>,
-    /// By the digest of a hash's name. The bounds only widen until the hash is overwritten.
+    /// The bounds of each hash's field expiry times, by name digest. They only widen until it is overwritten.
     field_deadlines: HashMap<u64, FieldDeadlines>,
-    /// Whether any field has had a deadline since the snapshot, also under an earlier importer.
+    /// True if any field has had an expiry time since the snapshot, also under an earlier importer.
     has_seen_field_deadlines: bool,
     /// After a restart: the digests of the keys that are known. Any other key may have expired while no
     /// importer ran.
     pub(super) known: Option<HashSet<u64>>,
     stale: BTreeSet<Vec<u8>>,
-    /// The keys that the open transaction exposes, each with the earliest deadline that it depends on.
+    /// The keys that the open transaction may make stale, each with the earliest expiry time it depends on.
     exposed: BTreeMap<Vec<u8>, i64>,
-    /// The names that the set in the cluster has.
+    /// The names in the cluster's persistent set of stale keys.
     stored: HashSet<Vec<u8>>,
     /// The names that may have to enter or leave that set.
     changed: BTreeSet<Vec<u8>>,
 }
 
 impl Tracker {
-    /// Continues with the set that an earlier importer has left.
+    /// Resumes with the set of stale keys that an earlier importer has left.
     pub(super) fn resume(stored: Vec<Vec<u8>>, has_seen_field_deadlines: bool) -> Self {
         Self {
             has_seen_field_deadlines,
@@ -98,7 +98,7 @@ impl Tracker {
         self.field_deadlines.remove(&digest_of(name));
     }
 
-    /// A command sets or deletes a key, whatever it was.
+    /// Records that a command sets or deletes a key regardless of its old value, so the key is not stale.
     pub(super) fn overwrite(&mut self, name: &[u8], deadline: Option<i64>) {
         self.set_deadline(name, deadline);
         self.forget_field_deadlines(name);
@@ -108,7 +108,7 @@ impl Tracker {
         }
     }
 
-    /// The result of a command depends on the values of these keys, and perhaps on which fields they have.
+    /// Records that a command's result depends on these keys, and so is wrong if one has expired too early.
     pub(super) fn expose(&mut self, names: &[Vec<u8>], depends_on_fields: bool) {
         let fields = names
             .iter()
@@ -130,12 +130,12 @@ impl Tracker {
         self.changed.insert(name.to_vec());
     }
 
-    /// A flush of database 0 has removed the set in the cluster.
+    /// Records that a flush of database 0 has removed the cluster's set of stale keys.
     pub(super) fn forget_stored(&mut self) {
         self.changed.extend(self.stored.drain());
     }
 
-    /// The names that the set in the cluster must gain with the open transaction, and those that it may lose.
+    /// Returns the names that the open transaction must add to the stored stale set, and those it may remove.
     pub(super) fn changes(&mut self, now_ms: i64) -> [Vec<Vec<u8>>; 2] {
         let soon = self
             .exposed
@@ -154,7 +154,7 @@ impl Tracker {
         [add, remove]
     }
 
-    /// The transaction has committed before this time of the cluster.
+    /// Marks the exposed keys as stale that may have expired before the transaction's commit at `now_ms`.
     pub(super) fn settle(&mut self, now_ms: i64) {
         for (name, deadline) in std::mem::take(&mut self.exposed) {
             if deadline <= now_ms + CLOCK_MARGIN_MS {
@@ -163,8 +163,8 @@ impl Tracker {
         }
     }
 
-    /// Forgets deadlines that passed long before the stream's present time. The source deletes such keys
-    /// before it uses them, and the stream does not tell of collections that became empty.
+    /// Forgets expiry times that passed long before the stream's present time. The source deletes such keys
+    /// before it uses them, and the stream does not report collections that became empty.
     pub(super) fn forget_before(&mut self, stream_ms: i64) {
         self.deadlines
             .retain(|_, deadline| *deadline > stream_ms - HORIZON_MS);

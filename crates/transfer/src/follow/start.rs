@@ -1,4 +1,4 @@
-//! How following begins: behind the checkpoint, or with snapshots that replace all keys of the cluster.
+//! How following begins: from the checkpoint, or with snapshots that replace all keys of the cluster.
 
 use std::time::{Duration, Instant};
 
@@ -28,8 +28,8 @@ use crate::streams::texts;
 use crate::target::Target;
 use crate::transaction::Transaction;
 
-/// The keys of a snapshot are written without a guard. So an importer looks this often whether another one
-/// has taken over, and that one waits three times as long.
+/// The keys of a snapshot are written without a guard. So an importer checks at this interval whether another
+/// one has taken over, and that one waits three times as long.
 const LOOK: Duration = Duration::from_millis(500);
 
 const OLDER_NODES: &str = "a node runs an older program: upgrade all nodes and routers first";
@@ -65,7 +65,7 @@ pub(super) fn resume(
     }
     cluster.target.select(0);
     let stale = texts(&cluster.ask(Request::new(STALE_KEY, &[b"SMEMBERS", STALE_KEY]))?);
-    // A server that does not answer may support deadlines of fields.
+    // Assume that a server which does not answer supports expiring fields.
     let may_have_field_deadlines = !stored.no_field_deadlines
         && upstreams.iter().any(|upstream| {
             let source = cluster.runtime.block_on(upstream.source());
@@ -139,7 +139,7 @@ pub(super) fn load(
     Ok((feeds, tracker))
 }
 
-/// Asks the servers for the indexes that their snapshots have.
+/// Fetches from the servers the definitions of the indexes that their snapshots have.
 async fn read_indexes(
     import: &mut Import,
     upstreams: &[Upstream],
@@ -197,7 +197,7 @@ fn check_overwrite(
     Err(failed!("{why}. No key was changed. {OVERWRITE}"))
 }
 
-/// Writes the keys of the snapshots, and notes their deadlines.
+/// Writes the keys of the snapshots, and records their expiry times.
 fn copy(
     runtime: &Runtime,
     import: &mut Import,

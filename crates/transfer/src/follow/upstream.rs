@@ -18,7 +18,7 @@ pub(super) struct Upstream {
 }
 
 impl Upstream {
-    /// The server at this address or the primaries of its cluster, in the order of their slots.
+    /// Finds the server at this address, or the primaries of its cluster in the order of their slots.
     pub(super) async fn all(address: &Address, tls: &Tls) -> Result<Vec<Self>> {
         let named = Self {
             address: address.clone(),
@@ -29,7 +29,7 @@ impl Upstream {
         named.all_now().await
     }
 
-    /// Finds the servers of this one's source anew.
+    /// Rediscovers the servers of the source that this one belongs to.
     pub(super) async fn all_now(&self) -> Result<Vec<Self>> {
         let new = |seeds, slots| Self {
             seeds,
@@ -54,18 +54,18 @@ impl Upstream {
         !self.seeds.is_empty()
     }
 
-    /// A connection for commands.
+    /// Opens a connection for commands.
     pub(super) async fn source(&self) -> Result<Source> {
         Source::connect(&self.locate().await?, &self.address, &self.tls).await
     }
 
-    /// A connection for the stream.
+    /// Opens a connection for the replication stream.
     pub(super) async fn link(&self) -> Result<Link> {
         let link = Link::connect_with(&self.tls, &self.locate().await?, &self.address.login).await;
         link.map_err(Error::Source)
     }
 
-    /// The primary of the slots, as a node of the cluster sees it.
+    /// Returns the current primary of this upstream's slots, according to `node`.
     ///
     /// A key that moves is written in one stream and deleted in another, and nothing orders the two. So only
     /// a new snapshot is right after slots have moved.

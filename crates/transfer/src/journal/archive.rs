@@ -1,4 +1,4 @@
-//! The batches of one cluster in a place.
+//! The journal batches of one cluster in a backup location.
 //!
 //! ```text
 //! journal/CLUSTER/
@@ -10,7 +10,7 @@
 //! ```
 //!
 //! An idle cluster only replaces `idle`. That tells a standby that it is up to date, and the next producer
-//! which views exist. No other file is ever replaced. Where the place refuses that, an idle cluster writes
+//! which views exist. No other file is ever replaced. If the location refuses that, an idle cluster writes
 //! empty batches.
 
 use std::io::Read;
@@ -27,7 +27,7 @@ use crate::error::{Error, Result, failed};
 
 const ROOT: &str = "journal";
 const BATCHES_PER_FOLDER: u64 = 1000;
-/// A batch with more packed bytes has a body.
+/// A batch with more compressed bytes stores its frames in a separate file, the body.
 const INLINE_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Clone)]
@@ -47,19 +47,19 @@ impl Archive {
         }
     }
 
-    /// The journal of a backup's cluster.
+    /// Returns the journal of a backup's cluster.
     pub(crate) fn of(folder: &Folder, backup: &Backup) -> Self {
         Self::new(folder.place.clone(), backup.cluster.as_deref())
     }
 
-    /// The ids of the clusters that have a journal in a place.
+    /// Returns the ids of the clusters that have a journal in a backup location.
     pub(crate) fn clusters(place: &Place) -> Result<Vec<String>> {
         let mut names = files::list(place, ROOT)?;
         names.retain(|name| !name.contains('.'));
         Ok(names)
     }
 
-    /// The newest base in a place.
+    /// Returns the newest base backup of a journal in the folder.
     pub(crate) fn newest_base(folder: &Folder) -> Result<&Backup> {
         let (base, _) = folder.bases().next().ok_or_else(|| {
             failed!(
@@ -71,8 +71,8 @@ impl Archive {
         Ok(base)
     }
 
-    /// Publishes a batch, unless another one has its number. Returns whether it did. After an error the
-    /// outcome is unknown, and the call may be repeated.
+    /// Publishes a batch, unless another one has its number. Returns true if it did. After an error the
+    /// outcome is unknown, and the call may be retried.
     pub(super) fn publish(
         &self,
         header: &mut Header,
@@ -111,13 +111,13 @@ impl Archive {
         )
     }
 
-    /// The last idle mark, which may belong to an old batch.
+    /// Reads the file `idle`: the latest mark without changes, which may belong to an old batch.
     pub(crate) fn idle(&self) -> Result<Option<Header>> {
         let bytes = files::read(&self.place, &self.idle_name())?;
         Ok(bytes.and_then(|bytes| Some(Batch::decode(String::new(), &bytes).ok()?.header)))
     }
 
-    /// The header with the latest mark of its state.
+    /// Returns `header`, or the later idle mark of the same batch if there is one.
     pub(crate) fn with_idle(&self, header: Header) -> Result<Header> {
         Ok(self
             .idle()?
@@ -125,19 +125,19 @@ impl Archive {
             .unwrap_or(header))
     }
 
-    /// The journal's last mark; `None` if its batch is missing or damaged.
+    /// Returns the journal's last mark; `None` if its batch is missing or damaged.
     pub(crate) fn last_mark(&self) -> Result<Option<Header>> {
         let last = self.last_header()?;
         last.map(|header| self.with_idle(header)).transpose()
     }
 
-    /// As [`Self::last_mark`], but the idle mark counts also without its batch.
+    /// Like [`Self::last_mark`], but accepts the idle mark even if its batch is missing.
     pub(crate) fn last_readable_mark(&self) -> Result<Option<Header>> {
         let headers = self.last_header()?.into_iter().chain(self.idle()?);
         Ok(headers.max_by_key(|header| header.moment_ms))
     }
 
-    /// A batch that may not be written yet.
+    /// Reads a batch; `None` if it has not been written yet.
     pub(crate) fn try_batch(&self, number: u64) -> Result<Option<Batch>> {
         let Some(bytes) = files::read(&self.place, &self.name_of(number))? else {
             return Ok(None);
@@ -154,14 +154,14 @@ impl Archive {
         Ok(Some(batch))
     }
 
-    /// A batch that must exist.
+    /// Reads a batch that must exist.
     pub(crate) fn batch(&self, number: u64) -> Result<Batch> {
         let missing =
             || Error::BrokenJournal(format!("the batch {} is missing", self.path_of(number)));
         self.try_batch(number)?.ok_or_else(missing)
     }
 
-    /// Batches that must exist, in order. Several are fetched at a time.
+    /// Reads batches that must exist, in order. Several are fetched concurrently.
     pub(super) fn batches(
         &self,
         numbers: RangeInclusive<u64>,
@@ -173,7 +173,6 @@ impl Archive {
         })
     }
 
-    /// The numbers of all batches, rising.
     pub(super) fn numbers(&self) -> Result<Vec<u64>> {
         let lists = concurrently(&self.folders()?, |folder| self.numbers_in(folder));
         Ok(lists.into_iter().collect::<Result<Vec<_>>>()?.concat())
@@ -187,7 +186,7 @@ impl Archive {
         firsts.filter_map(Result::transpose).next().transpose()
     }
 
-    /// The number of the last batch that was published, also if only the idle mark tells of it.
+    /// Returns the number of the last published batch, even if only the idle mark shows it.
     pub(crate) fn last_number(&self) -> Result<Option<u64>> {
         let idle = self.idle()?.map(|idle| idle.id.number);
         let lasts = self
@@ -202,7 +201,7 @@ impl Archive {
             .max(idle))
     }
 
-    /// Looks for the files of these batches, and for these bodies.
+    /// Checks that the files of these batches and these bodies exist.
     pub(super) fn audit(
         &self,
         numbers: RangeInclusive<u64>,
@@ -233,7 +232,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Removes the oldest batches, with what interrupted producers have left among them.
+    /// Removes the batches before `number`, and the leftovers of interrupted producers among them.
     pub(crate) fn remove_before(&self, number: u64) -> Result<()> {
         let end = format!("{}/{number:012}", self.folder_of(number));
         for folder in self.folders()?.iter().filter(|folder| **folder < end) {
@@ -295,7 +294,7 @@ fn body_name(BatchId { number, nonce }: BatchId) -> String {
     format!("{number:012}.{nonce:08x}.body")
 }
 
-/// `None` for a batch that is missing or damaged. A failure of the place stays an error.
+/// Turns the error for a missing or damaged batch into `None`. A failure of the location stays an error.
 pub(crate) fn sound<T>(read: Result<T>) -> Result<Option<T>> {
     match read {
         Err(Error::BrokenJournal(_)) => Ok(None),

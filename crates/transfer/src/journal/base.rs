@@ -1,4 +1,4 @@
-//! A base as commands, for the consumers that run batches on top of it.
+//! Converts a base backup to commands, for the consumers that apply batches on top of it.
 
 use kvorum_rdb::{Key, Kind, Part, read_value};
 
@@ -12,8 +12,8 @@ use crate::file::{each_key, known_database};
 use crate::source::PART_BYTES;
 use crate::streams::Words;
 
-/// Shows `take` the commands that make the wanted keys in an empty store, also those that have expired since.
-/// Damage shows only at the end of a file.
+/// Passes `take` the commands that create the wanted keys in an empty store, including keys that have expired
+/// since. Damage is detected only at the end of a file.
 pub(crate) fn each_command(
     (folder, base): (&Folder, &Backup),
     wants: impl Fn(&Key) -> bool,

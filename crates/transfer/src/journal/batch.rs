@@ -4,8 +4,8 @@
 //! | "KVJOURNL" | a frame with the header, as JSON | the frames of deletes | the frames of writes |
 //! ```
 //!
-//! An object store creates only a small object on the condition that its name is free. So the frames of a
-//! large batch are a file of their own, the *body*, which is written first.
+//! An object store supports create-if-absent only for small objects. So the frames of a large batch are a
+//! file of their own, the *body*, which is written first.
 
 use std::io::{self, Read};
 
@@ -30,25 +30,24 @@ pub(crate) struct BatchId {
     pub(crate) nonce: u32,
 }
 
-/// What a batch says of itself, and of the mark at its end.
+/// The header of a batch, which also describes the mark at its end.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(super) format: u32,
     pub(crate) id: BatchId,
-    /// `None` for the first batch of a span, which has no commands.
+    /// The previous batch; `None` for the first batch of an unbroken chain (a span), which has no commands.
     pub(crate) parent: Option<BatchId>,
     /// The number of the first batch of its span.
     pub(crate) span_start: u64,
-    /// Until when the state of the batch before it is known to have lasted.
+    /// The time until which the previous batch's state is known to have lasted.
     pub(crate) previous_ms: u64,
     pub(crate) moment_ms: u64,
-    /// The time between two marks.
     pub(crate) every_ms: u64,
     /// About how many keys the cluster had.
     pub(crate) keys: u64,
     /// The ordered databases, as bits.
     pub(crate) ordered: u16,
-    /// The value of the row that had closed all shards to their clients.
+    /// The catalog's closed row, if the cluster was closed to clients at this mark.
     pub(crate) closed: Option<String>,
     /// A checksum of the cluster's last forced recovery, or 0 without one. Version 0.4.0 writes none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,9 +55,9 @@ pub(crate) struct Header {
     /// The cluster's last [stamp](super::history), or 0. Versions before 0.6.0 write none.
     #[serde(default)]
     pub(crate) stamp_ms: u64,
-    /// Present if they have changed, and in the batch of a base.
+    /// The functions, users and settings. Present if they have changed, and in the batch of a base.
     pub(crate) definitions: Option<Definitions>,
-    /// The next producer continues from these views.
+    /// The views of this mark, from which the next producer continues.
     pub(super) views: Vec<View>,
     /// The names of earlier views that the producer had yet to drop.
     pub(super) retired: Vec<String>,
@@ -67,7 +66,7 @@ pub(crate) struct Header {
     pub(super) has_body: bool,
 }
 
-/// All that a backup has beside the keys.
+/// The contents of a backup other than its keys.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Definitions {
     /// The sources of the libraries of functions.
@@ -78,12 +77,12 @@ pub(crate) struct Definitions {
     /// standby uses it. Version 0.4.0 writes none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password_hash: Option<String>,
-    /// Versions before 0.6.0 write none.
+    /// Where the cluster's data came from. Versions before 0.6.0 write none.
     #[serde(default)]
     pub(crate) history: History,
 }
 
-/// A batch whose header is checked.
+/// A batch whose header has been verified.
 pub(crate) struct Batch {
     pub(crate) header: Header,
     path: String,
@@ -92,14 +91,14 @@ pub(crate) struct Batch {
 }
 
 impl Header {
-    /// The cluster's history, if this is the batch of a base.
+    /// Returns the cluster's history, if this is the batch of a base.
     pub(crate) fn history(&self) -> History {
         (self.definitions.as_ref())
             .map(|all| all.history.clone())
             .unwrap_or_default()
     }
 
-    /// The file without the frames of commands.
+    /// Encodes the start of the batch's file: all but the frames of commands.
     pub(super) fn encode(&self) -> Vec<u8> {
         [MAGIC, &pack(serde_json::json!(self).to_string().as_bytes())].concat()
     }
@@ -132,7 +131,7 @@ impl Batch {
         })
     }
 
-    /// Checks the frames one by one, and shows `take` their plain bytes.
+    /// Verifies the frames one by one, and passes their decompressed bytes to `take`.
     pub(crate) fn each_frame(&self, mut take: impl FnMut(Vec<u8>) -> Result<()>) -> Result<()> {
         let mut from: Box<dyn Read> = match &self.body {
             Some(body) => Box::new(body.rest(0)),
@@ -151,7 +150,6 @@ pub(super) fn damaged(path: &str) -> Error {
     Error::BrokenJournal(format!("the batch {path} is damaged"))
 }
 
-/// The databases whose bits are set.
 pub(crate) fn databases_in(bits: u16) -> impl Iterator<Item = u8> {
     (0..DATABASES).filter(move |database| is_among(bits, *database))
 }

@@ -23,30 +23,29 @@ use crate::file::matches;
 use crate::progress::notice;
 use crate::units::time;
 
-/// How often a follower looks for the next batch.
+/// The interval at which `--follow` polls for the next batch.
 const POLL: Duration = Duration::from_millis(200);
-/// After so many vain looks it lists the journal, to find out whether that batch is missing.
+/// After this many empty polls, the feed lists the journal to find out whether the batch is missing.
 const POLLS_PER_LISTING: u32 = 25;
-/// The pause between two warnings that the journal has stopped grows to this.
+/// The longest pause between two warnings that the journal has stopped.
 const WARNING_PAUSE_MS_MAX: u64 = 600_000;
 
 const READ_ANEW: &str = "Read the keys anew, and continue with --since TIME";
 
-/// What to print.
+/// The options of `ctl changes`.
 pub struct Options {
-    /// A folder or a URL.
     pub from: PathBuf,
-    /// The cluster whose journal is read, if the place has several.
+    /// The cluster whose journal is read, if the location has several.
     pub cluster: Option<String>,
     /// Only changes of keys that match this SCAN pattern.
     pub pattern: Option<String>,
-    /// `None` for the oldest batch.
+    /// Where to begin; `None` for the oldest batch.
     pub since: Option<Since>,
     /// Whether to wait for further batches.
     pub follows: bool,
 }
 
-/// Where the feed begins: at a time, or behind the line of a position.
+/// Where the feed begins: at a time, or after the line with a position.
 #[derive(Clone, Copy, Debug)]
 pub struct Since(Start);
 
@@ -61,20 +60,20 @@ struct Feed<'a> {
     pattern: &'a [u8],
     out: &'a mut dyn Write,
     since_ms: u64,
-    /// The number of the next batch, and the index of its next line. Line 0 is the gap.
+    /// The number of the next batch, and the index of its next line. Line 0 reports a gap before the batch.
     next: (u64, u64),
-    /// The batch before it, if that was read.
+    /// The id of the previous batch, if that was read.
     previous: Option<BatchId>,
 }
 
-/// Tells a journal that has stopped from one whose cluster is idle.
+/// Distinguishes a journal that has stopped from one whose cluster is idle.
 struct Watch<'a> {
     options: &'a Options,
     cluster: Option<String>,
     /// The last mark with its interval, and when it was first seen.
     mark: (u64, u64),
     seen: Instant,
-    /// No further warning is due before the silence has lasted so long.
+    /// No further warning is due until the journal has been silent for this long.
     quiet_ms: u64,
 }
 
@@ -152,7 +151,7 @@ pub fn print(options: &Options, out: &mut dyn Write) -> Result<()> {
 }
 
 impl Watch<'_> {
-    /// Warns while marks are overdue, and fails once another cluster has the place.
+    /// Warns while marks are overdue, and fails once another cluster has taken the location over.
     fn check(&mut self, archive: &Archive) -> Result<()> {
         let mark = archive
             .last_readable_mark()?
@@ -206,7 +205,7 @@ impl Feed<'_> {
                 while low < high {
                     let middle = low.midpoint(high);
                     let batch = sound(self.archive.batch(middle))?;
-                    // A broken batch is older if the next one is.
+                    // For a broken batch, use the time of the next one.
                     let batch =
                         batch.map_or_else(|| self.archive.batch((middle + 1).min(last)), Ok)?;
                     match batch.header.moment_ms < since_ms {
@@ -294,7 +293,7 @@ impl Feed<'_> {
     }
 }
 
-/// A string, or an object for bytes that are not UTF-8.
+/// Converts bytes to a JSON string, or to an object with base64 if they are not UTF-8.
 fn shown(bytes: &[u8]) -> Value {
     str::from_utf8(bytes).map_or_else(
         |_| json!({ "base64": BASE64_STANDARD.encode(bytes) }),

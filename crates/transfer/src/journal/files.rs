@@ -1,4 +1,4 @@
-//! Single files below a place, by their relative paths. Each is there whole or not at all.
+//! Single files in a backup location, by their relative paths. Each is written atomically.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
@@ -10,7 +10,7 @@ use crate::backup::place::{Place, make_dir, names_in};
 use crate::dump::{scratch_file, temporary, unwritten};
 use crate::error::{Error, Result};
 
-/// The content of a small file; `None` if it is not there.
+/// Returns the content of a small file; `None` if it is not there.
 pub(crate) fn read(place: &Place, name: &str) -> Result<Option<Vec<u8>>> {
     match place {
         Place::Disk(root) => unless_absent(&root.join(name), |path| fs::read(path)),
@@ -18,7 +18,7 @@ pub(crate) fn read(place: &Place, name: &str) -> Result<Option<Vec<u8>>> {
     }
 }
 
-/// The sorted names of the files and folders in a folder, which may be absent. `""` is the place itself.
+/// Lists the sorted names in a folder, which may be absent. `""` is the location's root.
 pub(crate) fn list(place: &Place, name: &str) -> Result<Vec<String>> {
     let mut names = match place {
         Place::Disk(root) => unless_absent(&root.join(name), names_in)?.unwrap_or_default(),
@@ -31,7 +31,7 @@ pub(crate) fn list(place: &Place, name: &str) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Writes a small file durably, unless it exists. Returns whether it did.
+/// Creates a small file durably, unless it exists. Returns true if it was created.
 pub(crate) fn create(place: &Place, name: &str, content: Vec<u8>) -> Result<bool> {
     match place {
         // Unlike a rename, a link replaces nothing.

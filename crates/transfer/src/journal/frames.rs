@@ -19,11 +19,11 @@ use crate::error::{Error, Result};
 use crate::file::known_database;
 use crate::store::parsed;
 
-/// A frame takes no further command from this size on.
+/// A frame accepts no further command once it has this size.
 const FRAME_BYTES: usize = 512 << 10;
-/// No frame is larger: its last command has one element of a request.
+/// The size limit of a frame, which its last command may reach with one large element of a request.
 const FRAME_BYTES_MAX: u32 = 640 << 20;
-/// A spool keeps so many packed bytes in memory before it opens a file.
+/// A spool keeps this many compressed bytes in memory before it spills to a file.
 const SPOOL_MEMORY_BYTES: usize = 1 << 20;
 
 pub(crate) struct Command<'a> {
@@ -32,14 +32,13 @@ pub(crate) struct Command<'a> {
     pub(crate) words: &'a [&'a [u8]],
 }
 
-/// A frame that is being filled.
 #[derive(Default)]
 pub(crate) struct Frame {
     plain: Vec<u8>,
     database: Option<u8>,
 }
 
-/// Any number of frames, in memory or in a file without a name.
+/// A buffer for any number of frames, in memory or in an unnamed file.
 pub(crate) struct Spool {
     scratch: PathBuf,
     file: Option<File>,
@@ -69,7 +68,7 @@ pub(crate) fn unpack(from: &mut impl Read) -> io::Result<Vec<u8>> {
     plain.flatten().ok_or(io::ErrorKind::InvalidData.into())
 }
 
-/// Shows `take` the commands in the plain bytes of a frame or a page.
+/// Parses the commands in the decompressed bytes of a frame or a page, and passes each to `take`.
 pub(crate) fn each_command(
     plain: &[u8],
     mut take: impl FnMut(&Command<'_>) -> Result<()>,
@@ -96,7 +95,7 @@ pub(crate) fn each_command(
 }
 
 impl Frame {
-    /// Adds a command. Returns the plain bytes and begins anew if the frame is then full.
+    /// Adds a command. If the frame is then full, returns its uncompressed bytes and starts a new one.
     pub(crate) fn add(&mut self, database: u8, words: &[&[u8]]) -> Option<Vec<u8>> {
         if self.database.replace(database) != Some(database) {
             put_words(
@@ -108,7 +107,7 @@ impl Frame {
         (self.plain.len() >= FRAME_BYTES).then(|| std::mem::take(self).plain)
     }
 
-    /// The plain bytes, unless there is no command.
+    /// Returns the frame's uncompressed bytes, or `None` if it has no command.
     pub(crate) fn finish(self) -> Option<Vec<u8>> {
         self.database.map(|_| self.plain)
     }
@@ -141,7 +140,7 @@ impl Spool {
         Ok(())
     }
 
-    /// The packed frames, from the first one on.
+    /// Returns a reader of all compressed frames, from the first one on.
     pub(crate) fn read(&mut self) -> Result<Box<dyn Read + '_>> {
         if let Some(plain) = std::mem::take(&mut self.open).finish() {
             self.packed.extend(pack(&plain));

@@ -1,10 +1,10 @@
 //! Where a cluster's data comes from, so that a standby can tell an older state from a newer one.
 //!
-//! Times cannot tell that: a cluster that was put back to last week takes its next mark now. So a row of the
-//! catalog has the cluster's history, and is put back together with the data.
+//! Times cannot tell that: a cluster that was rolled back to last week takes its next mark now. So a row of
+//! the catalog has the cluster's history, and is rolled back together with the data.
 //!
-//! - The producer writes a *stamp* there now and then, before the batches that carry it. A new span notes the
-//!   time since the last stamp that it finds, as a *blank*. A copy with a stamp from within a blank has
+//! - The producer periodically writes a *stamp* there, before the batches that carry it. A new span records
+//!   the time since the last stamp that it finds, as a *blank*. A copy with a stamp from within a blank has
 //!   writes that the cluster has lost.
 //! - A promotion or a restore notes the cluster that the data came from, and that cluster's own *ancestors*.
 //!   An ancestor's journal is older than this cluster, unless it has been promoted since.
@@ -19,16 +19,16 @@ use crate::error::Result;
 use crate::moment::nodes::Nodes;
 use crate::units::now_ms;
 
-/// The blanks that are kept. Beyond it the two oldest become one.
+/// The maximum number of blanks (periods of lost history). Beyond it, the two oldest are merged.
 const BLANKS_MAX: usize = 32;
 
-/// The part of the row that a batch carries with its definitions. All times are Unix milliseconds.
+/// The part of the history row that a batch carries with its definitions. Times are Unix milliseconds.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct History {
-    /// The stamps before and behind each blank.
+    /// The periods whose writes the cluster may have lost, each as the stamps before and after it.
     blanks: Vec<(u64, u64)>,
-    /// The id of each ancestor, and when its data was taken over.
+    /// The id of each cluster that the data came from, and when it was taken over.
     ancestors: BTreeMap<String, u64>,
 }
 
@@ -40,12 +40,12 @@ pub(crate) struct Row {
 }
 
 impl History {
-    /// Whether the cluster has lost the batches with this stamp.
+    /// Returns true if the cluster has lost the batches with this stamp.
     pub(crate) fn has_lost(&self, stamp_ms: u64) -> bool {
         (self.blanks.iter()).any(|(before, behind)| *before < stamp_ms && stamp_ms < *behind)
     }
 
-    /// Whether this cluster has gone on from another's data, and the other has taken over none since.
+    /// Returns true if this cluster continued from the data of cluster `id`, which has taken over none since.
     pub(crate) fn has_left_behind(&self, id: Option<&str>, other: &Self) -> bool {
         let taken_ms = id.and_then(|id| self.ancestors.get(id));
         taken_ms.is_some_and(|ms| *ms >= other.last_takeover_ms())
@@ -87,7 +87,7 @@ pub(super) fn stamp(nodes: &mut Nodes<'_>, moment_ms: u64, begins_span: bool) ->
     Row::change(nodes, |row| row.stamp(moment_ms, begins_span))
 }
 
-/// Notes that the cluster's data is now that of the cluster `source`, which had this history.
+/// Records that the cluster's data now comes from the cluster `source`, whose history is `of_source`.
 pub(crate) fn note_takeover(
     nodes: &mut Nodes<'_>,
     source: Option<&str>,

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A *batch* has the net changes of one interval. A *base* is a backup of one of the marks; with the batches
-//! behind it, it gives the state of each later mark. A *span* is an unbroken chain of batches.
+//! after it, it gives the state of each later mark. A *span* is an unbroken chain of batches.
 //!
 //! Differences of views need no code on the path of a write, and show whole transactions over all shards. The
 //! shards' logs have neither a common order nor commands that a Redis could run.
@@ -17,8 +17,8 @@
 //! | A batch names its parent, and is published only if its number is free | two producers fork the history |
 //! | The old views are dropped only when the batch is durable | a crash leaves a gap |
 //! | A producer that has lost the views begins a new span | a restore silently skips changes |
-//! | All deletes of a batch come before its writes | an ordered key that has walked is lost |
-//! | A consumer expires nothing; the batches have the deletes | a key ends before its renewal arrives |
+//! | All deletes of a batch come before its writes | an ordered key that has changed its range is lost |
+//! | A consumer expires nothing; the batches have the deletes | a key expires before its renewal arrives |
 //! | Each cluster has its own folder | a promoted standby continues the history of its source |
 
 pub(crate) mod archive;

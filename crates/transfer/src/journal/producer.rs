@@ -29,27 +29,27 @@ use crate::moment::nodes::Nodes;
 use crate::topology::Connector;
 use crate::units::now_ms;
 
-/// How often a waiting producer checks its duty.
+/// The interval at which a waiting producer checks whether it should still produce.
 const POLL: Duration = Duration::from_millis(50);
-/// A planned promotion waits for a fresh mark of the closed cluster.
+/// The interval between marks while the cluster is closed: a planned promotion waits for a fresh one.
 const CLOSED_EVERY: Duration = Duration::from_millis(500);
 /// How long the last durable mark outlives its producer, so that a successor can continue.
 const LAST_MARK_LIFE: Duration = Duration::from_secs(600);
-/// A failover or a move may delay a batch by so much.
+/// How long a failover or a move may delay a batch.
 const SLACK_MS: u64 = 10_000;
 /// A failure that lasts is logged again after this time.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
-/// After a place has refused to replace the idle mark, empty batches take its role for so long.
+/// After the location refuses to replace the file `idle`, empty batches replace it for this long.
 const IDLE_RETRY: Duration = Duration::from_secs(600);
 
-/// While the data changes, the cluster's history gets a stamp so often. Each spreads to all nodes.
+/// The interval between history stamps while the data changes. Each stamp spreads to all nodes.
 const STAMP_EVERY_MS: u64 = 30_000;
 
 const CANNOT_WRITE: &str = "cannot write the journal";
 const CANNOT_MARK: &str = "the journal gets no mark";
 const CANNOT_RUN: &str = "the journal has stopped";
 
-/// The journal of a node.
+/// A node's writer of the journal.
 #[derive(Debug)]
 pub struct Producer {
     place: PathBuf,
@@ -59,15 +59,15 @@ pub struct Producer {
     shared: Mutex<Shared>,
 }
 
-/// What a node asks of its producer at the moment.
+/// Whether a node's producer should currently write the journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Duty {
     /// Another node produces, or none does.
     Rest,
     /// This node produces.
     Produce {
-        /// The row that closes the cluster. Clients wait for the mark that shows it, so that is taken at
-        /// once.
+        /// The catalog row that closes the cluster. Its change triggers a mark immediately, since clients
+        /// wait.
         closed: Option<String>,
         /// A checksum of the cluster's last forced recovery, or 0 without one.
         recovery: u32,
@@ -76,17 +76,16 @@ pub enum Duty {
     },
 }
 
-/// How far a producer is.
+/// The progress of a journal's producer.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// The time between two marks.
     pub every_ms: u64,
     /// The last durable mark that this node knows, in Unix milliseconds.
     pub moment_ms: Option<u64>,
-    /// The row that had closed the cluster at that mark.
+    /// The catalog's closed row, if the cluster was closed to clients at that mark.
     pub closed: Option<String>,
-    /// Whether the current span cannot be restored yet.
+    /// True if the current span has no base backup yet, and so cannot be restored.
     pub lacks_base: bool,
     /// Why the last try has failed, if it has.
     pub failure: Option<String>,
@@ -95,21 +94,21 @@ pub struct Status {
 #[derive(Default, Debug)]
 struct Shared {
     status: Status,
-    /// The numbers of the first batch of the current span, and of the batch of the last base.
+    /// The numbers of the current span's first batch, and of the last base's batch.
     span_start: u64,
     base: u64,
-    /// The number of the last batch of this node's current duty, and the batches since the base with a body.
+    /// The number of this node's last batch. `bodies` lists the batches since the base that have a body.
     last: u64,
     bodies: Vec<BatchId>,
     /// When this node took the last mark, or first read of it.
     marked: Option<Instant>,
     /// The kind of the failure that was logged last, and when; `None` after a good mark.
     logged: Option<(&'static str, Instant)>,
-    /// A backup that waits for a mark.
+    /// The channel to a backup that waits for a mark, in order to become a base.
     borrower: Option<Sender<(BatchId, Arc<Mark>)>>,
 }
 
-/// One term of a producer.
+/// One uninterrupted run of a producer, from its start to a failure or the end of its duty.
 struct Term<'a> {
     producer: &'a Producer,
     duty: &'a dyn Fn() -> Duty,
@@ -121,18 +120,18 @@ struct Term<'a> {
     /// The last durable mark. Without views, the next batch begins a span.
     last: Header,
     definitions: Option<Definitions>,
-    /// When the place last refused to replace the idle mark.
+    /// When the location last refused to replace the file `idle`.
     idle_refused: Option<Instant>,
 }
 
-/// Whether a journal or a standby is further behind than a failover explains.
+/// Returns true if a journal or a standby is further behind than a failover explains.
 #[must_use]
 pub fn is_late(age_ms: u64, every_ms: u64) -> bool {
     age_ms > every_ms.saturating_mul(2).saturating_add(SLACK_MS)
 }
 
 impl Producer {
-    /// A producer that rests. Large batches pass through the folder `scratch`, and `log` gets warnings.
+    /// Creates an idle producer. Large batches pass through the folder `scratch`, and `log` gets warnings.
     #[must_use]
     pub fn new(place: &Path, every: Duration, scratch: &Path, log: fn(&str)) -> Self {
         Self {
@@ -144,7 +143,6 @@ impl Producer {
         }
     }
 
-    /// How far it is.
     #[must_use]
     pub fn status(&self) -> Status {
         let shared = self.shared();
@@ -155,8 +153,8 @@ impl Producer {
         }
     }
 
-    /// The age of the last durable mark. The clock of a cluster never steps back, so marks may lie in the
-    /// future; they age all the same.
+    /// Returns the age of the last durable mark. A cluster's clock never steps back, so a mark may lie in the
+    /// future; it ages all the same.
     #[must_use]
     pub fn age_ms(&self) -> Option<u64> {
         let shared = self.shared();
@@ -164,14 +162,14 @@ impl Producer {
         Some(by_clock.max(shared.marked?.elapsed().as_millis() as u64))
     }
 
-    /// Produces for as long as that is its duty.
+    /// Writes the journal for as long as `duty` says so.
     pub fn run(&self, connector: &Connector, duty: &dyn Fn() -> Duty) {
         let mut pause = RETRY_PAUSE;
         while duty() != Duty::Rest {
             let term = || Term::begin(self, (&Runtime::new()?, connector), duty)?.run();
             if let Err(error) = contained_job(term) {
                 self.fail(CANNOT_RUN, &error, pause);
-                // Each beginning reads the lists of all backups.
+                // Back off, since each restart reads the manifests of all backups.
                 pause = (2 * pause).min(20 * RETRY_PAUSE);
             }
         }
@@ -193,12 +191,12 @@ impl Producer {
         shared.bodies.retain(|id| id.number >= batch.number);
     }
 
-    /// Notes that the last base no longer leads to the last mark.
+    /// Records that the journal since the last base is broken, so a new base is needed.
     pub fn forget_base(&self) {
         self.shared().base = 0;
     }
 
-    /// Looks for all batches from a base to the last mark.
+    /// Checks that all batches from `base` to the last mark exist.
     pub(crate) fn audit(&self, place: &Place, base: &Backup, audit: &mut Audit) -> Result<()> {
         let Some(first) = base.journal else {
             return Ok(());
@@ -215,7 +213,7 @@ impl Producer {
 
     fn fail(&self, kind: &'static str, error: &Error, pause: Duration) {
         let why = for_all_to_read(&error.to_string());
-        // Every failover and move spoils some marks.
+        // Every failover and move makes some marks fail, which is not worth logging.
         let every_ms = self.every.as_millis() as u64;
         let is_usual =
             kind == CANNOT_MARK && !self.age_ms().is_some_and(|ms| is_late(ms, every_ms));
@@ -327,7 +325,7 @@ impl<'a> Term<'a> {
     }
 
     fn publish(&mut self, mut mark: Mark, mut spools: [Spool; 2], is_for_base: bool) -> Result<()> {
-        // Asked after the mark, which may show the state behind a recovery.
+        // Query this after the mark, which may show the state after a recovery.
         let Duty::Produce {
             recovery,
             password_hash,
@@ -408,7 +406,7 @@ impl<'a> Term<'a> {
         published.is_ok()
     }
 
-    /// A failed write may have arrived. So the same batch is repeated, and both marks are kept.
+    /// Publishes a batch. A failed write may have arrived, so it retries the same batch and keeps both marks.
     fn write_batch(&self, header: &mut Header, spools: &mut [Spool; 2]) -> Result<()> {
         loop {
             match self.archive.publish(header, spools, &self.producer.scratch) {

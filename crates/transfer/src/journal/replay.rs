@@ -1,4 +1,4 @@
-//! Computes the keys of a mark from a base and its batches, for a restore.
+//! Computes the keys at a mark from a base backup and its batches, for a restore.
 //!
 //! As with an [AOF](crate::file::aof), the commands run here and not in the cluster: nothing may expire
 //! meanwhile, and an interrupted restore must not run a command twice. The result is RDB files with the keys
@@ -44,10 +44,10 @@ pub(crate) struct Changes<'a> {
     partitions: Vec<Spool>,
 }
 
-/// The keys that batches have named, as they are at a mark.
+/// The keys that the batches have changed, with their values at a mark.
 pub(crate) struct Replayed {
     pub(crate) files: Vec<Opened>,
-    /// The keys of the base that the files replace.
+    /// The keys of the base that `files` replace.
     pub(crate) named: KeySet,
 }
 
@@ -232,7 +232,7 @@ pub(crate) fn check_age(
     Ok(())
 }
 
-/// The error for a batch that does not continue the one before it.
+/// Returns the error for a batch that does not continue the one before it.
 pub(crate) fn break_before(archive: &Archive, header: &Header) -> Error {
     Error::BrokenJournal(match header.parent {
         None if header.previous_ms > 0 => format!(

@@ -10,7 +10,7 @@ use crate::backup::{Backup, Folder};
 use crate::error::{Error, Result};
 use crate::progress::{Progress, notice};
 
-/// The marks from a base up to the next base, a gap, or the end of the journal.
+/// A restorable period: the marks from a base up to the next base, a gap, or the end of the journal.
 #[derive(Clone, Debug, Serialize)]
 pub struct Span {
     /// The moment of the base, in Unix milliseconds.
@@ -38,12 +38,12 @@ struct Stretch<'a> {
     last_number: u64,
 }
 
-/// The spans of all bases that still have batches, the oldest first. Only a few headers are read.
+/// Returns the spans of all bases that still have batches, the oldest first. Only a few headers are read.
 pub fn spans(folder: &Folder) -> Result<Vec<Span>> {
     each_base(folder, |_| true, |stretch, good| stretch.find_end(good))
 }
 
-/// As [`spans`], but reads every batch. With a time, only those that a restore to it needs.
+/// Like [`spans`], but reads every batch. With `until_ms`, only those that a restore to it needs.
 pub fn verify(folder: &Folder, until_ms: Option<u64>) -> Result<Vec<Span>> {
     let needed = folder
         .bases()
@@ -64,7 +64,7 @@ pub fn verify(folder: &Folder, until_ms: Option<u64>) -> Result<Vec<Span>> {
     spans
 }
 
-/// `follow` advances a header to the last good batch of a stretch.
+/// Computes the span of each wanted base. `follow` advances a header to the last good batch of a stretch.
 fn each_base(
     folder: &Folder,
     is_wanted: impl Fn(&Backup) -> bool,
@@ -128,7 +128,7 @@ impl Stretch<'_> {
         let (mut low, last) = (self.first.number, self.last_number);
         let absent = (low..=last).find(|number| self.numbers.binary_search(number).is_err());
         let mut high = absent.unwrap_or(last + 1);
-        // Most stretches have no gap, and one look at their end shows that.
+        // Most stretches have no gap, and one read at their end shows that.
         let mut middle = high.saturating_sub(1);
         while low < high {
             match sound(self.archive.batch(middle))? {
@@ -147,7 +147,7 @@ impl Stretch<'_> {
         Ok(())
     }
 
-    /// Reads up to a time, if there is one. `backup_ms` is the moment of the last backup up to that time.
+    /// Reads the batches up to the time `at`, if any. `backup_ms` is the time of the last backup up to then.
     fn read_all(
         &self,
         good: &mut Header,

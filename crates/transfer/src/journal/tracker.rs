@@ -1,4 +1,4 @@
-//! Takes mark after mark, and reads the commands that lead from one to the next.
+//! Takes one mark after another, and reads the commands that lead from each to the next.
 //!
 //! Connections and shards are reused, so the round trips of a mark do not grow with the cluster.
 //! After any failure they are found anew.
@@ -26,19 +26,19 @@ use crate::streams::words;
 use crate::target::is_unfinished;
 use crate::topology::{Connector, Shard};
 
-/// The pause after a failed try, in which clients write unhindered.
+/// The pause after a failed attempt, in which clients write unhindered.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// When tries have failed for so long, they may hold writes for longer.
+/// Once attempts to take a mark have failed for this long, they may pause writes for longer.
 const PATIENT_AFTER: Duration = Duration::from_secs(3);
-/// Views count as lost when no node has shown them for so long. A replica may only lag, or load its state.
+/// Views count as lost when no node has had them for this long. A replica may only be lagging or loading.
 const LOST_AFTER: Duration = Duration::from_secs(3);
 
-/// A moment, with what belongs to the whole cluster then.
+/// Views of all shards at one moment, with the cluster-wide state at that moment.
 pub(crate) struct Mark {
     pub(crate) moment: Moment,
     /// The ordered databases, as bits.
     pub(crate) ordered: u16,
-    /// The value of the row that has closed all shards to their clients.
+    /// The catalog's closed row, if the cluster is closed to clients.
     pub(crate) closed: Option<String>,
     pub(crate) definitions: Definitions,
 }
@@ -49,7 +49,7 @@ pub(crate) struct Tracker<'a> {
     scratch: &'a Path,
     link: Option<Link<'a>>,
     keeper: Keeper,
-    /// How long an accepted mark lasts at least, if this tracker ends.
+    /// How long an accepted mark's views stay pinned at least, if this tracker ends.
     pub(super) life: Duration,
     /// The last accepted mark.
     last: Option<Arc<Mark>>,
@@ -59,7 +59,7 @@ pub(crate) struct Tracker<'a> {
     missing_since: Option<Instant>,
 }
 
-/// The cluster as it was last found.
+/// The connections and shards of the cluster, as last discovered.
 struct Link<'a> {
     nodes: Nodes<'a>,
     shards: Vec<Shard>,
@@ -100,7 +100,7 @@ impl<'a> Tracker<'a> {
         })));
     }
 
-    /// The views of the accepted mark. Those that a backup reads are left to end by themselves.
+    /// Returns the view names of the accepted mark, unless a backup reads it: those expire by themselves.
     pub(super) fn held_names(&self) -> Vec<String> {
         let marks = self.last.iter().filter(|mark| Arc::strong_count(mark) == 1);
         marks
@@ -163,7 +163,7 @@ impl<'a> Tracker<'a> {
         Ok((mark, spools))
     }
 
-    /// Makes a mark the one that the next changes lead from, and drops the earlier ones that nothing holds.
+    /// Makes `mark` the starting point of the next changes, and drops earlier marks that are not in use.
     pub(crate) fn accept(&mut self, mark: Option<Arc<Mark>>) {
         self.retired.extend(std::mem::replace(&mut self.last, mark));
         if let Some(Link { nodes, .. }) = &mut self.link {
@@ -205,7 +205,7 @@ impl<'a> Link<'a> {
         })
     }
 
-    /// The libraries are those that were pinned. Users and settings reach no shard, so they are read now.
+    /// Completes a mark. Libraries come from the views; users and settings reach no shard, and are read now.
     fn describe(&mut self, mut moment: Moment) -> Result<Mark> {
         let replies = self.nodes.ask_primaries(&moment.views, |at, view| {
             let known = self.catalogs[at].version().to_string();
@@ -304,8 +304,8 @@ fn read_changes(
     Ok(())
 }
 
-/// Reads all pages of a subcommand from the first node that can answer it. [`Error::ViewLost`] says that
-/// none could, before any page.
+/// Reads all pages of a KVORUM.VIEW subcommand from the first node that can answer it. [`Error::ViewLost`]
+/// means that none could, before any page.
 fn each_page(
     nodes: &mut Nodes<'_>,
     (verb, view, run): (&str, &View, (u16, u16)),

@@ -22,13 +22,13 @@ pub(crate) const OLDER_NODE: &str = "a node runs an older program: upgrade all n
 pub(crate) struct View {
     pub(crate) name: String,
     pub(crate) slots: Vec<(u16, u16)>,
-    /// The node that led its shard: the others have more time for a reader.
+    /// The node that led the view's shard. Readers prefer the others, which are less busy.
     #[serde(skip)]
     pub(crate) primary: String,
 }
 
 impl View {
-    /// A view that can only be kept or dropped.
+    /// Creates a view with only a name, which suffices to renew or drop it.
     pub(crate) fn named(name: String) -> Self {
         Self {
             name,
@@ -41,7 +41,7 @@ impl View {
         SlotSet::of_runs(self.slots.iter().copied())
     }
 
-    /// The same view for these of its slots.
+    /// Returns the same view, restricted to `slots`.
     pub(crate) fn of(&self, slots: &SlotSet) -> Self {
         Self {
             slots: slots.runs().collect(),
@@ -50,7 +50,7 @@ impl View {
     }
 }
 
-/// A mark that counts.
+/// A successful mark: pinned views of all shards that show one moment.
 #[derive(Clone)]
 pub(crate) struct Moment {
     pub(crate) views: Vec<View>,
@@ -58,12 +58,12 @@ pub(crate) struct Moment {
     pub(crate) clock_ms: u64,
     /// About how many keys the views have.
     pub(crate) keys: u64,
-    /// The slots with keys that were lent.
+    /// The slots with keys that were lent to another shard, and so may miss a part of a transaction.
     pub(crate) uncertain: SlotSet,
 }
 
 impl Moment {
-    /// Of all slots, with no key lent.
+    /// Takes a mark that covers all slots, with no key lent to another shard.
     pub(crate) fn take(nodes: &mut Nodes<'_>) -> Result<Self> {
         Self::take_of(nodes, false, |nodes| {
             let shard = |part: ShardReply| Shard {
@@ -79,7 +79,7 @@ impl Moment {
         })
     }
 
-    /// Of the shards that have a primary, whatever they have lent.
+    /// Takes a partial mark of the shards that have a primary, even if they have lent keys.
     pub(crate) fn force(nodes: &mut Nodes<'_>, connector: &Connector) -> Result<Self> {
         Self::take_of(nodes, true, |_| {
             let shards = connector.topology()?.shards;
@@ -104,7 +104,7 @@ impl Moment {
         }
     }
 
-    /// One try at shards that are known already. Writes wait for at most `hold_ms`.
+    /// Tries once to take a mark of already known shards. Writes are paused for at most `hold_ms`.
     pub(crate) fn try_once(nodes: &mut Nodes<'_>, shards: &[Shard], hold_ms: u64) -> Result<Self> {
         match SlotSet::of_runs(shards.iter().flat_map(|shard| shard.slots.runs())) == SlotSet::all()
         {

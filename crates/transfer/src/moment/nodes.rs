@@ -1,4 +1,4 @@
-//! The nodes of a cluster, for requests about slots and views, which no router takes.
+//! A client of a cluster's nodes, for requests about slots and views, which no router accepts.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::streams::{Words, words};
 use crate::target::PATIENCE;
 use crate::topology::{Connector, Topology};
 
-/// How long a request about a view is repeated. A view that is not renewed ends by itself.
+/// How long a request about a view is retried. A view that is not renewed expires by itself.
 const BRIEFLY: Duration = Duration::from_secs(5);
 
 /// Some slots, the node whose primary answered for them, and its result.
@@ -27,7 +27,7 @@ pub(crate) struct ShardReply {
     pub(crate) result: Vec<u8>,
 }
 
-/// Client ports of nodes, with a connection to those that were asked.
+/// The nodes' client addresses, with a connection to each that has been used.
 pub struct Nodes<'a> {
     runtime: &'a Runtime,
     login: Login,
@@ -36,7 +36,7 @@ pub struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    /// The running nodes of a cluster, and what they say of themselves.
+    /// Finds the running nodes of a cluster, and returns them with the topology that they report.
     pub fn find(runtime: &'a Runtime, connector: &Connector) -> Result<(Self, Topology)> {
         let topology = connector.topology()?;
         let addresses = || topology.nodes.iter().map(|node| node.client.clone());
@@ -60,17 +60,17 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Sends all further requests over connections of this name.
+    /// Sets the client name of all further connections, by which a closed cluster admits a tool.
     pub fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
 
-    /// One node's reply, also if that is an error. `Err` if it gives none.
+    /// Sends one node a command, and returns its reply, even an error reply. Fails if there is none.
     pub(crate) fn ask(&mut self, address: &str, words: &[&[u8]]) -> Result<Vec<u8>> {
         Ok(self.runtime.block_on(self.cluster.ask_at(address, words))?)
     }
 
-    /// Gives a silent node up after a few seconds, for a caller that tries again.
+    /// Shortens the reply timeout to a few seconds, for a caller that retries.
     pub(crate) fn shorten_timeout(&mut self) {
         self.cluster.reply_patience = BRIEFLY;
     }
@@ -103,7 +103,7 @@ impl<'a> Nodes<'a> {
             .block_on(self.cluster.ask_together(&requests))?)
     }
 
-    /// Follows redirects until a primary answers. Gives its address and its reply. The request must be
+    /// Follows redirects until a primary answers. Returns its address and reply. The request must be
     /// idempotent.
     pub fn ask_primary(
         &mut self,
@@ -124,7 +124,7 @@ impl<'a> Nodes<'a> {
         Err(Error::ViewLost)
     }
 
-    /// Sends a command that names slots behind these words, until each slot is covered once.
+    /// Sends a command with slot ranges appended to `words`, until each slot is covered exactly once.
     pub(crate) fn cover(&mut self, words: &[&[u8]]) -> Result<Vec<ShardReply>> {
         let (mut left, mut parts) = (SlotSet::all(), Vec::new());
         while !left.is_empty() {
@@ -150,13 +150,13 @@ impl<'a> Nodes<'a> {
         Ok(parts)
     }
 
-    /// Changes rows of the catalog, each from a value to another, if they have these values. Gives the
-    /// catalog as it is then.
+    /// Changes catalog rows by compare-and-swap; each is given as name, old value and new value. Returns the
+    /// resulting catalog, so a call without rows only reads it.
     pub fn put_rows(&mut self, rows: &[[Vec<u8>; 3]]) -> Result<Catalog> {
         self.put_rows_within(rows, PATIENCE)
     }
 
-    /// Changes one row, whatever its value is, without waiting for long. `change` gives its next value.
+    /// Updates one catalog row with a short timeout, retrying on conflicts. `change` computes the new value.
     pub fn change_row(
         &mut self,
         name: &[u8],
@@ -186,7 +186,7 @@ impl<'a> Nodes<'a> {
         Ok(Catalog::decode(catalog).unwrap_or_default())
     }
 
-    /// Renews views for `life` from now, as far as their shards answer.
+    /// Renews views for `life` from now. Ignores shards that do not answer.
     pub(crate) fn keep(&mut self, views: &[View], life: Duration) {
         let seconds = life.as_secs().to_string();
         for view in views {
@@ -200,14 +200,14 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Frees views, as far as their shards answer.
+    /// Releases views. Ignores shards that do not answer.
     pub(crate) fn let_go(&mut self, views: &[View]) {
         for view in views {
             drop(self.ask_primary(&[b"KVORUM.VIEW", b"DROP", view.name.as_bytes()], BRIEFLY));
         }
     }
 
-    /// As [`Self::let_go`] and [`Self::keep`], in one commit while the primaries are those of the marks.
+    /// Combines [`Self::let_go`] and [`Self::keep`], in one commit per shard unless its primary has changed.
     pub(crate) fn replace_views(&mut self, dropped: &[View], (kept, life): (&[View], Duration)) {
         let seconds = life.as_secs().to_string();
         let replies = self.ask_primaries(&[dropped, kept].concat(), |at, view| {
@@ -227,14 +227,14 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Keeps views for as long as some work takes.
+    /// Runs `work`, and keeps renewing `views` meanwhile.
     pub(crate) fn keeping<T>(&mut self, views: &[View], work: impl FnOnce(&mut Self) -> T) -> T {
         let keeper = Keeper::start(self.login.clone());
         keeper.keep(&self.addresses, views.to_vec());
         work(self)
     }
 
-    /// Gives rows these values, in the catalog and its copies, unless they have changed since `before`.
+    /// Sets rows in the catalog and in the shards' copies of it, unless they have changed since `before`.
     pub(crate) fn set_rows(&mut self, before: &Catalog, rows: &[(&[u8], &[u8])]) -> Result<()> {
         let value_in = |catalog: &Catalog, name: &[u8]| {
             catalog

@@ -1,4 +1,4 @@
-//! Reads a view key by key ([`kvorum_kv::page`]), from whichever node can show it.
+//! Reads a view key by key ([`kvorum_kv::page`]), from whichever node has it.
 
 use std::thread::sleep;
 use std::time::Instant;
@@ -19,9 +19,9 @@ pub(crate) struct Pages<'a, 'r> {
     view: &'a View,
     earlier: Option<&'a str>,
     pattern: &'a [u8],
-    /// The node that answered last comes first.
+    /// The nodes to try, starting with the one that answered last.
     order: Vec<String>,
-    /// The runs of slots that are not read to their ends, and where the next page of the first one begins.
+    /// The runs of slots that are not fully read. `place` is the cursor in the first of them.
     runs: &'a [(u16, u16)],
     place: Vec<u8>,
     page: Vec<u8>,
@@ -50,7 +50,7 @@ impl<'a, 'r> Pages<'a, 'r> {
         }
     }
 
-    /// The next key. A value that was not read is passed over.
+    /// Returns the next key. Skips the previous key's value if it was not read.
     pub(crate) fn key(&mut self) -> Result<Option<Head>> {
         self.value(|_| Ok(()))?;
         let mut reader = Reader::new(&self.page[self.taken..]);
@@ -103,7 +103,8 @@ impl<'a, 'r> Pages<'a, 'r> {
         Ok(())
     }
 
-    /// A node that is down may come back with the view. For an earlier one it is not worth waiting.
+    /// Fetches the next page. Waits for nodes that are down and may have the view, except when it reads the
+    /// differences from an earlier view.
     fn ask(&mut self) -> Result<Vec<u8>> {
         let ends = <[u16; 2]>::from(self.runs[0]).map(|slot| slot.to_string());
         let mut words = vec![&b"KVORUM.VIEW"[..], b"DUMP", self.view.name.as_bytes()];

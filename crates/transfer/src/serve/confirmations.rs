@@ -1,4 +1,4 @@
-//! Tells from a replica's acknowledgements whether it has executed each transaction.
+//! Infers from a replica's acknowledgements whether it has executed each transaction.
 //!
 //! A replica sends its master no replies. It discards a transaction that has an unknown command, and still
 //! acknowledges the bytes. So each transaction ends with requests for an acknowledgement, which the replica
@@ -9,13 +9,12 @@ use std::collections::VecDeque;
 
 use crate::error::{Error, Result};
 
-/// The requests in each transaction. No transaction stays in the sockets' buffers for as many seconds.
+/// The number of GETACK requests in each transaction. None stays in the sockets' buffers for as many seconds.
 pub(super) const REQUESTS: u32 = 16;
 
 #[derive(Default)]
 pub(super) struct Confirmations {
-    /// The transactions that the replica has not passed: the offset of each one's end, and the error if it
-    /// is discarded.
+    /// The unacknowledged transactions: the end offset of each, and the error to report if it is discarded.
     pending: VecDeque<(u64, String)>,
     /// The acknowledgements that count for the first pending transaction.
     answers: u32,
@@ -41,7 +40,7 @@ impl Confirmations {
             .saturating_add((!self.pending.is_empty()).into());
     }
 
-    /// The acknowledged offset. The replica has executed all transactions that end before it.
+    /// Returns the acknowledged offset, or fails if the replica has discarded a transaction.
     pub(super) fn executed(&self) -> Result<u64> {
         match &self.failure {
             Some(failure) => Err(Error::UnfitReplica(failure.clone())),

@@ -14,15 +14,15 @@ use crate::moment::View;
 use crate::moment::nodes::Nodes;
 use crate::moment::pages::Pages;
 
-/// The bytes of a key that go into a pattern, whose length is limited.
+/// The bytes of a key that go into a search pattern, whose length is limited.
 const PREFIX_BYTES: usize = 64;
 
-/// Whether a command of RedisJSON has a path that its versions read differently.
+/// Returns true if a command of RedisJSON has a path that its versions read differently.
 pub(super) fn is_ambiguous(words: &[&[u8]]) -> bool {
     words.get(2).is_some_and(|path| path.contains(&b'\\'))
 }
 
-/// The text of a document at a mark.
+/// Returns the text of a document at a mark.
 pub(super) fn text_at(
     nodes: &mut Nodes<'_>,
     mark: &Mark,

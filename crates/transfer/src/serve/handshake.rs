@@ -15,7 +15,7 @@ use crate::export::server_of;
 use crate::logged::is;
 use crate::streams::Words;
 
-/// A connection that has not asked for the data by then is closed.
+/// A connection that has not requested the data within this time is closed.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 const LIMITS: InputLimits = InputLimits {
     args_max: 32,
@@ -32,11 +32,11 @@ pub(super) struct Peer {
     deadline: Option<Instant>,
 }
 
-/// What a replica has asked for.
+/// The kind of synchronisation that a replica has requested.
 #[derive(Clone, Copy)]
 pub(super) struct Wish {
     pub(super) is_psync: bool,
-    /// It wants no stream behind the snapshot.
+    /// True if the replica wants no stream after the snapshot.
     pub(super) is_snapshot_only: bool,
     pub(super) server: Server,
 }
@@ -90,7 +90,7 @@ impl Peer {
         Ok(None)
     }
 
-    /// The next request; `None` at the end of the connection.
+    /// Returns the next request; `None` at the end of the connection.
     pub(super) fn request(&mut self) -> io::Result<Option<Words>> {
         while self
             .deadline
@@ -119,14 +119,14 @@ impl Peer {
 }
 
 impl Wish {
-    /// Takes the options of REPLCONF, and returns its reply.
+    /// Applies the options of REPLCONF, and returns its reply.
     fn configure(&mut self, options: &[Vec<u8>]) -> &'static str {
         for [name, value] in options.as_chunks().0 {
             self.is_snapshot_only |= is(name, &["RDB-ONLY"]) && value == b"1";
             if is(name, &["RDB-FILTER-ONLY"]) {
                 return "-ERR kvorum serves only whole snapshots";
             }
-            // Only Valkey tells its version.
+            // Only Valkey sends its version.
             if is(name, &["VERSION"]) && self.server.version.is_none() {
                 self.server =
                     server_of(&format!("valkey-{}", value.escape_ascii())).unwrap_or_default();
@@ -136,7 +136,7 @@ impl Wish {
     }
 }
 
-/// Compares in a time that does not depend on the first difference.
+/// Compares two passwords in constant time.
 fn is_same(one: &[u8], other: &[u8]) -> bool {
     let key = Secret::draw();
     key.verify("password", &[one], &key.mac("password", &[other]))

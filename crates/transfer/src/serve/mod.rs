@@ -26,17 +26,17 @@ use crate::moment::nodes::Nodes;
 use crate::progress::notice;
 use crate::topology::Connector;
 
-/// Further connections are closed at once.
+/// The maximum number of connections. Further ones are closed immediately.
 const CONNECTIONS_MAX: usize = 64;
-/// Each replica pins two of the few views that a shard allows.
+/// The maximum number of replicas. Each pins two of the few views that a shard allows.
 const REPLICAS_MAX: usize = 4;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What is served, and to whom.
+/// The options of `ctl export --serve`.
 pub struct Options {
     /// The address to listen on.
     pub address: String,
-    /// The password that replicas must give. Without one the address must be a loopback address.
+    /// The password that replicas must send. Without one the address must be a loopback address.
     pub password: Option<String>,
     /// The encryption of the replicas' connections.
     pub tls: Tls,
@@ -79,7 +79,7 @@ fn accept(
     options: &Options,
     stop: &Sender<Error>,
 ) {
-    // Each connection holds a clone of the first, and each replica one of the second.
+    // The reference counts serve as counters: of connections, and of replicas.
     let (connections, replicas) = (Arc::new(()), &Arc::new(()));
     std::thread::scope(|threads| {
         loop {

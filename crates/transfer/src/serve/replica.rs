@@ -52,7 +52,7 @@ struct Replica<'a> {
     server: Server,
     modules: &'a Modules,
     confirmations: &'a Mutex<Confirmations>,
-    /// The bytes of the stream so far.
+    /// The replication offset: the bytes of the stream so far.
     offset: u64,
     database: Option<u8>,
     /// The highest database that was selected.
@@ -62,7 +62,7 @@ struct Replica<'a> {
     /// The documents that the open transaction must set whole, by database and key.
     rewritten: BTreeSet<(u8, Vec<u8>)>,
     libraries: Vec<Vec<u8>>,
-    /// What the cluster has and the replica does not get.
+    /// The kinds of data that the cluster has and the replica does not get.
     omissions: BTreeSet<&'static str>,
 }
 
@@ -124,7 +124,7 @@ fn lock(confirmations: &Mutex<Confirmations>) -> MutexGuard<'_, Confirmations> {
     confirmations.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Sends a sign of life every second during some work, so that the replica keeps waiting.
+/// Runs `work`, and sends a keep-alive every second meanwhile, so that the replica keeps waiting.
 fn keeping_alive<T>(mut sign: impl FnMut() + Send, work: impl FnOnce() -> T) -> T {
     scope(|threads| {
         let (_is_working, ended) = channel::<()>();
@@ -137,7 +137,7 @@ fn keeping_alive<T>(mut sign: impl FnMut() + Send, work: impl FnOnce() -> T) -> 
     })
 }
 
-/// Tries through failovers and moves.
+/// Takes the next mark, retrying through failovers and moves.
 fn next_mark(tracker: &mut Tracker<'_>) -> Result<(Mark, [Spool; 2])> {
     let began = Instant::now();
     loop {
@@ -191,7 +191,7 @@ impl Replica<'_> {
         }
         match dump.module_keys.first() {
             Some(_) if self.modules.skips_others => self.omit(MODULE_KEYS),
-            // A file harms no server, while a replica drops its own keys before it fails to load this one.
+            // Only warn for a file. A replica would drop its own keys before it fails to load this snapshot.
             Some(name) if wish.is_snapshot_only => notice(&format!(
                 "{}: warning: a server needs modules to load this snapshot, for keys such as {name}",
                 self.name
@@ -257,7 +257,7 @@ impl Replica<'_> {
         tracker: &mut Tracker<'_>,
         find_nodes: FindNodes<'_, '_>,
     ) -> Result<()> {
-        // The operator hears this once the replica has acknowledged the offset.
+        // This message is printed once the replica has acknowledged the offset.
         let mut news = Some((
             1,
             "the replica has loaded the snapshot, and follows".to_owned(),
@@ -330,8 +330,8 @@ impl Replica<'_> {
         }
     }
 
-    /// A replica that refuses a SELECT writes into the database that it had selected before. Here that
-    /// touches a watched key, so the replica discards the transaction.
+    /// Checks that the replica has this database. One that refuses a SELECT writes into the database that it
+    /// had selected before. Here that touches a watched key, so the replica discards the transaction.
     fn check_database(&mut self, database: u8) -> Result<()> {
         let key = format!("kvorum-export:{}", to_hex(&random::<8>())).into_bytes();
         self.send(&[b"SELECT", b"0"])?;

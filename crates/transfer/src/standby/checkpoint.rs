@@ -1,4 +1,4 @@
-//! The keys that a standby keeps for itself. Backups and journals pass over such names.
+//! The keys in which a standby keeps its own state. Backups and journals skip such names.
 
 use kvorum_kv::Catalog;
 use kvorum_kv::catalog::STANDBY_ROW;
@@ -10,28 +10,28 @@ use crate::journal::batch::{BatchId, Header};
 use crate::store::parsed;
 
 pub(super) const POSITION_KEY: &[u8] = b"kvorum-import:{standby}:position";
-/// The source's libraries, users and settings, as JSON.
+/// The key that holds the source's libraries, users and settings, as JSON.
 pub(super) const DEFINITIONS_KEY: &[u8] = b"kvorum-import:{standby}:definitions";
 
 /// The value of [`POSITION_KEY`], as JSON.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
-    /// A random number of the transaction that wrote it.
+    /// A random number that makes each checkpoint unique.
     pub(super) stamp: u64,
-    /// A random number of the operator's last command to follow.
+    /// A random id of the operator's last command to follow.
     pub(super) order: u32,
-    /// The place of the journal, and the id of its cluster.
+    /// The journal's backup location. `source` is the id of its cluster.
     pub(super) from: String,
     pub(super) source: Option<String>,
-    /// The mark that the keys show, unless there is `work`.
+    /// The source's mark that the standby's keys reflect, unless `work` is in progress.
     pub(super) applied: Option<Position>,
-    /// The number of frames that may be staged.
+    /// The number of frames that may be staged, that is, stored in keys before they are applied.
     pub(super) staged: u64,
     /// Set once all frames are staged. From then on they must be applied.
     pub(super) work: Option<Work>,
     /// The first command that has failed since the last base.
     pub(super) flaw: Option<String>,
-    /// `ctl` has taken over or the standby is paused, so the follower rests. 0.4.0 obeys this field too.
+    /// True if `ctl` has taken over or the standby is paused, so the follower rests. 0.4.0 obeys this too.
     #[serde(rename = "is_promoting")]
     pub(super) is_resting: bool,
     /// The follower rests until the operator resumes it.
@@ -40,16 +40,16 @@ pub(super) struct Checkpoint {
     /// The keys are still those that the cluster had before the command to follow.
     #[serde(default)]
     pub(super) has_old_keys: bool,
-    /// The cluster of which those keys are a whole copy, if any.
+    /// The cluster of which the old keys are a complete copy, if any.
     #[serde(default)]
     pub(super) old_source: Option<String>,
-    /// The [recoveries](Header::recovery) of the source that the follower may pass.
+    /// The [recoveries](Header::recovery) of the source that the follower may pass without pausing.
     #[serde(default)]
     pub(super) recoveries: Vec<u32>,
     /// The source's last recovery, if the follower has paused by itself. 0.5.0 then asks for consent too.
     #[serde(default)]
     pub(super) new_recovery: Option<u32>,
-    /// Why it has.
+    /// Why the follower has paused by itself.
     #[serde(default)]
     pub(super) loss: Option<String>,
     /// The applied batch whose data the operator has agreed to lose.
@@ -69,20 +69,20 @@ pub(super) struct Position {
     pub(super) stamp_ms: u64,
 }
 
-/// How far the staged frames are applied.
+/// The progress of applying the staged frames.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Work {
     pub(super) leads_to: Position,
-    /// The frames are a base, and the old keys are still there.
+    /// True if the frames are a base backup, and the old keys have yet to be deleted.
     pub(super) must_wipe: bool,
-    /// Databases become ordered before this frame.
+    /// The number of frames with deletes. Databases become ordered after them, before the writes.
     pub(super) delete_frames: u64,
     /// The next frame, and the next command in it.
     pub(super) next: (u64, usize),
 }
 
 impl Checkpoint {
-    /// The mark that a promotion would give.
+    /// Returns the source's mark that a promotion would reach.
     pub(super) fn reachable(&self) -> Option<Position> {
         self.work.map(|work| work.leads_to).or(self.applied)
     }
@@ -111,12 +111,12 @@ impl Position {
     }
 }
 
-/// The key of a staged frame. The frames spread over all shards.
+/// Returns the key of a staged frame. The frames spread over all shards.
 pub(super) fn staged_key(frame: u64) -> Vec<u8> {
     format!("{OWN_PREFIX}-{frame}}}").into_bytes()
 }
 
-/// The database with the standby's own keys; `None` if the cluster is no standby.
+/// Returns the database with the standby's own keys; `None` if the cluster is no standby.
 pub(super) fn own_database(catalog: &Catalog) -> Option<u8> {
     known_database(parsed(catalog.rows().get(STANDBY_ROW)?)?)
 }

@@ -19,10 +19,10 @@ use crate::target::{PATIENCE, Target};
 use crate::topology::{Connector, Topology};
 use crate::transaction::Transaction;
 
-/// Hears of each new checkpoint. Its error stops the work.
+/// A callback for each new checkpoint. Its error stops the work.
 pub(super) type Observer<'a> = &'a dyn Fn(&Checkpoint) -> Result<()>;
 
-/// The connections to a cluster that may be closed.
+/// The connections to a cluster that may be closed to clients.
 pub(super) struct Access<'a> {
     runtime: &'a Runtime,
     pub(super) nodes: Nodes<'a>,
@@ -30,7 +30,7 @@ pub(super) struct Access<'a> {
     target: Target,
 }
 
-/// The data of a standby.
+/// A writer of a standby's data and checkpoint.
 pub(super) struct DataCopy<'a, 'r> {
     pub(super) cluster: Cluster<'a>,
     pub(super) nodes: &'a mut Nodes<'r>,
@@ -83,7 +83,7 @@ impl DataCopy<'_, '_> {
         self.commit(&Transaction::default(), change)
     }
 
-    /// Runs frames as one transaction. Returns false if that is beyond a limit of the cluster.
+    /// Runs frames as one transaction. Returns false if that exceeds a limit of the cluster.
     pub(super) fn try_apply(&mut self, frames: &[Vec<u8>], leads_to: Position) -> Result<bool> {
         let mut transaction = Transaction::default();
         for plain in frames {
@@ -98,7 +98,8 @@ impl DataCopy<'_, '_> {
         }
     }
 
-    /// Runs a frame from a command on, in halves while the cluster refuses it. The work, if any, advances.
+    /// Runs a frame from command `done` on, halving the transaction while the cluster refuses it. Records the
+    /// progress in the checkpoint.
     pub(super) fn apply(&mut self, plain: &[u8], mut done: usize) -> Result<()> {
         let mut all = Transaction::default();
         let mut ends = vec![all.end()];
@@ -134,20 +135,20 @@ impl DataCopy<'_, '_> {
         Ok(())
     }
 
-    /// Stores the next frame without running it.
+    /// Stores the next frame in a key, without running it.
     pub(super) fn stage(&mut self, plain: &[u8]) -> Result<()> {
         let (mut transaction, key) = (Transaction::default(), staged_key(self.checkpoint().staged));
         transaction.add(self.ledger.database, &[b"SET", &key, &pack(plain)]);
         let staged = self.commit(&transaction, |next| next.staged += 1);
         if staged.as_ref().is_err_and(|error| error.is_reply("OOM")) {
-            // A promotion needs memory for its checkpoint.
+            // Free the staged frames, since a promotion needs memory for its checkpoint.
             let removal = self.unstaging();
             self.ledger.run(&mut self.cluster, &removal)?;
         }
         staged
     }
 
-    /// Applies the staged frames if they are whole, and otherwise removes them.
+    /// Applies the staged frames if they are complete, and otherwise removes them.
     pub(super) fn finish(&mut self) -> Result<()> {
         while let Checkpoint {
             work: Some(work),
@@ -187,7 +188,7 @@ impl DataCopy<'_, '_> {
         }
     }
 
-    /// Deletes all keys but the standby's own. FLUSHALL would take those too, and could arrive late.
+    /// Deletes all keys but the standby's own. FLUSHALL would delete those too, and could arrive late.
     pub(super) fn wipe(&mut self) -> Result<()> {
         for database in 0..DATABASES {
             self.cluster.target.select(database);
@@ -214,7 +215,7 @@ impl DataCopy<'_, '_> {
         self.update(|next| next.flaw = None)
     }
 
-    /// Orders these databases, which must be empty or ordered already.
+    /// Makes these databases keep their keys in order. They must be empty or ordered already.
     pub(super) fn order(&mut self, databases: u16) -> Result<()> {
         for database in databases_in(databases & !self.cluster.target.ordered) {
             let number = database.to_string();
@@ -225,7 +226,7 @@ impl DataCopy<'_, '_> {
         Ok(())
     }
 
-    /// The number of keys, without the standby's own.
+    /// Returns the number of keys, without the standby's own.
     pub(super) fn count_keys(&mut self) -> Result<u64> {
         let own = u64::from(self.ledger.current.is_some())
             + u64::from(self.get(DEFINITIONS_KEY)?.is_some());
@@ -242,7 +243,7 @@ impl DataCopy<'_, '_> {
             .unwrap_or_default())
     }
 
-    /// The frame that stores definitions.
+    /// Builds the frame that stores the source's libraries, users and settings.
     pub(super) fn frame_of(&self, definitions: &Definitions) -> Option<Vec<u8>> {
         let (mut frame, json) = (Frame::default(), serde_json::json!(definitions).to_string());
         let full = frame.add(

@@ -1,4 +1,4 @@
-//! Reads batch after batch into the standby. Where the journal breaks off, it continues from a newer base.
+//! Applies batch after batch to the standby. Where the journal breaks off, it continues from a newer base.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -28,30 +28,30 @@ use crate::journal::replay::break_before;
 use crate::journal::{base, is_late};
 use crate::topology::Connector;
 
-/// How often the follower looks for the next batch.
+/// The interval at which the follower polls for the next batch.
 const POLL: Duration = Duration::from_millis(200);
-/// Without news for so long, it lists the journal to find out whether that batch is missing.
+/// After this time without a batch, the follower lists the journal to find out whether one is missing.
 const LISTING_AFTER: Duration = Duration::from_secs(3);
-/// While the journal gets no marks, the follower lists the backups so often.
+/// The interval at which the follower lists the backups while the journal gets no marks.
 const EXPLANATION_PAUSE: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The memory must stay free for a promotion most of the time.
+/// The pause after running out of memory, which must stay free for a promotion most of the time.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
-/// A batch with more frames is staged at once.
+/// A batch with more frames is staged without first trying it as one transaction.
 const DIRECT_FRAMES_MAX: u64 = 8;
 
-/// The standby's part of a node.
+/// The part of a node that applies the source's journal to a standby.
 #[derive(Default, Debug)]
 pub struct Follower(Mutex<Option<Report>>);
 
 #[derive(Debug)]
 struct Report {
     status: Status,
-    /// When the status got its mark.
+    /// When the status last got a new mark.
     marked: Instant,
 }
 
-/// A follower's work between two failures.
+/// One run of a follower, between two failures.
 struct Term<'a, 'r> {
     follower: &'a Follower,
     copy: DataCopy<'a, 'r>,
@@ -64,19 +64,19 @@ struct Term<'a, 'r> {
 }
 
 impl Follower {
-    /// How far it is, while this node follows.
+    /// Returns the follower's status, while this node follows.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         self.lock().as_ref().map(|report| report.status.clone())
     }
 
-    /// For how long its mark has not changed. Unlike the mark's age, this does not depend on any clock.
+    /// Returns how long the mark has not changed. Unlike its age, this does not depend on any wall clock.
     #[must_use]
     pub fn unchanged_ms(&self) -> u64 {
         (self.lock().as_ref()).map_or(0, |report| report.marked.elapsed().as_millis() as u64)
     }
 
-    /// Follows for as long as that is the duty of this node. `password_hash` is that of its own password.
+    /// Follows the journal for as long as `is_duty` returns true. `password_hash` is of this node's password.
     pub fn run(&self, connector: &Connector, password_hash: &str, is_duty: &dyn Fn() -> bool) {
         while is_duty() {
             match contained_job(|| self.follow(connector, password_hash, is_duty)) {
@@ -163,7 +163,7 @@ impl Follower {
         let position = checkpoint.reachable();
         self.tell(|status| {
             if status.order != checkpoint.order {
-                // The command that gave the order waits for progress of its own.
+                // Reset the status: the command that gave the new order waits for progress made since.
                 *status = Status {
                     order: checkpoint.order,
                     ..Status::default()
@@ -255,7 +255,7 @@ impl Term<'_, '_> {
                 return Ok(());
             }
         } else {
-            // A damaged batch would be staged again and again.
+            // Verify first, or a damaged batch would be staged again and again.
             batch.each_frame(|_| {
                 self.follower.tell(|status| status.steps += 1);
                 Ok(())
@@ -273,7 +273,7 @@ impl Term<'_, '_> {
         self.copy.finish()
     }
 
-    /// Replaces the data by the newest base, if that is newer. `why` it is needed goes into the error.
+    /// Replaces the data by the newest base backup, if that is newer. `why` it is needed goes into any error.
     fn load_base(&mut self, why: &str) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let (folder, applied) = (
@@ -317,7 +317,7 @@ impl Term<'_, '_> {
         loaded
     }
 
-    /// Replaces all keys by the frames that `read` puts. Only an earlier copy needs them staged.
+    /// Replaces all keys by the frames that `read` yields. They are staged first only if a copy exists.
     fn replace(
         &mut self,
         header: &Header,
@@ -364,7 +364,7 @@ impl Term<'_, '_> {
         self.pause_for(Loss::Recovered, header)
     }
 
-    /// Pauses before a base that is older than the copy, or has nothing in its place.
+    /// Pauses before a base that is older than the standby's copy, or that would replace it by no data.
     fn check_base(&mut self, header: &Header) -> Result<()> {
         let checkpoint = self.copy.checkpoint();
         let Some(applied) = (checkpoint.applied).filter(|at| Some(at.batch) != checkpoint.given_up)
@@ -394,7 +394,7 @@ impl Term<'_, '_> {
         Err(Error::TakenOver)
     }
 
-    /// Says why a journal gets no marks, as far as its place shows.
+    /// Explains in the status why the journal gets no marks, as far as its backup location shows.
     fn explain_silence(&mut self, applied: Position) -> Result<()> {
         let (checkpoint, mut moment_ms) = (self.copy.checkpoint(), applied.moment_ms);
         self.follower
@@ -452,7 +452,7 @@ impl Term<'_, '_> {
             return Ok(None);
         };
         let old = self.copy.definitions()?;
-        // A node of 0.4.0 does not tell its password.
+        // A node of 0.4.0 does not record its password's hash.
         new.password_hash = new.password_hash.or(old.password_hash.clone());
         password::add_to_rows(&mut new, self.password_hash);
         if old.rows != new.rows {
@@ -473,7 +473,7 @@ impl Term<'_, '_> {
         let nodes = &mut *self.copy.nodes;
         let before = nodes.put_rows(&[])?;
         self.copy.ledger.check(&mut self.copy.cluster)?;
-        // The row is a condition: a late change must not reach a promoted cluster.
+        // The standby row acts as a precondition: a late change must not reach a promoted cluster.
         wanted.insert(
             STANDBY_ROW,
             before.rows().get(STANDBY_ROW).ok_or(Error::TakenOver)?,

@@ -28,7 +28,7 @@ use crate::progress::notice;
 use crate::topology::Connector;
 use crate::units::now_ms;
 
-/// A cluster at this level may run 0.4.0, or go back to it.
+/// A cluster at this level may run 0.4.0, or be rolled back to it.
 const LEVEL_WITHOUT_PAUSES: u32 = 4;
 
 const HAS_KEYS: &str =
@@ -42,21 +42,21 @@ pub(super) const RECOVERED: &str = "the source was recovered from a lost majorit
     writes that the source has lost. To keep them, run 'kvorum ctl standby promote'. To give them up, run \
     'kvorum ctl standby resume --i-accept-loss'";
 
-/// What [`follow`] does.
+/// The options of [`follow`].
 pub struct Options<'a> {
-    /// The place of the journal.
+    /// The backup location of the journal.
     pub from: &'a Path,
-    /// The id of the source, if the place has several clusters.
+    /// The id of the source, if the location has several clusters.
     pub of_cluster: Option<&'a str>,
     /// The cluster may have keys, which the copy replaces.
     pub replaces: bool,
-    /// They are replaced also by a journal that gets no new marks.
+    /// True to replace the keys even from a journal that gets no new marks.
     pub allows_stopped: bool,
-    /// They are replaced also by older data, or by none.
+    /// True to replace the keys even by older data, or by none.
     pub accepts_loss: bool,
 }
 
-/// What the follower has been told to do.
+/// The result of an order to the follower.
 pub struct Ordered {
     /// The number that [`Status::order`](super::Status::order) will show.
     pub order: u32,
@@ -66,7 +66,7 @@ pub struct Ordered {
     pub pause: Option<String>,
 }
 
-/// Makes the cluster a standby of the journal in a place.
+/// Makes the cluster a standby of the journal in a backup location.
 pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
     let (runtime, replaces) = (Runtime::new()?, options.replaces);
     let mut folder = Folder::read(options.from)?.choose_cluster(options.of_cluster, None)?;
@@ -129,7 +129,7 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
     })
 }
 
-/// The name of a place for all nodes, whatever their working directories are.
+/// Returns a location's name in a form that all nodes can use, whatever their working directories.
 fn absolute(place: &Place, given: &Path) -> Result<PathBuf> {
     match place {
         Place::Disk(path) => {
@@ -173,7 +173,7 @@ fn check_replacement(
         _ if keys == 0 => return Ok(None),
         Some(_) if last.recovery.is_some_and(is_recovered) => Loss::Recovered,
         Some(at) if theirs.has_lost(at.stamp_ms) || last.moment_ms < at.moment_ms => Loss::PutBack,
-        // An older release notes no promotion, so only its being closed shows that it had none.
+        // An older release records no promotion, so only its being closed shows that it had none.
         None if ours.has_left_behind(id, &theirs)
             && (last.stamp_ms > 0 || last.closed.is_some()) =>
         {
@@ -208,7 +208,7 @@ pub fn pause(connector: &Connector) -> Result<Option<u64>> {
     Ok(paused.reachable().map(|position| position.moment_ms))
 }
 
-/// Lets a paused follower go on. If it has paused by itself, that needs `accepts_loss`.
+/// Resumes a paused follower. If it has paused by itself, that needs `accepts_loss`.
 pub fn resume(connector: &Connector, accepts_loss: bool) -> Result<Ordered> {
     let check = |found: &Checkpoint| match found.new_recovery {
         Some(_) if !accepts_loss => {
@@ -232,8 +232,8 @@ pub fn resume(connector: &Connector, accepts_loss: bool) -> Result<Ordered> {
     })
 }
 
-/// Opens a closed source again, or a standby without a whole copy. That keeps the keys that it had before, if
-/// the copy has not begun, and is emptied otherwise. Returns whether the cluster has keys.
+/// Reopens a closed source, or a standby without a complete copy. The standby keeps its earlier keys if the
+/// copy has not begun, and is emptied otherwise. Returns true if the cluster has keys.
 pub fn cancel(connector: &Connector) -> Result<bool> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, connector)?;
@@ -253,7 +253,7 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             if !found.has_old_keys {
                 copy.wipe()?;
             } else if copy.definitions()? != Definitions::default() {
-                // The keys are the whole copy of an earlier source, which opens as in a promotion.
+                // The keys are a complete copy of an earlier source, so open them as a promotion would.
                 load_functions(&mut copy)?;
                 end_sessions(copy.nodes, 0)?;
                 let history = copy.definitions()?.history;
@@ -261,7 +261,7 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             }
             copy.end()
         })?;
-        // Not the row of a promotion, which `promote` would finish and call a success.
+        // Do not use a promotion's row, which `promote` would finish and report as a success.
         let rows = [(CLOSED_ROW, &b"cancelling"[..]), (STANDBY_ROW, b"")];
         let catalog = nodes.put_rows(&[])?;
         nodes.set_rows(&catalog, &rows)?;

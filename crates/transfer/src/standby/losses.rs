@@ -1,4 +1,4 @@
-//! The replacements of a standby's keys that need the operator's consent, and what they are told.
+//! The replacements of a standby's keys that need the operator's consent, and the messages about them.
 
 use kvorum_base::words::counted;
 
@@ -46,7 +46,7 @@ impl std::fmt::Display for Side<'_> {
 }
 
 impl Loss {
-    /// The reason, and both sides.
+    /// Formats the reason, with the data on both sides.
     pub(super) fn between(self, here: &Side<'_>, source: &Side<'_>) -> String {
         let reason = match self {
             Self::Recovered => {
@@ -62,7 +62,7 @@ impl Loss {
     }
 }
 
-/// The choices at a standby that has paused by itself. `keep` is the command that opens it with its keys.
+/// Appends the operator's choices at a standby that has paused by itself. The command `keep` keeps its keys.
 pub(super) fn choices(loss: &str, keep: &str) -> String {
     format!(
         "{loss}. To keep the keys here, run 'kvorum ctl standby {keep}'. To give them up, run 'kvorum ctl \

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | A large batch or a new base is *staged* whole in keys first | the source is lost after a third of it |
 //! | Each transaction commits with the checkpoint | a repeated RPUSH runs twice |
-//! | Nothing expires or is evicted | a hash ends before the batch with its renewal arrives |
+//! | Nothing expires or is evicted | a hash expires before the batch with its renewal arrives |
 //! | There is no promotion before the first base is whole | an operator opens half a database |
 //! | A first copy takes no outdated base | a fail-back copies what the new source had as an empty cluster |
 //! | Older or empty data needs consent | the only copy of acknowledged writes is overwritten |
@@ -30,13 +30,13 @@ pub use following::{Options, Ordered, cancel, follow, pause, resume};
 pub use source::test_place;
 pub use switch::{Promoted, close, promote};
 
-/// How far a follower is.
+/// The progress of a standby's follower.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
-    /// The place of the journal.
+    /// The backup location of the journal.
     pub from: String,
-    /// The number of the [`follow`] or [`resume`] command that it obeys.
+    /// The id of the [`follow`] or [`resume`] command that the follower obeys.
     pub order: u32,
     /// The source's mark that a promotion would give, in Unix milliseconds; `None` before the first base.
     pub moment_ms: Option<u64>,
@@ -44,23 +44,23 @@ pub struct Status {
     pub every_ms: u64,
     /// Whether the source was closed to its clients at that mark.
     pub is_source_closed: bool,
-    /// Whether it waits for [`resume`].
+    /// True if the follower waits for [`resume`].
     pub is_paused: bool,
-    /// Whether it has paused by itself, since the source may have less than the standby.
+    /// True if the follower has paused by itself, since the source may have less data than the standby.
     pub is_source_recovered: bool,
-    /// Why it has, with the operator's choices. Versions before 0.6.0 do not tell.
+    /// Why it has paused by itself, with the operator's choices. Versions before 0.6.0 do not report this.
     pub loss: Option<String>,
-    /// What the place shows, while the standby has all of a journal that gets no marks.
+    /// Why the journal gets no marks, as far as its location shows, once the standby has applied all of it.
     pub silence: Option<String>,
-    /// The base that is being copied.
+    /// The name of the base backup that is being copied.
     pub base: Option<String>,
-    /// The frames that this follower has checked, and the transactions that it has committed.
+    /// A progress counter: the frames that this follower has verified, plus its committed transactions.
     pub steps: u64,
-    /// The tries that have failed.
+    /// The number of failed attempts.
     pub failures: u64,
-    /// How often it has found the end of the journal.
+    /// How often the follower has confirmed the end of the journal by a listing.
     pub ends_reached: u64,
-    /// How often it has found no next batch, which it then did not check by a listing.
+    /// How often the follower has found no next batch, without confirming that by a listing.
     pub waits: u64,
     /// Why the last try has failed, if it has.
     pub failure: Option<String>,
@@ -69,7 +69,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// Why the follower has paused by itself, if it has, and the operator's choices.
+    /// Returns why the follower has paused by itself, if it has, and the operator's choices.
     #[must_use]
     pub fn why_paused(&self) -> Option<&str> {
         let told = self.loss.as_deref();

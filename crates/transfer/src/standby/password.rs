@@ -1,4 +1,4 @@
-//! Makes the source's `--password` hold at the standby.
+//! Makes the source's `--password` valid at the standby.
 //!
 //! That password is a setting of each node and in no row of the catalog, so the journal carries its hash. A
 //! standby with the same setting needs nothing. Any other gets a row for the user `default`, as if the source
@@ -41,7 +41,7 @@ pub(super) fn add_to_rows(definitions: &mut Definitions, own_hash: &str) {
     }
 }
 
-/// A user's row is the time of its creation and its ACL rules.
+/// Returns the row of the user `default` as it is initially: a creation time and its ACL rules.
 fn unchanged_user() -> Vec<u8> {
     let mut row = Vec::new();
     put_varint(&mut row, 0);

@@ -1,14 +1,14 @@
-//! Whether a place has the present data of its cluster.
+//! Checks whether a backup location has the current data of its cluster.
 //!
-//! The newest base in a place can be whole and still be the wrong one:
+//! The newest base in a location can be intact and still be the wrong one:
 //!
 //! 1. West starts empty, writes a base, and becomes the standby of east.
 //! 2. West is promoted. Its journal begins a new span, whose base takes a while.
 //! 3. East becomes the standby of west, deletes its keys, and copies the empty base.
 //!
-//! So a first copy takes only a base of the last span. West begins that span only after its promotion, so as
-//! a standby it leaves a *marker* beside its newest base. Writing the marker also tests the place. A marker
-//! may be missing, so keys are deleted only for a journal that is seen to advance.
+//! So a first copy accepts only a base of the last span. West begins that span only after its promotion, so
+//! as a standby it leaves a *marker* beside its newest base. Writing the marker also tests the location. A
+//! marker may be missing, so keys are deleted only for a journal that is seen to advance.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -32,10 +32,10 @@ const POLL: Duration = Duration::from_millis(500);
 /// How much longer `follow` waits for a base while marks arrive.
 const BASE_PATIENCE_MS: u64 = 50_000;
 
-/// What the operator does for a standby that lacks a base.
+/// The advice for a standby that lacks a base backup.
 pub(super) const FORCE_BASE: &str = "run 'kvorum ctl backup base' at the source";
 
-/// Why the batches behind a base do not lead to the source's present data, if that is known.
+/// Returns why the batches after `base` do not lead to the source's current data, if that is known.
 pub(super) fn why_outdated(
     archive: &Archive,
     base: &Backup,
@@ -58,7 +58,7 @@ pub(super) fn why_outdated(
 }
 
 /// Waits until the newest base is not outdated and, with `must_advance`, until a new mark arrives. `read`
-/// lists the place. Returns the last listing.
+/// lists the backup location. Returns the last listing.
 pub(super) fn await_current(
     read: impl Fn() -> Result<Folder>,
     must_advance: bool,
@@ -94,8 +94,8 @@ pub(super) fn await_current(
     }
 }
 
-/// Checks that the files of a base are there, and reads all batches from it to the last mark. The follower
-/// reads the files to their checksums before it deletes a key.
+/// Checks that the files of a base exist, and reads all batches from it to the last mark. The follower
+/// verifies the files' checksums before it deletes a key.
 pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>) -> Result<()> {
     let refusal = |why: &dyn std::fmt::Display| {
         failed!("nothing was done: {why}. For a new base, {FORCE_BASE}")
@@ -108,8 +108,9 @@ pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>)
     (spans.iter().find_map(|span| span.error.as_ref())).map_or(Ok(()), |why| Err(refusal(why)))
 }
 
-/// Tests whether a standby could write its backups to a place, and marks its earlier base there as outdated.
-/// The inner result is the outcome; the outer one fails if the cluster does not answer or is no standby.
+/// Tests whether a standby could write its backups to a location, and marks its earlier base there as
+/// outdated. The inner result is the outcome; the outer one fails if the cluster does not answer or is no
+/// standby.
 pub fn test_place(
     connector: &Connector,
     (place, scratch): (&Path, &Path),
@@ -122,7 +123,7 @@ pub fn test_place(
         Folder::read(place)
     };
     let (listed, runtime) = (list(), Runtime::new()?);
-    // Asked after the listing: a node that has missed the promotion must not mark the new base.
+    // Query this after the listing: a node that has missed the promotion must not mark the new base.
     let (mut nodes, topology) = Nodes::find(&runtime, connector)?;
     nodes.call(STANDBY_WRITER);
     if !nodes.put_rows(&[])?.is_standby() {

@@ -3,7 +3,7 @@
 //! Each can be run again after an interruption. A promotion needs neither the source nor its journal:
 //!
 //! 1. `ctl` lets the follower read what it can, and then takes the checkpoint over.
-//! 2. It applies a batch that is staged whole, loads the functions, and ends all sessions.
+//! 2. It applies a batch that is completely staged, loads the functions, and ends all sessions.
 //! 3. Expiry resumes in all shards, while they are still closed. No loan sees the two rules mixed.
 //! 4. The checkpoint is removed, and the shards open.
 
@@ -28,11 +28,11 @@ use crate::store::{Store, parsed};
 use crate::topology::{Connector, Topology};
 use crate::units::now_ms;
 
-/// The closed row during step 3 of a promotion, before the number of the checkpoint's database.
+/// The prefix of the closed row during step 3 of a promotion. The checkpoint's database number follows.
 const OPENING: &[u8] = b"opening ";
-/// A promotion waits so long for a follower that makes no progress.
+/// How long a promotion waits for a follower that makes no progress.
 const STALL: Duration = Duration::from_secs(10);
-/// Or for so many of its failures, with progress in between.
+/// The number of follower failures after which a promotion stops waiting, even with progress in between.
 const FAILURES_MAX: u32 = 8;
 /// A mark that is further ahead of this machine's clock says nothing about the follower's lag.
 const CLOCK_SKEW_MS: u64 = 1000;
@@ -51,7 +51,7 @@ const FLAWED: &str = "a command of the journal has failed here, so the standby w
     'kvorum ctl standby status'. Run 'cancel' at the source and 'follow --replace' here, or promote \
     without --planned";
 
-/// How a promotion has ended.
+/// The result of a promotion.
 #[derive(Serialize)]
 pub struct Promoted {
     /// The source's moment that the cluster shows, in Unix milliseconds.
@@ -79,9 +79,9 @@ pub fn close(connector: &Connector) -> Result<String> {
         .map(|()| row)
 }
 
-/// Opens a standby with the last mark that it can reach. `is_planned` refuses to lose any write. `look` asks
-/// the nodes for their follower, and `find_shortage` for their memory. `None` if only the last steps of an
-/// earlier promotion were left.
+/// Opens a standby with the last mark that it can reach. `is_planned` refuses to lose any write. `look`
+/// fetches the follower's status, and `find_shortage` checks the nodes' memory. Returns `None` if only the
+/// last steps of an earlier promotion were left.
 pub fn promote(
     connector: &Connector,
     is_planned: bool,
@@ -193,7 +193,7 @@ fn await_follower(look: &dyn Fn() -> Option<Status>) -> (Status, bool) {
         let is_ahead = status.moment_ms > Some(now_ms() as u64 + CLOCK_SKEW_MS);
         status.moment_ms >= Some(began_ms) && (!is_ahead || status.waits > first_waits + 1)
     };
-    // The first end may have been found before this call.
+    // Wait for the journal's end twice: the first may have been found before this call.
     while last.is_source_closed || ends < 2 && !is_current(&last) {
         if progressed.elapsed() > STALL || failures > FAILURES_MAX {
             let why = last.failure.as_deref().unwrap_or("no news arrives");
@@ -236,7 +236,7 @@ fn is_due(told: &mut Instant) -> bool {
     is_due
 }
 
-/// Repeats work on the checkpoint until it has won against the follower.
+/// Retries `work` on the checkpoint until it wins the race against the follower.
 pub(super) fn take_over<T>(
     access: &mut Access<'_>,
     database: u8,
@@ -302,7 +302,7 @@ pub(super) fn opening_database(catalog: &Catalog) -> Option<u8> {
     parsed(catalog.rows().get(CLOSED_ROW)?.strip_prefix(OPENING)?)
 }
 
-/// The catalog of a cluster that can be closed.
+/// Returns the catalog, or fails if the cluster cannot be closed now.
 pub(super) fn fit_catalog(nodes: &mut Nodes<'_>, topology: &Topology) -> Result<Catalog> {
     if !Rule::Standby.holds_at(topology.level) {
         return Err("the cluster has not finished its upgrade: upgrade all nodes first".into());

@@ -10,7 +10,7 @@ use crate::error::{Result, failed};
 use crate::journal::replay::drops::{CountedMark, drop_around, sample_above};
 use crate::progress::notice;
 
-/// Without `--at`, a backup is refused that has so many times fewer keys than the one before a drop.
+/// Without `--at`, a restore refuses a backup whose key count has dropped by more than this factor.
 const REFUSED_DROP_FACTOR: u64 = 10;
 
 /// Names the last backup or mark before a sharp drop from which this backup has not recovered.
@@ -18,8 +18,8 @@ pub fn advice_after_drop(folder: &Folder, backup: &Backup) -> Option<String> {
     last_before_drop(folder, backup, None).map(|(_, advice)| advice)
 }
 
-/// The number of keys before such a drop, and the advice. `replayed` is the mark before a drop in the batches
-/// since the last base, if those were read.
+/// Returns the number of keys before a sharp drop, and the advice. `replayed` is the mark before a drop in
+/// the batches since the last base, if those were read.
 fn last_before_drop(
     folder: &Folder,
     backup: &Backup,
@@ -53,7 +53,7 @@ fn last_before_drop(
     Some((keys, advice))
 }
 
-/// Points to the state before a sharp drop in keys. An almost empty backup must be asked for.
+/// Warns of a sharp drop in keys before this backup. Refuses an almost empty backup unless `--at` names it.
 pub(super) fn check_drop(
     folder: &Folder,
     backup: &Backup,

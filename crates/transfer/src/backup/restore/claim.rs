@@ -1,4 +1,4 @@
-//! The right of one command to write to a cluster that is closed for a restore.
+//! A lease that lets one command write to a cluster that is closed for a restore.
 //!
 //! A command cannot see whether an earlier restore was killed or is only slow. Without a claim:
 //!
@@ -22,7 +22,7 @@ use crate::moment::nodes::Nodes;
 
 /// The phase and the token of the last claim. Release 0.4.0 ignores this row.
 const CLAIM_ROW: &[u8] = b"brestorer";
-/// Nothing is written yet, and the cluster is not known to be empty: any keys are those of clients.
+/// The first phase: nothing is written yet, and the cluster may not be empty. Any keys belong to clients.
 const CLOSING: &str = "closing";
 const WRITING: &str = "writing";
 const ENDED: &str = "ended";
@@ -35,7 +35,7 @@ const POLL: Duration = Duration::from_millis(10);
 pub(super) const LOST: &str = "another 'kvorum ctl restore' has taken over or given up this restore, \
      so this command has stopped. The output of the other command says what the cluster has now";
 
-/// A command's token, and the phase of its restore.
+/// A restore command's exclusive right to write: its token, and the phase of the restore.
 pub(super) struct Claim {
     token: u64,
     phase: &'static str,
@@ -63,17 +63,17 @@ impl Claim {
         Ok(claim)
     }
 
-    /// Whether the cluster was found empty, so that all its keys are the restore's.
+    /// Returns true if the cluster was found empty, so that all its keys are the restore's.
     pub(super) fn owns_keys(&self) -> bool {
         self.phase == WRITING
     }
 
-    /// Notes that the closed cluster was found empty.
+    /// Records that the closed cluster was found empty, so that the restore may write.
     pub(super) fn begin_writing(&mut self, nodes: &mut Nodes<'_>) -> Result<()> {
         self.advance(nodes, WRITING, &[]).map(drop)
     }
 
-    /// Whether another command has replaced this claim.
+    /// Returns true if another command has replaced this claim.
     pub(super) fn is_lost(&self, nodes: &mut Nodes<'_>) -> Result<bool> {
         let catalog = nodes.put_rows(&[])?;
         Ok(!self.is_in(&catalog) || !catalog.rows().contains_key(RESTORING_ROW))
@@ -177,7 +177,7 @@ fn value_in(catalog: &Catalog, name: &[u8]) -> Vec<u8> {
         .map_or(Vec::new(), |row| row.to_vec())
 }
 
-/// Sets all these rows, or none if one has changed since the catalog was `seen`.
+/// Sets all these catalog rows by compare-and-swap: none is set if one has changed since `seen`.
 fn change(nodes: &mut Nodes<'_>, seen: &Catalog, rows: &[(&[u8], &[u8])]) -> Result<Catalog> {
     let changes =
         (rows.iter()).map(|(name, value)| [name.to_vec(), value_in(seen, name), value.to_vec()]);

@@ -16,7 +16,7 @@ use crate::report::name_of;
 use crate::store::parsed;
 use crate::streams::{Words, words};
 
-/// What helps with every command that cannot be replayed.
+/// The advice for every command that cannot be replayed.
 pub(super) const ADVICE: &str = "import an RDB file of the same server (SAVE) instead";
 
 pub(super) enum Change {
@@ -25,21 +25,21 @@ pub(super) enum Change {
     Flush(Option<u64>),
     /// The arguments of FUNCTION.
     Libraries(Words),
-    /// It is about no key: what it is, and its name.
+    /// An unsupported object that is no key: its kind and its name.
     LeftOut(&'static str, String),
 }
 
 pub(super) struct Write {
     pub(super) database: u64,
     pub(super) words: Words,
-    /// At least one.
+    /// The command's keys; at least one.
     pub(super) keys: Words,
-    /// The command is too long, and `words` are only its first ones.
+    /// True if the command is too long, and `words` has only its first arguments.
     pub(super) is_cut: bool,
 }
 
 impl Write {
-    /// The patterns by which SORT reads other keys.
+    /// Returns the patterns by which SORT reads other keys.
     pub(super) fn patterns(&self) -> impl Iterator<Item = Pattern> {
         let options = if self.words[0] == b"SORT" {
             &self.words[2..]
@@ -51,7 +51,7 @@ impl Write {
             .filter(|pair| is(&pair[0], &["BY", "GET"]));
         named.filter_map(|pair| {
             let (prefix, rest) = pair[1].split_at(pair[1].iter().position(|byte| *byte == b'*')?);
-            // An arrow with a name behind it chooses a field of a hash.
+            // An arrow followed by a name selects a field of a hash.
             let arrow = rest.windows(3).position(|three| three.starts_with(b"->"));
             Some(Pattern(
                 prefix.to_vec(),
@@ -71,7 +71,7 @@ impl Pattern {
     }
 }
 
-/// The original numbers of databases by their present ones, and the other way round.
+/// The effect of SWAPDB: maps current database numbers to original ones, and back.
 #[derive(Default)]
 pub(super) struct Swaps {
     originals: BTreeMap<u64, u64>,
@@ -97,7 +97,7 @@ impl Swaps {
 
 type Take<'a> = &'a mut dyn FnMut(Change) -> Result<()>;
 
-/// Hands the changes to `take`, from `offset` in the first file on. Progress calls that `done`.
+/// Passes the changes to `take`, from `offset` in the first file on. `done` is the verb in the progress line.
 pub(super) fn each(
     files: &[Opened],
     mut offset: u64,
@@ -154,7 +154,7 @@ impl Reading<'_> {
         };
         let number = |word: &[u8]| parsed::<u16>(word).map(u64::from).ok_or_else(unusable);
         match all[..] {
-            // Nothing tells which keys these change.
+            // There is no way to know which keys these commands change.
             [
                 b"EVAL" | b"EVALSHA" | b"FCALL" | b"SFLUSH" | b"TRIMSLOTS" | b"CLUSTER",
                 ..,

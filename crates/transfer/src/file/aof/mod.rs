@@ -1,8 +1,8 @@
-//! The commands of an AOF, and what they make of the keys of its base.
+//! The commands of an AOF, and their effect on the keys of its base file.
 //!
-//! They cannot be sent to the cluster. They name keys of several slots, they count on keys whose deadline has
-//! passed since, and an interrupted import would run them twice. So they are replayed here, by the code that
-//! shards run, and the result is imported like any RDB file.
+//! They cannot be sent to the cluster. They name keys of several slots, they rely on keys that have expired
+//! since, and an interrupted import would run them twice. So they are replayed here, by the code that shards
+//! run, and the result is imported like any RDB file.
 //!
 //! Only keys that some command names are held, and only a share of them in each *pass* over the files. Keys
 //! that occur in one command with another key are all in the first pass.
@@ -27,12 +27,12 @@ use crate::report::Report;
 
 /// The approximate size of the data that one pass holds in memory.
 const PASS_BYTES: u64 = 256 << 20;
-/// What a word takes in memory besides its bytes, about.
+/// The approximate memory overhead of one argument, besides its bytes.
 const WORD_BYTES: u64 = 24;
 /// Bits of a [`KeySet`].
 const BITS: u64 = 1 << 27;
 
-/// A set of fixed size, which may claim keys that it was not given. These are replayed without need.
+/// A key set of fixed size with false positives, like a Bloom filter. Those only cause needless replays.
 pub(crate) struct KeySet(Vec<u8>);
 
 impl KeySet {
@@ -44,7 +44,7 @@ impl KeySet {
         self.0[(digest % BITS / 8) as usize] |= 1 << (digest % 8);
     }
 
-    /// Whether it has the digest of this key's name.
+    /// Returns true if the set has the digest of this key's name.
     pub(crate) fn has(&self, key: &Key) -> bool {
         self.contains(digest_of(key.name.as_deref().unwrap_or_default()))
     }
@@ -54,15 +54,15 @@ impl KeySet {
     }
 }
 
-/// The commands of some files, after a first reading.
+/// The commands of an AOF's files, as summarised by a first read.
 pub(super) struct Log<'a> {
     files: &'a [Opened],
-    /// Where they begin in the first file.
+    /// The offset of the first command in the first file.
     offset: u64,
     /// Keys that commands name, in any database, and those that they name together with other keys.
     named: KeySet,
     linked: KeySet,
-    /// Keys that match count as named and linked.
+    /// The patterns of SORT. Keys that match count as named and linked.
     patterns: BTreeSet<Pattern>,
     bytes: u64,
     flushed: BTreeSet<u64>,
@@ -114,12 +114,12 @@ impl<'a> Log<'a> {
         Ok(log)
     }
 
-    /// Whether no command names a key.
+    /// Returns true if no command names a key.
     pub(super) fn is_empty(&self) -> bool {
         self.bytes == 0
     }
 
-    /// The database that a key of the base ends in; `None` if it is flushed, or left to the replay.
+    /// Returns the final database of a key of the base; `None` if it is flushed, or left to the replay.
     pub(super) fn database_of_unchanged(&self, database: u64, key: &[u8]) -> Option<u64> {
         let is_flushed = self.is_all_flushed || self.flushed.contains(&database);
         (!is_flushed && self.pass_of(key, 1).is_none()).then(|| self.swaps.present(database))
@@ -139,8 +139,8 @@ impl<'a> Log<'a> {
         })
     }
 
-    /// Makes an RDB file of the matching keys that commands name. It vanishes when it is closed. Gives the
-    /// digests of the keys that could not be made, too.
+    /// Replays the commands into a temporary RDB file with the matching keys that they name. Also returns the
+    /// digests of the keys that could not be rebuilt.
     pub(super) fn replay(
         &self,
         base: Option<&Opened>,

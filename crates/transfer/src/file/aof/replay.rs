@@ -1,10 +1,10 @@
-//! The keys of one pass, and how a logged command is run on them.
+//! The keys of one replay pass, and how a logged command is run on them.
 //!
 //! A server logs only what took effect. So conditions need no test, and an error means that kvorum cannot do
 //! what the server did: the key is then *lost*, until a command replaces it.
 //!
-//! No key or field may end during the replay, since a later command may have prolonged it in time. So every
-//! deadline is put off by [`DELAY_MS`], and put back when the key is read out.
+//! No key or field may expire during the replay, since a later command may have extended its TTL in time. So
+//! every expiry time is postponed by [`DELAY_MS`], and restored when the key is read out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;
@@ -29,15 +29,15 @@ use crate::streams::Words;
 use crate::target::is_too_long;
 use crate::units::now_ms;
 
-/// About 550 years.
+/// The amount by which expiry times are postponed during a replay: about 550 years.
 const DELAY_MS: i64 = 1 << 44;
 
 pub(crate) struct Replay {
     keyspace: Keyspace,
     database: u8,
-    /// By database and key. The keyspace does not hold them.
+    /// The keys that could not be rebuilt, by database and key, with the reason. The keyspace lacks them.
     lost: BTreeMap<(u64, Vec<u8>), Loss>,
-    /// Keys that are copied without something, and what that is.
+    /// The keys that are copied incompletely, each with a description of the missing part.
     lacking: BTreeSet<(u8, Vec<u8>, &'static str)>,
 }
 
@@ -60,7 +60,7 @@ impl Replay {
         }
     }
 
-    /// Takes a key of the base.
+    /// Loads a key of the AOF's base file into the keyspace.
     pub(super) fn take<R: BufRead>(&mut self, key: &Key, name: &[u8], value: impl Fn() -> R) {
         match self
             .select(key.database)
@@ -129,7 +129,7 @@ impl Replay {
         self.translate(words)
     }
 
-    /// Selects a database to read it out. Tells whether it has keys.
+    /// Selects a database for reading out. Returns true if it has keys.
     pub(crate) fn select_if_used(&mut self, database: u8) -> Result<bool> {
         self.database = database;
         Ok(number(&self.reply(&[b"DBSIZE"]))? > 0)
@@ -195,7 +195,7 @@ impl Replay {
         self.translate(words).map_err(|error| {
             let name = name_of(words[0]);
             match error.is_reply("ERR unknown command") {
-                // A command that kvorum does not have has made the key.
+                // The key was created by a command that kvorum does not have.
                 true if self.reply(&[b"EXISTS", words[1]]) == b":0\r\n" => {
                     Loss::Type(format!("\"made by {name}\""))
                 }
@@ -205,7 +205,7 @@ impl Replay {
         })
     }
 
-    /// Runs a command by those that kvorum has.
+    /// Translates a logged command into kvorum's commands, and runs them.
     fn translate(&mut self, words: &[&[u8]]) -> Result<()> {
         let commands = logged::translate(words, DELAY_MS)?;
         (commands.iter())
@@ -283,7 +283,7 @@ impl Replay {
 
 impl Store for Replay {
     fn exchange(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
-        // Idle times of streams are told by this clock.
+        // The idle times of streams are measured by this clock.
         self.keyspace.advance_clock(UnixMillis(now_ms() as u64));
         Ok(requests
             .iter()

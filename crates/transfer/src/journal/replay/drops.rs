@@ -21,12 +21,12 @@ pub(crate) struct CountedMark {
     pub(crate) keys: u64,
 }
 
-/// Watches the headers of consecutive batches.
+/// Finds sharp drops in keys in the headers of consecutive batches.
 #[derive(Default)]
 pub(crate) struct DropFinder {
     last: CountedMark,
     has_indexes: bool,
-    /// The top of the fall that the last mark belongs to.
+    /// The mark at which the current run of falling key counts began.
     top: Option<CountedMark>,
     /// The last mark before a drop from which the number of keys has not recovered.
     pub(crate) found: Option<CountedMark>,
@@ -55,7 +55,7 @@ impl DropFinder {
     }
 }
 
-/// The bases of the cluster of `state`, the newest first.
+/// Returns the bases of the cluster of `state`, the newest first.
 fn bases_of<'a>(folder: &'a Folder, state: &'a Backup) -> impl Iterator<Item = (u64, BatchId)> {
     let own = folder
         .bases()
@@ -63,8 +63,8 @@ fn bases_of<'a>(folder: &'a Folder, state: &'a Backup) -> impl Iterator<Item = (
     own.map(|(base, id)| (base.moment_ms, id))
 }
 
-/// Looks for a drop between the two bases around a time, up to the moment of `state`. The search ends at a
-/// batch that cannot be read, so the mark that it finds can be restored.
+/// Searches for a drop between the two bases around `time_ms`, up to the moment of `state`. The search ends
+/// at an unreadable batch, so the mark that it finds can be restored.
 pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Option<CountedMark> {
     let (archive, mut finder) = (Archive::of(folder, state), DropFinder::default());
     let (_, first) = bases_of(folder, state).find(|(base_ms, _)| *base_ms <= time_ms)?;
@@ -78,7 +78,7 @@ pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Opti
     for batch in archive.batches(first.number..=last).map_while(Result::ok) {
         let header = batch.header;
         let continues = header.id == first || parent.is_some() && header.parent == parent;
-        // The first mark behind a gap shows a drop within the gap.
+        // The first mark after a gap shows a drop within the gap.
         if continues || header.parent.is_none() && header.previous_ms > 0 {
             finder.add(&header);
         }
@@ -90,8 +90,8 @@ pub(crate) fn drop_around(folder: &Folder, state: &Backup, time_ms: u64) -> Opti
     finder.found
 }
 
-/// The time of an earlier mark with more than `keys` keys, from a sample of the marks before the last base.
-/// Keys that came and went between two backups show in no backup.
+/// Returns the time of an earlier mark with more than `keys` keys, from a sample of the marks before the last
+/// base. Keys that came and went between two backups show in no backup.
 pub(crate) fn sample_above(folder: &Folder, state: &Backup, keys: u64) -> Option<u64> {
     let archive = Archive::of(folder, state);
     let (_, end) = bases_of(folder, state).find(|(base_ms, _)| *base_ms <= state.moment_ms)?;
