@@ -8,7 +8,7 @@ use crate::table::query::Operation;
 type MakeMap = Box<dyn Fn(&Setup) -> Result<Box<dyn Map>> + Send + Sync>;
 type MakeReduce = Box<dyn Fn(&Setup) -> Result<Box<dyn Reduce>> + Send + Sync>;
 
-/// A job that this program can run.
+/// A built-in or user-defined kind of job that this binary can run.
 pub struct App {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
@@ -20,14 +20,14 @@ pub struct App {
     pub(crate) in_order: bool,
     pub(crate) reducers: Option<u32>,
     pub(crate) built_in: bool,
-    /// Whether a record with an empty cell or a JSON `null` as its value is left out.
+    /// True if a record whose value is an empty cell or a JSON `null` is skipped.
     pub(crate) skips_nulls: bool,
-    /// Set for an app on tables, which runs in the place of `map` and `reduce`.
+    /// The operation of an app on tables, which runs instead of `map` and `reduce`.
     pub(crate) operation: Option<Operation>,
 }
 
 impl App {
-    /// An app; `map` and `reduce` make its functions for one task.
+    /// Creates an app. `map` and `reduce` construct its functions, once for each task.
     pub fn new<M: Map + 'static, R: Reduce + 'static>(
         name: &'static str,
         about: &'static str,
@@ -81,35 +81,35 @@ impl App {
         }
     }
 
-    /// With a combiner: a reduce that emits pairs like those it takes, under the keys it was given.
+    /// Adds a combiner: a reduce that emits pairs like those it receives, under the same keys.
     #[must_use]
     pub fn combine<R: Reduce + 'static>(mut self, combine: fn(&Setup) -> Result<R>) -> Self {
         self.combine = Some(Box::new(move |setup| Ok(Box::new(combine(setup)?))));
         self
     }
 
-    /// With another format of the input than lines, unless the user asks for one.
+    /// Sets the default input format, which is otherwise lines. The user can override it.
     #[must_use]
     pub fn format(mut self, format: Format) -> Self {
         self.format = format;
         self
     }
 
-    /// With a parameter, `--param NAME=...`, and what it is for. A job with any other is refused.
+    /// Declares a parameter, `--param NAME=...`, with its description. Undeclared ones are refused.
     #[must_use]
     pub fn param(mut self, name: &'static str, about: &'static str) -> Self {
         self.params.push((name, about));
         self
     }
 
-    /// Keys are spread by ranges, found by sampling: the outputs one after the other are in order.
+    /// Partitions keys by sampled ranges, so that the concatenated output files are sorted.
     #[must_use]
     pub fn in_order(mut self) -> Self {
         self.in_order = true;
         self
     }
 
-    /// With a fixed number of reduces.
+    /// Fixes the number of reduce tasks.
     #[must_use]
     pub fn reducers(mut self, reducers: u32) -> Self {
         self.reducers = Some(reducers);
@@ -121,7 +121,6 @@ impl App {
         self
     }
 
-    /// The name on the command line.
     #[must_use]
     pub fn name(&self) -> &'static str {
         self.name

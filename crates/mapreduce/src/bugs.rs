@@ -3,18 +3,18 @@
 kvorum_base::bugs! {
     /// The simulation must find each of these.
     OF_COORDINATOR:
-    /// A task that has a winner takes a second one.
+    /// A task that has a winning attempt accepts a second one.
     LATE_ATTEMPT_COMMITS = "late-attempt-commits",
-    /// An attempt whose lease ran out, and whose files are gone, is still taken when it reports.
+    /// An attempt whose lease ran out, and whose files are gone, is still accepted when it reports.
     LEASE_NOT_FENCED = "lease-not-fenced",
-    /// What a lost attempt had counted so far stays in the totals.
+    /// The counters of a lost attempt stay in the totals.
     LOST_COUNTERS_KEPT = "lost-counters-kept",
     /// Reduces start when the maps are handed out, not when they are committed.
     REDUCE_BEFORE_MAPS = "reduce-before-maps",
     /// An output is published before the record that says so is durable.
     PUBLISH_BEFORE_RECORD = "publish-before-record",
-    /// A coordinator that takes over gives out the numbers of its predecessor again.
+    /// A coordinator that takes over reuses the attempt numbers of its predecessor.
     ATTEMPT_NUMBERS_REUSED = "attempt-numbers-reused",
-    /// A coordinator that was replaced takes its refused records for durable.
+    /// A coordinator that was replaced treats its refused records as durable.
     DEPOSED_GOES_ON = "deposed-goes-on",
 }

@@ -1,7 +1,7 @@
 //! Counters: what a job counted, by name.
 //!
-//! A counter is a sum over the committed attempts, one for each task. What an attempt counted that was
-//! lost, replaced or too late is in none, so the totals are the same whatever died on the way.
+//! A counter is a sum over the committed attempts, one for each task. Attempts that were lost, replaced or
+//! too late do not count, so the totals are the same whatever crashed on the way.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,6 @@ pub(crate) const SKIPPED_RECORDS: &str = "bad_records_skipped";
 pub struct Counters(BTreeMap<String, i64>);
 
 impl Counters {
-    /// None.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -31,7 +30,7 @@ impl Counters {
         }
     }
 
-    /// The counter's sum; zero if nothing was ever added.
+    /// Returns the counter's sum; zero if nothing was ever added.
     #[must_use]
     pub fn get(&self, name: &str) -> i64 {
         self.0.get(name).copied().unwrap_or(0)
@@ -49,7 +48,6 @@ impl Counters {
         self.0.iter().map(|(name, sum)| (name.as_str(), *sum))
     }
 
-    /// Whether nothing was counted.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -1,4 +1,4 @@
-//! What can go wrong in a task, in the words of whoever has to mend it.
+//! The errors of tasks and jobs, with messages for the user who has to fix them.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -7,56 +7,53 @@ use kvorum_client::printable;
 
 use crate::coordinator::AttemptId;
 
-/// What a message shows of a record or a key.
+/// The maximum bytes of a record or a key that a message shows.
 const EXCERPT_BYTES: usize = 200;
 
-/// Why a task, or a job, did not go on.
+/// Why a task or a job has failed.
 #[derive(Debug)]
 pub enum Error {
-    /// A file, process or socket did not do what it was asked for.
+    /// An operation on a file, process or socket failed.
     Io {
-        /// What was tried, with the name of the file.
+        /// The operation, with the name of the file.
         what: String,
-        /// What the system said.
         source: io::Error,
     },
-    /// An input record is not what its format, or its function, takes. Skipped on request.
+    /// An input record is invalid for its format or its function. `--skip-bad` skips it.
     BadRecord(String),
-    /// A function, or what the user asked for, does not work.
+    /// A function has failed, or the user's request is invalid.
     Function(String),
-    /// Another attempt would fail in the same way, so there is none.
+    /// Another attempt would fail in the same way, so the task is not retried.
     Lasting(String),
     /// A command has ended with a failure. A record may be the cause.
     Command(String),
     /// The output of a map is gone or damaged; the map must run again.
     InputLost {
-        /// Whose output.
+        /// The map attempt whose output is lost.
         input: AttemptId,
-        /// What is wrong with it.
         reason: String,
-        /// Whether the place where it lies could not be reached at all.
+        /// True if the worker that serves the output could not be reached at all.
         unreachable: bool,
     },
-    /// The coordinator has no use for this attempt any more.
+    /// The coordinator no longer needs this attempt.
     Abandoned,
 }
 
-/// The result of everything in this crate that may fail.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
-    /// A failure of a function, or a refusal of what the user asked for.
+    /// Creates the error for a failed function, or for an invalid request of the user.
     pub fn new(message: impl Into<String>) -> Self {
         Self::Function(message.into())
     }
 
-    /// A record that is not what the function takes.
+    /// Creates the error for a record that the function cannot process.
     pub fn bad_record(message: impl Into<String>) -> Self {
         Self::BadRecord(message.into())
     }
 
-    /// The same error with the place of the record or the key that a function was given. A bad record is
-    /// past skipping then. A command reads ahead, so its failure does not belong to this place.
+    /// Adds the position of a record or a key to the error. A bad record can then no longer be skipped. A
+    /// command's failure gets no position, since a command reads ahead.
     pub(crate) fn at(self, place: impl fmt::Display) -> Self {
         match self {
             Self::BadRecord(message) => Self::Lasting(format!("{message}, at {place}")),
@@ -102,7 +99,7 @@ impl std::error::Error for Error {
     }
 }
 
-/// The beginning of a record or a key, in quotes, for a message.
+/// Returns the beginning of a record or a key, in quotes, for a message.
 pub(crate) fn excerpt(text: &[u8]) -> String {
     let shown = String::from_utf8_lossy(&text[..text.len().min(EXCERPT_BYTES)]);
     let more = if text.len() > EXCERPT_BYTES {
@@ -113,7 +110,7 @@ pub(crate) fn excerpt(text: &[u8]) -> String {
     format!("{shown:?}{more}")
 }
 
-/// Tells the user what the job goes on in spite of. A closed standard error is no reason to stop.
+/// Prints a warning about a problem that does not stop the job. Ignores a closed standard error.
 pub(crate) fn warn(text: &str) {
     let _ = writeln!(io::stderr(), "warning: {}", printable(text));
 }

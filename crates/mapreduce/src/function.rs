@@ -1,13 +1,13 @@
-//! Functions: what a user writes, and what they are given.
+//! The map and reduce functions that a user writes, and the types that they receive.
 //!
 //! A job has a [`Map`] and a [`Reduce`]. The map sees one record after another and emits pairs; the reduce
-//! sees each key once, with all its values, in the order of keys. A reduce that emits what it takes can
-//! serve as the combiner too: it then also runs on parts of a key's values, where a map spills and where
-//! spills are merged.
+//! sees each key once, with all its values, in the order of keys. A reduce whose output has the form of its
+//! input can serve as the combiner too: it then also runs on parts of a key's values, where a map spills and
+//! where spills are merged.
 //!
-//! Functions should be deterministic. An attempt may run more than once, and of two attempts of one task
-//! either may win; only then is the output the same whatever dies. Values come in a fixed order: that of
-//! the splits, and within a split that in which they were emitted.
+//! Functions should be deterministic: a task may run more than once, and any of its attempts may win. Only
+//! then is the output the same whatever crashes. Values come in a fixed order: that of the splits, and within
+//! a split that in which they were emitted.
 
 use std::collections::BTreeMap;
 
@@ -29,14 +29,14 @@ pub struct Record<'a> {
 
 /// Turns records into pairs.
 pub trait Map {
-    /// One record.
+    /// Maps one record.
     ///
     /// # Errors
     /// [`Error::BadRecord`] for a record that may be skipped, if the user asks for that; any other error
     /// ends the attempt.
     fn map(&mut self, record: &Record<'_>, out: &mut Emit<'_>) -> Result<()>;
 
-    /// After the last record of the split.
+    /// Called after the last record of the split.
     ///
     /// # Errors
     /// Any error ends the attempt.
@@ -48,13 +48,13 @@ pub trait Map {
 
 /// Turns all values of a key into the output.
 pub trait Reduce {
-    /// One key and its values. What is not read of them is skipped.
+    /// Reduces one key and its values. Values that it does not read are skipped.
     ///
     /// # Errors
     /// Any error ends the attempt.
     fn reduce(&mut self, key: &[u8], values: &mut Values<'_>, out: &mut Emit<'_>) -> Result<()>;
 
-    /// After the last key of the partition.
+    /// Called after the last key of the partition.
     ///
     /// # Errors
     /// Any error ends the attempt.
@@ -64,30 +64,30 @@ pub trait Reduce {
     }
 }
 
-/// Where pairs go.
+/// The destination of emitted pairs.
 pub(crate) trait Sink {
     fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<()>;
 
-    /// A number to be added up by key; a sink that cannot add up takes it as a pair.
+    /// Emits a number to be added up by key. A sink that cannot add stores it as a pair.
     fn sum(&mut self, key: &[u8], amount: u64) -> Result<()> {
         self.pair(key, decimal(amount, &mut [0; 20]))
     }
 
-    /// A line of text: a pair, told apart by its first tab, except in the output.
+    /// Emits a line. It is split into a pair at its first tab, except in the job's output.
     fn line(&mut self, line: &[u8]) -> Result<()> {
         let (key, value) = split_pair(line);
         self.pair(key, value)
     }
 }
 
-/// Where a function puts what it makes.
+/// The output of a map or reduce function.
 pub struct Emit<'a> {
     pub(crate) sink: &'a mut dyn Sink,
     pub(crate) counters: &'a mut Counters,
 }
 
 impl Emit<'_> {
-    /// A pair. In the output it is the line key TAB value.
+    /// Emits a pair. In the job's output it is the line key TAB value.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -95,8 +95,8 @@ impl Emit<'_> {
         self.sink.pair(key, value)
     }
 
-    /// Adds to the number of this key: the same as a pair with that decimal number and a combiner that
-    /// sums, but in a table of the map task, so that a frequent key costs a look-up.
+    /// Adds to this key's sum. That is like emitting the number with a combiner that sums, but uses a table
+    /// of the map task, so a frequent key costs only a look-up.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -104,7 +104,7 @@ impl Emit<'_> {
         self.sink.sum(key, amount)
     }
 
-    /// A line of the output as it is. From a map it is a pair, told apart by its first tab.
+    /// Emits a line of the output unchanged. From a map, it is split into a pair at its first tab.
     ///
     /// # Errors
     /// If it cannot be written.
@@ -118,7 +118,7 @@ impl Emit<'_> {
     }
 }
 
-/// Where values come from.
+/// The source behind [`Values`].
 pub(crate) trait ValueSource {
     fn next_value(&mut self) -> Result<Option<&[u8]>>;
 }
@@ -142,7 +142,7 @@ impl Values<'_> {
         self.source.next_value()
     }
 
-    /// The sum of the values, which are whole decimal numbers.
+    /// Returns the sum of the values, which are whole decimal numbers.
     ///
     /// # Errors
     /// If one is not, or the sum does not fit.
@@ -158,7 +158,7 @@ impl Values<'_> {
     }
 }
 
-/// What a function may ask about its task when it is made.
+/// The facts about a task that a function gets when it is constructed.
 #[derive(Clone, Debug)]
 pub struct Setup {
     /// The parameters of the job, `--param NAME=VALUE`.
@@ -172,10 +172,10 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// A parameter that must be there.
+    /// Returns a required parameter.
     ///
     /// # Errors
-    /// If it is not.
+    /// If it is missing.
     pub fn param(&self, name: &str) -> Result<&str> {
         self.params
             .get(name)
@@ -184,7 +184,7 @@ impl Setup {
     }
 }
 
-/// A line's key and value: before and after its first tab; without one the whole line is the key.
+/// Returns a line's key and value: before and after its first tab; without one the whole line is the key.
 pub(crate) fn split_pair(line: &[u8]) -> (&[u8], &[u8]) {
     match memchr::memchr(b'\t', line) {
         Some(tab) => (&line[..tab], &line[tab + 1..]),
@@ -192,7 +192,7 @@ pub(crate) fn split_pair(line: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
-/// The way of nearly all numbers: up to 18 digits without a sign.
+/// Parses up to 18 digits without a sign: the fast path for nearly all numbers.
 pub(crate) fn count(text: &[u8]) -> Option<u64> {
     if text.is_empty() || text.len() > 18 {
         return None;
@@ -207,7 +207,7 @@ pub(crate) fn count(text: &[u8]) -> Option<u64> {
     Some(count)
 }
 
-/// A whole decimal number.
+/// Parses a decimal integer.
 pub(crate) fn number(text: &[u8]) -> Result<i128> {
     if let Some(count) = count(text) {
         return Ok(i128::from(count));

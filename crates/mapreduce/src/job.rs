@@ -13,30 +13,29 @@ use crate::objects::output::Objects;
 use crate::shuffle::partition::Partitioner;
 use crate::table::plan::TableJob;
 
-/// In an output: the folder of the logs, and the file of the bad records that were left out.
+/// The names, in a job's output, of the folder of logs and of the file of skipped bad records.
 pub(crate) const LOGS: &str = "_logs";
 pub(crate) const SKIPPED: &str = "_SKIPPED";
 
-/// What runs: a function of this program, or executables.
+/// The code that a job runs: an app of this binary, or shell commands.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Program {
-    /// An app by its name.
     App(String),
     /// Commands for the shell.
     Streaming {
-        /// Takes lines, gives lines key TAB value.
+        /// Reads lines, and writes lines key TAB value.
         map: String,
-        /// Takes sorted lines key TAB value, gives lines of the output. Without one, the lines of each map
-        /// are an output file.
+        /// Reads sorted lines key TAB value, and writes lines of the output. Without one, the lines of each
+        /// map are an output file.
         reduce: Option<String>,
-        /// As the reduce, on parts of the map output.
+        /// Like the reduce, but runs on parts of the map output.
         combine: Option<String>,
     },
 }
 
 impl Program {
-    /// Its commands; an app has none.
+    /// Returns the shell commands; an app has none.
     pub(crate) fn commands(&self) -> impl Iterator<Item = &String> {
         let commands = match self {
             Self::App(_) => [None; 3],
@@ -50,7 +49,7 @@ impl Program {
     }
 }
 
-/// What a job was made from, for `--resume` to compare.
+/// The original flags and scripts of a job, for `--resume` to compare.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Origin {
     /// `--input`, as `input::name` encodes it.
@@ -67,43 +66,42 @@ impl Origin {
     }
 }
 
-/// A job. It does not change once it has begun: it is the first record of the journal. Its seal is
-/// checked against this type written again, so a field that a record may lack is left out when empty.
+/// The description of a job. It never changes: it is the first record of the journal. Its MAC is checked
+/// against this type serialized again, so a field that a record may lack must be omitted when empty.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Job {
-    /// What runs.
     pub(crate) program: Program,
     /// Parameters of the functions.
     pub(crate) params: BTreeMap<String, String>,
     /// How input files are cut into records.
     pub(crate) format: Format,
-    /// How keys are spread.
+    /// How keys are assigned to reduce tasks.
     pub(crate) partitioner: Partitioner,
-    /// One for each map task.
+    /// The input of each map task.
     pub(crate) splits: Vec<Split>,
-    /// How many there are, for workers, who are not told what they are.
+    /// The number of map tasks, for workers, which do not receive `splits`.
     #[serde(default)]
     pub(crate) maps: u32,
-    /// What a worker may use, in bytes; at least 4 MiB.
+    /// The memory that a worker may use; at least 4 MiB.
     pub(crate) memory_bytes: u64,
-    /// So many bad records of each split are left out and counted instead of ending the attempt.
+    /// The number of bad records per split that are skipped and counted instead of ending the attempt.
     pub(crate) bad_records_max: u64,
     /// How long a worker may be silent, in milliseconds.
     pub(crate) lease_ms: u64,
-    /// How long a task may get no further, in milliseconds.
+    /// How long a task may make no progress, in milliseconds.
     pub(crate) stall_ms: u64,
     /// Failed attempts of one task that end the job.
     pub(crate) attempts_max: u32,
     /// Whether stragglers get a second attempt.
     pub(crate) backups: bool,
-    /// The output directory, if the job's record is in the store: whoever takes over finds it there. Every
-    /// process of the job reaches it under this name.
+    /// The output directory, if the job's record is in the store, so that a successor finds it. Every process
+    /// of the job reaches it under this name.
     #[serde(default, skip_serializing_if = "is_nowhere")]
     pub(crate) output: PathBuf,
-    /// Where the results go besides, if they become keys of a store.
+    /// The store to which the results are also written as keys, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) keys: Option<Target>,
-    /// Where the results go if they are objects, and no files of the output directory.
+    /// The object store that gets the results instead of the output directory, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) objects: Option<Objects>,
     /// How the input files were saved.
@@ -111,7 +109,7 @@ pub(crate) struct Job {
     pub(crate) dialect: Dialect,
     #[serde(default, skip_serializing_if = "Origin::is_unknown")]
     pub(crate) origin: Origin,
-    /// What `group` or `join` is to do.
+    /// The plan for `group` or `join`, in a job on tables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) table: Option<TableJob>,
 }
@@ -125,7 +123,7 @@ impl Job {
         Cutter::new(self.format, self.dialect.clone(), &self.params)
     }
 
-    /// For people: what runs.
+    /// Returns the app's name or the map command, for messages.
     pub(crate) fn program_name(&self) -> &str {
         match &self.program {
             Program::App(name) => name,
@@ -134,13 +132,12 @@ impl Job {
     }
 }
 
-/// The name of an output file.
 pub(crate) fn part_name(reduce: u32) -> String {
     format!("part-{reduce:05}")
 }
 
-/// Where the files of a job lie: all in the output directory, so that renames stay on one file system. If the
-/// results are objects, it is a directory for the time of the job.
+/// The paths of a job's files. All are in the output directory, so that renames stay on one file system. If
+/// the results are objects, it is a temporary directory.
 ///
 /// | path | what |
 /// |---|---|
@@ -188,12 +185,12 @@ impl Layout {
         self.job().join("files")
     }
 
-    /// The file of an attempt: the run file of a map, the output of a reduce.
+    /// Returns the file of an attempt: the run file of a map, the output of a reduce.
     pub(crate) fn file(&self, attempt: AttemptId) -> PathBuf {
         self.files().join(attempt.to_string())
     }
 
-    /// The bad records of an attempt at a map.
+    /// Returns the path of a map attempt's skipped bad records.
     pub(crate) fn skipped_by(&self, attempt: AttemptId) -> PathBuf {
         self.files().join(format!("{attempt}.skipped"))
     }

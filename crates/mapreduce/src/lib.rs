@@ -1,20 +1,20 @@
-//! MapReduce over files: a job's input is cut into splits, each is mapped by some worker process, what the
-//! maps emit is partitioned and sorted, and each partition is reduced into one output file.
+//! MapReduce over files: a job's input is cut into splits, and a worker process maps each. The maps' output
+//! is partitioned and sorted, and each partition is reduced into one output file.
 //!
-//! - [`coordinator`]: pure; who works at what, who has won, what may be shown;
+//! - [`coordinator`]: pure; assigns tasks, chooses their winners, and publishes outputs;
 //! - `input`: files, splits, records;
 //! - `keys`: the keys of the store as input and output;
 //! - `objects`: inputs and results in object stores;
 //! - `shuffle`: from the pairs of a map to the sorted values of a reduce;
-//! - `function`, `app`, [`apps`], `streaming`, `number`: what runs;
+//! - `function`, `app`, [`apps`], `streaming`, `number`: the map and reduce functions;
 //! - `table`: `group` and `join`, over columns by name;
 //! - `worker`: a process that runs tasks, for one job or for those of a cluster;
 //! - `host`: the process that owns a job: journal, workers, renames;
 //! - `store`: jobs whose record is kept in kvorum, so that no process has to survive them;
 //! - `logs`: where the standard error of tasks is kept;
-//! - `secret`: who may take part;
+//! - `proof`: the handshake that authenticates coordinators and workers;
 //! - [`command`]: the command line;
-//! - [`bugs`]: bugs on purpose, for the coordinator's simulation.
+//! - [`bugs`]: planted bugs, for the coordinator's simulation.
 //!
 //! The coordinator records a task's winner, by a synced line of the journal or by a key of the store, before
 //! anything depends on it. So a coordinator that takes over can only repeat what was decided.

@@ -12,16 +12,15 @@ use crate::job::Layout;
 use crate::store::JobId;
 use crate::store::client::Store;
 
-/// The store holds logs in memory. Beyond so much from one coordinator, it gets only the end of each.
+/// The store holds logs in memory. After this many bytes from one coordinator, it gets only each log's end.
 const STORED_BYTES_MAX: usize = 16 << 20;
-/// The end of a log.
+/// The bytes that are kept of a truncated log's end.
 const END_BYTES: usize = 2 << 10;
-/// Logs that a job's page shows, and that are read from the store at once.
+/// The number of logs that a job's page shows, and that one request reads from the store.
 const PAGE_LOGS: usize = 20;
-/// Warnings that the terminal gets; the logs have all.
+/// The maximum number of warnings that are printed; the logs have all.
 pub(crate) const WARNINGS_MAX: usize = 5;
 
-/// The log of one attempt.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 pub(crate) struct AttemptLog {
     pub(crate) attempt: String,
@@ -84,7 +83,7 @@ pub(crate) fn write_file(layout: &Layout, attempt: AttemptId, text: &str) -> Res
     written.map_err(Error::io(format!("write {}", path.display())))
 }
 
-/// All logs of a job on this machine.
+/// Returns all logs of a job on this machine.
 pub(crate) fn in_folder(layout: &Layout) -> Result<Vec<AttemptLog>> {
     let failed = |error| Error::io(format!("read {}", layout.logs().display()))(error);
     let entries = match fs::read_dir(layout.logs()) {
@@ -103,11 +102,11 @@ pub(crate) fn in_folder(layout: &Layout) -> Result<Vec<AttemptLog>> {
     Ok(logs)
 }
 
-/// The last `count` logs of a job of a cluster.
+/// Returns the last `count` logs of a job of a cluster.
 pub(crate) fn in_store(store: &mut Store, id: &JobId, count: usize) -> Result<Vec<AttemptLog>> {
     let index = store.get(&id.key("logs"))?.unwrap_or_default();
     let index = String::from_utf8_lossy(&index);
-    // A name whose outcome was unknown is written twice.
+    // A write that was retried after an unknown outcome lists a name twice.
     let names: BTreeSet<&str> = index.lines().rev().take(count).collect();
     let mut logs = Vec::new();
     for names in Vec::from_iter(names).chunks(PAGE_LOGS) {
@@ -122,7 +121,7 @@ pub(crate) fn in_store(store: &mut Store, id: &JobId, count: usize) -> Result<Ve
     Ok(logs)
 }
 
-/// The ends of the last logs, for the job's page.
+/// Returns the ends of the last logs, for the job's page.
 pub(crate) fn for_page(store: &mut Store, id: &JobId) -> Result<Vec<AttemptLog>> {
     let mut logs = in_store(store, id, PAGE_LOGS)?;
     for log in &mut logs {

@@ -9,16 +9,15 @@ use bigdecimal::{BigDecimal, Signed, ToPrimitive};
 use crate::error::{Error, Result, excerpt};
 use crate::function::decimal;
 
-/// Most characters of a number in the input, and its largest exponent. `1e999999999 + 1` would
-/// fill the memory.
+/// The limit on an input number's length and exponent. `1e999999999 + 1` would fill the memory.
 const DIGITS_MAX: usize = 1000;
-/// Decimal places that a quotient has more than its dividend.
+/// The decimal places that a quotient has beyond those of its dividend.
 const QUOTIENT_PLACES: u32 = 15;
 
 /// A number. Equal values are equal, however they were written.
 #[derive(Clone, Debug)]
 pub(crate) enum Number {
-    /// Digits, and how many of them stand behind the point: nearly all numbers, without an allocation.
+    /// The digits, and how many of them follow the point. This holds nearly all numbers without allocating.
     Small(i128, u32),
     Large(BigDecimal),
 }
@@ -26,7 +25,7 @@ pub(crate) enum Number {
 impl Number {
     pub(crate) const ZERO: Self = Self::Small(0, 0);
 
-    /// A number of the input, which has a limit to its length. Sums may be longer.
+    /// Parses a number of the input, whose length is limited. Sums may be longer.
     pub(crate) fn of_input(text: &[u8]) -> Result<Self> {
         if text.len() > DIGITS_MAX {
             return Err(Error::bad_record(format!(
@@ -43,7 +42,7 @@ impl Number {
         number.ok_or_else(|| Error::bad_record(format!("not a number: {}", excerpt(text))))
     }
 
-    /// The digits and the scale of up to 19 characters like `-1.50`, with this decimal mark.
+    /// Returns the digits and the scale of up to 19 characters like `-1.50`, with this decimal mark.
     #[inline]
     pub(crate) fn digits(text: &[u8], mark: u8) -> Option<(i128, u32)> {
         let unsigned = text.strip_prefix(b"-").unwrap_or(text);
@@ -65,7 +64,7 @@ impl Number {
     }
 
     fn any(text: &str) -> Option<Self> {
-        // The grammar is that of doubles: the library takes underscores and signs behind the point too.
+        // Accept only the grammar of doubles: the library also takes underscores, and signs after the point.
         text.parse::<f64>().ok()?;
         let exponent = text
             .split_once(['e', 'E'])
@@ -95,7 +94,7 @@ impl Number {
         }
     }
 
-    /// The quotient, rounded half away from zero. `count` is not zero.
+    /// Returns the quotient, rounded half away from zero. `count` is not zero.
     pub(crate) fn divided_by(&self, count: u64) -> Self {
         if let Some((digits, scale)) = self.shortest() {
             let (shifted, count) = (
@@ -135,7 +134,7 @@ impl Number {
         small.unwrap_or_else(|| Self::Large(self.large() + other.large()))
     }
 
-    /// The digits of both at one scale, if they fit.
+    /// Returns the digits of both at one scale, if they fit.
     fn aligned(&self, other: &Self) -> Option<(i128, i128, u32)> {
         let (&Self::Small(a, a_scale), &Self::Small(b, b_scale)) = (self, other) else {
             return None;
@@ -177,7 +176,7 @@ impl PartialEq for Number {
 
 impl Eq for Number {}
 
-/// Without an exponent, and without zeros at the end of the fraction.
+/// Formats the number without an exponent, and without zeros at the end of the fraction.
 impl fmt::Display for Number {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some((digits, scale @ ..20)) = self.shortest() else {

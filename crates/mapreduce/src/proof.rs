@@ -1,8 +1,8 @@
-//! How two processes show each other that they hold the secret of a job, or of a group of workers.
+//! The handshake in which two processes prove that they hold the secret of a job, or of a group of workers.
 //!
-//! Whoever reaches the port of a coordinator could otherwise hand in results, and whoever reaches that of a
-//! worker could read what it keeps. So before the first frame both sides prove it, over fresh random numbers
-//! of both and over what the connection is for:
+//! Without it, anyone who reaches a coordinator's port could submit results, and anyone who reaches a
+//! worker's could read its map outputs. So before the first frame both sides send a MAC over fresh nonces of
+//! both, and over the connection's purpose:
 //!
 //! ```text
 //! dialer   -> "kvorum-m" | version u8 | nonce 32
@@ -23,10 +23,10 @@ const VERSION: u8 = 1;
 const NONCE_BYTES: usize = 32;
 const ACCEPTED: u8 = 1;
 
-/// Proves itself to the process at the other end, and has it prove itself.
+/// Performs the dialer's side of the handshake.
 ///
 /// # Errors
-/// If the connection ends, or the other side does not hold the secret or is there for something else.
+/// If the connection ends, or the other side has another secret or another purpose.
 pub(crate) fn dial(
     secret: &Secret,
     stream: &mut (impl Read + Write),
@@ -52,7 +52,7 @@ pub(crate) fn dial(
     Ok(())
 }
 
-/// The other side of [`dial`].
+/// Performs the acceptor's side of the handshake.
 ///
 /// # Errors
 /// If the connection ends, or the other side does not hold the secret.
@@ -88,7 +88,7 @@ mod tests {
 
     use super::*;
 
-    /// What the dialer and the acceptor come to.
+    /// Runs a handshake, and returns the results of the dialer and of the acceptor.
     fn meet(
         dialer: &Secret,
         purpose: &str,

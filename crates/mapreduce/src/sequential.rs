@@ -1,7 +1,7 @@
-//! A job in one process, in memory, with nothing clever: the twin that the engine's output is compared with.
+//! A simple job in one process and in memory: the reference that tests compare the engine's output with.
 //!
-//! It reads the splits in order, maps every record, sorts what was emitted by key, keeping the order of
-//! emission, and reduces key after key. No spill, no combiner, no partitions on disk.
+//! It reads the splits in order, maps every record, sorts the pairs stably by key, and reduces key after key.
+//! No spill, no combiner, no partitions on disk.
 
 use std::collections::BTreeMap;
 
@@ -51,10 +51,10 @@ impl ValueSource for Listed<'_> {
     }
 }
 
-/// The whole output of an app over these inputs, as one file.
+/// Returns the whole output of an app over these inputs, as one file.
 ///
 /// # Errors
-/// As the engine's attempts; a bad record ends it.
+/// In the same cases as the engine's attempts, and at any bad record.
 pub fn run(
     app: &App,
     inputs: &[String],
@@ -112,7 +112,7 @@ pub fn run(
     Ok(lines.0)
 }
 
-/// An app by its name.
+/// Returns an app by its name.
 ///
 /// # Errors
 /// If there is none.

@@ -1,11 +1,10 @@
-//! What the coordinator and its workers say to each other.
+//! The protocol between the coordinator and its workers.
 //!
 //! A connection is a stream of frames in both directions, over TCP. First both sides prove that they hold the
-//! secret of the job (`secret`). A frame is the length of its text as a little-endian u32, and the text: one
-//! JSON document, a message as below. The worker opens with `hello`, then it says `ask` whenever it has
-//! nothing to do, and how its attempt does. All else comes from the coordinator when there is something to
-//! say. The end of the connection is the end of the worker for the coordinator; for the worker it is the end
-//! of the job, or of this coordinator of it.
+//! secret of the job (`proof`). A frame is the length of its text as a little-endian u32, and the text: one
+//! JSON message as below. The worker opens with `hello`, then sends `ask` whenever it is idle, and reports on
+//! its attempt. The coordinator sends its messages as needed. For the coordinator, the end of the connection
+//! is the end of the worker; for the worker it is the end of the job, or of this coordinator.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -21,14 +20,14 @@ use crate::counters::Counters;
 use crate::input::split::Split;
 use crate::job::Job;
 
-/// Both sides must speak the same version.
+/// The protocol version, which must be the same on both sides.
 pub(crate) const VERSION: u32 = 4;
 /// The revision of the rules for reading tables. Revision 1 adds dates, placeholders and `--skip-totals`.
 pub(crate) const TABLE_RULES: u32 = 1;
-/// A longer frame is refused: not even a job of a hundred thousand maps has one.
+/// The size limit of a frame. Even a job of a hundred thousand maps stays below it.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// From a worker.
+/// A message from a worker.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ToCoordinator {
@@ -38,7 +37,7 @@ pub(crate) enum ToCoordinator {
         #[serde(default)]
         table_rules: u32,
         pid: u32,
-        /// Where it serves the outputs of its maps; empty if they lie where all can read them.
+        /// The address that serves the worker's map outputs; empty if all workers can read them directly.
         place: String,
     },
     Ask,
@@ -57,7 +56,7 @@ pub(crate) enum ToCoordinator {
         /// Whether another attempt would fail in the same way.
         lasting: bool,
     },
-    /// The log of an attempt so far, in the place of what was sent before.
+    /// The whole log of an attempt so far, which replaces the one sent before.
     Log {
         attempt: AttemptId,
         text: String,
@@ -72,16 +71,16 @@ pub(crate) enum ToCoordinator {
     },
 }
 
-/// What a reduce is to read.
+/// A map output that a reduce must read.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Input {
-    /// Whose output.
+    /// The map attempt that wrote the output.
     pub(crate) attempt: AttemptId,
-    /// Where it is served; empty if it lies where all can read it.
+    /// The address that serves the output; empty if all workers can read it directly.
     pub(crate) place: String,
 }
 
-/// From the coordinator.
+/// A message from the coordinator.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ToWorker {
@@ -91,7 +90,7 @@ pub(crate) enum ToWorker {
     Map {
         attempt: AttemptId,
         split: Split,
-        /// Whether its failure ends the job.
+        /// True if a failure of this attempt ends the job.
         is_last: bool,
     },
     Reduce {
@@ -102,15 +101,14 @@ pub(crate) enum ToWorker {
     Abandon {
         attempt: AttemptId,
     },
-    /// Nobody needs the output of this map attempt any more.
+    /// The output of this map attempt is no longer needed.
     Forget {
         attempt: AttemptId,
     },
     Dismiss,
 }
 
-/// Has the system notice that the other machine is gone: it says nothing itself, and a side that only
-/// listens would wait for ever.
+/// Turns on TCP keep-alive: a side that only listens would otherwise wait for ever for a vanished machine.
 pub(crate) fn watch(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, Duration::from_secs(5))?;
@@ -118,7 +116,6 @@ pub(crate) fn watch(stream: &TcpStream) -> io::Result<()> {
     Ok(sockopt::set_tcp_keepcnt(stream, 3)?)
 }
 
-/// Writes one frame.
 pub(crate) fn send<M: Serialize>(to: &mut impl Write, message: &M) -> io::Result<()> {
     let mut frame = vec![0; 4];
     serde_json::to_writer(&mut frame, message)?;
@@ -142,7 +139,7 @@ pub(crate) fn receive<M: DeserializeOwned>(from: &mut impl Read) -> io::Result<O
     if len > FRAME_BYTES_MAX {
         return Err(io::Error::other(format!("a frame of {len} bytes")));
     }
-    // Grows with what arrives, so that a length alone takes no memory.
+    // The buffer grows as bytes arrive, so that a length alone allocates no memory.
     let mut text = Vec::new();
     if from.take(len as u64).read_to_end(&mut text)? < len {
         return Err(io::ErrorKind::UnexpectedEof.into());

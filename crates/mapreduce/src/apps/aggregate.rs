@@ -17,7 +17,7 @@ impl Map for Count {
     }
 }
 
-/// The value of a record as a number. The refusal says what a table of this look needs.
+/// Parses a record's value as a number. The error suggests the flags that such a table needs.
 pub(super) fn number_of(record: &Record<'_>) -> Result<Number> {
     Number::of_input(record.value).map_err(|error| {
         let value = record.value.trim_ascii();
@@ -45,7 +45,7 @@ pub(super) fn number_of(record: &Record<'_>) -> Result<Number> {
     })
 }
 
-/// Passes the terms of sums on, once they were looked at.
+/// The map of `sum`: validates each number and passes it on.
 pub(super) struct Terms;
 
 pub(super) fn terms(_: &Setup) -> Result<Terms> {
@@ -55,14 +55,14 @@ pub(super) fn terms(_: &Setup) -> Result<Terms> {
 impl Map for Terms {
     fn map(&mut self, record: &Record<'_>, out: &mut Emit<'_>) -> Result<()> {
         match number_of(record)? {
-            // The table saturates; numbers that could get there go the long way.
+            // The in-memory table of sums saturates, so large numbers bypass it.
             Number::Small(small @ 0..0x1_0000_0000, 0) => out.sum(record.key, small as u64),
             _ => out.pair(record.key, record.value),
         }
     }
 }
 
-/// The same for the smallest and the largest, which may be infinite.
+/// The map of `min` and `max`: validates each number, which may be infinite, and passes it on.
 pub(super) struct Bounds;
 
 pub(super) fn bounds(_: &Setup) -> Result<Bounds> {
@@ -84,7 +84,7 @@ pub(super) fn sum(_: &Setup) -> Result<Sum> {
 
 impl Reduce for Sum {
     fn reduce(&mut self, key: &[u8], values: &mut Values<'_>, out: &mut Emit<'_>) -> Result<()> {
-        // Counts are added up apart, at the speed of integers. No key has the 10^20 that would overflow.
+        // Counts are added up separately, as integers. No key has the 10^20 values that would overflow.
         let (mut counts, mut others) = (0i128, None);
         while let Some(value) = values.next()? {
             match function::count(value) {
@@ -123,7 +123,7 @@ impl Reduce for Extreme {
             let better = best.as_ref().is_none_or(|(best, text)| {
                 let order = measure.cmp(best);
                 let order = if self.largest { order.reverse() } else { order };
-                // Equal numbers, "1" and "1.0": the lesser text, whatever the order of arrival.
+                // Of equal numbers, like "1" and "1.0", keep the lesser text, whatever their order.
                 order.then_with(|| value.cmp(text)).is_lt()
             });
             if better {
@@ -134,7 +134,7 @@ impl Reduce for Extreme {
     }
 }
 
-/// A decimal number, for comparing alone: what is kept is its text.
+/// A decimal number that is only compared. The output has its original text.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Measure {
     BelowAll,

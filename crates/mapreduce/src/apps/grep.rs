@@ -24,7 +24,7 @@ impl Map for Matches {
         use std::fmt::Write as _;
         if self.pattern.is_match(record.value) {
             self.place.clear();
-            // Offsets of one width, so that the order of keys is that of the file.
+            // Pad offsets to one width, so that the keys sort in the order of the file.
             let _ = write!(self.place, "{}:{:012}", record.source, record.offset);
             out.pair(self.place.as_bytes(), record.value)?;
         }
@@ -32,7 +32,7 @@ impl Map for Matches {
     }
 }
 
-/// Passes all pairs on.
+/// A reduce that passes all pairs on.
 pub(super) struct All;
 
 pub(super) fn all(_: &Setup) -> Result<All> {

@@ -10,7 +10,7 @@ use crate::app::App;
 use crate::input::format::Format;
 use crate::table::query::Operation;
 
-/// All of them.
+/// Returns all built-in apps.
 #[must_use]
 pub fn built_in() -> Vec<App> {
     let mut apps = of_text();

@@ -1,9 +1,9 @@
-//! Lines in order. The work is done by the shuffle: keys are spread by sampled ranges and merged.
+//! Sorts lines. The shuffle does the work: keys are partitioned by sampled ranges and merged.
 
 use crate::error::Result;
 use crate::function::{Emit, Map, Record, Reduce, Setup, Values};
 
-/// Each line as a key.
+/// A map that emits each line as a key.
 pub(super) struct Keys;
 
 pub(super) fn keys(_: &Setup) -> Result<Keys> {
@@ -16,7 +16,7 @@ impl Map for Keys {
     }
 }
 
-/// Each key as often as it has values.
+/// A reduce that writes each key as often as it has values.
 pub(super) struct Repeated;
 
 pub(super) fn repeated(_: &Setup) -> Result<Repeated> {
@@ -32,9 +32,9 @@ impl Reduce for Repeated {
     }
 }
 
-/// Each key once.
+/// A reduce that writes each key once.
 pub(super) struct Distinct {
-    /// As a combiner it emits the key as it was given, tabs and all.
+    /// True in a combiner, which must emit the key unchanged, including its tabs.
     as_pairs: bool,
 }
 

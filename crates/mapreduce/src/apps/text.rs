@@ -1,7 +1,7 @@
-//! Words: counting them, and in which files they are.
+//! Apps on words: word count and inverted index.
 //!
-//! A word is a maximal run of letters: bytes of ASCII by a table, everything else as Unicode says
-//! (`Alphabetic`). A combining mark belongs to the word before it. What is not UTF-8 separates words.
+//! A word is a maximal run of letters: ASCII by a table, everything else by Unicode's `Alphabetic`. A
+//! combining mark belongs to the word before it. Invalid UTF-8 separates words.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 use crate::error::Result;
 use crate::function::{Emit, Map, Record, Reduce, Setup, Values};
 
-/// What a byte is: 0 separates, 1 is a letter, 2 needs a look at what follows.
+/// The class of each byte: 0 separates words, 1 is a letter, 2 depends on the following bytes.
 const CLASS: [u8; 256] = classes();
 
 const fn classes() -> [u8; 256] {
@@ -27,7 +27,7 @@ const fn classes() -> [u8; 256] {
     classes
 }
 
-/// The letter that starts at `at` and is not ASCII: its length, or 0 if there is no letter.
+/// Returns the length of the non-ASCII letter that starts at `at`, or 0 if there is none.
 fn wide_letter(text: &[u8], at: usize, in_word: bool) -> usize {
     let len = match text[at] {
         0xc2..=0xdf => 2,
@@ -82,8 +82,8 @@ impl Map for Words {
     }
 }
 
-/// Remembers which words of the present file were emitted, up to some size: more pairs than needed do no
-/// harm, the reduce takes each file once.
+/// The map of the inverted index. It remembers the current file's emitted words up to a size limit;
+/// duplicates beyond that are harmless, since the reduce lists each file once.
 pub(super) struct Index {
     file: String,
     seen: BTreeSet<Vec<u8>>,
@@ -119,7 +119,7 @@ impl Map for Index {
 }
 
 pub(super) struct Files {
-    /// As a combiner it emits each file as a pair of its own.
+    /// True in a combiner, which emits each file as a pair of its own.
     as_pairs: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The keys with the largest numbers.
 //!
-//! Each map keeps its own best and hands them over at its end, under one key, so that one reduce sees all of
-//! them. A key that occurs in several records stands with its largest number.
+//! Each map keeps its own top keys and emits them at its end, under one key, so that one reduce sees all of
+//! them. A key that occurs in several records counts with its largest number.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,10 +11,10 @@ use crate::error::{Error, Result};
 use crate::function::{Emit, Map, Record, Reduce, Setup, Values, split_pair};
 use crate::number::Number;
 
-/// No more than this: the best are held in memory.
+/// The largest `k`, since the top keys are held in memory.
 const K_MAX: usize = 1_000_000;
 
-/// The best so far, in the order of the output: the largest number first, then the lesser key.
+/// The top keys so far, in the order of the output: the largest number first, then the lesser key.
 struct Best {
     k: usize,
     ranked: BTreeSet<(Reverse<Number>, Vec<u8>)>,

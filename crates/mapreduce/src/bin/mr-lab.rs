@@ -1,5 +1,5 @@
-//! The apps of the course's first lab, for its scenarios: they watch who works at what, sleep and crash; and
-//! one that panics. The built-in apps are there too.
+//! Test apps for the scenarios of the 6.824 course's first lab: they observe parallelism, sleep, crash or
+//! panic. The built-in apps are included too.
 
 use std::fs;
 use std::path::PathBuf;
@@ -52,8 +52,8 @@ fn main() -> ExitCode {
     ])
 }
 
-/// Processes that are in the same phase now, this one included, told by files with their ids; this one
-/// sleeps for a second meanwhile.
+/// Counts the processes in the same phase, including this one, by their marker files. Sleeps for a second
+/// meanwhile.
 fn at_work_with(phase: &str) -> Result<usize> {
     let io = |source| Error::Io {
         what: "marker".to_owned(),
@@ -80,7 +80,7 @@ fn at_work_with(phase: &str) -> Result<usize> {
     Ok(alive)
 }
 
-/// Chance that differs from process to process: these apps are meant to be unpredictable.
+/// Returns a generator with a different seed in each process: these apps are meant to be unpredictable.
 fn dice() -> Prng {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -281,7 +281,7 @@ impl Map for Fragile {
     }
 }
 
-/// A third of the calls ends the process, a third takes up to ten seconds.
+/// Exits the process in a third of the calls, and sleeps for up to ten seconds in another third.
 fn crash_or_sleep() {
     let mut dice = dice();
     match dice.below(1000) {

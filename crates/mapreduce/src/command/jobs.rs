@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::store::jobs::{Finish, Seen, inspect, kill, look, look_for, names};
 use crate::store::{BRIEFLY, JobId, StoreOptions};
 
-/// All jobs.
+/// The options of `mr list`.
 #[derive(Args)]
 pub(crate) struct ListOptions {
     #[command(flatten)]
@@ -24,7 +24,7 @@ pub(crate) struct ListOptions {
     json: bool,
 }
 
-/// One job.
+/// The options of `mr status`.
 #[derive(Args)]
 pub(crate) struct StatusOptions {
     /// The name of the job
@@ -36,7 +36,7 @@ pub(crate) struct StatusOptions {
     json: bool,
 }
 
-/// One job, which is to end.
+/// The options of `mr kill`.
 #[derive(Args)]
 pub(crate) struct KillOptions {
     /// The name of the job
@@ -105,7 +105,7 @@ pub(super) fn json(value: &impl Serialize) -> Result<String> {
     Ok(text + "\n")
 }
 
-/// A job in one line.
+/// Formats a job as one line.
 fn line(seen: &Seen) -> String {
     let Some(standing) = &seen.standing else {
         return format!("{:28} {:10}", seen.job, seen.state);

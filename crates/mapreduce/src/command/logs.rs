@@ -15,7 +15,7 @@ use crate::store::jobs::look;
 use crate::store::{BRIEFLY, JobId, StoreOptions};
 use crate::{host, keys, objects};
 
-/// One job, of this machine or of a cluster.
+/// The options of `mr logs`, for a job of this machine or of a cluster.
 #[derive(Args)]
 #[command(mut_arg("cluster", |cluster| cluster.required(false)))]
 pub(crate) struct LogsOptions {

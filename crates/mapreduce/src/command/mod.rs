@@ -1,5 +1,5 @@
-//! The command line of MapReduce: jobs, workers, apps. kvorum has it as `kvorum mr`; a program with
-//! apps of its own has it as its own, by [`main`].
+//! The command line of MapReduce: jobs, workers, apps. kvorum offers it as `kvorum mr`; a program with its
+//! own apps gets it through [`main`].
 
 mod jobs;
 mod logs;
@@ -86,8 +86,7 @@ struct WorkerOptions {
     job: Option<PathBuf>,
     #[command(flatten)]
     site: SiteOptions,
-    /// Directory for this worker's map output. Give each worker its own directory, best on its own
-    /// disk
+    /// Directory for this worker's map output. Give each worker its own directory, ideally on its own disk
     #[arg(long, value_name = "DIR", default_value = "./kvorum-mr-worker")]
     dir: PathBuf,
 }
@@ -107,8 +106,8 @@ struct Program {
     options: Options,
 }
 
-/// The whole of a program that has apps of its own: parses the command line and runs it. The built-in apps
-/// are there too.
+/// The entry point of a program with its own apps: parses the command line and runs it. The built-in apps are
+/// included.
 ///
 /// ```no_run
 /// # use kvorum_mapreduce::{App, Emit, Map, Record, Reduce, Result, Values};
@@ -137,11 +136,11 @@ pub fn main(apps: Vec<App>) -> ExitCode {
     })
 }
 
-/// Runs a command. `prefix` are the words that stand before it on the command line of this program: workers
-/// are started by them.
+/// Runs a command. `prefix` holds the arguments before it on this program's command line, with which workers
+/// are started.
 ///
 /// # Errors
-/// For people: what did not work, and where.
+/// With a message that says what failed, and where.
 pub fn run(options: Options, mut apps: Vec<App>, prefix: &[&str]) -> Result<ExitCode> {
     for app in crate::apps::built_in() {
         if apps.iter().all(|own| own.name != app.name) {
@@ -212,7 +211,7 @@ fn show_apps(apps: &[App], json: bool) -> Result<ExitCode> {
     print(&text)
 }
 
-/// Writes to the standard output; a closed pipe is the reader's business.
+/// Writes to standard output. A closed pipe is not an error.
 fn print(text: &str) -> Result<ExitCode> {
     match std::io::stdout().write_all(kvorum_client::printable(text).as_bytes()) {
         Ok(()) => Ok(ExitCode::SUCCESS),

@@ -29,7 +29,7 @@ use crate::worker::serve::LOCAL_PURPOSE;
 use kvorum_base::words::counted;
 use kvorum_secret::Secret;
 
-/// What a job is.
+/// The options of `mr run`.
 #[derive(Args)]
 #[command(after_long_help = "Examples:\n  \
     run --app wc --input 'books/*.txt' --output out --reducers 10\n  \
@@ -47,14 +47,14 @@ pub(crate) struct Options {
     /// Built-in app to run; `apps` lists them
     #[arg(long, value_name = "NAME", conflicts_with_all = ["map", "reduce", "combine"])]
     app: Option<String>,
-    /// A command that turns input lines into lines KEY TAB VALUE. Without --reduce, its lines are the
+    /// Shell command that turns input lines into lines KEY TAB VALUE. Without --reduce, its lines are the
     /// output, in one file for each map task
     #[arg(long, value_name = "COMMAND")]
     map: Option<String>,
-    /// A command that turns sorted lines KEY TAB VALUE into output lines
+    /// Shell command that turns sorted lines KEY TAB VALUE into output lines
     #[arg(long, value_name = "COMMAND", requires = "map")]
     reduce: Option<String>,
-    /// A command like --reduce that runs on parts of the map output
+    /// Shell command like --reduce that pre-aggregates parts of the map output before the reduce
     #[arg(long, value_name = "COMMAND", requires = "reduce")]
     combine: Option<String>,
     /// Take the first N tab-separated fields of the map's lines as the key, and sort by all of them
@@ -81,12 +81,12 @@ pub(crate) struct Options {
     /// on small inputs]
     #[arg(long, value_name = "N")]
     reducers: Option<u32>,
-    /// Number of worker processes [default: the number of processors]. With 0, the job waits for
-    /// workers that you start. With --cluster, the job starts no workers and uses the number only
-    /// to split the input into tasks
+    /// Number of worker processes [default: the number of CPUs]. With 0, the job waits for workers that you
+    /// start. With --cluster, the job starts no workers and uses the number only to split the input into
+    /// tasks
     #[arg(long, value_name = "N")]
     workers: Option<u32>,
-    /// Record format of the input: lines, whole (files), kv (KEY TAB VALUE), json (lines)
+    /// Record format of the input: lines, whole (one record per file), kv (KEY TAB VALUE), json (JSON Lines)
     #[arg(long)]
     format: Option<Format>,
     #[command(flatten)]
@@ -117,13 +117,12 @@ pub(crate) struct Options {
     /// Seconds that a task may run without progress while its worker is alive
     #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = parse_seconds)]
     stall: u64,
-    /// Do not start backup attempts for tasks that take much longer than the others
+    /// Do not start a second, speculative attempt for tasks that take much longer than the others
     #[arg(long)]
     no_backups: bool,
     #[command(flatten)]
     site: SiteOptions,
-    /// Resume the unfinished job in --output. If there is no such job and you name a program, start
-    /// the job
+    /// Resume the unfinished job in --output. If there is none and you give --app or --map, start a new job
     #[arg(long)]
     resume: bool,
     /// Print the report as JSON, and no progress
@@ -163,7 +162,7 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
     let begun = if let Some(given) = resumed.filter(|_| folder.exists()) {
         let mut begun = host::resume(&output)?;
         resume::check(&given, &begun.job)?;
-        // Maps that are done would have come to the same with a higher limit.
+        // Raising the limit is safe: finished maps would have had the same result with it.
         begun.job.bad_records_max = begun.job.bad_records_max.max(skip_bad);
         begun
     } else {
@@ -185,7 +184,7 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
     }
 }
 
-/// A job with the workers of a cluster. If `resumed`, goes on with the one in that output, if there is one.
+/// Runs a job with the workers of a cluster. With `resumed`, continues the job in that output, if any.
 fn run_shared(
     site: &Site,
     request: Option<Request>,
@@ -212,8 +211,7 @@ fn run_shared(
     shared::run(begun, &id, site, progress)
 }
 
-/// Puts a directory in the place of a URL of keys: the job has its record there, and the results as files.
-/// Returns the URL.
+/// Replaces a `kv://` output by a local directory for the job's record and result files. Returns the URL.
 fn folder_of_keys(output: &mut PathBuf) -> String {
     let url = output.to_string_lossy().into_owned();
     *output = host::folder_named_after(&url);
@@ -270,7 +268,7 @@ fn given(options: &Options) -> Given {
     }
 }
 
-/// The request behind the flags, `None` if they name no program; and where it is to be run.
+/// Splits the flags into the job request, `None` if they name no program, and the options of its cluster.
 fn request(options: Options, workers: u32) -> Result<(Option<Request>, SiteOptions)> {
     let Some(program) = program(&options) else {
         return Ok((None, options.site));
@@ -321,7 +319,7 @@ fn show(report: &Report, json: bool, quiet: bool) -> Result<ExitCode> {
     }
 }
 
-/// A report for people.
+/// Formats a report as text.
 pub(crate) fn describe(report: &Report) -> String {
     let mut text = String::new();
     let _ = writeln!(
@@ -341,7 +339,6 @@ pub(crate) fn describe(report: &Report) -> String {
     text
 }
 
-/// A line for each counter.
 pub(crate) fn put_counters(text: &mut String, counters: &Counters) {
     for (name, sum) in counters.iter() {
         let _ = writeln!(text, "  {name:24} {sum}");
@@ -359,7 +356,6 @@ fn parse_param(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// A number of bytes, at least one.
 fn parse_size(text: &str) -> Result<u64, String> {
     kvorum_base::size::parse_size(text, 1..=u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! Where the jobs of a cluster are, and who may take part in them.
+//! The flags that name a cluster for jobs, and the secret of its workers.
 
 use std::path::PathBuf;
 
@@ -9,11 +9,11 @@ use crate::host::shared::Site;
 use crate::store::StoreOptions;
 use kvorum_secret::Secret;
 
-/// What coordinators and workers of a cluster know of each other, and how they are reached. Without
-/// `--cluster` a job is one of this machine.
+/// How the coordinators and workers of a cluster find and authenticate each other. Without `--cluster`, a job
+/// runs on this machine.
 #[derive(Args)]
 pub(crate) struct SiteOptions {
-    /// Use a cluster: give client or HTTP addresses of its nodes or routers
+    /// Run in a cluster: client or HTTP addresses of its nodes or routers
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     cluster: Vec<String>,
     /// Log in as this user, with --password [default: default]
@@ -37,7 +37,7 @@ pub(crate) struct SiteOptions {
 }
 
 impl SiteOptions {
-    /// The site; `None` without a cluster.
+    /// Returns the cluster's settings; `None` without `--cluster`.
     pub(crate) fn site(self) -> Result<Option<Site>> {
         if self.cluster.is_empty() {
             return Ok(None);

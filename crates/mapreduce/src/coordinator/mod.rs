@@ -1,17 +1,17 @@
-//! The coordinator: who works at what, who has won, what may be shown to the world.
+//! The coordinator: it assigns tasks, chooses each task's winning attempt, and decides when outputs appear.
 //!
-//! Pure: events in, one ordered list of effects out, as everywhere in kvorum. It owns no file, socket or
-//! clock; a life of it is replayed from its events, and the simulation does so with workers that crash,
+//! It is pure: events in, one ordered list of effects out, as everywhere in kvorum. It owns no file, socket
+//! or clock. A run can be replayed from its events, and the simulation does so with workers that crash,
 //! pause, crawl and repeat themselves.
 //!
 //! Four rules carry it:
 //!
-//! - **The record decides.** The first attempt that reports is chosen as its task's winner; the choice is
-//!   recorded; only when the record is durable does anything rest on it: the start of the reduces, the
+//! - **The record decides.** The first attempt that reports is chosen as its task's winner, and the choice is
+//!   recorded. Nothing depends on it until the record is durable: neither the start of the reduces nor the
 //!   rename of an output. A coordinator that takes over reads the records and can only repeat what they
 //!   decided.
-//! - **A refused record is the end.** Coordinators of one job write their records into one row of places,
-//!   each of which is written once. Who finds a place taken has been replaced, and does nothing any more.
+//! - **A refused record is the end.** The coordinators of one job append their records to one log, in which
+//!   each position is written once. A coordinator that finds its position taken has been replaced, and stops.
 //! - **A lost lease is final.** A worker that was silent for too long has lost its attempt. Its files are
 //!   removed, so its report, should it wake up, is refused even if nobody else has finished.
 //! - **Counters belong to winners.** A task's counters are those of its winner; totals are sums over tasks.
@@ -37,15 +37,15 @@ use kvorum_base::Planted;
 /// What a worker is doing, as far as is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Doing {
-    /// It waits for something to do.
+    /// The worker waits for a task.
     Nothing,
-    /// It runs this attempt.
+    /// The worker runs this attempt.
     Attempt(AttemptId),
-    /// It lost or ended its attempt and has not asked for another.
+    /// The worker lost or ended its attempt, and has not asked for another.
     Unknown,
 }
 
-/// The coordinator of one job, in one of its lives.
+/// The coordinator of one job, in one epoch: from its start or takeover to its end.
 ///
 /// Invariants, collected in [`Coordinator::check`]: a waiting worker is in `waiting` once; an attempt runs
 /// on a worker that is known to run it; reduces run only while every map has a durable winner, or ran
@@ -57,11 +57,11 @@ pub struct Coordinator {
     planted: Planted,
     maps: Vec<Task>,
     reduces: Vec<Task>,
-    /// Kept beside the tasks so that no event costs a walk over all of them.
+    /// The number of committed maps, cached so that no event needs a walk over all tasks.
     maps_done: usize,
     first_open: [usize; 2],
     workers: BTreeMap<WorkerId, Doing>,
-    /// Where workers serve the outputs of their maps, those that do.
+    /// The addresses at which workers serve their map outputs, for those that do.
     places: BTreeMap<WorkerId, String>,
     /// Workers with nothing to do, in the order in which they asked.
     waiting: VecDeque<WorkerId>,
@@ -73,24 +73,24 @@ pub struct Coordinator {
     backups: u32,
     issued: RecordSeq,
     recorded: RecordSeq,
-    /// Choices whose record is on its way, in the order of their numbers.
+    /// The chosen winners whose records are not durable yet, in the order of their sequence numbers.
     chosen: VecDeque<(RecordSeq, AttemptId)>,
     epoch_seq: RecordSeq,
-    /// How long winners took, for the median that backups are measured by.
+    /// How long winning attempts took. Their median decides when a slow task gets a backup attempt.
     durations: Vec<u64>,
-    /// Only a planted bug ever puts something here.
+    /// The counters of lost attempts. Empty unless a bug is planted.
     leaked: Counters,
     sealing: bool,
     outcome: Option<Outcome>,
 }
 
 impl Coordinator {
-    /// A coordinator for a job of so many maps and reduces, which takes over from the lives that left
-    /// these records (none: it is the first). Nothing is handed out before its own epoch is durable: two
-    /// lives with one epoch would name the files of different attempts alike.
+    /// Creates a coordinator for a job, which takes over from those that left `records` (none for the first).
+    /// It assigns nothing before its own epoch is durable: two coordinators with one epoch would give the
+    /// files of different attempts the same names.
     ///
     /// # Panics
-    /// If there is no map, no reduce, or a record speaks of a task that does not exist.
+    /// If there is no map, no reduce, or a record names a task that does not exist.
     #[must_use]
     pub fn new(
         (maps, reduces): (u32, u32),
@@ -167,7 +167,7 @@ impl Coordinator {
         }
     }
 
-    /// One event in; what follows from it is appended to `effects`.
+    /// Handles one event, and appends the resulting effects to `effects`.
     pub fn step(&mut self, event: Event, effects: &mut Vec<Effect>) {
         if self.outcome.is_some() {
             return;
@@ -197,7 +197,7 @@ impl Coordinator {
                 lasting,
             } => {
                 self.ended(worker, attempt);
-                // An attempt that has lost its task has no say any more.
+                // Only an attempt that still holds its task can fail the job.
                 let ends_job = lasting && self.task(attempt.task).attempt(attempt).is_some();
                 self.give_up(attempt, &error, effects);
                 if ends_job {
@@ -228,7 +228,7 @@ impl Coordinator {
         self.hand_out(effects);
     }
 
-    /// How far the job is.
+    /// Returns the job's progress.
     #[must_use]
     pub fn status(&self) -> Status {
         let running = |tasks: &[Task]| tasks.iter().map(|task| task.running.len()).sum::<usize>();
@@ -254,19 +254,19 @@ impl Coordinator {
         }
     }
 
-    /// The winner of each reduce, once it is durable.
+    /// Returns the winner of each reduce, once it is durable.
     pub fn winners(&self) -> impl Iterator<Item = Option<AttemptId>> {
         self.reduces.iter().map(Task::winner)
     }
 
-    /// The durable winners of the maps, with what each has counted.
+    /// Returns the durable winners of the maps, with their counters.
     pub fn map_winners(&self) -> impl Iterator<Item = (AttemptId, &Counters)> {
         self.maps
             .iter()
             .filter_map(|map| Some((map.winner()?, &map.counters)))
     }
 
-    /// Whether one more failure of this task ends the job.
+    /// Returns true if one more failure of this task ends the job.
     #[must_use]
     pub fn is_at_last_attempt(&self, id: TaskId) -> bool {
         self.tasks(id.phase)
@@ -274,7 +274,7 @@ impl Coordinator {
             .is_some_and(|task| task.failures + 1 >= self.rules.attempts_max)
     }
 
-    /// Where the output of this map attempt is served, if it has won and its worker keeps it.
+    /// Returns the address that serves this map attempt's output, if it has won and its worker keeps it.
     #[must_use]
     pub fn place_of(&self, map: AttemptId) -> Option<&str> {
         let task = self.maps.get(map.task.index as usize)?;
@@ -282,13 +282,13 @@ impl Coordinator {
         (stands && !task.place.is_empty()).then_some(&task.place)
     }
 
-    /// Which life of the job's coordinator this is, from 1.
+    /// Returns this coordinator's epoch: 1 for the job's first, and higher after each takeover.
     #[must_use]
     pub fn epoch(&self) -> u32 {
         self.epoch
     }
 
-    /// What this worker is known to work at.
+    /// Returns the attempt that this worker is known to run.
     #[must_use]
     pub fn at_work(&self, worker: WorkerId) -> Option<AttemptId> {
         match self.workers.get(&worker) {
@@ -297,13 +297,13 @@ impl Coordinator {
         }
     }
 
-    /// How the job ended, if it did.
+    /// Returns how the job ended, if it did.
     #[must_use]
     pub fn outcome(&self) -> Option<&Outcome> {
         self.outcome.as_ref()
     }
 
-    /// The invariants.
+    /// Checks the invariants.
     ///
     /// # Panics
     /// If one does not hold.
@@ -395,7 +395,7 @@ impl Coordinator {
         let holds_lease = took.is_some();
         let wins_by_bug = late || unfenced && task.state == State::Open;
         if !holds_lease && !wins_by_bug {
-            // It lost its lease, another one won, or it is reported twice. The winner's own second
+            // The attempt lost its lease, another one won, or it is reported twice. The winner's own second
             // report must not remove the winner's files.
             if task.state != State::Chosen(id) && task.winner() != Some(id) {
                 effects.push(Effect::Discard(id));
@@ -430,7 +430,7 @@ impl Coordinator {
         self.chosen.push_back((seq, id));
     }
 
-    /// An attempt is over without a result: its files go, and its failure is counted.
+    /// Ends a failed attempt: discards its files, and counts the failure.
     fn give_up(&mut self, id: AttemptId, error: &str, effects: &mut Vec<Effect>) {
         let keep = self.planted.has(bugs::LOST_COUNTERS_KEPT);
         let attempts_max = self.rules.attempts_max;
@@ -468,8 +468,8 @@ impl Coordinator {
         }
         self.reopened(id.task);
         effects.push(Effect::Discard(id));
-        // A place that is gone takes all of its outputs along. Found out one by one, each would cost another
-        // attempt at this reduce.
+        // An unreachable worker loses all its map outputs. Finding that out one by one would cost this reduce
+        // an attempt for each.
         let place = self.place_of(input).filter(|_| unreachable);
         let there = |map: &&Task| Some(map.place.as_str()) == place;
         let lost: Vec<AttemptId> = match place {
@@ -492,8 +492,7 @@ impl Coordinator {
         }
     }
 
-    /// The files of a winner are gone: the task is open again, by a record, so that the next life does
-    /// not believe in them either.
+    /// Reopens a task whose winner's files are lost, and records that for the next coordinator.
     fn lose(&mut self, id: AttemptId, error: &str, effects: &mut Vec<Effect>) {
         let attempts_max = self.rules.attempts_max;
         let task = self.task(id.task);
@@ -534,7 +533,7 @@ impl Coordinator {
         self.recorded = self.recorded.max(seq);
         if !self.epoch_is_durable && self.epoch_seq <= seq {
             self.epoch_is_durable = true;
-            // What earlier lives decided and may not have shown yet. Renaming twice is harmless.
+            // Publish the outputs that earlier coordinators decided on. Renaming twice is harmless.
             for task in &self.reduces {
                 if let State::Committed(id) = task.state {
                     effects.push(Effect::Publish(id));
@@ -554,8 +553,8 @@ impl Coordinator {
         }
     }
 
-    /// What was recorded is decided and what was not is nothing: whoever goes on here would show the world
-    /// outputs beside those that the other coordinator decides on.
+    /// Stops this coordinator after a takeover. If it went on, it would publish outputs beside those that the
+    /// other coordinator decides on.
     fn deposed(&mut self, effects: &mut Vec<Effect>) {
         if self.planted.has(bugs::DEPOSED_GOES_ON) {
             self.recorded(self.issued, effects);
@@ -593,13 +592,13 @@ impl Coordinator {
         effects.push(Effect::End(outcome));
     }
 
-    /// This task may have to be given out again.
+    /// Records that this task may have to be assigned again.
     fn reopened(&mut self, id: TaskId) {
         let first = &mut self.first_open[id.phase as usize];
         *first = (*first).min(id.index as usize);
     }
 
-    /// This worker does not run that attempt any more, if it did.
+    /// Records that the worker no longer runs this attempt, if it did.
     fn ended(&mut self, worker: WorkerId, id: AttemptId) {
         if let Some(doing) = self.workers.get_mut(&worker)
             && *doing == Doing::Attempt(id)
@@ -616,8 +615,7 @@ impl Coordinator {
     }
 
     /// # Panics
-    /// If there is no such task: whoever reads ids from outside checks them first, with
-    /// [`Coordinator::knows`].
+    /// If there is no such task: check ids from outside with [`Coordinator::knows`] first.
     fn task(&mut self, id: TaskId) -> &mut Task {
         let tasks = match id.phase {
             Phase::Map => &mut self.maps,
@@ -626,7 +624,7 @@ impl Coordinator {
         &mut tasks[id.index as usize]
     }
 
-    /// Whether the job has such a task.
+    /// Returns true if the job has such a task.
     #[must_use]
     pub fn knows(&self, id: TaskId) -> bool {
         (id.index as usize) < self.tasks(id.phase).len()

@@ -1,4 +1,4 @@
-//! Who gets what, and who has lost it: handing out, leases, backups.
+//! Scheduling: assigning tasks, expiring leases, and starting backup attempts.
 
 use super::task::{Attempt, State, Task};
 use super::{AttemptId, Coordinator, Doing, Effect, Phase, TaskId, WorkerId};
@@ -43,7 +43,7 @@ impl Coordinator {
         }
     }
 
-    /// Gives work to those who wait, as long as there is some.
+    /// Assigns tasks to waiting workers, as long as there are both.
     pub(super) fn hand_out(&mut self, effects: &mut Vec<Effect>) {
         if !self.epoch_is_durable || self.outcome.is_some() {
             return;
@@ -97,7 +97,7 @@ impl Coordinator {
         are_done
     }
 
-    /// The tasks of the present phase: the reduces, once every map has a durable winner.
+    /// Returns the tasks of the present phase: the reduces, once every map has a durable winner.
     fn phase_tasks(&self) -> &[Task] {
         if self.maps_are_done() {
             &self.reduces
@@ -106,7 +106,7 @@ impl Coordinator {
         }
     }
 
-    /// A task that nobody works at, in their order.
+    /// Returns the first task that has neither a winner nor a running attempt.
     fn open_task(&mut self) -> Option<TaskId> {
         let phase = if self.maps_are_done() {
             Phase::Reduce
@@ -122,9 +122,9 @@ impl Coordinator {
         task
     }
 
-    /// The task that has run for longest, if that is long enough for a second try beside it: twice the
-    /// median of those that are done, and not less than the configured minimum (section 3.6 of the
-    /// paper). Nobody ends an attempt because of its backup; the first to report wins.
+    /// Returns the longest-running task, if it deserves a backup attempt: it has run for twice the median of
+    /// the finished ones, and for the configured minimum (section 3.6 of the paper). The original attempt
+    /// keeps running; the first to report wins.
     fn straggler(&self) -> Option<TaskId> {
         if !self.rules.backups {
             return None;

@@ -3,31 +3,31 @@
 use super::types::{AttemptId, TaskId, WorkerId};
 use crate::counters::Counters;
 
-/// A try that is going on.
+/// A running attempt at a task.
 #[derive(Clone, Debug)]
 pub(super) struct Attempt {
     pub(super) id: AttemptId,
     pub(super) worker: WorkerId,
     pub(super) started: u64,
-    /// When its worker was last heard.
+    /// The tick of its worker's last message.
     pub(super) heard: u64,
-    /// When it last got further.
+    /// The tick at which the attempt last made progress.
     pub(super) advanced: u64,
     pub(super) units: u64,
-    /// What it said it had counted so far.
+    /// The counters that the attempt has reported so far.
     pub(super) counters: Counters,
 }
 
-/// Where a task stands.
+/// The state of a task.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum State {
-    /// Nobody has won.
+    /// No attempt has won yet.
     Open,
-    /// The winner is chosen; the record of it is on its way to the disk. Nothing rests on it yet.
+    /// The winner is chosen, but its record is not durable. Nothing depends on it yet.
     Chosen(AttemptId),
     /// The winner is durable.
     Committed(AttemptId),
-    /// Its output stands under its final name. Reduces only.
+    /// The winner's output has its final name. Reduces only.
     Published(AttemptId),
 }
 
@@ -40,9 +40,9 @@ pub(super) struct Task {
     pub(super) state: State,
     pub(super) running: Vec<Attempt>,
     pub(super) failures: u32,
-    /// What the winner counted.
+    /// The counters of the winning attempt.
     pub(super) counters: Counters,
-    /// Where the winner's output is served; empty if every worker can read it by itself.
+    /// The address that serves the winner's output; empty if every worker can read it directly.
     pub(super) place: String,
 }
 
@@ -58,7 +58,7 @@ impl Task {
         }
     }
 
-    /// The winner, if it is durable.
+    /// Returns the winner, if it is durable.
     pub(super) fn winner(&self) -> Option<AttemptId> {
         match self.state {
             State::Committed(id) | State::Published(id) => Some(id),
@@ -74,7 +74,7 @@ impl Task {
         self.running.iter_mut().find(|attempt| attempt.id == id)
     }
 
-    /// Takes an attempt out of those that run.
+    /// Removes an attempt from the running ones, and returns it.
     pub(super) fn take(&mut self, id: AttemptId) -> Option<Attempt> {
         let at = self.running.iter().position(|attempt| attempt.id == id)?;
         Some(self.running.remove(at))

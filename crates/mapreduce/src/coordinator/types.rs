@@ -1,4 +1,4 @@
-//! What the coordinator speaks of: tasks, attempts, events, effects, records.
+//! The coordinator's types: tasks, attempts, events, effects, records.
 
 use std::fmt;
 
@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::counters::Counters;
 
-/// Map or reduce.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
@@ -16,24 +15,22 @@ pub enum Phase {
     Reduce,
 }
 
-/// One piece of work; its index is that of its split, or of its partition.
+/// A map or reduce task. Its index is that of its split, or of its partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct TaskId {
-    /// Map or reduce.
     pub phase: Phase,
-    /// From 0.
     pub index: u32,
 }
 
 impl TaskId {
-    /// The map task of this split.
+    /// Returns the map task of this split.
     #[must_use]
     pub const fn map(index: u32) -> Self {
         let phase = Phase::Map;
         Self { phase, index }
     }
 
-    /// The reduce task of this partition.
+    /// Returns the reduce task of this partition.
     #[must_use]
     pub const fn reduce(index: u32) -> Self {
         let phase = Phase::Reduce;
@@ -50,15 +47,14 @@ impl fmt::Display for TaskId {
     }
 }
 
-/// One try at one task. No two tries of a job, whoever coordinated it, have the same epoch and number:
-/// the files of an attempt are named after it, and nobody else ever writes them.
+/// One attempt at one task. No two attempts of a job have the same epoch and number, even across
+/// coordinators. An attempt's files are named after it, so nothing else ever writes them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct AttemptId {
-    /// The task that is tried.
     pub task: TaskId,
-    /// Which life of the coordinator gave it out.
+    /// The epoch of the coordinator that assigned the attempt.
     pub epoch: u32,
-    /// Within that life.
+    /// The attempt's number within that epoch.
     pub number: u32,
 }
 
@@ -76,11 +72,11 @@ impl fmt::Display for AttemptId {
     }
 }
 
-/// One connection of a worker; never used again.
+/// The id of one connection of a worker; never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct WorkerId(pub u64);
 
-/// The number of a record, from 1, counted from the start of this life.
+/// The sequence number of a record, from 1 in each epoch.
 pub type RecordSeq = u64;
 
 /// Everything that can happen to a coordinator.
@@ -90,80 +86,66 @@ pub enum Event {
     Tick,
     /// This worker has nothing to do.
     Ask(WorkerId),
-    /// An attempt lives. If `units` has grown it also gets on.
+    /// An attempt's heartbeat. If `units` has grown, it has also made progress.
     Progress {
-        /// Who says so.
         worker: WorkerId,
-        /// What it works at.
         attempt: AttemptId,
         /// Records or bytes done, in the attempt's own measure.
         units: u64,
-        /// What it has counted so far; for display alone.
+        /// The attempt's counters so far; only for display.
         counters: Counters,
     },
     /// An attempt is finished and its files are complete; a reduce's are synced.
     Done {
-        /// Who says so.
         worker: WorkerId,
-        /// What is finished.
         attempt: AttemptId,
-        /// What it counted.
         counters: Counters,
     },
     /// An attempt failed.
     Failed {
-        /// Who says so.
         worker: WorkerId,
-        /// What failed.
         attempt: AttemptId,
-        /// Why.
         error: String,
-        /// Whether another attempt would fail in the same way: then the job ends.
+        /// True if another attempt would fail in the same way: then the job ends.
         lasting: bool,
     },
     /// A reduce cannot read the output of a map: it is gone or damaged.
     InputLost {
-        /// Who says so.
         worker: WorkerId,
         /// The reduce, which ends.
         attempt: AttemptId,
-        /// The map attempt whose output it is.
+        /// The map attempt whose output is lost.
         input: AttemptId,
-        /// Why.
         error: String,
-        /// Whether the place where it lies could not be reached: then nothing else there can be, either.
+        /// True if the worker that serves the output is unreachable, so that all its outputs are lost.
         unreachable: bool,
     },
-    /// This worker keeps the outputs of its maps itself, and serves them at this address. Without this word
-    /// they lie where every worker can read them.
+    /// This worker keeps its map outputs on its own disk, and serves them. Without this event, they are
+    /// stored where every worker can read them.
     Serves {
-        /// Who.
         worker: WorkerId,
-        /// Where.
+        /// The address at which the worker serves them.
         place: String,
     },
     /// The connection of a worker has ended.
     Gone {
-        /// Whose.
         worker: WorkerId,
-        /// What is known about it.
+        /// The reason, as far as it is known.
         why: String,
     },
     /// All records up to here are durable.
     Recorded(RecordSeq),
-    /// The output of this reduce stands under its final name.
+    /// The output of this reduce has its final name.
     Published(u32),
     /// The recorded output of this reduce is not there any more.
     OutputLost {
-        /// Which reduce.
+        /// The index of the reduce task.
         reduce: u32,
-        /// Why.
         error: String,
     },
     /// `_SUCCESS` is written.
     Sealed,
-    /// A record was refused: another coordinator has taken over, and its records stand where this one's
-    /// would.
+    /// A record was refused, because another coordinator has taken over and written that position.
     Deposed,
     /// The job is to end without a result.
     Kill,
@@ -172,36 +154,31 @@ pub enum Event {
 /// Everything that a coordinator can ask for. Effects are carried out in their order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// Append to the job's journal and sync; then say [`Event::Recorded`].
+    /// Append a record to the job's journal and sync; then send [`Event::Recorded`].
     Record {
-        /// The number to say.
+        /// The sequence number for that event.
         seq: RecordSeq,
-        /// What to append.
         record: Record,
     },
-    /// Give a worker something to do.
+    /// Assign an attempt to a worker.
     Assign {
-        /// Who.
         worker: WorkerId,
-        /// What.
         attempt: AttemptId,
         /// For a reduce: the outputs of the maps, by split.
         inputs: Vec<AttemptId>,
     },
-    /// Tell a worker that this attempt is of no use any more.
+    /// Tell a worker to abandon this attempt.
     Abandon {
-        /// Whom.
         worker: WorkerId,
-        /// What.
         attempt: AttemptId,
     },
     /// Remove the files of an attempt that will never win.
     Discard(AttemptId),
-    /// Rename the output of this reduce attempt to its final name; then say [`Event::Published`].
+    /// Rename the output of this reduce attempt to its final name; then send [`Event::Published`].
     Publish(AttemptId),
-    /// All outputs are published: write `_SUCCESS`, then say [`Event::Sealed`].
+    /// All outputs are published: write `_SUCCESS`, then send [`Event::Sealed`].
     Seal,
-    /// The job is over; let the workers go.
+    /// The job is over; release the workers.
     End(Outcome),
 }
 
@@ -213,11 +190,9 @@ pub enum Record {
     Epoch(u32),
     /// This attempt is the winner of its task.
     Committed {
-        /// The winner.
         attempt: AttemptId,
-        /// What it counted.
         counters: Counters,
-        /// The address where its output is served, if it lies at its worker. Maps only.
+        /// The address that serves the output, if its worker keeps it. Maps only.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         place: String,
     },
@@ -225,7 +200,7 @@ pub enum Record {
     Lost(AttemptId),
     /// The job failed. A later epoch tries again.
     Failed {
-        /// For the user.
+        /// The message for the user.
         reason: String,
     },
 }
@@ -235,46 +210,44 @@ pub enum Record {
 pub enum Outcome {
     /// Every output is published.
     Succeeded,
-    /// A task failed too often, or the job was told to end.
+    /// A task failed too often, or the job was killed.
     Failed(String),
-    /// The job is another coordinator's now. Nothing is known about what this one had not recorded.
+    /// Another coordinator has taken the job over. This one's unrecorded decisions do not count.
     Deposed,
 }
 
-/// The rules of a job, in ticks of whatever length the caller likes.
+/// The timeouts and limits of a job, in ticks whose length the caller chooses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rules {
-    /// A worker that says nothing for so long has lost its task.
+    /// A worker that is silent for this long loses its task.
     pub lease_ticks: u64,
-    /// A task that gets no further for so long, though its worker lives, is taken away.
+    /// A task without progress for this long is reassigned, even if its worker is alive.
     pub stall_ticks: u64,
-    /// So many failed attempts of one task end the job.
+    /// The number of failed attempts of one task that ends the job.
     pub attempts_max: u32,
-    /// A task gets no backup attempt before it has run for so long.
+    /// The minimum running time before a task gets a backup attempt.
     pub backup_ticks_min: u64,
-    /// Whether there are backup attempts at all.
+    /// True if slow tasks get a second, speculative attempt.
     pub backups: bool,
 }
 
-/// How far a job is.
+/// The progress of a job.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Status {
-    /// Maps in all.
     pub maps: u32,
     /// Maps whose winner is durable.
     pub maps_done: u32,
-    /// Reduces in all.
     pub reduces: u32,
     /// Reduces whose output is published.
     pub reduces_done: u32,
-    /// Attempts at work now.
+    /// The attempts that are running now.
     pub running: u32,
-    /// Attempts given out in this life.
+    /// The attempts assigned in this epoch.
     pub attempts: u32,
-    /// Attempts that failed, in this life.
+    /// The attempts that failed in this epoch.
     pub failures: u32,
-    /// Backup attempts, in this life.
+    /// The backup attempts in this epoch.
     pub backups: u32,
-    /// Sums over the winners.
+    /// The counters, summed over the winning attempts.
     pub counters: Counters,
 }

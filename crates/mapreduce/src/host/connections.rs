@@ -1,4 +1,4 @@
-//! The coordinator's socket: who may speak, and what they say.
+//! The coordinator's listener: it authenticates workers and reads their messages.
 
 use std::io::BufReader;
 use std::net::{TcpListener, TcpStream};
@@ -17,14 +17,14 @@ use kvorum_secret::Secret;
 use kvorum_tls::blocking::Stream;
 use kvorum_tls::{Arrival, PLAIN_REFUSAL, Tls};
 
-/// A worker that does not take what is sent to it for so long is not waited for.
+/// The timeout for sending a message to a worker.
 const SEND_PATIENCE: Duration = Duration::from_secs(2);
-/// Who connects says hello within this time.
+/// The time within which a new connection must send its hello.
 const HELLO_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What happens on connections.
+/// An event from a connection, or from the thread that writes results to the store.
 pub(crate) enum Heard {
-    /// A worker that holds the secret.
+    /// A worker has connected and proved the secret.
     Joined {
         worker: WorkerId,
         pid: u32,
@@ -38,27 +38,27 @@ pub(crate) enum Heard {
     Ended {
         worker: WorkerId,
     },
-    /// The results of a reduce are keys of the store now, or cannot be.
+    /// The results of a reduce were written as keys of the store, or that has failed.
     Written {
         reduce: u32,
         result: Result<()>,
     },
 }
 
-/// Where a coordinator is spoken to, and what is proved there.
+/// The address on which a coordinator listens, and how it authenticates workers.
 #[derive(Clone, Debug)]
 pub(crate) struct Door {
     /// The address to listen on, HOST:PORT; port 0 is any.
     pub(crate) listen: String,
     pub(crate) secret: Secret,
-    /// What a connection is for: a part of the proof.
+    /// The purpose of a connection, which the handshake's proof covers.
     pub(crate) purpose: String,
     /// Plain for a job on one machine, whose connections never leave it.
     pub(crate) tls: &'static Tls,
 }
 
-/// Listens. The address is returned, with the port that was taken. Workers whose
-/// [`wire::TABLE_RULES`] are below `table_rules_min` are refused.
+/// Starts listening, and returns the address with the bound port. Workers whose [`wire::TABLE_RULES`] are
+/// below `table_rules_min` are refused.
 pub(crate) fn listen(door: &Door, table_rules_min: u32, to: Sender<Heard>) -> Result<String> {
     let (listener, address) = bind(&door.listen, door.tls)?;
     let door = door.clone();
@@ -66,7 +66,7 @@ pub(crate) fn listen(door: &Door, table_rules_min: u32, to: Sender<Heard>) -> Re
         let mut next = 0;
         for stream in listener.incoming() {
             let Ok(stream) = stream else {
-                // Out of descriptors, or reset before it was taken: others may still come.
+                // Out of descriptors, or reset before it was accepted: keep accepting.
                 std::thread::sleep(Duration::from_millis(10));
                 continue;
             };
@@ -78,8 +78,8 @@ pub(crate) fn listen(door: &Door, table_rules_min: u32, to: Sender<Heard>) -> Re
     Ok(address)
 }
 
-/// A listener, and the address at which others reach it. With TLS the host stays as it was given, since the
-/// certificate has that name.
+/// Binds a listener, and returns it with the address at which others reach it. With TLS the host stays as it
+/// was given, since the certificate has that name.
 pub(crate) fn bind(address: &str, tls: &Tls) -> Result<(TcpListener, String)> {
     let what = || Error::io(format!("listen on {address}"));
     let listener = TcpListener::bind(address).map_err(what())?;
@@ -96,7 +96,7 @@ pub(crate) fn bind(address: &str, tls: &Tls) -> Result<(TcpListener, String)> {
     Ok((listener, reached))
 }
 
-/// Does the handshake of TLS, if the dialer begins one.
+/// Performs the TLS handshake, if the dialer begins one.
 pub(crate) fn begin(socket: TcpStream, tls: &Tls) -> std::io::Result<Stream> {
     match tls.accept_blocking(socket)? {
         Arrival::Allowed(stream) => Ok(stream),

@@ -26,7 +26,7 @@ use kvorum_base::Planted;
 
 /// The coordinator's tick.
 const TICK: Duration = Duration::from_millis(50);
-/// A backup is not thought of before a task has run for so long.
+/// The minimum running time before a task gets a backup attempt.
 const BACKUP_AFTER: Duration = Duration::from_secs(10);
 
 struct Connection {
@@ -40,14 +40,14 @@ impl Connection {
     }
 }
 
-/// Everything that a running job needs.
+/// The state of a running job around its pure coordinator.
 struct Driver {
     results: Results,
-    /// Without the splits.
+    /// The job's description, without its splits.
     job: Job,
     splits: Vec<Split>,
     ledger: Ledger,
-    /// Where workers connect.
+    /// The address at which workers connect.
     address: String,
     coordinator: Coordinator,
     connections: BTreeMap<WorkerId, Connection>,
@@ -57,16 +57,17 @@ struct Driver {
     checksums: BTreeMap<String, u32>,
     began: Instant,
     memory_bytes: u64,
-    /// Makes keys of the results, if that is wanted.
+    /// Writes the results as keys of the store, if the output is a `kv://` URL.
     exporter: Option<Exporter>,
-    /// Steps that effects asked for, in their order.
+    /// The events that effects have caused, in their order.
     events: Vec<Event>,
-    /// The last record that was appended, if it was not synced.
+    /// The sequence number of the last appended record, if it is not synced yet.
     unsynced: Option<u64>,
     outcome: Option<Outcome>,
 }
 
-/// Runs a job to its end, with so many workers of its own. `None` if the job became another coordinator's.
+/// Runs a job to its end, with `workers` processes of its own. Returns `None` if another coordinator takes
+/// over.
 ///
 /// # Errors
 /// If the job fails, or its directory or its store does.
@@ -170,7 +171,7 @@ impl Driver {
             match heard.recv_timeout(wait) {
                 Ok(first) => {
                     self.hear(first);
-                    // Whatever came meanwhile shares one write and one sync.
+                    // All messages that arrived meanwhile share one write and one sync.
                     while let Ok(more) = heard.try_recv() {
                         self.hear(more);
                     }
@@ -183,7 +184,7 @@ impl Driver {
                 }
             }
             if Instant::now() >= next_tick {
-                // One tick for a long stop of this process: workers must not pay for it.
+                // Missed ticks collapse into one, so a pause of this process expires no leases.
                 next_tick = Instant::now() + TICK;
                 self.events.push(Event::Tick);
                 self.workers.replace_dead()?;
@@ -197,7 +198,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Renews the lease, and hears what the store has to say. Nothing to do without one.
+    /// Renews the coordinator's lease in the store, and checks for a kill or a takeover. Only in a cluster.
     fn renew(&mut self) -> Result<()> {
         let standing = Standing {
             epoch: self.coordinator.epoch(),
@@ -240,7 +241,7 @@ impl Driver {
                 };
                 let why = self.workers.cause_of_death(connection.pid);
                 self.events.push(Event::Gone { worker, why });
-                // A dead worker's place is taken at once, not at the next tick.
+                // Replace a dead worker immediately, not at the next tick.
                 let _ = self.workers.replace_dead();
             }
             Heard::Written { reduce, result } => self.events.push(match result {
@@ -269,7 +270,7 @@ impl Driver {
         }
     }
 
-    /// No result rests on a log, so the job goes on without one that cannot be written.
+    /// Saves an attempt's log. No result depends on it, so a failure only causes a warning.
     fn keep_log(&mut self, attempt: AttemptId, text: &str, warnings: &str) {
         let kept = match self.ledger.tenure() {
             Some(tenure) => self.logs.store(tenure.store(), attempt, text),
@@ -283,7 +284,7 @@ impl Driver {
         }
     }
 
-    /// A worker's word as an event; `None` if it speaks of what does not exist.
+    /// Converts a worker's message to an event; `None` if it is no event, or names an unknown task.
     fn event_of(&mut self, worker: WorkerId, message: ToCoordinator) -> Option<Event> {
         let known = |id: AttemptId| self.coordinator.knows(id.task).then_some(id);
         Some(match message {
@@ -343,7 +344,7 @@ impl Driver {
         })
     }
 
-    /// An error with the input that it happened on, unless it names the place itself.
+    /// Adds the task's input to an error, unless the error already names a position in it.
     fn name_input(&self, attempt: AttemptId, error: &str) -> String {
         let split = self.splits.get(attempt.task.index as usize);
         let names = |piece: &Piece| {
@@ -358,7 +359,7 @@ impl Driver {
         }
     }
 
-    /// Steps until nothing is left to do: the effects of one step may be the cause of another.
+    /// Steps the coordinator until no event is left: the effects of one step may cause further events.
     fn settle(&mut self) -> Result<()> {
         loop {
             for event in std::mem::take(&mut self.events) {
@@ -377,7 +378,7 @@ impl Driver {
                 if self.ledger.sync()? {
                     self.events.push(Event::Recorded(seq));
                 } else {
-                    // Whatever it has decided since is not for it to decide.
+                    // Another coordinator has taken over, so the unrecorded decisions are void.
                     self.outcome = Some(Outcome::Deposed);
                 }
             }
@@ -453,14 +454,14 @@ impl Driver {
         Input { attempt, place }
     }
 
-    /// It may not exist, and what is left goes with the job's folder, and with those of its workers.
+    /// Removes an attempt's files, if any. Leftovers go later with the folders of the job and its workers.
     fn discard(&mut self, attempt: AttemptId) {
         let kept_by_workers = self.ledger.tenure().is_some() && attempt.task.phase == Phase::Map;
         if !kept_by_workers {
             self.results.discard(attempt);
             return;
         }
-        // Who has it is not known of one that never won; and this is rare.
+        // The worker of an attempt that never won is not known, so tell all. This is rare.
         let all: Vec<WorkerId> = self.connections.keys().copied().collect();
         for worker in all {
             self.say(worker, &ToWorker::Forget { attempt });
@@ -486,8 +487,7 @@ impl Driver {
         }
     }
 
-    /// Shows the output of a recorded winner. It is published when it is in the store, too, if it is to be
-    /// there.
+    /// Publishes the output of a recorded winner. For a `kv://` output, that includes writing its keys.
     fn publish(&mut self, winner: AttemptId) -> Result<()> {
         match (self.results.publish(winner)?, &self.exporter) {
             (Event::Published(reduce), Some(exporter)) => {
@@ -505,7 +505,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The winners of maps that have left out bad records.
+    /// Returns the winners of maps that have left out bad records.
     fn skipping(&self) -> Vec<AttemptId> {
         let winners = self.coordinator.map_winners();
         winners
@@ -535,13 +535,13 @@ impl Driver {
         }
     }
 
-    /// Lets the workers go. What a finished job needed is removed; a failed one can be resumed.
+    /// Releases the workers. Removes a finished job's working files; a failed one keeps them for a resume.
     fn close(mut self) -> Result<Option<Report>> {
         self.progress.show(&self.coordinator.status());
         self.progress.end();
         let durable = self.ledger.sync()?;
         if !durable || self.outcome == Some(Outcome::Deposed) {
-            // Workers that lose this connection look for the other coordinator.
+            // Workers that lose this connection search for the new coordinator.
             self.connections.values().for_each(Connection::close);
             return Ok(None);
         }
@@ -570,7 +570,8 @@ impl Driver {
         }
     }
 
-    /// Has the store know how the job ended. Before the folder of the job goes: who takes over finds either.
+    /// Records the job's outcome in the store. This precedes the removal of the job's folder, so that a
+    /// successor finds one or the other.
     fn tell_the_end(&mut self, report: &Report) -> Result<()> {
         let finish = match &self.outcome {
             Some(Outcome::Succeeded) => Finish::Succeeded {

@@ -1,4 +1,4 @@
-//! A job that chooses columns by number needs them at the same place in every file.
+//! Compares headers: a job that selects columns by number needs them at the same position in every file.
 
 use crate::error::{Error, Result, warn};
 use crate::input::csv::split_line;
@@ -7,7 +7,7 @@ use crate::input::read::header;
 use crate::job::Job;
 use crate::table::names;
 
-/// Refuses files whose headers show a used column at different places. A column that only has another name
+/// Refuses files whose headers show a used column at different positions. A column that only has another name
 /// gets a warning. `reads_values` is false for a job that uses only the key.
 pub(super) fn compare(job: &Job, reads_values: bool) -> Result<()> {
     if job.format != Format::Kv {

@@ -1,9 +1,9 @@
 //! The journal of a job: its description, then every fact that outlives a coordinator.
 //!
-//! Text, a line for each record: the CRC32C of the JSON document as eight hexadecimal digits, a space, the
-//! document. Lines are appended and synced before anything rests on them. A last line that does not read was
-//! never synced, so nothing rests on it: it is cut off. A line before the last that does not read is damage,
-//! and the job is refused: what it decided cannot be known.
+//! It is text with a line for each record: the CRC32C of a JSON document as eight hexadecimal digits, a
+//! space, and the document. Lines are appended and synced before anything depends on them. An unreadable last
+//! line was never synced, so it is cut off. An unreadable earlier line is damage, and the job is refused,
+//! since its decisions are unknown.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read, Write};
@@ -30,7 +30,7 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// A new journal that holds the job. It is on the disk when this returns.
+    /// Creates a journal that holds the job's description, and syncs it.
     pub(crate) fn create(path: &Path, job: &Job) -> Result<Self> {
         let what = || Error::io(format!("create {}", path.display()));
         let file = OpenOptions::new()
@@ -44,7 +44,7 @@ impl Journal {
         Ok(this)
     }
 
-    /// An old journal: the job and its records so far.
+    /// Opens an existing journal. Returns it with the job and its records so far.
     pub(crate) fn open(path: &Path) -> Result<(Self, Job, Vec<Record>)> {
         let what = || Error::io(format!("open {}", path.display()));
         let file = OpenOptions::new()
@@ -52,7 +52,7 @@ impl Journal {
             .append(true)
             .open(path)
             .map_err(what())?;
-        // Locked before it is read: what somebody else still writes would be cut off.
+        // Lock before reading, or a line that another process is still writing would be cut off.
         let mut this = Self::locked(file, path)?;
         let mut bytes = Vec::new();
         this.file.read_to_end(&mut bytes).map_err(what())?;
@@ -73,12 +73,12 @@ impl Journal {
         Ok((this, *job, records))
     }
 
-    /// Keeps a record for the next sync.
+    /// Buffers a record for the next sync.
     pub(crate) fn append(&mut self, record: Record) -> Result<()> {
         self.put(&Line::Record(record))
     }
 
-    /// Writes and syncs what was appended. After an error nothing is known about the file: the caller ends.
+    /// Writes and syncs the buffered records. After an error the file's state is unknown: the caller stops.
     pub(crate) fn sync(&mut self) -> Result<()> {
         if self.pending.is_empty() {
             return Ok(());
@@ -116,7 +116,7 @@ impl Journal {
     }
 }
 
-/// The lines of a journal, and how many bytes of it they are.
+/// Parses a journal. Returns its valid lines, and their length in bytes.
 fn parse(bytes: &[u8]) -> Result<(Vec<Line>, usize), String> {
     let mut lines = Vec::new();
     let mut at = 0;

@@ -12,7 +12,7 @@ pub(crate) enum Ledger {
 }
 
 impl Ledger {
-    /// Keeps a record for the next sync.
+    /// Buffers a record for the next sync.
     pub(crate) fn append(&mut self, record: Record) -> Result<()> {
         match self {
             Self::File(journal) => journal.append(record),
@@ -23,7 +23,7 @@ impl Ledger {
         }
     }
 
-    /// Makes durable what was appended; false if another coordinator has taken over, and it is not.
+    /// Makes the buffered records durable. Returns false if another coordinator has taken over.
     pub(crate) fn sync(&mut self) -> Result<bool> {
         match self {
             Self::File(journal) => journal.sync().map(|()| true),
@@ -31,7 +31,7 @@ impl Ledger {
         }
     }
 
-    /// The hold on a job of the store.
+    /// Returns the coordinator's hold on the job, if its records are in the store.
     pub(crate) fn tenure(&mut self) -> Option<&mut Tenure> {
         match self {
             Self::File(_) => None,

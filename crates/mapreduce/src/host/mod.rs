@@ -1,7 +1,7 @@
 //! The host of a job: the process that owns its journal, its workers and its output directory.
 //!
-//! It turns what happens (messages of workers, ends of processes, time, finished syncs) into events of the
-//! coordinator and carries the effects out, in their order. It decides nothing.
+//! It turns messages of workers, exits of processes, time and finished syncs into events of the coordinator,
+//! and carries out the effects in their order. It decides nothing.
 
 pub(crate) mod connections;
 pub(crate) mod driver;
@@ -38,14 +38,14 @@ use self::journal::Journal;
 use self::ledger::Ledger;
 use self::results::remove_folder;
 
-/// What the user asks for.
+/// The user's request for a job.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) program: Program,
     pub(crate) params: BTreeMap<String, String>,
     pub(crate) inputs: Vec<PathBuf>,
     pub(crate) output: PathBuf,
-    /// The URL of the keys that the results become, if they do.
+    /// The `kv://` URL, if the results are written as keys.
     pub(crate) keys: Option<String>,
     pub(crate) format: Option<Format>,
     pub(crate) dialect: Dialect,
@@ -67,7 +67,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// How the input is to be cut.
+    /// Returns the options for cutting the input into splits.
     pub(crate) fn cut(&self, format: Format) -> Plan {
         Plan {
             format,
@@ -78,16 +78,14 @@ impl Request {
     }
 }
 
-/// What a job has come to: printed at its end, kept in `_SUCCESS`.
+/// The result of a job: printed at its end, and kept in `_SUCCESS`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
-    /// The output directory.
     pub(crate) output: PathBuf,
-    /// Map tasks.
     pub(crate) maps: u32,
     /// Reduce tasks, and output files.
     pub(crate) reduces: u32,
-    /// Attempts that were given out since the last start of the coordinator.
+    /// The attempts assigned since the last start of the coordinator.
     pub(crate) attempts: u32,
     /// Attempts that failed since then.
     pub(crate) failures: u32,
@@ -99,18 +97,18 @@ pub(crate) struct Report {
     pub(crate) seconds: f64,
     /// The most memory that any worker had, in bytes.
     pub(crate) worker_memory_bytes: u64,
-    /// Sums over the tasks.
+    /// The counters, summed over the tasks.
     pub(crate) counters: Counters,
     /// Which attempt made each output file.
     pub(crate) winners: Vec<String>,
-    /// The names of the output files. Where there are others, as there may be among objects, they are
-    /// nothing.
+    /// The names of the output files. Other files, which an object store may have, are not part of the
+    /// result.
     #[serde(default)]
     pub(crate) files: Vec<String>,
     /// The names of the files in the output that hold the bad records that were left out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) skipped: Vec<String>,
-    /// Checksums of what the job was made from, for `--resume` to compare.
+    /// Checksums of the job's flags, inputs and scripts, for `--resume` to compare.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) checksums: BTreeMap<String, u32>,
 }
@@ -139,8 +137,7 @@ pub(crate) fn begin(request: &Request, apps: &[App]) -> Result<Begun> {
     })
 }
 
-/// The directory for a job's own files on this machine: its output, or one beside the user if results
-/// are objects.
+/// Returns the directory for a job's working files: its output or, for a URL, one in the current directory.
 pub(crate) fn folder_of(output: &Path) -> PathBuf {
     if objects::is_url(output) {
         return folder_named_after(&output.to_string_lossy());
@@ -148,8 +145,8 @@ pub(crate) fn folder_of(output: &Path) -> PathBuf {
     output.to_owned()
 }
 
-/// The name of a directory for a job whose results go to this URL: its words, which are to be read, and a
-/// number that tells it from others with the same.
+/// Names the local directory of a job whose results go to a URL: the URL's words, and a checksum that makes
+/// the name unique.
 pub(crate) fn folder_named_after(url: &str) -> PathBuf {
     let words = url.split(|letter: char| !letter.is_ascii_alphanumeric());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
@@ -157,7 +154,7 @@ pub(crate) fn folder_named_after(url: &str) -> PathBuf {
     PathBuf::from(format!("kvorum-mr-{}-{number:08x}", words.join("-")))
 }
 
-/// Where the results of this job go if they are objects.
+/// Returns the job's destination in an object store, if its output is such a URL.
 fn objects_of(output: &Path, id: &JobId) -> Option<Objects> {
     objects::is_url(output).then(|| Objects {
         url: output.to_string_lossy().trim_end_matches('/').to_owned(),
@@ -165,7 +162,7 @@ fn objects_of(output: &Path, id: &JobId) -> Option<Objects> {
     })
 }
 
-/// Makes an output directory. It appears with what `fill` puts into its job's folder.
+/// Creates an output directory atomically, with the content that `fill` puts into its job folder.
 fn make_output<T>(output: &Path, fill: impl FnOnce(&Layout) -> Result<T>) -> Result<T> {
     let parent = plan::parent(output);
     fs::create_dir_all(parent).map_err(Error::io(format!("create {}", parent.display())))?;
@@ -186,7 +183,7 @@ fn make_output<T>(output: &Path, fill: impl FnOnce(&Layout) -> Result<T>) -> Res
     Ok(filled)
 }
 
-/// Goes on with the unfinished job in this folder.
+/// Resumes the unfinished job in this folder.
 pub(crate) fn resume(output: &Path) -> Result<Begun> {
     let layout = Layout::new(&folder_of(output));
     let (journal, job, records) = Journal::open(&layout.journal())?;
@@ -200,8 +197,8 @@ pub(crate) fn resume(output: &Path) -> Result<Begun> {
     })
 }
 
-/// The report of the job that has succeeded in this output, if one has. Its last life may have died between
-/// its end and the removal of its files: they go now.
+/// Returns the report of a job that has succeeded in this output, if any. Removes its working files, which a
+/// crash after its end may have left.
 pub(crate) fn finished(output: &Path) -> Result<Option<Report>> {
     let malformed =
         |error: serde_json::Error| Error::new(format!("_SUCCESS in {}: {error}", output.display()));
@@ -230,12 +227,12 @@ pub(crate) fn finished(output: &Path) -> Result<Option<Report>> {
     Ok(Some(report))
 }
 
-/// Removes what a finished job needed for itself.
+/// Removes the working files of a finished job.
 pub(crate) fn clear(layout: &Layout) -> Result<()> {
     remove_folder(&layout.job())
 }
 
-/// A coordinator never writes into what it has not made.
+/// Refuses an output that exists: a coordinator writes only into a directory that it has created.
 fn refuse_existing(output: &Path) -> Result<()> {
     if objects::is_url(output) {
         objects::output::refuse_existing(&output.to_string_lossy())?;

@@ -1,4 +1,4 @@
-//! From what the user asked for to a job: files, splits, partitions.
+//! Planning: from the user's request to a job with its files, splits and partitions.
 
 use std::path::{Path, PathBuf};
 
@@ -19,18 +19,18 @@ use crate::sequential;
 use crate::shuffle::partition::{Partitioner, bounds_of};
 use crate::streaming::scripts;
 
-/// Places of the input that are looked at for the ranges of an ordered job, and how much at each.
+/// The number of input positions that are sampled for the ranges of an ordered job, and the bytes at each.
 const SAMPLES: u64 = 200;
 const SAMPLE_BYTES: u64 = 16 << 10;
-/// Map tasks over keys for each worker, so that a slow one holds up little.
+/// The map tasks per worker when the input is keys, so that a slow worker delays little.
 pub(crate) const TASKS_PER_WORKER: u32 = 4;
-/// Files whose first rows are looked at before they are counted, and how many rows of each.
+/// How many files are checked for being a table before they are counted, and how many rows of each.
 const TABLES_CHECKED: usize = 100;
 const ROWS_CHECKED: usize = 20;
-/// Less memory has no room for the buffers.
+/// The least memory per worker; less has no room for the buffers.
 pub(crate) const MEMORY_BYTES_MIN: u64 = 4 << 20;
 
-/// Makes a job of a request.
+/// Plans the job for a request.
 pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
     let app = app_of(request, apps)?;
     let operation = app.and_then(|app| app.operation);
@@ -109,7 +109,7 @@ fn plan_records(request: &Request, app: Option<&App>, job: &mut Job) -> Result<(
     if let Some(app) = app {
         check_params(app, job)?;
     }
-    // The store keeps keys for this job from here on: what can be wrong was looked at before.
+    // This pins views in the store, so all checks that may fail come before it.
     job.splits = match &request.inputs[..] {
         [input] if reads_keys(request) => {
             view::take(&input.to_string_lossy(), request.workers * TASKS_PER_WORKER)?
@@ -168,7 +168,7 @@ fn splits_of_files(request: &Request, job: &Job) -> Result<Vec<Split>> {
     split::plan(&files(&request.inputs, &request.output)?, &job.dialect, cut)
 }
 
-/// The files behind the inputs, none of which may lie in the output.
+/// Lists the files that the inputs name. None of them may lie in the output.
 pub(crate) fn files(inputs: &[PathBuf], output: &Path) -> Result<Vec<PathBuf>> {
     let files = list::files(inputs, None)?;
     if let Some(file) = files.iter().find(|file| file.starts_with(output)) {
@@ -231,11 +231,11 @@ fn maybe_check_tables(request: &Request, app: Option<&App>, job: &Job) -> Result
     Ok(())
 }
 
-/// Notices a table whose separator or titles the user has not named. Other apps fail at its first row, but to
+/// Detects a table whose separator or header the user has not named. Other apps fail at its first row, but to
 /// `count` every line is a good record.
 fn check_table(piece: &Piece, request: &Request, job: &Job) -> Result<()> {
     let (mut lines, mut values, mut numbers) = (Vec::new(), Vec::new(), Vec::new());
-    // The map will meet any error again.
+    // Ignore errors: the map will meet them again.
     let _ = records(
         &Split(vec![place(piece, 0)]),
         &mut job.cutter(),
@@ -287,7 +287,7 @@ fn check_table(piece: &Piece, request: &Request, job: &Job) -> Result<()> {
     Ok(())
 }
 
-/// Makes each function once: a missing parameter or a wrong pattern is told before anything runs.
+/// Constructs each function once, so that a missing parameter or a bad pattern is reported before the run.
 fn check_params(app: &App, job: &Job) -> Result<()> {
     let known = |name: &str| {
         app.params.iter().any(|(param, _)| *param == name)
@@ -331,8 +331,7 @@ impl Sink for Keys {
     }
 }
 
-/// Keys that the map emits for records from all over the input. Bad records are left out; the maps will
-/// meet them again.
+/// Samples the keys that the map emits across the input. Skips bad records, which the maps will meet again.
 fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
     let pieces: Vec<&Piece> = job.splits.iter().flat_map(|split| &split.0).collect();
     let total: u64 = pieces.iter().map(|piece| piece.end - piece.start).sum();
@@ -362,7 +361,7 @@ fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
                 Err(other) => Err(other),
             });
             match read {
-                // `Abandoned` ends the reading of a packed file, which cannot be cut.
+                // `Abandoned` ends the reading of a compressed file, which cannot be cut.
                 Ok(_) | Err(Error::Abandoned) => {}
                 Err(other) => return Err(other),
             }
@@ -373,7 +372,7 @@ fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
     Ok(keys.0)
 }
 
-/// A little of a piece, from some byte on; a packed file is read from its start.
+/// Returns a short sample of a piece from `offset` on. A compressed file is read from its start.
 fn place(piece: &Piece, offset: u64) -> Piece {
     if piece.packing != Packing::Plain {
         return piece.clone();
@@ -386,7 +385,7 @@ fn place(piece: &Piece, offset: u64) -> Piece {
     }
 }
 
-/// The parent of a path, for making it and syncing it.
+/// Returns the parent directory of a path, or `.` for a bare name.
 pub(crate) fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,

@@ -1,8 +1,8 @@
-//! Where the results of a job appear: as files of its output directory, by a rename; or as objects, under the
-//! names that attempts gave them, by being named in the report.
+//! Publishing a job's results: as files of its output directory, by a rename; or as objects, which keep their
+//! attempts' names and are listed in the report.
 //!
-//! Either way they follow from what was recorded alone. So a coordinator that takes over repeats what the one
-//! before it had begun, and one that was replaced can do nothing but repeat.
+//! Either way the results follow from the records alone. So a coordinator that takes over repeats what its
+//! predecessor had begun, and one that was replaced can only repeat.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,12 +19,12 @@ use crate::objects::output::{Objects, release};
 pub(crate) struct Results {
     layout: Layout,
     objects: Option<Objects>,
-    /// Objects that were there when this coordinator began.
+    /// The objects that existed when this coordinator began.
     there: BTreeSet<String>,
 }
 
 impl Results {
-    /// `again` if an earlier coordinator may have shown some.
+    /// Opens the job's output. `again` is true if an earlier coordinator may have published some results.
     ///
     /// # Errors
     /// If another job writes there.
@@ -47,7 +47,7 @@ impl Results {
         &self.layout
     }
 
-    /// The place as the user named it.
+    /// Returns the output as the user named it.
     pub(crate) fn name(&self) -> PathBuf {
         match &self.objects {
             Some(objects) => PathBuf::from(&objects.url),
@@ -55,7 +55,7 @@ impl Results {
         }
     }
 
-    /// What is to be removed to forget a job that has failed.
+    /// Names the paths that the user must remove to forget a failed job.
     pub(crate) fn remains(&self) -> String {
         let (name, folder) = (self.name(), self.layout.output());
         if name == folder || !folder.exists() {
@@ -64,7 +64,7 @@ impl Results {
         format!("{} and {}", name.display(), folder.display())
     }
 
-    /// The name under which the result of a winner is found.
+    /// Returns the name under which the result of a winner is found.
     pub(crate) fn file(&self, winner: AttemptId) -> String {
         match &self.objects {
             Some(objects) => objects.name(winner),
@@ -72,13 +72,13 @@ impl Results {
         }
     }
 
-    /// Where a result is that is a file.
+    /// Returns the path of a reduce's output file.
     pub(crate) fn path(&self, reduce: u32) -> PathBuf {
         self.layout.part(reduce)
     }
 
-    /// Shows the output of a recorded winner. If its file is gone and the final name is there, an
-    /// earlier life has done it.
+    /// Publishes the output of a recorded winner. If its file is gone and the final name exists, an earlier
+    /// coordinator has done so.
     pub(crate) fn publish(&self, winner: AttemptId) -> Result<Event> {
         let reduce = winner.task.index;
         if let Some(objects) = &self.objects {
@@ -103,7 +103,7 @@ impl Results {
         }
     }
 
-    /// Removes what an attempt has left. It may not exist, and what stays goes with the job's folder.
+    /// Removes an attempt's output, if any. Leftovers go later with the job's folder.
     pub(crate) fn discard(&self, attempt: AttemptId) {
         let _ = fs::remove_file(self.layout.file(attempt));
         if let (Some(objects), Phase::Reduce) = (&self.objects, attempt.task.phase) {
@@ -111,7 +111,7 @@ impl Results {
         }
     }
 
-    /// The names under which the bad records of these maps are found.
+    /// Returns the names under which the bad records of these maps are found.
     pub(crate) fn skipped(&self, maps: &[AttemptId]) -> Vec<String> {
         match &self.objects {
             Some(objects) => maps.iter().map(|map| objects.name(*map)).collect(),
@@ -136,8 +136,7 @@ impl Results {
         fs::rename(fresh, self.layout.skipped())
     }
 
-    /// Writes `_SUCCESS`, after everything that it promises is durable. `skipping` are the maps
-    /// with bad records.
+    /// Writes `_SUCCESS`, after all results are durable. `skipping` are the maps with bad records.
     pub(crate) fn seal(&self, report: &Report, skipping: &[AttemptId]) -> Result<()> {
         let text =
             serde_json::to_vec_pretty(report).map_err(|error| Error::new(error.to_string()))?;
@@ -157,7 +156,7 @@ impl Results {
         sync_directory(self.layout.output())?;
         let path = self.layout.success();
         if path.exists() {
-            // Another coordinator got as far as this, and maybe further.
+            // Another coordinator has already got this far.
             return Ok(());
         }
         let fresh = self.layout.job().join(format!("success-{}", report.epoch));
@@ -170,7 +169,7 @@ impl Results {
         sync_directory(self.layout.output())
     }
 
-    /// Removes what the finished job needed for itself.
+    /// Removes the working files of the finished job.
     pub(crate) fn clear(&self) -> Result<()> {
         let Some(objects) = &self.objects else {
             return clear(&self.layout);

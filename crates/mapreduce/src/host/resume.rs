@@ -1,4 +1,4 @@
-//! Whether `--resume` may go on: work that is done must be work that the job would do now.
+//! The checks of `--resume`: finished work may be reused only if the job would still do the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,10 +17,10 @@ use crate::shuffle::partition::Partitioner;
 use crate::streaming::scripts;
 use crate::table::query::Query;
 
-/// Differences that a refusal lists.
+/// The maximum number of differences that a refusal lists.
 const LISTED_MAX: usize = 10;
 
-/// What the command line with `--resume` says about the job. What it leaves out is taken from the record.
+/// The job as the command line with `--resume` describes it. Omitted flags are taken from the record.
 pub(crate) struct Given {
     pub(crate) program: Option<Program>,
     pub(crate) params: BTreeMap<String, String>,
@@ -34,11 +34,11 @@ pub(crate) struct Given {
     pub(crate) fields: Option<(u32, u32)>,
 }
 
-/// What decides the result of a job, apart from files: the text of each flag.
+/// The text of each flag that affects a job's result.
 type Flags = BTreeMap<&'static str, String>;
 
 impl Given {
-    /// The command line that says all about a job.
+    /// Reconstructs the complete command line of a recorded job.
     fn of(job: &Job) -> Self {
         Self {
             program: Some(job.program.clone()),
@@ -109,7 +109,7 @@ impl Given {
     }
 }
 
-/// Which keys a URL names. Other nodes may lead to the same keys.
+/// Returns the part of a `kv://` URL that selects keys. Different nodes may lead to the same keys.
 fn keys_of(url: &Path) -> String {
     let url = url.to_string_lossy();
     let (place, query) = url.split_once('?').unzip();
@@ -121,7 +121,7 @@ fn text(value: impl Serialize) -> String {
     serde_json::to_string(&value).unwrap_or_default()
 }
 
-/// Refuses to go on with an unfinished job that differs.
+/// Refuses to resume an unfinished job that differs from the command line.
 pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
     let recorded = Given::of(job);
     let (flags, mut differences) = (recorded.flags(), Vec::new());
@@ -153,7 +153,7 @@ pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
     refuse("unfinished", differences, &given.output)
 }
 
-/// Checksums of what a job was made from, for its report: the record goes when the job has succeeded.
+/// Returns checksums of a job's flags, inputs and scripts for its report, which outlives its record.
 pub(crate) fn checksums(job: &Job) -> BTreeMap<String, u32> {
     if job.origin.inputs.is_empty() {
         return BTreeMap::new();
@@ -209,7 +209,7 @@ fn text_of_stamps<'a>(stamps: impl Iterator<Item = &'a Stamp>) -> String {
     )
 }
 
-/// One name for `in/a`, `./in/a` and `/data/in/a`.
+/// Normalises a path, so that `in/a`, `./in/a` and `/data/in/a` compare equal.
 fn full(path: &Path) -> PathBuf {
     super::shared::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

@@ -1,4 +1,4 @@
-//! Jobs whose record is in the store: begun by somebody, coordinated by whoever lives.
+//! Jobs whose record is in the store: one process begins them, and any live process may coordinate them.
 
 use std::fs;
 use std::io::Write;
@@ -19,17 +19,17 @@ use crate::store::{BRIEFLY, INDEX, JobId, PATIENCE, StoreOptions};
 use crate::{keys, objects};
 use kvorum_secret::Secret;
 
-/// How often who waits for a job looks at it.
+/// The interval at which a waiting client polls a job.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// What coordinators and workers of a cluster need to know of their surroundings.
+/// The settings that the coordinators and workers of a cluster share.
 pub(crate) struct Site {
     pub(crate) store: StoreOptions,
-    /// What coordinators and workers prove to each other.
+    /// The secret with which coordinators and workers authenticate each other.
     pub(crate) secret: Secret,
-    /// Where it was read, for processes that are started.
+    /// The secret's file, for child processes.
     pub(crate) secret_file: PathBuf,
-    /// The address to listen on, for workers or for what they fetch from each other.
+    /// The listen address: of a coordinator for its workers, or of a worker for fetches of its map outputs.
     pub(crate) listen: String,
 }
 
@@ -44,18 +44,18 @@ impl Site {
     }
 }
 
-/// What connections to the coordinator of a job are for.
+/// Returns the purpose string that the handshake with this job's coordinator covers.
 pub(crate) fn purpose(id: &JobId) -> String {
     format!("job {id}")
 }
 
-/// Begins a job: its output directory with its name in it, then its description in the store. A crash in
-/// between leaves a directory whose job does not exist, which a later start says.
+/// Begins a job: creates its output directory with its name, then its description in the store. A crash in
+/// between leaves a directory without a job, which a later start reports.
 pub(crate) fn begin(mut request: Request, apps: &[App], site: &Site) -> Result<(Begun, JobId)> {
     refuse_existing(&request.output)?;
-    // A wrong address or password is told before anything is made.
+    // Report a wrong address or password before anything is created.
     site.store.open(BRIEFLY).get(INDEX)?;
-    // Others work elsewhere: every name must mean the same to them.
+    // Workers have other working directories, so every path must be absolute.
     request.output = absolute(&request.output)?;
     for input in &mut request.inputs {
         *input = absolute(input)?;
@@ -93,7 +93,7 @@ fn write_id(path: &Path, id: &JobId) -> Result<()> {
     file.sync_all().map_err(what())
 }
 
-/// The unfinished job whose output this is, `None` if nothing is there.
+/// Returns the id of the unfinished job that owns this output; `None` if the output does not exist.
 pub(crate) fn job_of(output: &Path) -> Result<Option<JobId>> {
     if objects::is_url(output) {
         let owner = objects::output::owner(&output.to_string_lossy())?;
@@ -107,7 +107,7 @@ pub(crate) fn job_of(output: &Path) -> Result<Option<JobId>> {
     JobId::parse(text.trim()).map(Some)
 }
 
-/// Coordinates a job that has begun here, and stays with it until it is over, whoever coordinates it then.
+/// Coordinates a job that was begun here, and waits for its end even if another coordinator takes over.
 pub(crate) fn run(begun: Begun, id: &JobId, site: &Site, progress: Progress) -> Result<Report> {
     match coordinate(begun, id, site, progress)? {
         Some(report) => Ok(report),
@@ -115,7 +115,7 @@ pub(crate) fn run(begun: Begun, id: &JobId, site: &Site, progress: Progress) -> 
     }
 }
 
-/// Waits until a job is over, and takes over whenever nobody coordinates it.
+/// Waits until a job is over, and takes over whenever it has no coordinator.
 pub(crate) fn follow(id: &JobId, site: &Site) -> Result<Report> {
     let mut store = site.store.open(PATIENCE);
     loop {
@@ -131,8 +131,8 @@ pub(crate) fn follow(id: &JobId, site: &Site) -> Result<Report> {
     }
 }
 
-/// Coordinates a job that nobody does, until it is over. `None` if there is nothing to do, or not any more:
-/// it is over, or somebody else coordinates it.
+/// Takes over a job without a coordinator, and runs it to its end. Returns `None` if the job is over, or has
+/// or gets another coordinator.
 pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
     let mut store = site.store.open(PATIENCE);
     if look(&mut store, id)?.is_over() {
@@ -147,7 +147,7 @@ pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
     if tenure.is_held(&records)? {
         return Ok(None);
     }
-    // Its first coordinator may have died before anybody could find the job.
+    // The first coordinator may have died before it added the job to the index.
     if records.is_empty() {
         tenure.list()?;
     }
@@ -166,7 +166,7 @@ pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
 }
 
 fn coordinate(begun: Begun, id: &JobId, site: &Site, progress: Progress) -> Result<Option<Report>> {
-    // Workers are wherever they are: none is started here.
+    // Start no workers: those of the cluster find the job.
     let nobody = (Recipe::default(), 0);
     driver::run(begun, &site.door(id), nobody, progress)
 }

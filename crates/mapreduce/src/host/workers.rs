@@ -1,4 +1,4 @@
-//! The worker processes of a job: started, missed, started again, let go.
+//! The worker processes of a job: starting, restarting and stopping them.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
 
-/// Workers that die one after the other before they have said a word: the next would, too.
+/// The job fails after this many workers in a row have died before their hello.
 const STILLBORN_MAX: u32 = 5;
-/// How long the reason of a broken connection is looked for.
+/// How long to wait for a worker's exit status after its connection breaks.
 const CORONER_PATIENCE: Duration = Duration::from_millis(100);
-/// How long a worker that was let go may take.
+/// How long a dismissed worker may take to exit.
 const GOODBYE_PATIENCE: Duration = Duration::from_millis(500);
 
-/// How workers are started: this program with these arguments.
+/// The arguments with which this binary is started as a worker.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recipe {
-    /// The words before `worker` on the command line.
+    /// The arguments before `worker` on the command line.
     pub(crate) prefix: Vec<String>,
     pub(crate) output: PathBuf,
 }
@@ -43,7 +43,7 @@ impl Workers {
         Ok(this)
     }
 
-    /// This process has said hello.
+    /// Records that the worker with this process id has connected.
     pub(crate) fn joined(&mut self, pid: u32) {
         self.stillborn = 0;
         if let Some((_, joined)) = self
@@ -55,7 +55,7 @@ impl Workers {
         }
     }
 
-    /// Starts one for each that has died.
+    /// Starts a new worker for each one that has died.
     ///
     /// # Errors
     /// If none can be started, or they die before they join.
@@ -98,7 +98,7 @@ impl Workers {
         Ok(())
     }
 
-    /// Why the connection of this process has ended, as far as can be found out soon.
+    /// Returns why this process's connection has ended, after a short wait for its exit status.
     pub(crate) fn cause_of_death(&mut self, pid: u32) -> String {
         let began = Instant::now();
         let ours = self
@@ -117,7 +117,7 @@ impl Workers {
         format!("its worker (pid {pid}) closed the connection")
     }
 
-    /// Waits for the workers, which were told to go, and ends those that do not.
+    /// Waits for the workers, which were told to exit, and kills those that do not.
     pub(crate) fn dismiss(mut self) {
         let began = Instant::now();
         for (child, _) in &mut self.children {

@@ -15,20 +15,20 @@ use crate::input::name::is_hidden;
 use crate::input::source;
 use crate::input::split::Piece;
 
-/// Members by which the documents of office programs are known; they are zip archives too.
+/// The members that identify an office document, which is a zip archive too.
 const OFFICE: [&str; 2] = ["[Content_Types].xml", "META-INF/manifest.xml"];
 
 /// A file in an archive.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Member {
     pub(crate) name: String,
-    /// Where its stored bytes begin.
+    /// The offset of the member's stored bytes in the archive.
     at: u64,
     deflated: bool,
     crc: u32,
 }
 
-/// A piece for each member that is not hidden.
+/// Returns a piece for each member that is not hidden.
 pub(crate) fn members(archive: &Piece) -> Result<Vec<Piece>> {
     let refuse = |why: &str| Error::new(format!("the zip archive {}: {why}", archive.name()));
     let damaged = |error: zip::result::ZipError| refuse(&error.to_string());
@@ -72,7 +72,7 @@ pub(crate) fn members(archive: &Piece) -> Result<Vec<Piece>> {
     Ok(pieces)
 }
 
-/// The bytes of the member of this piece.
+/// Opens the archive member of this piece, decompressed and checked against its CRC.
 pub(crate) fn open(piece: &Piece, member: &Member) -> Result<Box<dyn Read>> {
     let stored = source::open(piece, member.at, member.at + piece.end)?.take(piece.end);
     let bytes: Box<dyn Read> = if member.deflated {
@@ -83,7 +83,7 @@ pub(crate) fn open(piece: &Piece, member: &Member) -> Result<Box<dyn Read>> {
     Ok(Box::new(Checked(CrcReader::new(bytes), member.crc)))
 }
 
-/// Bytes with the checksum that they must have at their end.
+/// A reader that verifies a checksum at its end.
 struct Checked(CrcReader<Box<dyn Read>>, u32);
 
 impl Read for Checked {

@@ -47,7 +47,7 @@ impl<'a> Cells<'a> {
         self.spans.len()
     }
 
-    /// A cell beyond the end of the row is empty.
+    /// Returns the cell at `index`. A cell beyond the end of the row is empty.
     #[inline(always)]
     pub(crate) fn get(self, index: usize) -> Cell<'a> {
         let Some(&Span { start, end, kind }) = self.spans.get(index) else {

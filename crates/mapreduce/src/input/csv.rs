@@ -12,13 +12,13 @@ use csv_core::{ReadFieldResult, Reader, ReaderBuilder, Terminator};
 
 use crate::input::cells::{CellKind, Cells, Span};
 
-/// Bytes that are searched at once: one for each bit of a mask.
+/// The bytes that are searched in one step: one for each bit of a mask.
 const BLOCK_BYTES: usize = 64;
 
 /// Why some bytes do not begin with a row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NoRow {
-    /// The row continues behind the bytes. At the end of a file, a quote is not closed.
+    /// The row continues beyond the bytes. At the end of a file, that means an unclosed quote.
     Incomplete,
     TextAfterQuote,
 }
@@ -55,7 +55,7 @@ impl Parser {
         self.separator
     }
 
-    /// The cells of the last row. `bytes` must begin with that row.
+    /// Returns the cells of the last row. `bytes` must begin with that row.
     #[inline]
     pub(crate) fn cells<'a>(&'a self, bytes: &'a [u8]) -> Cells<'a> {
         let bytes = if self.is_in_place { bytes } else { &self.copy };
@@ -147,7 +147,7 @@ impl Parser {
         }
     }
 
-    /// Whether the quote that begins a cell is a part of its text.
+    /// Returns true if the quote that begins a cell is a part of its text.
     fn has_literal_quotes(&self, bytes: &[u8]) -> bool {
         if !allows_bare_quotes(self.separator) {
             return false;
@@ -194,7 +194,7 @@ impl Parser {
     }
 }
 
-/// A bit for each separator, quote and line feed. The compiler turns the comparisons into vector
+/// Returns a bit for each separator, quote and line feed. The compiler turns the comparisons into vector
 /// instructions, and a multiplication gathers the lowest bits of eight bytes in the top byte.
 #[inline]
 fn syntax_mask(block: &[u8; BLOCK_BYTES], separator: u8) -> u64 {
@@ -210,7 +210,7 @@ fn syntax_mask(block: &[u8; BLOCK_BYTES], separator: u8) -> u64 {
     mask
 }
 
-/// The cells of a single line, if it is a correct row.
+/// Returns the cells of a single line, if it is a correct row.
 pub(crate) fn split_line(line: &[u8], separator: u8) -> Option<Vec<String>> {
     let mut parser = Parser::new(separator);
     parser.parse(line, true).ok()?;

@@ -1,4 +1,4 @@
-//! From stored bytes to text: layer after layer is unpacked, then the text becomes UTF-8 with line feeds.
+//! From stored bytes to text: each layer is decompressed, then the text becomes UTF-8 with line feeds.
 //!
 //! Every reader here ends only where its format says that it does. A file that is cut short is an error.
 
@@ -11,7 +11,7 @@ use lz4_flex::frame::FrameDecoder;
 use crate::input::format::Dialect;
 use crate::input::kind::{HEAD_BYTES, Kind, ends_lines_with_return, refusal};
 
-/// Layers of packing that are removed; a file can be made to unpack to itself.
+/// The maximum number of compression layers, since a crafted file can unpack to itself.
 const LAYERS_MAX: usize = 4;
 const BUFFER_BYTES: usize = 64 << 10;
 /// The largest window that `zstd --long` writes.
@@ -19,7 +19,7 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 31;
 
 type Stream = BufReader<Box<dyn Read>>;
 
-/// The content of the input of this name.
+/// Returns a reader of the decompressed and decoded content. `name` is for errors.
 pub(crate) fn content(
     mut bytes: Box<dyn Read>,
     name: &str,
@@ -48,7 +48,7 @@ pub(crate) fn content(
     refuse("packed in too many layers")
 }
 
-/// What `judge` says about the first bytes, and all bytes.
+/// Passes the first bytes to `judge`. Returns its verdict, and a stream of all bytes.
 fn peek<T>(mut bytes: Box<dyn Read>, judge: fn(&[u8]) -> T) -> io::Result<(T, Stream)> {
     let mut head = Vec::with_capacity(HEAD_BYTES);
     bytes
@@ -82,7 +82,7 @@ fn text(
     })
 }
 
-/// A decoder that reads one frame and no byte behind it.
+/// A decoder that reads one frame, and no byte after it.
 trait Frame: Read {
     fn begin(stream: Stream) -> Self;
     fn end(self) -> Stream;
@@ -118,7 +118,7 @@ impl Frame for FrameDecoder<Unending> {
     }
 }
 
-/// Frame after frame, without the zeros that fill up blocks of tapes and disks between and behind them.
+/// Decodes consecutive frames, skipping the zeros with which tapes and disks pad their blocks.
 struct Frames<F>(Option<F>);
 
 impl<F: Frame> Read for Frames<F> {
@@ -138,7 +138,7 @@ impl<F: Frame> Read for Frames<F> {
     }
 }
 
-/// Whether anything follows the zeros.
+/// Skips zeros, and returns true if more data follows.
 fn skip_zeros(stream: &mut Stream) -> io::Result<bool> {
     loop {
         let bytes = match stream.fill_buf() {
@@ -152,7 +152,7 @@ fn skip_zeros(stream: &mut Stream) -> io::Result<bool> {
     }
 }
 
-/// Makes the end of the file an error: the decoder of lz4 takes it for the end of a frame.
+/// Turns the end of the file into an error, since the lz4 decoder would take it for the end of a frame.
 struct Unending(Stream);
 
 impl Read for Unending {
@@ -164,10 +164,10 @@ impl Read for Unending {
     }
 }
 
-/// Text of another encoding as UTF-8. What is no character there is an error, and is not replaced.
+/// Converts text of another encoding to UTF-8. An invalid character is an error, and is not replaced.
 struct Recoded {
     stream: Stream,
-    /// `None` after the end.
+    /// `None` after the end of the text.
     decoder: Option<Decoder>,
     text: Cursor<Vec<u8>>,
     offset: usize,
@@ -200,7 +200,7 @@ impl Read for Recoded {
     }
 }
 
-/// Text in which a carriage return ends a line, with a line feed behind it or without.
+/// Converts line ends that are a carriage return, with or without a line feed, to line feeds.
 struct Returns {
     stream: Stream,
     after_return: bool,

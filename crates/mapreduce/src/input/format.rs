@@ -23,8 +23,8 @@ pub enum Format {
     Whole,
     /// Each line is key TAB value; without a tab the value is empty.
     Kv,
-    /// Each line is a JSON document. With the parameters `key` and `value` these name fields (of nested
-    /// objects: `a.b`) whose content becomes key and value; without them the line is the value.
+    /// Each line is a JSON document. The parameters `key` and `value` name the fields (`a.b` in nested
+    /// objects) that become key and value; without them the line is the value.
     Json,
     /// Rows with named columns, in any syntax. Only the apps `group` and `join` have this format.
     Table,
@@ -56,10 +56,10 @@ impl fmt::Display for Format {
     }
 }
 
-/// The encoding of an input that is not taken for text.
+/// The pseudo encoding of an input that is passed on as raw bytes.
 const BYTES: &str = "bytes";
 
-/// How the files of a job were saved, as far as their first bytes cannot tell.
+/// How the files of a job were saved, where their first bytes do not show that.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, clap::Args)]
 pub(crate) struct Dialect {
     /// Read the input as a table with this column separator (a character or `tab`) and CSV quoting
@@ -69,14 +69,14 @@ pub(crate) struct Dialect {
     /// line N has the names of the columns
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "1")]
     pub(crate) header: Option<u64>,
-    /// Encoding of files without a byte order mark, such as windows-1252. With `bytes`, the job
-    /// passes marks, line ends and binary data through unchanged [default: utf-8]
+    /// Encoding of files without a byte order mark, such as windows-1252. With `bytes`, the job passes byte
+    /// order marks, line ends and binary data through unchanged [default: utf-8]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     pub(crate) encoding: Option<String>,
 }
 
 impl Dialect {
-    /// The user's own functions get whole files as bytes, unless an encoding is named: they may be images.
+    /// Defaults to raw bytes when the user's own function gets whole files, which may be images.
     pub(crate) fn for_function(mut self, format: Format, app: Option<&App>) -> Self {
         if format == Format::Whole && !app.is_some_and(|app| app.built_in) {
             self.encoding.get_or_insert_with(|| BYTES.to_owned());
@@ -92,7 +92,7 @@ impl Dialect {
         self.encoding.as_deref() == Some(BYTES)
     }
 
-    /// The encoding, if it is not UTF-8.
+    /// Returns the encoding, if it is not UTF-8.
     pub(crate) fn foreign_encoding(&self) -> Option<&'static Encoding> {
         Encoding::for_label(self.encoding.as_ref()?.as_bytes())
             .filter(|encoding| *encoding != UTF_8)
@@ -121,11 +121,11 @@ fn parse_encoding(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Tells the key and the value of one line.
+/// Splits a line into its key and its value.
 pub(crate) struct Cutter {
     pub(crate) format: Format,
     pub(crate) dialect: Dialect,
-    /// Fields of documents, or numbers of columns.
+    /// The JSON field or the column number of the key; likewise for `value`.
     key: Option<String>,
     value: Option<String>,
     key_text: Vec<u8>,
@@ -144,7 +144,7 @@ impl Cutter {
         }
     }
 
-    /// Whether a line is no record: a blank line between documents, an empty row of a table.
+    /// Returns true if a line is no record: a blank line between documents, an empty row of a table.
     pub(crate) fn is_blank(&self, line: &[u8]) -> bool {
         let fills = |byte: &u8| {
             byte.is_ascii_whitespace()
@@ -156,7 +156,7 @@ impl Cutter {
         matches!(self.format, Format::Kv | Format::Json) && line.iter().all(fills)
     }
 
-    /// Whether the value of a line is an empty cell or a JSON `null`.
+    /// Returns true if the value of a line is an empty cell or a JSON `null`.
     pub(crate) fn is_null(&self, line: &[u8], value: &[u8]) -> bool {
         match (self.format, value.trim_ascii()) {
             (Format::Json, b"" | b"null") => true,
@@ -165,7 +165,7 @@ impl Cutter {
         }
     }
 
-    /// Key and value of a line, or of a file.
+    /// Returns the key and the value of a line, or of a whole file.
     #[inline]
     pub(crate) fn cut<'a>(&'a mut self, line: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
         match self.format {
@@ -175,7 +175,7 @@ impl Cutter {
         }
     }
 
-    /// Whether parameters choose the key or the value.
+    /// Returns true if parameters choose the key or the value.
     pub(crate) fn names_fields(&self) -> bool {
         self.key.is_some() || self.value.is_some()
     }
@@ -196,7 +196,7 @@ impl Cutter {
         Ok((&self.key_text, &self.value_text))
     }
 
-    /// Unless parameters name columns, the first is the key and the others, with tabs, are the value.
+    /// Splits a row. By default the first column is the key, and the others, joined by tabs, are the value.
     pub(crate) fn cut_row(&mut self, columns: Cells<'_>, separator: u8) -> Result<(&[u8], &[u8])> {
         if columns.len() == 1 {
             let separator = char::from(separator);
@@ -236,7 +236,7 @@ fn put_in_one_line(cell: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// The index of the column that a parameter names.
+/// Returns the index of the column that a parameter names.
 pub(crate) fn column_index(number: &str) -> Result<usize> {
     let index = number
         .parse::<usize>()

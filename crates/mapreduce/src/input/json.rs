@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use crate::error::{Error, Result};
 use crate::number::Number;
 
-/// A field that is nested more deeply is a bad record: each level takes room on the stack.
+/// A field that is nested more deeply is a bad record, since each level takes stack space.
 const DEPTH_MAX: usize = 128;
 
 /// The fields of an object, not parsed yet.
@@ -28,12 +28,12 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T> {
     })
 }
 
-/// The fields of an object in their order, with the values not parsed yet.
+/// Returns the fields of an object in their order, with the values not parsed yet.
 pub(crate) fn entries(text: &[u8]) -> Result<Vec<(Cow<'_, str>, &RawValue)>> {
     parse::<Entries<'_>>(text).map(|entries| entries.0)
 }
 
-/// A string without its quotes; any other value as it was written.
+/// Returns a string without its quotes; any other value as it was written.
 pub(crate) fn content(value: &RawValue) -> Result<Cow<'_, str>> {
     if !value.get().starts_with('"') {
         return Ok(value.get().into());
@@ -68,7 +68,7 @@ impl<'a> Visitor<'a> for Entries<'a> {
     }
 }
 
-/// The content of the field `a.b`: a string without its quotes, anything else as compact JSON.
+/// Returns the content of the field `a.b`: a string without its quotes, anything else as compact JSON.
 pub(crate) fn field(document: &Object<'_>, path: &str) -> Result<Vec<u8>> {
     let mut names = path.split('.');
     let first = names.next().and_then(|name| document.get(name).copied());
@@ -89,7 +89,7 @@ pub(crate) fn field(document: &Object<'_>, path: &str) -> Result<Vec<u8>> {
     Ok(text.into_bytes())
 }
 
-/// One spelling for equal values, so that they are one key.
+/// Returns canonical JSON, so that equal values give the same key.
 pub(crate) fn compact(value: &RawValue, depth: usize) -> Result<String> {
     let text = value.get().as_bytes();
     let mut parts = Vec::new();

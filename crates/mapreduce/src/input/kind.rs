@@ -1,15 +1,15 @@
-//! What a file holds, told by its first bytes. Its name has no say.
+//! Detects a file's format from its first bytes. Its name does not matter.
 
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 use crate::error::Error;
 
-/// How much of a file is looked at.
+/// The bytes at the start of a file that are inspected.
 pub(crate) const HEAD_BYTES: usize = 8 << 10;
 /// The byte order mark of UTF-8.
 pub(crate) const MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Formats that a job does not read: where their signature stands, what it is, and their name.
+/// The formats that a job cannot read: the offset of each one's signature, the signature, and its name.
 const FOREIGN: &[(usize, &[u8], &str)] = &[
     (0, b"PAR1", "a Parquet file"),
     (0, b"ORC", "an ORC file"),
@@ -46,7 +46,7 @@ pub(crate) enum Kind {
     Utf16(&'static Encoding),
     /// Text in UTF-8 or in any other encoding that keeps ASCII as it is.
     Text,
-    /// Nothing that a job reads as text; with its name.
+    /// A format that a job cannot read as text, with its name.
     Foreign(&'static str),
 }
 
@@ -98,7 +98,7 @@ impl Kind {
     }
 }
 
-/// UTF-16 by its mark. Without one, by the zero that most characters of a Latin text have on the same side.
+/// Detects UTF-16 by its byte order mark, or else by the zero byte in most characters of a Latin text.
 fn utf16(head: &[u8]) -> Option<&'static Encoding> {
     let zeros = |side: usize| {
         head.iter()
@@ -116,12 +116,12 @@ fn utf16(head: &[u8]) -> Option<&'static Encoding> {
     }
 }
 
-/// Whether the lines of a text end with a carriage return alone.
+/// Returns true if the lines of a text end with a carriage return alone.
 pub(crate) fn ends_lines_with_return(head: &[u8]) -> bool {
     head.trim_ascii_end().contains(&b'\r') && !head.contains(&b'\n')
 }
 
-/// The refusal of a file that is `what`.
+/// Returns the error for a file of the unreadable format `what`.
 pub(crate) fn refusal(name: &str, what: &str) -> Error {
     Error::Lasting(format!(
         "{name} is {what}, which a job does not read as text: unpack or convert it, leave it out of \

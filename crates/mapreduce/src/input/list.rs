@@ -1,4 +1,4 @@
-//! From what the user names to files: paths, patterns, folders; and to objects, by their URLs.
+//! Expands the user's paths, patterns, folders and URLs to a list of files and objects.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -12,10 +12,9 @@ use crate::input::name::{fits, is_hidden, shown};
 use crate::job::Layout;
 use crate::objects;
 
-/// The files behind these names, each once, whatever names it has. A folder stands for all files below it.
-/// Folders and wildcards leave out hidden names, so that the output of one job can be the input of another,
-/// and the job's own `output`. Names are kept in the order in which they were given, what a pattern or a
-/// folder yields in the order of names.
+/// Lists the files that `inputs` name, each once even if it has several names. A folder stands for all files
+/// below it. Folders and wildcards skip the job's own `output`, and hidden names, so that one job's output
+/// can be another's input. Inputs keep their given order; the matches of a pattern or folder are sorted.
 pub(crate) fn files(inputs: &[PathBuf], output: Option<&Path>) -> Result<Vec<PathBuf>> {
     let mut walk = Walk {
         output: output.and_then(identity),
@@ -36,7 +35,7 @@ pub(crate) fn files(inputs: &[PathBuf], output: Option<&Path>) -> Result<Vec<Pat
                 walk.files.extend(is_new.then_some(url));
             }
         } else if !input.exists() && text.contains(['*', '?', '[']) {
-            // A file whose real name has a star in it is meant before the pattern.
+            // An existing file with a star in its name takes precedence over the pattern.
             let (mut paths, mut hidden) = (Vec::new(), BTreeSet::new());
             expand(
                 Path::new(""),
@@ -64,7 +63,7 @@ pub(crate) fn files(inputs: &[PathBuf], output: Option<&Path>) -> Result<Vec<Pat
     Ok(walk.files)
 }
 
-/// The refusal of a folder that holds only some results of a job.
+/// Returns the error for a folder that holds the partial results of an unfinished job.
 pub(crate) fn unfinished(folder: &str) -> Error {
     Error::new(format!(
         "{folder} holds the output of a job that has not succeeded: finish that job, or leave it out of \
@@ -103,10 +102,10 @@ fn is_beside_results(path: &Path) -> bool {
 #[derive(Default)]
 struct Walk {
     files: Vec<PathBuf>,
-    /// Folders too: links may lead in a circle.
+    /// The files and folders seen so far. Folders count too, since links may form a cycle.
     seen: BTreeSet<Identity>,
     output: Option<Identity>,
-    /// Whether the present name has led to anything, new or not.
+    /// True if the current input has matched anything, even a file that was seen before.
     found: bool,
 }
 
@@ -120,7 +119,7 @@ impl Walk {
         self.visit(path, named)
     }
 
-    /// What has no content is an error if the user has `named` it, and is left out if not.
+    /// Adds a file or folder. A path without content is an error if the user has `named` it, else skipped.
     fn visit(&mut self, path: &Path, named: bool) -> Result<()> {
         let meta = match fs::metadata(path) {
             Ok(meta) => meta,
@@ -170,7 +169,7 @@ fn refuse_unfinished(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// What is in a folder and is wanted, in the order of names.
+/// Lists the wanted entries of a folder, sorted by name.
 fn entries(folder: &Path, wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
     let failed = |error| Error::io(format!("list {}", shown(folder)))(error);
     let mut paths = Vec::new();
@@ -184,8 +183,8 @@ fn entries(folder: &Path, wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>>
     Ok(paths)
 }
 
-/// The paths below `at` that fit the parts of a pattern. The walk of the crate `glob` would pass over names
-/// that are not UTF-8 without a word. `hidden` gets what only its hidden name keeps out.
+/// Finds the paths below `at` that match the parts of a pattern. The crate `glob` would silently skip names
+/// that are not UTF-8. `hidden` gets the paths that only their hidden name excludes.
 fn expand(
     at: &Path,
     parts: &[&OsStr],

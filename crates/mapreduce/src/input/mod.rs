@@ -1,4 +1,4 @@
-//! The input of a job: which files ([`list`], [`name`]), cut how ([`split`], [`archive`]), their bytes
+//! The input of a job: its files ([`list`], [`name`]), their splits ([`split`], [`archive`]), their bytes
 //! ([`source`], [`stamp`]), the text in those ([`kind`], [`decode`]), and its records ([`read`], [`format`],
 //! [`window`], [`table`], [`json`]) or rows ([`rows`], [`csv`], [`cells`]).
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Deserializer, Serializer};
 
-/// For results and messages. A byte that is not UTF-8, a tab and a line end become `\xNN`: names stay
-/// different from each other, and stay in their column.
+/// Formats a path for results and messages. Invalid UTF-8, a tab and a line end become `\xNN`, so names stay
+/// distinct, and stay in their column.
 pub(crate) fn shown(path: &Path) -> String {
     let mut text = String::new();
     for chunk in path.as_os_str().as_bytes().utf8_chunks() {
@@ -20,25 +20,25 @@ pub(crate) fn shown(path: &Path) -> String {
     text
 }
 
-/// Whether folders and wildcards leave this name out.
+/// Returns true if folders and wildcards leave this name out.
 pub(crate) fn is_hidden(name: &str) -> bool {
     name.starts_with(['_', '.'])
 }
 
-/// Whether a name fits one part of a pattern. A hidden name fits only a part that begins like one.
+/// Returns true if a name fits one part of a pattern. A hidden name fits only a part that begins like one.
 pub(crate) fn fits(pattern: &glob::Pattern, name: &str) -> bool {
     pattern.matches(name) && (!is_hidden(name) || is_hidden(pattern.as_str()))
 }
 
-/// For the job's record. A name that is not UTF-8 is a zero, which no name has, and a character
-/// for each byte.
+/// Encodes a path for the job's record. A non-UTF-8 one becomes a NUL, which no name has, and a character per
+/// byte.
 pub(crate) fn encode(path: &Path) -> String {
     let bytes = [0].iter().chain(path.as_os_str().as_bytes());
     path.to_str()
         .map_or_else(|| bytes.copied().map(char::from).collect(), str::to_owned)
 }
 
-/// The name that [`encode`] was given.
+/// Reverses [`encode`].
 pub(crate) fn decode(text: &str) -> PathBuf {
     match text.strip_prefix('\0') {
         Some(bytes) => OsString::from_vec(bytes.chars().map(|byte| byte as u8).collect()).into(),

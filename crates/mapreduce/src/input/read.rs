@@ -18,22 +18,22 @@ use crate::input::window::Window;
 use crate::input::{archive, decode};
 use crate::keys;
 
-/// What is read at once.
+/// The maximum bytes of one read.
 const READ_BYTES_MAX: usize = 1 << 20;
 const READ_BYTES_MIN: usize = 64 << 10;
 
-/// Where a record stands, and what stands there.
+/// The position of a record in its input, and its raw text.
 #[derive(Clone, Copy)]
 pub(crate) struct RecordOrigin<'a> {
     pub(crate) source: &'a str,
     pub(crate) offset: u64,
-    /// From 1. Not known in a piece that begins in the middle of its file.
+    /// The line number, from 1. Unknown in a piece that begins in the middle of its file.
     pub(crate) line: Option<u64>,
     pub(crate) text: &'a [u8],
 }
 
 impl<'a> RecordOrigin<'a> {
-    /// A file or a key that is one record.
+    /// Creates the origin of a file or a key that is a single record.
     pub(crate) fn whole(source: &'a str, text: &'a [u8]) -> Self {
         Self {
             source,
@@ -43,7 +43,7 @@ impl<'a> RecordOrigin<'a> {
         }
     }
 
-    /// The record with this key and value.
+    /// Returns the record with this key and value.
     pub(crate) fn record(&self, (key, value): (&'a [u8], &'a [u8])) -> Record<'a> {
         Record {
             source: self.source,
@@ -64,8 +64,8 @@ impl fmt::Display for RecordOrigin<'_> {
     }
 }
 
-/// What to do with each record, or with the error that stands in its place. An error that it returns ends
-/// the reading.
+/// A callback for each record, or for the error of an unreadable one. An error that it returns ends the
+/// reading.
 pub(crate) type EachRecord<'a> =
     dyn FnMut(&RecordOrigin<'_>, Result<Record<'_>>) -> Result<()> + 'a;
 
@@ -103,8 +103,8 @@ pub(crate) fn open(piece: &Piece, dialect: &Dialect) -> Result<Box<dyn Read>> {
     decode::content(bytes, &name, dialect).map_err(|error| failure(&name, 0, error))
 }
 
-/// The offset of the first line behind the titles, and their last line with text. They may reach into any
-/// piece. Blank lines alone are no titles: the header then reaches to the first line with text.
+/// Returns the offset of the first line after the header, and the header's last line with text. The header
+/// may reach into any piece. If it is all blank, it extends to the first line with text.
 pub(crate) fn header(piece: &Piece, cutter: &Cutter) -> Result<(u64, Vec<u8>)> {
     let dialect = &cutter.dialect;
     let Some(lines @ 1..) = dialect.header else {
@@ -139,8 +139,8 @@ pub(crate) fn header(piece: &Piece, cutter: &Cutter) -> Result<(u64, Vec<u8>)> {
     Ok((end, titles))
 }
 
-/// A line without carriage returns at its end and without a byte order mark. Files that were joined by `cat`
-/// have marks in front of later lines too.
+/// Strips trailing carriage returns and a byte order mark from a line. Files that were joined by `cat` have
+/// marks in front of later lines too.
 pub(crate) fn clean(line: &[u8]) -> &[u8] {
     let ([0xef, 0xbb, 0xbf, line @ ..] | line) = line;
     let mut line = line;
@@ -173,7 +173,7 @@ fn whole_file(
     }
     let mut text = &content[..];
     if !cutter.dialect.is_bytes() {
-        // A line feed takes the place of the return before it.
+        // Replace each CR LF by a single line feed.
         content.dedup_by(|byte, before| {
             let is_end = (*before, *byte) == (b'\r', b'\n');
             if is_end {
@@ -188,7 +188,7 @@ fn whole_file(
     Ok(read as u64)
 }
 
-/// The records of a piece of CSV.
+/// Calls `each` for the records of a piece of CSV.
 fn rows(
     piece: &Piece,
     separator: u8,
@@ -214,7 +214,7 @@ fn rows(
     })
 }
 
-/// The number of the line at an offset of a plain file.
+/// Returns the number of the line at an offset of a plain file.
 pub(crate) fn line_at(piece: &Piece, offset: u64) -> Result<u64> {
     let mut reader = source::open(piece, 0, offset)?.take(offset);
     let (mut block, mut line) = (vec![0; READ_BYTES_MAX], 1);
@@ -248,7 +248,7 @@ pub(crate) fn lines(
     let mut line = (piece.start == 0).then_some(1);
     let is_plain = piece.packing == Packing::Plain;
     let end = if is_plain { piece.end } else { u64::MAX };
-    // What precedes the first line end belongs to the piece before; so does the rest of a line too long.
+    // The bytes before the first line end belong to the previous piece, as does the rest of an overlong line.
     let mut inside_foreign_line = piece.start > 0;
     // Where the piece's own lines begin.
     let mut from = if piece.start > 0 { u64::MAX } else { 0 };

@@ -1,4 +1,4 @@
-//! The rows of a piece of a CSV file.
+//! Reads the rows of a piece (a byte range) of a CSV file.
 //!
 //! A quoted cell may hold line ends, so a piece in the middle of a file cannot just begin at a line. It
 //! finds its first row without a guess, and nearly always without reading what comes before:
@@ -7,7 +7,7 @@
 //!    either begins a row, or continues a quoted cell of a correct row.
 //! 2. The reader takes a line at the border and tries both. If the line is no correct continuation, it
 //!    begins a row. [`MULTILINE_BYTES_MAX`] bounds that try in a file without quotes.
-//! 3. If both tries reach the same first row behind the border, it does not matter which was right.
+//! 3. If both tries reach the same first row after the border, it does not matter which was right.
 //! 4. Otherwise the reader repeats this from an earlier line, at the worst from the first row of the file.
 
 use std::io::{self, Read};
@@ -24,9 +24,9 @@ use crate::input::window::Window;
 
 /// A longer row of several lines counts as a quote that is not closed.
 pub(crate) const MULTILINE_BYTES_MAX: usize = 4 << 20;
-/// Bytes behind a row that are in memory with it, to tell whether only footnotes follow.
+/// The bytes after a row that are kept in memory, to tell whether only footnotes follow.
 const LOOKAHEAD_BYTES: usize = 4 << 10;
-/// Bytes that are read at once: they stay in the processor's cache until they are parsed.
+/// The bytes of one read: few enough to stay in the CPU cache until they are parsed.
 const READ_BYTES: usize = 128 << 10;
 
 const UNCLOSED: &str = "a quote is not closed within 4 MiB: write a quote inside quotes twice";
@@ -49,7 +49,7 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
-    /// `reader` stands at `offset` of its file, where a row begins.
+    /// Creates a cursor. `reader` must be at `offset` of its file, where a row begins.
     pub(crate) fn new(
         reader: Box<dyn Read>,
         offset: u64,
@@ -154,7 +154,7 @@ impl Rows {
         }
     }
 
-    /// The offset behind the current row.
+    /// Returns the offset after the current row.
     pub(crate) fn end(&self) -> u64 {
         self.window.offset() + self.len as u64
     }
@@ -165,7 +165,7 @@ impl Rows {
         self.window.is_at_end() && self.window.unread().len() - self.len < LOOKAHEAD_BYTES
     }
 
-    /// Whether the end of the file is near, and all rows up to it pass a test.
+    /// Returns true if the end of the file is near, and all rows up to it pass a test.
     pub(crate) fn ends_with_only(&self, passes: impl Fn(Cells<'_>) -> bool) -> bool {
         if !self.is_near_end() {
             return false;
@@ -186,7 +186,7 @@ impl Rows {
 pub(crate) struct Body<'a> {
     pub(crate) dialect: &'a Dialect,
     pub(crate) separator: u8,
-    /// The offset behind the header.
+    /// The offset after the header.
     pub(crate) start: u64,
 }
 
@@ -235,7 +235,7 @@ impl Body<'_> {
         }
     }
 
-    /// The offset of the first row that begins at the start of a piece or later.
+    /// Returns the offset of the first row that begins at the start of a piece or later.
     fn first_row(&self, piece: &Piece) -> io::Result<u64> {
         let border = piece.start;
         let open = |from, until| source::open(piece, from, until).map_err(io::Error::other);

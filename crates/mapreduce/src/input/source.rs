@@ -14,19 +14,19 @@ use crate::input::stamp::{Stamp, changed};
 use crate::objects;
 use crate::objects::read::ObjectReader;
 
-/// Bytes that can be read from any offset. Its errors hold an [`Error`], which [`failure`] finds again.
+/// A seekable reader of an input. Its I/O errors wrap an [`Error`], which [`failure`] extracts.
 pub(crate) trait Source: Read + Seek {}
 
 impl<T: Read + Seek> Source for T {}
 
-/// What an input is like.
+/// The metadata and the first bytes of an input.
 pub(crate) struct Head {
     pub(crate) stamp: Stamp,
     /// Its first bytes, up to [`HEAD_BYTES`].
     pub(crate) bytes: Vec<u8>,
 }
 
-/// The heads of these inputs, in their order. All of many would fill the memory, so `each` takes them.
+/// Passes the head of each input to `each`, in order. Collecting them all could fill the memory.
 pub(crate) fn heads(
     paths: &[PathBuf],
     mut each: impl FnMut(&Path, Head) -> Result<()>,
@@ -58,7 +58,7 @@ fn head_of_file(path: &Path) -> io::Result<Head> {
     Ok(Head { stamp, bytes })
 }
 
-/// Does not wait for a writer if a pipe has taken the file's place.
+/// Opens a file without blocking, in case a named pipe has replaced it.
 fn open_file(path: &Path) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
@@ -89,7 +89,7 @@ pub(crate) fn open(piece: &Piece, from: u64, until: u64) -> Result<Box<dyn Sourc
     Ok(Box::new(file))
 }
 
-/// The error behind a failed read. One that is not the source's own is a decoder's, and will come again.
+/// Converts a failed read's error. One that is not from the source is a decoder's, and would recur.
 pub(crate) fn failure(name: &str, offset: u64, error: io::Error) -> Error {
     error.downcast::<Error>().unwrap_or_else(|error| {
         Error::Lasting(format!(
@@ -98,7 +98,7 @@ pub(crate) fn failure(name: &str, offset: u64, error: io::Error) -> Error {
     })
 }
 
-/// A file that is compared with its stamp after every read, so that no byte of another state gets out.
+/// A file whose size and time are checked after every read, so that no byte of a changed file gets out.
 struct Watched {
     file: File,
     path: PathBuf,

@@ -1,8 +1,8 @@
 //! Cutting the input into the work of map tasks.
 //!
-//! A large plain file is cut at byte offsets; whoever reads a piece finds the record ends (`read`).
-//! Compressed and whole files stay in one piece. Small files are packed into one split, in their order,
-//! so that a thousand of them are not a thousand tasks.
+//! A large plain file is cut at byte offsets; the reader of a piece finds the record ends (`read`).
+//! Compressed and whole files stay in one piece. Small files are packed into one split, in their order, so
+//! that a thousand of them are not a thousand tasks.
 
 use std::path::{Path, PathBuf};
 
@@ -17,18 +17,18 @@ use crate::input::source::{self, Head};
 use crate::input::stamp::Stamp;
 use crate::table::read::Layout;
 
-/// No split is smaller by itself: a task costs a few milliseconds.
+/// The smallest default size of a split: a task costs a few milliseconds.
 const SPLIT_BYTES_MIN: u64 = 1 << 20;
-/// No split is larger by itself: what is lost with a worker stays small.
+/// The largest default size of a split, so that little work is lost with a worker.
 const SPLIT_BYTES_MAX: u64 = 64 << 20;
-/// So many splits for each worker, so that a slow one holds up little.
+/// The number of splits per worker, so that a slow worker delays little.
 const SPLITS_PER_WORKER: u64 = 4;
 
-/// How a file is packed, told by its first bytes.
+/// A file's compression, as its first bytes show it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Packing {
-    /// Not at all.
+    /// Uncompressed text, which can be cut at any offset.
     Plain,
     /// gzip, of one or more members.
     Gzip,
@@ -44,11 +44,11 @@ pub(crate) struct Piece {
     /// The file, as it was named.
     #[serde(with = "name")]
     pub(crate) path: PathBuf,
-    /// How it is packed. Then the piece is the whole file.
+    /// The file's compression. Unless it is plain, the piece is the whole file.
     pub(crate) packing: Packing,
-    /// In bytes.
+    /// The first byte offset.
     pub(crate) start: u64,
-    /// In bytes, not included.
+    /// The end offset, exclusive.
     pub(crate) end: u64,
     /// The state of the file when the job began. Keys of a store have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -62,7 +62,7 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    /// All of a plain input of this size.
+    /// Creates a piece for all of an uncompressed input of this size.
     pub(crate) fn plain(path: PathBuf, size: u64) -> Self {
         Self {
             path,
@@ -75,7 +75,7 @@ impl Piece {
         }
     }
 
-    /// The first bytes of a whole file; all of it if it cannot be cut.
+    /// Returns the first bytes of a whole file; all of it if it cannot be cut.
     pub(crate) fn front(&self, bytes: u64) -> Self {
         let mut front = self.clone();
         if self.packing == Packing::Plain {
@@ -84,7 +84,7 @@ impl Piece {
         front
     }
 
-    /// The file, or ARCHIVE/MEMBER.
+    /// Returns the file, or ARCHIVE/MEMBER.
     pub(crate) fn full_path(&self) -> PathBuf {
         match &self.member {
             Some(member) => self.path.join(member.name.trim_start_matches('/')),
@@ -92,26 +92,26 @@ impl Piece {
         }
     }
 
-    /// The same for results and messages.
+    /// Returns the full path as text, for results and messages.
     pub(crate) fn name(&self) -> String {
         name::shown(&self.full_path())
     }
 }
 
-/// What one map task reads.
+/// The input of one map task.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Split(pub(crate) Vec<Piece>);
 
 impl Split {
-    /// Whether it is a part of a store, and no files.
+    /// Returns true if the split is keys of a store, not files.
     pub(crate) fn reads_keys(&self) -> bool {
         self.0
             .iter()
             .any(|piece| crate::keys::url::is_url(&piece.path))
     }
 
-    /// For people: which files.
+    /// Describes the split's files for a message.
     pub(crate) fn describe(&self) -> String {
         let Some(first) = self.0.first() else {
             return "nothing".to_owned();
@@ -125,23 +125,23 @@ impl Split {
     }
 }
 
-/// How the user wants it cut.
+/// The user's options for cutting the input into splits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) format: Format,
     pub(crate) workers: u32,
-    /// About so many bytes for each split; by itself it depends on the input and the workers.
+    /// The approximate bytes per split. The default depends on the input size and the workers.
     pub(crate) split_bytes: Option<u64>,
     /// No two files share a split.
     pub(crate) per_file: bool,
 }
 
-/// Cuts these files.
+/// Cuts these files into splits.
 pub(crate) fn plan(files: &[PathBuf], dialect: &Dialect, plan: Plan) -> Result<Vec<Split>> {
     Ok(divide(wholes(files, dialect)?, plan))
 }
 
-/// A piece for each file, and for each member of an archive.
+/// Returns a piece for each file, and for each member of an archive.
 pub(crate) fn wholes(files: &[PathBuf], dialect: &Dialect) -> Result<Vec<Piece>> {
     let mut wholes = Vec::new();
     source::heads(files, |path, head| {
@@ -201,7 +201,7 @@ fn cut(whole: &Piece, target: u64) -> impl Iterator<Item = Split> {
     })
 }
 
-/// All of a file as one piece; of an archive, a piece for each member.
+/// Returns all of a file as one piece; of an archive, a piece for each member.
 fn inspect(path: &Path, head: Head, dialect: &Dialect) -> Result<Vec<Piece>> {
     let mut piece = Piece::plain(path.to_owned(), head.stamp.size);
     piece.stamp = Some(head.stamp);

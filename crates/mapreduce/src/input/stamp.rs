@@ -1,5 +1,5 @@
-//! What tells one state of an input from another. All maps of a job must read the same state: parts of two
-//! give a result that belongs to neither.
+//! Detects changes of an input. All maps of a job must read the same state: parts of two states give a result
+//! that belongs to neither.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -13,7 +13,6 @@ use crate::input::name::shown;
 /// Size, time and identity of a file or an object.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Stamp {
-    /// In bytes.
     pub(crate) size: u64,
     /// The last write, in nanoseconds since 1970.
     pub(crate) modified_ns: i64,
@@ -45,7 +44,7 @@ impl Stamp {
         }
     }
 
-    /// What has happened to the input since this stamp, if anything.
+    /// Describes how the input has changed since this stamp; `None` if it has not.
     pub(crate) fn change(&self, now: &Self) -> Option<String> {
         if self.size != now.size {
             Some(format!("had {} bytes and has {} now", self.size, now.size))
@@ -63,7 +62,7 @@ impl Stamp {
     }
 }
 
-/// The error of a map whose input is not the one that the job began with.
+/// Returns the error of a map whose input is not the one that the job began with.
 pub(crate) fn changed(path: &Path, change: &str) -> Error {
     Error::Lasting(format!(
         "{} changed after the job began: it {change}. Begin the job anew, on a copy if the file is in use",

@@ -1,11 +1,11 @@
-//! Signs that a file which is read as KEY TAB VALUE is a table with another separator, or with titles.
+//! Detects that a file which is read as KEY TAB VALUE is a table with another separator, or with a header.
 
 use crate::input::csv::split_line;
 use crate::number::Number;
 
-/// Separators that a table is suspected of.
+/// The separators that are tried.
 pub(crate) const SEPARATORS: [u8; 3] = [b';', b'|', b','];
-/// Words that stand in the place of a number.
+/// The placeholders that may stand for a missing number.
 const NO_NUMBERS: [&str; 12] = [
     "na", "n/a", "#n/a", "<na>", "nan", "null", "\\n", "nil", "none", "unknown", "inf", "-inf",
 ];
@@ -34,7 +34,7 @@ pub(crate) fn suspected_separator(lines: &[Vec<u8>], is_csv: bool) -> Option<cha
         .map(char::from)
 }
 
-/// How many of these first values of a file look like titles: a few words above more numbers.
+/// Counts the leading values that look like a header: a few lines of words above lines with numbers.
 pub(crate) fn suspected_titles(values: &[Vec<u8>]) -> usize {
     let has_number = |value: &Vec<u8>| value.split(|byte| *byte == b'\t').any(is_number);
     let above = values.iter().take_while(|value| !has_number(value)).count();

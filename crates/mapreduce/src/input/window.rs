@@ -1,4 +1,4 @@
-//! A buffer over a file, in which a line or a row lies in one piece.
+//! A read buffer over a file, in which a line or a row is contiguous.
 
 use std::io::Read;
 
@@ -6,7 +6,7 @@ use std::io::Read;
 pub(super) struct Window {
     reader: Box<dyn Read>,
     bytes: Vec<u8>,
-    /// What of the window is filled, and what of that was used.
+    /// The number of consumed bytes in the window; `filled` is the number of valid ones.
     used: usize,
     filled: usize,
     /// The offset of `bytes[used]`.
@@ -16,7 +16,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// `reader` stands at `offset`. The window grows from `bytes_min` to `bytes_max` as records need it.
+    /// Creates a window for a `reader` at `offset`. It grows from `bytes_min` to `bytes_max` as records need.
     pub(super) fn new(
         reader: Box<dyn Read>,
         offset: u64,
@@ -42,7 +42,7 @@ impl Window {
         &self.bytes[self.used..self.filled]
     }
 
-    /// Whether the file ends with the unread bytes.
+    /// Returns true if the file ends with the unread bytes.
     pub(super) fn is_at_end(&self) -> bool {
         self.over
     }
@@ -60,7 +60,7 @@ impl Window {
         Ok(())
     }
 
-    /// Goes behind the next line end, however far that is.
+    /// Skips past the next line end, however far that is.
     pub(super) fn skip_line(&mut self) -> std::io::Result<()> {
         while let Some(line) = self.line()? {
             let (Ok((_, len)) | Err(len)) = line;
@@ -72,7 +72,7 @@ impl Window {
         Ok(())
     }
 
-    /// Moves the unused bytes to the front and reads more behind them.
+    /// Moves the unread bytes to the front, and reads more after them.
     fn refill(&mut self) -> std::io::Result<()> {
         self.bytes.copy_within(self.used..self.filled, 0);
         self.filled -= self.used;
@@ -103,8 +103,8 @@ impl Window {
         self.offset += bytes as u64;
     }
 
-    /// The length of the next line, without its end, and with it. `None` at the end of the file. A line that
-    /// does not fit is cut: `Err` with what there is of it.
+    /// Returns the length of the next line, without its end and with it; `None` at the end of the file. For a
+    /// line that does not fit into the window, returns `Err` with the length that does.
     #[inline]
     pub(super) fn line(&mut self) -> std::io::Result<Option<Result<(usize, usize), usize>>> {
         let mut searched = 0;

@@ -1,15 +1,15 @@
 //! The store itself as input and output of a job: `kv://HOST:PORT/?match=PATTERN`.
 //!
-//! Everything goes by public commands: `KVORUM.VIEW` keeps the keys of all shards as they are when the job
-//! begins ([`view`]), and the maps read them from any node that can show them ([`read`]); `KVORUM.FENCE` and
-//! `KVORUM.FENCEDSET` have only the recorded winner of a reduce write its results ([`write`]).
+//! It uses only public commands. `KVORUM.VIEW` keeps the keys of all shards as they are when the job begins
+//! ([`view`]), and the maps read them from any node that has the view ([`read`]). `KVORUM.FENCE` and
+//! `KVORUM.FENCEDSET` let only the recorded winner of a reduce write its results ([`write`]).
 //!
-//! A part of the input is told to workers as a URL of its own, so that nothing else of a job knows of it:
-//! `kv://NODE,NODE/?view=NAME&slots=FIRST-LAST&match=PATTERN`.
+//! A part of the input is passed to workers as a URL of its own, so that the rest of a job need not know
+//! about keys: `kv://NODE,NODE/?view=NAME&slots=FIRST-LAST&match=PATTERN`.
 //!
-//! Slots may move while the shards are asked one after the other, and the shard manager does not stop them.
+//! Slots may move while the shards are queried one after the other, and the shard manager does not stop them.
 //! So the job counts slots. A request names the slots that are left, its entry pins those that the group
-//! serves at that entry, and the reply says which. A slot that is on its way is covered by its next owner.
+//! serves at that entry, and the reply says which. A moving slot is covered by its next owner.
 //!
 //! Such views show one moment of each shard. Jobs on tables take one [`moment`] of the whole store instead.
 //!
@@ -32,10 +32,10 @@ use crate::error::{Error, Result};
 use crate::store::client::{Reply, Store, Try};
 use crate::store::{PATIENCE, StoreOptions};
 
-/// Between two tries.
+/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Connections to these nodes. User and password are those of the environment: a job's record must not have
+/// Opens a client of these nodes. User and password come from the environment: a job's record must not hold
 /// them.
 fn open(seeds: &[String]) -> Store {
     let options = StoreOptions {
@@ -48,14 +48,14 @@ fn open(seeds: &[String]) -> Store {
 
 /// One node's reply to CLUSTER SLOTS.
 struct SlotMap {
-    /// The clients' addresses of all nodes, those at which replicas are read among them; the seeds first.
-    /// A one-Redis port shows no views, and is not among them.
+    /// The client addresses of all nodes, including their replica ports, with the seeds first. One-Redis
+    /// ports serve no views, and are left out.
     nodes: Vec<String>,
     /// The address of each slot's primary.
     homes: BTreeMap<u16, String>,
 }
 
-/// Asks for the slot map, for up to `patience`.
+/// Fetches the slot map, retrying for up to `patience`.
 ///
 /// # Errors
 /// If none of the seeds is a node that answers.
@@ -97,7 +97,7 @@ fn look(store: &mut Store, seeds: &[String], patience: Duration) -> Result<SlotM
     }
 }
 
-/// The client addresses of the nodes that a router or a one-Redis port knows.
+/// Returns the client addresses of the nodes that a router or a one-Redis port knows.
 fn nodes_behind(store: &mut Store, address: &str) -> Vec<String> {
     let Try::Reply(Reply::Bulk(Some(info))) = store.try_at(address, &[b"INFO", b"router"]) else {
         return Vec::new();
@@ -113,7 +113,7 @@ fn nodes_behind(store: &mut Store, address: &str) -> Vec<String> {
 }
 
 impl SlotMap {
-    /// What CLUSTER SLOTS tells; `asked` is the node that told it.
+    /// Parses a reply to CLUSTER SLOTS from the node `asked`.
     fn of(ranges: &[Reply], seeds: &[String], asked: &str) -> Self {
         let mut map = Self {
             nodes: seeds.to_vec(),
@@ -126,8 +126,8 @@ impl SlotMap {
         map
     }
 
-    /// Takes in one element of CLUSTER SLOTS: the ends of a run of slots, its primary, its replicas. A node
-    /// that does not know its host leaves it out: then it is the one that was asked.
+    /// Adds one element of CLUSTER SLOTS: the ends of a run of slots, its primary, its replicas. A node that
+    /// does not know its host leaves it out; then it is `own`, the host that was queried.
     fn add(&mut self, range: &Reply, own: &str) {
         let Reply::Array(fields) = range else {
             return;
@@ -161,9 +161,9 @@ impl SlotMap {
 
 /// Why a command did not cover all slots.
 enum Uncovered {
-    /// This node refused, in these words.
+    /// The node at this address refused, with this error.
     Refused(String, String),
-    /// It took too long.
+    /// The timeout has passed.
     Late(String),
 }
 
@@ -176,13 +176,13 @@ impl From<Uncovered> for Error {
     }
 }
 
-/// Sends a command that names slots to whoever has them, until each slot was covered by one reply. `words`
-/// makes the request of this number, without the slots; no number comes twice, so that a request of which
-/// nobody knows the outcome can be told from the next. `done` hears who covered what.
+/// Sends a command that names slots to their owners, until each slot is covered by one reply. `words` builds
+/// the request with a given number, without the slots. No number is reused, so a request with an unknown
+/// outcome can be told from the next. `done` gets each request's number, node and covered slots.
 ///
-/// Slots may move meanwhile. One that was covered is never named again, and one that is on its way is waited
-/// for: so each is covered once, whoever has it then. Gives the sum of the replies' seams: unless that is
-/// zero, keys of an ordered database have walked between the slots of two replies.
+/// Slots may move meanwhile. A covered slot is never named again, and a moving one is waited for, so each is
+/// covered once. Returns the sum of the replies' seams: unless that is zero, keys of an ordered database have
+/// moved between the slots of two replies.
 ///
 /// # Errors
 /// If a node refuses, or slots are not covered in time.
@@ -225,7 +225,7 @@ fn cover(
                 let reason = format!("{at} leads to {to}");
                 at = to;
                 redirects += 1;
-                // Two nodes may send each other the request, until one of them hears more.
+                // Two nodes may redirect to each other until one of them learns the new owner.
                 if redirects > 2 {
                     std::thread::sleep(PAUSE);
                 }

@@ -42,7 +42,7 @@ impl Moments {
         splits
     }
 
-    /// Frees the views of a job that does not begin.
+    /// Releases the views of a job that does not begin.
     pub(crate) fn let_go(self) {
         self.0.into_iter().for_each(|(.., keeper)| keeper.let_go());
     }

@@ -1,7 +1,7 @@
-//! Reading a part of a view: page by page, from any node that can show it.
+//! Reads a part of a view, page by page, from any node that has it.
 //!
-//! A view does not change, and is the same on every replica that has it. So a node that goes away costs no
-//! more than asking the next one for the same page.
+//! A view does not change, and is the same on every replica that has it. So if a node fails, the next one is
+//! simply asked for the same page.
 
 use std::time::Instant;
 
@@ -17,13 +17,13 @@ use crate::input::split::Piece;
 use crate::store::client::{Reply, Store, Try};
 use crate::store::{BRIEFLY, PATIENCE};
 
-/// Keys that are asked for at once; a node gives fewer if they are large.
+/// The keys per request; a node returns fewer if they are large.
 const PAGE_KEYS: &str = "2000";
 
 /// A key of a view.
 pub(crate) struct Entry<'a> {
     pub(crate) key: &'a [u8],
-    /// The key without the fixed beginning of the pattern.
+    /// The key without the fixed prefix of the pattern.
     pub(crate) id: &'a [u8],
     pub(crate) type_name: &'a [u8],
     pub(crate) value: &'a Reply,
@@ -34,7 +34,7 @@ impl Entry<'_> {
         text_of(self.value)
     }
 
-    /// The size of the key and its value.
+    /// Returns the size of the key and its value.
     pub(crate) fn bytes(&self) -> u64 {
         let value = match self.value {
             Reply::Array(items) => items.iter().map(|item| text_of(item).len()).sum(),
@@ -44,8 +44,8 @@ impl Entry<'_> {
     }
 }
 
-/// Calls `each` for every key of a part, in the order of the store. The key is the name of the source, too:
-/// what an index of words leads to. Returns how many bytes were read.
+/// Calls `each` for every key of a part, in the order of the store. The key also serves as the record's
+/// source, which an inverted index refers to. Returns how many bytes were read.
 pub(crate) fn records(
     piece: &Piece,
     bytes_max: usize,
@@ -134,13 +134,13 @@ pub(crate) fn entries(piece: &Piece, mut each: impl FnMut(&Entry<'_>) -> Result<
     }
 }
 
-/// The first and the last slot of a part.
+/// Returns the first and the last slot of a part.
 fn ends_of(url: &Url) -> Option<(&str, &str)> {
     let slots = std::str::from_utf8(url.get("slots")?).ok()?;
     slots.split_once('-')
 }
 
-/// A value as text: a string as it is, what has elements as a JSON array of them.
+/// Converts a value to text: a string as it is, a collection as a JSON array of its elements.
 fn text_of(value: &Reply) -> std::borrow::Cow<'_, [u8]> {
     fn json(value: &Reply) -> serde_json::Value {
         match value {
@@ -157,7 +157,7 @@ fn text_of(value: &Reply) -> std::borrow::Cow<'_, [u8]> {
     }
 }
 
-/// The fields of a hash as a JSON object.
+/// Returns the fields of a hash as a JSON object.
 fn object_of(hash: &Reply) -> Vec<u8> {
     let Reply::Array(items) = hash else {
         return Vec::new();
@@ -172,16 +172,16 @@ fn object_of(hash: &Reply) -> Vec<u8> {
         .into_bytes()
 }
 
-/// Where pages come from.
+/// A reader of a view's pages, which fails over between nodes.
 struct Pages<'a> {
     store: Store,
     nodes: &'a [String],
-    /// The node that is asked first.
+    /// The index of the node that is tried first.
     at: usize,
 }
 
 impl Pages<'_> {
-    /// A page: the next cursor, and key, type and value of each key.
+    /// Fetches a page: the next cursor, and the name, type and value of each key.
     fn ask(&mut self, words: &[&[u8]]) -> Result<(Vec<u8>, Vec<Reply>)> {
         let began = Instant::now();
         loop {
@@ -206,7 +206,7 @@ impl Pages<'_> {
                 }
                 self.at = (self.at + 1) % self.nodes.len();
             }
-            // One that has just begun takes the view again when it reads its log.
+            // Wait briefly first: a node that has just started takes the view again as it reads its log.
             if unknown == self.nodes.len() && began.elapsed() > BRIEFLY {
                 return Err(Error::new(
                     "the view of the input has ended, or every replica that had it was replaced: begin \

@@ -9,15 +9,13 @@ use kvorum_base::name::DATABASES;
 
 use crate::error::{Error, Result};
 
-/// What such a URL begins with.
 const SCHEME: &str = "kv://";
 
-/// Whether this names keys, and no file.
+/// Returns true if this is a `kv://` URL, and not a file name.
 pub(crate) fn is_url(name: &Path) -> bool {
     name.to_str().is_some_and(|name| name.starts_with(SCHEME))
 }
 
-/// The parts of a URL.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Url {
     /// HOST:PORT of some nodes.
@@ -31,7 +29,7 @@ impl Url {
         Self { nodes, params }
     }
 
-    /// Reads a URL that has no other parameters than these.
+    /// Parses a URL, and refuses parameters other than `names`.
     pub(crate) fn parse(text: &str, names: &[&str]) -> Result<Self> {
         let wrong = |what: &str| {
             Error::new(format!(

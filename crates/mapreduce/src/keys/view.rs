@@ -1,9 +1,8 @@
-//! The keys of the store as they are when a job begins: taken, kept for as long as it runs, let go.
+//! Views of the store's keys as they are when a job begins: taking, renewing and releasing them.
 //!
-//! Every shard is asked to keep a view of its slots, and says which they are; whatever moves meanwhile, no
-//! slot is in two views, and none is left out. A view ends by itself a few minutes after nobody says any more
-//! that it is needed: so a job that dies leaves nothing behind, and a coordinator that takes over in time
-//! goes on with the same views.
+//! Every shard is asked to keep a view of its slots, and replies which they are; whatever moves meanwhile, no
+//! slot is in two views, and none is left out. A view expires a few minutes after its last renewal. So a job
+//! that dies leaves nothing behind, and a coordinator that takes over in time continues with the same views.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,19 +21,19 @@ use crate::input::split::{Piece, Split};
 use crate::store::BRIEFLY;
 use crate::store::client::{Reply, Store, Try};
 
-/// How long a view outlives the last word about it.
+/// How long a view lasts after its last renewal.
 const LIFE: Duration = Duration::from_secs(600);
-/// How often somebody says that views are needed.
+/// The interval between two renewals of the views.
 const RENEWAL: Duration = Duration::from_secs(60);
-/// How often views are taken while keys walk between them.
+/// The maximum number of attempts to take views while keys of an ordered database move between them.
 const TRIES_MAX: u32 = 16;
-/// What the size of a part is said to be: as much as is looked at to learn how keys are spread.
+/// The nominal size of a part: the bytes that are sampled to learn how keys are distributed.
 const SAMPLE_BYTES: u64 = 16 << 10;
 
 /// The names of views that together have every key once, each with its slots.
 pub(super) type Views = Vec<(String, SlotSet)>;
 
-/// Takes a view of all keys and cuts it into about so many map tasks.
+/// Takes views of all keys, and cuts them into about `tasks` map tasks.
 ///
 /// # Errors
 /// If the URL is wrong, no key matches, or not every slot of the store has an owner that answers.
@@ -50,7 +49,7 @@ pub(crate) fn take(input: &str, tasks: u32) -> Result<Vec<Split>> {
     })
 }
 
-/// Cuts the keys that a URL names in these views into about so many map tasks.
+/// Cuts the keys that a URL selects in these views into about `tasks` map tasks.
 pub(super) fn splits_of(
     url: &Url,
     nodes: &[String],
@@ -94,7 +93,7 @@ fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Views> {
         if matches!(seams, Ok(0)) {
             return Ok(views);
         }
-        // Whoever tries again and again would leave no room for others.
+        // Drop these views, or the retries would use up the few that a shard allows.
         for (view, _) in &views {
             tell_holder(store, nodes, view, &["DROP"]);
         }
@@ -105,7 +104,7 @@ fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Views> {
     ))
 }
 
-/// Reads up to the first key. A pattern without one is mistyped more often than meant.
+/// Checks that the pattern matches some key. One that matches none is usually a typo.
 fn find_a_key(splits: &[Split], url: &Url) -> Result<()> {
     for piece in splits.iter().flat_map(|split| &split.0) {
         match super::read::entries(piece, |_| Err(Error::Abandoned)) {
@@ -116,23 +115,23 @@ fn find_a_key(splits: &[Split], url: &Url) -> Result<()> {
     Err(Error::new(format!("no key of the store matches {url}")))
 }
 
-/// Cuts slots into stretches of so many each, the last one perhaps shorter. Between the ends of a stretch
-/// there may be slots that are not among them; they are in another view, and this one does not show them.
+/// Cuts slots into stretches of `each` slots, the last one perhaps shorter. A stretch may span slots that are
+/// not among them; those are in another view, and this one does not show them.
 fn stretches(slots: &SlotSet, each: u16) -> Vec<(u16, u16)> {
     let slots: Vec<u16> = slots.iter().map(|slot| slot.get()).collect();
     let ends = |stretch: &[u16]| (stretch[0], stretch[stretch.len() - 1]);
     slots.chunks(usize::from(each)).map(ends).collect()
 }
 
-/// Keeps the views of a running job.
+/// Renews the views of a running job, on a thread of its own.
 pub(crate) struct Keeper {
-    /// Says whether the views are to be let go; a dropped one says no.
+    /// A message here releases the views; dropping the sender only stops the renewals.
     end: Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Keeper {
-    /// Keeps the views that these maps read; `None` if there is none.
+    /// Starts renewing the views that these splits read; `None` if they read none.
     pub(crate) fn start(splits: &[Split]) -> Option<Self> {
         let pieces = splits.iter().flat_map(|split| &split.0);
         let urls = pieces.filter_map(|piece| part_of(piece).ok());
@@ -147,7 +146,7 @@ impl Keeper {
         (!views.is_empty()).then(|| Self::of_views(views))
     }
 
-    /// Keeps these views, each at the nodes of its store.
+    /// Starts renewing these views, each at the nodes of its store.
     pub(super) fn of_views(views: BTreeMap<String, Vec<String>>) -> Self {
         let (end, ended) = channel();
         let thread = std::thread::spawn(move || {
@@ -159,7 +158,7 @@ impl Keeper {
                 }
             };
             loop {
-                // At once, too: another coordinator may have been away for a while.
+                // Renew immediately too: the job may have had no coordinator for some time.
                 say(&["KEEP", &life]);
                 match ended.recv_timeout(RENEWAL) {
                     Err(RecvTimeoutError::Timeout) => {}
@@ -171,14 +170,14 @@ impl Keeper {
         Self { end, thread }
     }
 
-    /// The job is over, and nobody will read the views any more.
+    /// Releases the views when the job is over.
     pub(crate) fn let_go(self) {
         let _ = self.end.send(());
         let _ = self.thread.join();
     }
 }
 
-/// The parts of the URL of a piece of a view.
+/// Returns the parts of the URL of a piece of a view.
 pub(crate) fn part_of(piece: &Piece) -> Result<Url> {
     Url::parse(
         piece.path.to_str().unwrap_or_default(),
@@ -186,8 +185,8 @@ pub(crate) fn part_of(piece: &Piece) -> Result<Url> {
     )
 }
 
-/// Tells the shard that has a view what to do with it. Nobody has to hear it in the end: a view that is not
-/// kept ends by itself.
+/// Sends a subcommand about a view to the shard that has it. A failure is harmless in the end, since a view
+/// that is not renewed expires.
 pub(super) fn tell_holder(store: &mut Store, nodes: &[String], view: &str, words: &[&str]) {
     let (verb, rest) = words.split_first().expect("a command has a verb");
     let mut request: Vec<&[u8]> = vec![b"KVORUM.VIEW", verb.as_bytes(), view.as_bytes()];
@@ -198,13 +197,13 @@ pub(super) fn tell_holder(store: &mut Store, nodes: &[String], view: &str, words
     }
 }
 
-/// Sends a request about a view to one node after the other. Whether it was done, or nobody knows the view.
+/// Sends a request about a view to each node in turn. Returns true on success, or if no node knows the view.
 fn is_settled(store: &mut Store, nodes: &[String], request: &[&[u8]]) -> bool {
     let mut all_answer = true;
     for node in nodes {
         match ask_primary(store, node, request) {
             Some(Reply::Simple(_)) => return true,
-            // It has no replica of the shard that has the view.
+            // This node has no replica of the shard that has the view.
             Some(_) => {}
             None => all_answer = false,
         }
@@ -212,8 +211,7 @@ fn is_settled(store: &mut Store, nodes: &[String], request: &[&[u8]]) -> bool {
     all_answer
 }
 
-/// The answer of a node, or of the primary that it leads to, perhaps by way of one that was it. `None` if
-/// there is none at the moment.
+/// Sends a request to a node, and follows redirects to the primary. Returns `None` if there is no answer now.
 fn ask_primary(store: &mut Store, node: &str, request: &[&[u8]]) -> Option<Reply> {
     let mut at = node.to_owned();
     for _ in 0..3 {

@@ -2,22 +2,22 @@
 //! of a table a hash.
 //!
 //! A file appears by one rename; thousands of keys do not. So only the recorded winner is written, from its
-//! finished file, and a fence keeps out everybody else who may still believe to be the one:
+//! finished file, and a fence keeps out any other coordinator that still believes it is in charge:
 //!
-//! 1. The coordinator of epoch 1 writes a part, and stands still in the middle of it.
+//! 1. The coordinator of epoch 1 writes a part, and stalls in the middle of it.
 //! 2. Another takes over, raises the part's fence to its own number on all slots, and writes the part whole.
 //! 3. The first one wakes up. Whatever it still sends is refused where it is applied.
 //!
-//! When a part is written its fence is raised once more, to the next number of the same writer: that keeps
-//! out what of its own may still be on its way, and fails if another has taken over. It must not be raised
-//! beyond the numbers of others: one that slept after its last write would stop its successor in the middle,
-//! where an early value of a key stands in the place of the last. So a coordinator that takes over writes
-//! every part anew.
+//! When a part is written, its fence is raised once more, to the next number of the same writer. That blocks
+//! the writer's own delayed requests, and fails if another has taken over. It must not be raised beyond the
+//! numbers of others: a writer that slept after its last write would stop its successor midway, when a key
+//! may still have an early value instead of its last. So a coordinator that takes over writes every part
+//! anew.
 //!
-//! A key may come several times in a part, and then the last value counts. So nothing may overtake: keys are
-//! written in batches, each key once in a batch, and the next batch follows when the one before is done. If
-//! nobody knows what became of a write, the fence is raised before it is sent again, or the old one could
-//! come after a later one.
+//! A key may come several times in a part, and then the last value counts. So writes must not be reordered:
+//! keys are written in batches, each key once in a batch, and the next batch follows when the previous one is
+//! done. If a write's outcome is unknown, the fence is raised before it is sent again, or the old request
+//! could arrive after a later one.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -38,9 +38,9 @@ use crate::store::client::{Reply, Store, Try, judge};
 use crate::store::{BRIEFLY, PATIENCE};
 use crate::table::output::parse_hash;
 
-/// How long the writers of a job have; nobody can write for it any more after that.
+/// How long a job may write its results. After that its fences expire, and refuse all writes.
 const TIME: Duration = Duration::from_secs(3 * 24 * 3600);
-/// What a batch has at most.
+/// The maximum number of lines in one batch of writes.
 const BATCH_LINES: usize = 2000;
 const BATCH_BYTES: usize = 1 << 20;
 /// Turns a key into a hash if it holds the first argument. The other arguments are fields and values.
@@ -52,28 +52,28 @@ const MAKE_HASH: &[u8] = b"\
 /// Where the results of a job go, if they become keys. A part of the job's description.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Target {
-    /// As the user named it: `kv://HOST:PORT/?prefix=PREFIX`.
+    /// The URL as the user gave it: `kv://HOST:PORT/?prefix=PREFIX`.
     url: String,
-    /// What the names of the fences begin with: nobody else uses it.
+    /// The unique prefix of the names of this job's fences.
     job: String,
-    /// When the time of all writers ends, in Unix milliseconds: a part of each fence's name.
+    /// When the job's fences expire, in Unix milliseconds. It is a part of each fence's name.
     until_ms: u64,
     /// Whether the results are rows, which become hashes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_rows: bool,
 }
 
-/// What became of a part.
+/// The outcome of writing a part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Written {
     /// All of it is in the store.
     All,
-    /// Another coordinator writes it.
+    /// Another coordinator has taken over the part.
     ByAnother,
 }
 
 impl Target {
-    /// A target for a new job.
+    /// Creates the target for a new job, and checks that a node answers there.
     ///
     /// # Errors
     /// If the URL is wrong, or no node answers there.
@@ -91,14 +91,15 @@ impl Target {
     }
 }
 
-/// Writes parts, one after the other, on a thread of its own: the coordinator must go on hearing its workers.
+/// Writes parts one after the other, on a thread of its own, so that the coordinator keeps serving its
+/// workers.
 pub(crate) struct Exporter {
     parts: Sender<(u32, PathBuf)>,
 }
 
 impl Exporter {
-    /// `said` hears of every part: that it is written, or why it is not. It hears nothing of one that another
-    /// coordinator writes: the record of the job will tell.
+    /// Starts the thread. `said` gets the result of each part, except of one that another coordinator writes:
+    /// the job's record will reveal that takeover.
     pub(crate) fn start(
         target: Target,
         epoch: u32,
@@ -130,23 +131,23 @@ impl Exporter {
 
     /// Writes the finished file of a recorded winner.
     pub(crate) fn write(&self, part: u32, file: PathBuf) {
-        // The thread ends with this end of the channel.
+        // Sending cannot fail: the thread ends only when this sender is dropped.
         let _ = self.parts.send((part, file));
     }
 }
 
-/// One coordinator's way into the store.
+/// One coordinator's client for writing results to the store.
 struct Writer {
     target: Target,
     prefix: Vec<u8>,
     /// The number of the database, unless it is 0.
     database: Option<String>,
     epoch: u32,
-    /// How often a fence was raised here.
+    /// How often this writer has raised a fence.
     raised: u32,
     store: Store,
     nodes: Vec<String>,
-    /// Who owns a slot, as far as known.
+    /// The address of each slot's primary, as far as known.
     homes: BTreeMap<u16, String>,
 }
 
@@ -155,15 +156,15 @@ type Batch = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
 
 type Request = Vec<Vec<u8>>;
 
-/// What became of the writes of one batch.
+/// The outcome of sending one batch.
 enum Sent {
-    /// Done, or somebody else is to be asked.
+    /// Each write succeeded or was redirected.
     All,
-    /// Some were refused and may be sent again as they are.
+    /// Some writes were refused, and may be retried unchanged.
     Refused(String),
-    /// Of some of them nobody knows.
+    /// The outcome of some writes is unknown.
     InDoubt,
-    /// The fence stands at another number.
+    /// The fence has another number, so the writes were refused.
     Fenced(u64),
 }
 
@@ -218,7 +219,7 @@ impl Writer {
         })
     }
 
-    /// Larger than all that this coordinator, or one before it, has used.
+    /// Returns a fence number above all that this coordinator, or an earlier one, has used.
     fn next_number(&mut self) -> u64 {
         self.raised += 1;
         u64::from(self.epoch) << 24 | u64::from(self.raised)
@@ -228,7 +229,7 @@ impl Writer {
         format!("mr:{}:{part}", self.target.job)
     }
 
-    /// Raises the fence of a part on all slots; false if another has raised it higher.
+    /// Raises the fence of a part on all slots. Returns false if another writer has raised it higher.
     fn raise(&mut self, part: u32, number: u64) -> Result<bool> {
         let words = [
             "KVORUM.FENCE".to_owned(),
@@ -249,7 +250,7 @@ impl Writer {
         }
     }
 
-    /// The next lines, as keys and values. Of several values of a key the last one counts.
+    /// Returns the next lines, as keys and values. Of several values of a key the last one counts.
     fn next_batch(&self, lines: &mut impl BufRead) -> std::io::Result<Batch> {
         let (mut batch, mut bytes, mut line) = (Batch::new(), 0, Vec::new());
         while batch.len() < BATCH_LINES && bytes < BATCH_BYTES {
@@ -270,8 +271,8 @@ impl Writer {
         Ok(batch)
     }
 
-    /// Sends what is left of a batch to whoever owns it, until all is done or somebody has to look. What is
-    /// done is taken out.
+    /// Sends the remaining keys of a batch to their owners, until all are written or the caller must act.
+    /// Removes the written keys from `batch`.
     fn send(&mut self, part: u32, number: u64, batch: &mut Batch) -> Result<Sent> {
         let began = Instant::now();
         while !batch.is_empty() {
@@ -369,7 +370,7 @@ impl Writer {
             }
         }
         if is_broken {
-            // Nor is anybody there who could be asked for the rest.
+            // The node is unreachable, so forget it as the owner of any slot.
             self.homes.retain(|_, home| home != node);
             self.nodes.rotate_left(1);
             sent = Sent::InDoubt;
@@ -378,7 +379,7 @@ impl Writer {
     }
 }
 
-/// `fence` is its name, its end and the writer's number.
+/// Builds a fenced SET. `fence` is the fence's name, its expiry time and the writer's number.
 fn set_string(key: &[u8], value: &[u8], fence: [&[u8]; 3]) -> Request {
     [b"KVORUM.FENCEDSET", key, value]
         .into_iter()
@@ -400,7 +401,7 @@ fn set_hash(key: &[u8], fields: &[Vec<u8>], fence: [&[u8]; 3]) -> Request {
     request
 }
 
-/// The error of a command, or of the first command of a transaction that has one.
+/// Returns the error of a command, or of the first command of a transaction that has one.
 fn first_error(reply: Reply) -> Option<String> {
     match reply {
         Reply::Error(text) => Some(text),
@@ -409,7 +410,7 @@ fn first_error(reply: Reply) -> Option<String> {
     }
 }
 
-/// The number at which a fence stands that refused.
+/// Parses the fence's current number from a `FENCED` error.
 fn fenced(text: &str) -> Option<u64> {
     text.strip_prefix("FENCED ")?
         .split(' ')

@@ -1,10 +1,10 @@
 //! Object stores: inputs and results that are named by URLs.
 //!
-//! An object is written whole, under a name that it keeps: nothing there can be renamed. So the attempts of
-//! reduces write under names that no other attempt has, and `_SUCCESS` says which of them are the result
-//! ([`output`]). Who reads the output of a job reads those and nothing else ([`find`]).
+//! An object is written whole, and cannot be renamed. So each reduce attempt writes under a unique name, and
+//! `_SUCCESS` lists the objects that are the result ([`output`]). A reader of a job's output reads only those
+//! ([`find`]).
 //!
-//! Everything here waits for the network on the calling thread; what can be asked for ahead is.
+//! Everything here blocks the calling thread on the network, and prefetches where it can.
 
 pub(crate) mod output;
 pub(crate) mod read;
@@ -18,30 +18,30 @@ use crate::input::kind::HEAD_BYTES;
 use crate::input::source::Head;
 use crate::input::{list, name};
 
-/// What URLs of objects begin with.
+/// The URL schemes of objects.
 const SCHEMES: [&str; 6] = ["s3", "gs", "az", "http", "https", "file"];
-/// Objects that are looked at together.
+/// The number of objects whose first bytes are fetched concurrently.
 pub(crate) const HEADS_AT_ONCE: usize = 64;
 
-/// Whether this names an object, or a folder of them, and no file.
+/// Returns true if this is the URL of an object or of a folder of objects, and not a file name.
 pub(crate) fn is_url(name: &Path) -> bool {
     let name = name.to_str().and_then(|name| name.split_once("://"));
     name.is_some_and(|(scheme, _)| SCHEMES.contains(&scheme))
 }
 
-/// A path or a URL without its options, and the options.
+/// Returns a path or a URL without its options, and the options.
 fn parts_of(name: &Path) -> (&Path, &str) {
     let split = name.to_str().map(split_options);
     split.map_or((name, ""), |(url, options)| (Path::new(url), options))
 }
 
-/// The name of a file in a folder, for messages. The folder may be a URL with options.
+/// Returns the name of a file in a folder, for messages. The folder may be a URL with options.
 pub(crate) fn join(folder: &Path, file: &str) -> PathBuf {
     parts_of(folder).0.join(file)
 }
 
-/// The objects that a URL stands for, by the rules for files: itself, those that fit the pattern, or all in
-/// the folder of this name. In the order of their names, and without the job's own `output`.
+/// Returns the objects that a URL stands for, by the rules for files: itself, those that fit the pattern, or
+/// all in the folder of this name. In the order of their names, and without the job's own `output`.
 pub(crate) fn find(url: &str, output: Option<&Path>) -> Result<Vec<PathBuf>> {
     if url.contains("**") {
         let text =
@@ -84,8 +84,8 @@ pub(crate) fn find(url: &str, output: Option<&Path>) -> Result<Vec<PathBuf>> {
     Ok(found.iter().map(url_of).collect())
 }
 
-/// The keys in a folder that fit: its names the first pattern, those below the next. What has no pattern left
-/// is meant with all that is in it, except names that begin with `_` or `.`.
+/// Finds the objects below a folder that match `patterns`, one for each level. Without a pattern left, a
+/// folder matches all its content, except names that begin with `_` or `.`.
 fn walk(
     bucket: &Bucket,
     folder: &str,
@@ -106,7 +106,7 @@ fn walk(
             .any(|name| name == wanted)
     };
     if has(output::SUCCESS) {
-        // Beside the result there may be what attempts have left that did not win.
+        // Besides the result, the folder may hold the leftovers of attempts that did not win.
         if let Some(names) = output::manifest(bucket, folder)? {
             listing.objects = names;
         }

@@ -30,39 +30,39 @@ pub(super) const OWNER: &str = "_job";
 /// Where the results of a job go.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Objects {
-    /// The folder.
+    /// The URL of the output folder.
     pub(crate) url: String,
-    /// The name of the job, which no other has.
+    /// The job's unique name.
     pub(crate) job: String,
 }
 
-/// What of a report says which objects are the result.
+/// The part of a report that lists the result's objects.
 #[derive(Deserialize)]
 struct Manifest {
     files: Vec<String>,
 }
 
-/// The names of the result in this folder, `None` if what it has under the name of a report is none.
+/// Returns the names of the result's objects in this folder; `None` if it has no valid `_SUCCESS`.
 pub(crate) fn manifest(bucket: &Bucket, folder: &str) -> Result<Option<Vec<String>>> {
     let text = bucket.content(&below(folder, SUCCESS))?;
     let manifest = text.and_then(|text| serde_json::from_slice::<Manifest>(&text).ok());
     Ok(manifest.map(|manifest| manifest.files))
 }
 
-/// The report of the job that has succeeded in this folder, as it was written.
+/// Returns the report of the job that has succeeded in this folder, as it was written.
 pub(crate) fn report(url: &str) -> Result<Option<Vec<u8>>> {
     let (bucket, folder) = open(url)?;
     Ok(bucket.content(&below(&folder, SUCCESS))?)
 }
 
-/// The job that writes into this folder.
+/// Returns the job that writes into this folder.
 pub(crate) fn owner(url: &str) -> Result<Option<String>> {
     let (bucket, folder) = open(url)?;
     let name = bucket.content(&below(&folder, OWNER))?;
     Ok(name.map(|name| String::from_utf8_lossy(&name).into_owned()))
 }
 
-/// Removes the word that a job writes into this folder.
+/// Removes the marker object that claims this folder for a job.
 pub(crate) fn release(url: &str) -> Result<()> {
     let (bucket, folder) = open(url)?;
     let key = below(&folder, OWNER);
@@ -72,7 +72,7 @@ pub(crate) fn release(url: &str) -> Result<()> {
     }
 }
 
-/// The logs in this folder, with the names of their attempts.
+/// Returns the logs in this folder, with the names of their attempts.
 pub(crate) fn logs(url: &str) -> Result<Vec<(String, Vec<u8>)>> {
     let (bucket, folder) = open(url)?;
     let (folder, mut logs) = (below(&folder, LOGS), Vec::new());
@@ -83,7 +83,7 @@ pub(crate) fn logs(url: &str) -> Result<Vec<(String, Vec<u8>)>> {
     Ok(logs)
 }
 
-/// Results go only where nothing is.
+/// Refuses an output folder that is not empty.
 pub(crate) fn refuse_existing(url: &str) -> Result<()> {
     if url.starts_with("http") {
         let text = format!("{url}: results go into files, or to s3://, gs:// or az://");
@@ -108,7 +108,7 @@ pub(crate) fn refuse_existing(url: &str) -> Result<()> {
 }
 
 impl Objects {
-    /// The name of what an attempt makes: the result of a reduce, the skipped records of a map.
+    /// Returns the name of an attempt's object: the result of a reduce, or the skipped records of a map.
     pub(crate) fn name(&self, attempt: AttemptId) -> String {
         let AttemptId {
             task,
@@ -126,7 +126,7 @@ impl Objects {
         Ok((bucket, below(&folder, name)))
     }
 
-    /// Takes the folder for this job, which may have it already.
+    /// Claims the output folder for this job, which may own it already.
     ///
     /// # Errors
     /// If another job was faster.
@@ -146,13 +146,13 @@ impl Objects {
         )))
     }
 
-    /// The names of all objects there.
+    /// Returns the names of all objects there.
     pub(crate) fn names(&self) -> Result<BTreeSet<String>> {
         let (bucket, folder) = open(&self.url)?;
         Ok(bucket.list(&folder)?.objects.into_iter().collect())
     }
 
-    /// Writes what an attempt has made. It is complete and durable when this returns.
+    /// Uploads an attempt's file. It is complete and durable when this returns.
     pub(crate) fn put(&self, attempt: AttemptId, file: &Path, pulse: &Arc<Pulse>) -> Result<()> {
         let (bucket, key) = self.key(&self.name(attempt))?;
         let content = File::open(file).map_err(Error::io(format!("read {}", file.display())))?;
@@ -168,24 +168,24 @@ impl Objects {
         Ok(())
     }
 
-    /// Whether it is there.
+    /// Returns true if the attempt's object exists.
     pub(crate) fn has(&self, attempt: AttemptId) -> Result<bool> {
         let (bucket, key) = self.key(&self.name(attempt))?;
         Ok(bucket.size(&key)?.is_some())
     }
 
-    /// Has what an attempt may have written removed; what stays does no harm.
+    /// Requests the removal of an attempt's object, if any. A leftover does no harm.
     pub(crate) fn discard(&self, attempt: AttemptId) {
         if let Ok((bucket, key)) = self.key(&self.name(attempt)) {
             let _ = bucket.remove(&key);
         }
     }
 
-    /// Writes the report, which names these objects. One that is there already must be of another life of
-    /// this job's coordinator.
+    /// Writes the report, which names these objects. An existing one must be from an earlier coordinator of
+    /// this job.
     ///
     /// # Errors
-    /// If it is another job's, which began and ended between this one's look at the folder and its claim.
+    /// If it is another job's, which began and ended between this job's check of the folder and its claim.
     pub(crate) fn seal(&self, files: &[String], report: Vec<u8>) -> Result<()> {
         let (bucket, folder) = open(&self.url)?;
         if bucket.put_new(&below(&folder, SUCCESS), report)?

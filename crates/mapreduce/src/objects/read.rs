@@ -1,4 +1,4 @@
-//! An object as a stream of bytes: a block is asked for while the one before is used.
+//! Reads an object as a stream of bytes, prefetching the next block while the current one is used.
 
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::PathBuf;
@@ -9,9 +9,9 @@ use crate::error::{Error, Result};
 use crate::input::split::Piece;
 use crate::input::stamp::Stamp;
 
-/// What is asked for at once: long enough that the way there and back costs little.
+/// The bytes per request: enough that the round trip costs little.
 const BLOCK_BYTES: u64 = 4 << 20;
-/// The same behind the end of a piece, where only the rest of a line is wanted.
+/// The bytes per request beyond the end of a piece, where only the rest of a line is needed.
 const REST_BYTES: u64 = 64 << 10;
 
 /// Reads an object from some offset on.
@@ -19,14 +19,14 @@ pub(crate) struct ObjectReader {
     bucket: Bucket,
     key: String,
     url: PathBuf,
-    /// What every answer must agree with.
+    /// The object's version, with which every response must agree.
     stamp: Option<Stamp>,
     /// The offset of `block`.
     at: u64,
-    /// Where the next request begins, and where what is surely wanted ends.
+    /// The offset of the next request; `wanted` is the end of the bytes that are certainly needed.
     next: u64,
     wanted: u64,
-    /// Without a stamp not known before the first answer.
+    /// The object's size. Without a stamp, it is unknown until the first response.
     size: Option<u64>,
     coming: Option<Coming<(Vec<u8>, Version)>>,
     block: Vec<u8>,
@@ -34,7 +34,7 @@ pub(crate) struct ObjectReader {
 }
 
 impl ObjectReader {
-    /// `wanted` is where the piece ends. The first request goes out at once.
+    /// Opens an object at `from`, and sends the first request. `wanted` is where the piece ends.
     pub(crate) fn open(piece: &Piece, from: u64, wanted: u64) -> Result<Self> {
         let (bucket, key) = open(piece.path.to_str().unwrap_or_default())?;
         let mut this = Self {
@@ -45,7 +45,7 @@ impl ObjectReader {
             at: from,
             next: from,
             wanted,
-            // An empty one is read without a question.
+            // An empty object needs no request.
             size: piece
                 .stamp
                 .as_ref()

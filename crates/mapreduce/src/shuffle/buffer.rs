@@ -1,8 +1,8 @@
-//! What a map task emits: gathered in memory, sorted, combined, spilled.
+//! The output buffer of a map task: pairs are gathered in memory, sorted, combined and spilled.
 //!
-//! Pairs lie one after the other in an arena. What is sorted is an index of 24 bytes for each: the first
-//! eight bytes of its key as a number, its partition, and where it lies; few comparisons look into the arena.
-//! When arena and index reach their share of the memory they are sorted and written as one segment for each
+//! Pairs lie one after the other in an arena. The sort works on an index of 24 bytes for each: the first
+//! eight bytes of its key as a number, its partition, and its offset; few comparisons read the arena. When
+//! arena and index reach their share of the memory they are sorted and written as one segment for each
 //! partition. Without a combiner all segments stay in one file, and the reduce merges them; with one, a task
 //! that has spilled several times merges its segments at its end, since that is where equal keys meet.
 //!
@@ -19,13 +19,13 @@ use crate::shuffle::run::{RunFile, RunWriter};
 use crate::shuffle::sums::Sums;
 use crate::worker::pulse::Pulse;
 
-/// A place in the arena is a `u32`.
+/// The size limit of the arena, whose offsets are `u32`.
 const ARENA_BYTES_MAX: usize = u32::MAX as usize;
-/// A larger pair is refused, whatever the memory: a block holds it whole.
+/// The size limit of a pair, whatever the memory, since a block must hold it whole.
 const PAIR_BYTES_MAX: usize = 512 << 20;
-/// A place in the arena of the sums is a `u32`, too.
+/// The size limit of the arena of sums, whose offsets are `u32` too.
 const SUMS_BYTES_MAX: usize = 1 << 30;
-/// So many spills of one file are merged at once; more are left to the reduce.
+/// The maximum number of spills that a map merges itself; more are left to the reduce.
 const MERGE_DEPTH_MAX: usize = 64;
 
 #[derive(Clone, Copy)]
@@ -52,13 +52,13 @@ pub(crate) struct MapBuffer<'a> {
     sums_bytes_max: usize,
     spill: Option<RunWriter>,
     spills: u64,
-    /// What the combiner counts.
+    /// The combiner's counters.
     counters: Counters,
     pairs: u64,
 }
 
 impl<'a> MapBuffer<'a> {
-    /// A buffer that writes the run file `path` in the end, within about `memory_bytes`.
+    /// Creates a buffer that writes the run file `path` in the end, within about `memory_bytes`.
     pub(crate) fn new(
         partitioner: &'a Partitioner,
         combine: Option<Box<dyn Reduce>>,
@@ -95,8 +95,8 @@ impl<'a> MapBuffer<'a> {
             }
         }
         if self.arena.capacity() == 0 {
-            // Address space, not memory: pages count when they are touched. Growing step by step would
-            // hold two copies for a moment.
+            // This reserves only address space until pages are touched. Growing step by step would briefly
+            // hold two copies.
             self.arena.reserve_exact(self.bytes_max);
             self.entries.reserve_exact(self.bytes_max / ENTRY_BYTES);
         }
@@ -130,7 +130,7 @@ impl<'a> MapBuffer<'a> {
         Ok(run)
     }
 
-    /// Sorts what is in memory and writes it as one segment for each partition.
+    /// Sorts the buffered pairs, and writes them as one segment for each partition.
     fn spill(&mut self) -> Result<()> {
         if self.entries.is_empty() {
             return Ok(());
@@ -138,8 +138,8 @@ impl<'a> MapBuffer<'a> {
         let arena = &self.arena;
         self.entries.sort_unstable_by(|a, b| {
             let places = (a.partition, a.prefix).cmp(&(b.partition, b.prefix));
-            // Emission order breaks the last tie: it is part of what a reduce may rely on. An empty pair
-            // has the place of the next one.
+            // Emission order breaks the last tie, since a reduce may rely on it. An empty pair has the same
+            // offset as the next one.
             places
                 .then_with(|| key_of(arena, a).cmp(key_of(arena, b)))
                 .then((a.at, a.value_len).cmp(&(b.at, b.value_len)))
@@ -192,7 +192,7 @@ impl<'a> MapBuffer<'a> {
         Ok(())
     }
 
-    /// Writes what is left; the file is complete. Counts into `counters`.
+    /// Writes the remaining pairs and completes the run file. Adds the combiner's counters to `counters`.
     pub(crate) fn finish(mut self, counters: &mut Counters) -> Result<()> {
         self.flush_sums()?;
         self.spill()?;
@@ -213,7 +213,7 @@ impl<'a> MapBuffer<'a> {
         Ok(())
     }
 
-    /// Merges the spills with the combiner into a new file, which takes the place of the old one.
+    /// Merges the spills through the combiner into a new file, which replaces the old one.
     fn merge(&mut self, run: &RunFile) -> Result<()> {
         let combine = self.combine.as_mut().expect("only with a combiner");
         let path = self.path.with_extension("merge");
@@ -262,7 +262,7 @@ pub(crate) fn reduce_all(
     Ok(keys)
 }
 
-/// Calls a reduce function for one key, which its failure names.
+/// Calls a reduce function for one key, and adds the key to any error.
 fn reduce_key(
     reduce: &mut dyn Reduce,
     key: &[u8],
@@ -273,7 +273,7 @@ fn reduce_key(
         .map_err(|error| error.at(format_args!("the key {}", excerpt(key))))
 }
 
-/// The values of a merge, each of them a sign of life.
+/// The values of a merge. Each one that is read counts as progress of the attempt.
 struct Counted<'a> {
     merge: &'a mut Merge,
     pulse: &'a Pulse,
@@ -319,7 +319,7 @@ struct InMemory<'a> {
     arena: &'a [u8],
     entries: &'a [Entry],
     next: usize,
-    /// The end of the present key's entries.
+    /// The end of the current key's entries.
     until: usize,
 }
 
@@ -343,8 +343,8 @@ impl ValueSource for InMemory<'_> {
     }
 }
 
-/// What a combiner emits: it goes into the segment that is being written, so it must keep to the order of
-/// keys and to the partition.
+/// The sink of a combiner. It writes into the open segment, so the combiner must keep to the order of keys
+/// and to the partition.
 struct Combined<'a> {
     run: &'a mut RunWriter,
     partitioner: &'a Partitioner,

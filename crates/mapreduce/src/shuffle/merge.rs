@@ -1,8 +1,8 @@
 //! Merging sorted segments into one stream of keys with their values.
 //!
-//! A binary heap of segments, by (key, rank). The first eight bytes of each key stand beside its rank as a
-//! number, so that most comparisons touch no block. Values are lent out of the block they were read with:
-//! a key may have any number of them.
+//! A binary heap orders the segments by (key, rank). The first eight bytes of each key are kept beside its
+//! rank as a number, so that most comparisons touch no block. Values are borrowed from the block they were
+//! read with, so a key may have any number of them.
 
 use std::cmp::Ordering;
 
@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::function::ValueSource;
 use crate::shuffle::run::{RunFile, SegmentReader};
 
-/// The first eight bytes of a key as a number of the same order; equal numbers decide nothing.
+/// Returns a key's first eight bytes as a number that sorts like the key. Equal numbers decide nothing.
 pub(crate) fn prefix_of(key: &[u8]) -> u64 {
     let mut bytes = [0; 8];
     if let Some(first) = key.first_chunk::<8>() {
@@ -25,17 +25,17 @@ pub(crate) fn prefix_of(key: &[u8]) -> u64 {
 /// One segment of a merge.
 pub(crate) struct Source {
     pub(crate) reader: SegmentReader,
-    /// Whose output it is, for the error; a task's own spill has none.
+    /// The map attempt that wrote the segment, for errors; `None` for a task's own spill.
     pub(crate) owner: Option<AttemptId>,
 }
 
 impl Source {
-    /// The segments of a task's own file with one partition.
+    /// Returns the segments of a task's own file with one partition.
     pub(crate) fn of_scratch(run: &RunFile) -> Vec<Self> {
         Self::of_partition(run, 0)
     }
 
-    /// The segments of one partition in a file of this attempt.
+    /// Returns the segments of one partition in a file of this attempt.
     pub(crate) fn of_partition(run: &RunFile, partition: u32) -> Vec<Self> {
         run.segments(partition)
             .map(|reader| Self {
@@ -57,21 +57,21 @@ impl Source {
     }
 }
 
-/// Where a merge stands.
+/// The state of a merge's current pair.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum At {
-    /// The pair at the top of the heap was not looked at.
+    /// The pair at the top of the heap has not been examined.
     Unseen,
-    /// It is the first one of `key` and its value was not given out.
+    /// The top pair is the first of `key`, and its value has not been returned.
     KeyFound,
-    /// Its value was given out.
+    /// The top pair's value has been returned.
     Given,
 }
 
-/// A merge at some pair.
+/// A k-way merge of sorted segments.
 ///
-/// Invariant: `heap` holds the place of every segment that has a pair, with that pair's prefix, and is a heap
-/// by (key, place).
+/// Invariant: `heap` holds the index of every segment that has a pair, with that pair's prefix, and is a heap
+/// by (key, index).
 pub(crate) struct Merge {
     sources: Vec<Source>,
     heap: Vec<(u64, u32)>,
@@ -100,7 +100,7 @@ impl Merge {
         Ok(this)
     }
 
-    /// Goes to the next key, over what is left of the present one's values.
+    /// Advances to the next key, skipping the unread values of the current one.
     pub(crate) fn next_key(&mut self) -> Result<bool> {
         while self.at != At::Unseen {
             self.next_value()?;
@@ -115,12 +115,12 @@ impl Merge {
         Ok(true)
     }
 
-    /// The key that [`Merge::next_key`] went to.
+    /// Returns the key that [`Merge::next_key`] advanced to.
     pub(crate) fn key(&self) -> &[u8] {
         &self.key
     }
 
-    /// Takes the next pair out of the heap's top and puts its segment where it belongs now.
+    /// Advances the segment at the top of the heap to its next pair, and restores the heap order.
     fn advance_top(&mut self) -> Result<()> {
         let place = self.heap[0].1;
         let source = &mut self.sources[place as usize];

@@ -1,4 +1,4 @@
-//! Which partition a key falls to.
+//! Assigns each key to a partition, and so to a reduce task.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,6 @@ pub(crate) enum Partitioner {
 }
 
 impl Partitioner {
-    /// How many partitions there are.
     pub(crate) fn count(&self) -> u32 {
         match self {
             Self::Hash(count)
@@ -37,7 +36,7 @@ impl Partitioner {
         matches!(self, Self::PerMap(_))
     }
 
-    /// How many partitions the output of one map has.
+    /// Returns how many partitions the output of one map has.
     pub(crate) fn count_of_map(&self) -> u32 {
         if self.is_per_map() { 1 } else { self.count() }
     }
@@ -64,7 +63,7 @@ impl Partitioner {
     }
 }
 
-/// The first `count` fields of a line, and the others.
+/// Returns the first `count` fields of a line, and the others.
 fn split_fields(line: &[u8], count: u32) -> (&[u8], &[u8]) {
     match memchr::memchr_iter(b'\t', line).nth(count as usize - 1) {
         Some(tab) => (&line[..tab], &line[tab + 1..]),

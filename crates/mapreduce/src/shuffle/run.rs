@@ -1,4 +1,4 @@
-//! Run files: sorted pairs on disk, in blocks that prove themselves.
+//! Run files: sorted pairs on disk, in blocks with checksums.
 //!
 //! | part | bytes |
 //! |---|---|
@@ -9,8 +9,8 @@
 //! | index | number of partitions; for each: number of segments; for each: offset, length, pairs; varints |
 //! | tail | length of the index u32, its CRC32C u32, `kvmrrun1` |
 //!
-//! A file that was not finished has no tail; a file that was damaged fails a CRC where it is read. Nothing is
-//! synced: a map output that a power cut takes is made again.
+//! An unfinished file has no tail; a damaged one fails a CRC when it is read. Nothing is synced: a map whose
+//! output is lost in a power cut runs again.
 
 use std::fs::File;
 use std::io::Write;
@@ -26,10 +26,10 @@ use crate::error::{Error, Result};
 const MAGIC: &[u8; 8] = b"kvmrrun1";
 const TAIL_BYTES: usize = 16;
 const BLOCK_HEAD_BYTES: usize = 12;
-/// A block is closed when it has so much: large enough for lz4, small enough that a merge of many
-/// segments fits into little memory.
+/// The size at which a block is closed: large enough for lz4, small enough that a merge of many segments fits
+/// into little memory.
 pub(crate) const BLOCK_BYTES: usize = 64 << 10;
-/// No block is larger than the largest pair and a block; a length beyond is damage.
+/// The size limit of a block, which fits the largest pair. A greater length means damage.
 const BLOCK_BYTES_MAX: usize = 1 << 30;
 
 /// A range of a run file that holds sorted pairs of one partition.
@@ -40,7 +40,6 @@ pub(crate) struct Segment {
     pub(crate) pairs: u64,
 }
 
-/// Writes a run file.
 pub(crate) struct RunWriter {
     path: PathBuf,
     file: File,
@@ -70,7 +69,7 @@ impl RunWriter {
         })
     }
 
-    /// One pair of the open segment. The caller keeps the order.
+    /// Appends a pair to the open segment. The caller must keep the keys in order.
     pub(crate) fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         if !self.block.is_empty() && self.block.len() + key.len() + value.len() > BLOCK_BYTES {
             self.close_block()?;
@@ -83,7 +82,7 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Ends the open segment: it belongs to this partition. An empty one leaves no trace.
+    /// Ends the open segment, and assigns it to `partition`. An empty segment is dropped.
     pub(crate) fn end_segment(&mut self, partition: u32) -> Result<()> {
         self.close_block()?;
         if self.segment_pairs > 0 {
@@ -98,7 +97,7 @@ impl RunWriter {
         Ok(())
     }
 
-    /// How many segments the partition with the most has.
+    /// Returns the largest number of segments in any partition.
     pub(crate) fn depth(&self) -> usize {
         self.index.iter().map(Vec::len).max().unwrap_or(0)
     }
@@ -120,7 +119,7 @@ impl RunWriter {
         index.extend_from_slice(&crc.to_le_bytes());
         index.extend_from_slice(MAGIC);
         self.write(&index)?;
-        // Reading goes on by name: the descriptor here is for writing alone.
+        // Reopen the file by name, since this descriptor is write-only.
         let file =
             File::open(&self.path).map_err(Error::io(format!("open {}", self.path.display())))?;
         Ok(RunFile {
@@ -129,8 +128,8 @@ impl RunWriter {
         })
     }
 
-    /// Finishes a file that only this task reads. Its name is removed at once: the open descriptor keeps the
-    /// bytes, and nobody has to clean up after a crash.
+    /// Finishes a file that only this task reads, and unlinks it: the open descriptor keeps the bytes, and a
+    /// crash leaves nothing to clean up.
     pub(crate) fn finish_scratch(self) -> Result<RunFile> {
         let path = self.path.clone();
         let run = self.finish()?;
@@ -181,7 +180,6 @@ impl RunWriter {
     }
 }
 
-/// A finished run file, open for reading.
 pub(crate) struct RunFile {
     file: Arc<File>,
     index: Vec<Vec<Segment>>,
@@ -222,14 +220,14 @@ impl RunFile {
         })
     }
 
-    /// Where the segments of a partition lie, in their order.
+    /// Returns the segments of a partition, in their order.
     pub(crate) fn places(&self, partition: u32) -> &[Segment] {
         self.index
             .get(partition as usize)
             .map_or(&[][..], Vec::as_slice)
     }
 
-    /// Bytes as they lie in the file.
+    /// Reads raw bytes of the file at `offset`.
     pub(crate) fn read_at(&self, bytes: &mut [u8], offset: u64) -> std::io::Result<()> {
         self.file.read_exact_at(bytes, offset)
     }
@@ -290,7 +288,7 @@ impl SegmentReader {
         }
     }
 
-    /// Bytes in the file, and pairs, of a segment of which nothing was read yet.
+    /// Returns the stored bytes and the number of pairs. Valid only before the first read.
     pub(crate) fn size(&self) -> (u64, u64) {
         (self.end - self.next, self.pairs)
     }

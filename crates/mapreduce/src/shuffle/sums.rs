@@ -1,26 +1,26 @@
 //! Numbers by key, added up in memory: the combiner of everything that counts.
 //!
-//! An open hash table with linear probing. What is compared first is the first bytes of a key as one number:
-//! for keys of up to eight bytes that is the whole key, and most words of most languages are that short.
-//! Longer keys lie one after the other in an arena as well.
+//! It is an open-addressing hash table with linear probing. The first bytes of a key are compared first, as
+//! one number: for keys of up to eight bytes that is the whole key, and most words of most languages are that
+//! short. Longer keys are also stored in an arena.
 //!
-//! Short keys are not looked up one by one but in batches. The look-up of a word nearly always misses the
-//! nearest caches, and where words end is what a processor cannot guess: if the two alternate, every wrong
-//! guess also throws away the look-ups that were begun. In a batch the misses overlap.
+//! Short keys are looked up in batches. The look-up of a word nearly always misses the nearest caches, and
+//! the CPU cannot predict where words end: if the two alternate, every mispredicted branch also discards the
+//! look-ups in flight. In a batch the misses overlap.
 //!
-//! The table's order never gets out: what leaves it is sorted.
+//! The table's order never escapes, since its output is sorted.
 
-/// Slots at the start; always a power of two.
+/// The initial number of slots; always a power of two.
 const SLOTS_MIN: usize = 1 << 10;
 const SLOT_BYTES: usize = std::mem::size_of::<Slot>();
-/// Short keys that are looked up together: few enough to stay in the nearest cache.
+/// The number of short keys that are looked up together: few enough to stay in the nearest cache.
 const BATCH: usize = 256;
 
 #[derive(Clone, Copy, Default)]
 struct Slot {
-    /// What [`word_of`] makes of the key.
+    /// The key's first bytes as a number: see [`word_of`].
     word: u64,
-    /// Place of the key in the arena.
+    /// The offset of the key in the arena.
     at: u32,
     /// Length of the key plus one; zero: the slot is free.
     len_and_one: u32,
@@ -36,7 +36,6 @@ struct Pending {
     amount: u64,
 }
 
-/// Sums by key.
 #[derive(Default)]
 pub(crate) struct Sums {
     slots: Vec<Slot>,
@@ -46,7 +45,6 @@ pub(crate) struct Sums {
 }
 
 impl Sums {
-    /// Bytes that the table holds.
     pub(crate) fn bytes(&self) -> usize {
         self.slots.len() * SLOT_BYTES + self.arena.len()
     }
@@ -72,7 +70,7 @@ impl Sums {
         true
     }
 
-    /// Looks up what waits for it.
+    /// Looks up the pending short keys, and adds their amounts.
     pub(crate) fn settle(&mut self) {
         let mut pending = std::mem::take(&mut self.pending);
         for one in &pending {
@@ -82,7 +80,7 @@ impl Sums {
         self.pending = pending;
     }
 
-    /// `key` is given for long keys alone.
+    /// Adds an amount to a key's slot. `key` is needed only for keys of over eight bytes.
     fn look_up(&mut self, one: Pending, key: &[u8]) {
         if self.used * 2 >= self.slots.len() {
             self.grow();
@@ -119,7 +117,7 @@ impl Sums {
         self.used += 1;
     }
 
-    /// Keys and sums, in no order, once everything is settled.
+    /// Returns the keys and sums in no order. Call `settle` first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], u64)> {
         debug_assert!(self.pending.is_empty(), "unsettled sums");
         self.slots
@@ -183,8 +181,7 @@ fn put_word(arena: &mut Vec<u8>, word: u64, len: usize) {
     }
 }
 
-/// Eight bytes at a time, each folded in by a wide multiplication. Not for hostile keys: those cost time,
-/// nothing else.
+/// Hashes eight bytes at a time, each folded in by a wide multiplication. Hostile keys can only cost time.
 fn hash(key: &[u8], word: u64) -> u32 {
     const K: u64 = 0x9e37_79b9_7f4a_7c15;
     let fold = |state: u64, word: u64| {

@@ -1,8 +1,7 @@
 //! The commands that jobs send to the store, as blocking calls on [`kvorum_client`] with decoded replies.
 //!
-//! Everything that is asked here may be asked twice: it reads, or it writes what is the same the second time.
-//! So an unknown outcome (a broken connection, a time-out, `-UNKNOWN`) is no outcome of [`Store::ask`]: it
-//! repeats the request until it knows, or its patience is over.
+//! Every request here is idempotent. So [`Store::ask`] never returns an unknown outcome (a broken connection,
+//! a timeout, `-UNKNOWN`): it retries the request until it has an answer, or its own timeout has passed.
 
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -18,10 +17,9 @@ use crate::error::{Error, Result};
 
 /// How long a reply may take.
 const REPLY_PATIENCE: Duration = Duration::from_secs(5);
-/// Arrays within arrays: those of CLUSTER SLOTS, and of values that have elements.
+/// The maximum nesting of arrays in a reply: enough for CLUSTER SLOTS, and for collections.
 const REPLY_DEPTH_MAX: u32 = 5;
 
-/// A reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Reply {
     Simple(String),
@@ -34,18 +32,18 @@ pub(crate) enum Reply {
 /// Connections to a store.
 pub(crate) struct Store {
     cluster: Cluster,
-    /// How long one request is repeated.
+    /// How long one request is retried.
     patience: Duration,
     /// Started by the first request.
     runtime: Option<Runtime>,
 }
 
-/// The outcome of one try.
+/// The outcome of one attempt at a request.
 pub(crate) enum Try {
     Reply(Reply),
     /// A redirect to this address.
     Elsewhere(String),
-    /// Another try may succeed; with the reason.
+    /// A retry may succeed; with the reason for the failure.
     Again(String),
 }
 
@@ -71,10 +69,10 @@ impl Store {
         }
     }
 
-    /// Asks until there is an answer. `key` says where: it is a key of the request.
+    /// Retries a request until there is an answer. `key`, a key of the request, selects the node.
     ///
     /// # Errors
-    /// If there is none within the patience, or if the store refuses.
+    /// If there is none within the timeout, or if the store refuses.
     pub(crate) fn ask(&mut self, key: &str, words: &[&[u8]]) -> Result<Reply> {
         let (request, patience) = ([Request::new(key.as_bytes(), words)], self.patience);
         let replies = self.wait(async |cluster| cluster.ask(&request, patience).await);
@@ -95,7 +93,7 @@ impl Store {
         }
     }
 
-    /// The values of keys that have one tag.
+    /// Fetches the values of keys that share a hash tag.
     pub(crate) fn get_all(&mut self, keys: &[String]) -> Result<Vec<Option<Vec<u8>>>> {
         let Some(first) = keys.first() else {
             return Ok(Vec::new());
@@ -117,15 +115,15 @@ impl Store {
         self.ask(key, &[b"SET", key.as_bytes(), value]).map(drop)
     }
 
-    /// Sets a key that ends by itself.
+    /// Sets a key with the TTL `life`.
     pub(crate) fn set_for(&mut self, key: &str, value: &[u8], life: Duration) -> Result<()> {
         let life = life.as_millis().to_string();
         let words = [b"SET", key.as_bytes(), value, b"PX", life.as_bytes()];
         self.ask(key, &words).map(drop)
     }
 
-    /// Sets a key that is not there. `None` if it is set now, else what stands there. Who has to know whether
-    /// an earlier try of its own set it compares: `value` must be one that nobody else writes.
+    /// Sets a key unless it exists. Returns `None` if it has `value` now, else its other value. `value` must
+    /// be unique to this writer, so that a retry recognises its own earlier write.
     pub(crate) fn set_once(&mut self, key: &str, value: &[u8]) -> Result<Option<Vec<u8>>> {
         let words = [b"SET", key.as_bytes(), value, b"NX", b"GET"];
         match self.ask(key, &words)? {
@@ -134,7 +132,7 @@ impl Store {
         }
     }
 
-    /// Puts more behind a value; twice, if an outcome was unknown.
+    /// Appends to a value; twice, if a retry follows an unknown outcome.
     pub(crate) fn append(&mut self, key: &str, value: &[u8]) -> Result<()> {
         self.ask(key, &[b"APPEND", key.as_bytes(), value]).map(drop)
     }
@@ -149,8 +147,8 @@ impl Store {
         self.wait(async |cluster| cluster.ask_at(at, words).await)
     }
 
-    /// Sends requests in one pipeline, and gives what was answered before anything went wrong: behind that
-    /// nobody knows. The connection is not used again then.
+    /// Sends requests in one pipeline, and returns the replies up to any error. The outcome of the remaining
+    /// requests is unknown, and the connection is then not reused.
     pub(crate) fn pipeline(
         &mut self,
         at: &str,
@@ -184,7 +182,7 @@ impl Store {
     }
 }
 
-/// What an error reply means for who may ask again.
+/// Classifies an error reply as a redirect, a reason to retry, or a final answer.
 pub(crate) fn judge(text: String) -> Try {
     match Retry::of(&text) {
         Some(Retry::Moved(_, to)) => Try::Elsewhere(to.to_owned()),
@@ -197,7 +195,7 @@ fn senseless(command: &str, reply: &Reply) -> Error {
     Error::new(format!("the store answers {command} with {reply:?}"))
 }
 
-/// A connection to the first of a name's addresses that answers. A read on it waits for `patience`, too.
+/// Connects to the first of a name's addresses that answers. `patience` is also the read timeout.
 pub(crate) fn dial(at: &str, patience: Duration) -> io::Result<Stream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "it has no address");
     for address in at.to_socket_addrs()? {

@@ -1,4 +1,4 @@
-//! Jobs as those see them who do not coordinate: workers that look for one, and people.
+//! Jobs as observers see them: workers that search for one, and users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,16 +13,16 @@ use crate::store::client::Store;
 use crate::store::tenure::{Tenure, epoch_of, lease_key, read};
 use crate::store::{INDEX, JobId};
 
-/// How far a job is, by the last word of a coordinator.
+/// A job's progress, as its coordinator last reported it.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Standing {
-    /// The coordinator's number, from 1.
+    /// The coordinator's epoch, from 1.
     pub(crate) epoch: u32,
-    /// Where it listens.
+    /// The coordinator's listen address.
     pub(crate) address: String,
-    /// Its process, on the machine of that address.
+    /// The coordinator's process id, on the machine of that address.
     pub(crate) pid: u32,
-    /// What runs.
+    /// The app's name, or the map command.
     pub(crate) program: String,
     /// The output directory.
     pub(crate) output: String,
@@ -30,27 +30,27 @@ pub(crate) struct Standing {
     pub(crate) maps_done: u32,
     pub(crate) reduces: u32,
     pub(crate) reduces_done: u32,
-    /// Attempts at work.
+    /// The attempts that are running.
     pub(crate) running: u32,
     /// Workers that are connected.
     pub(crate) workers: u32,
-    /// Attempts that were given out, in this epoch.
+    /// The attempts assigned in this epoch.
     #[serde(default)]
     pub(crate) attempts: u32,
     /// Attempts that failed, in this epoch.
     pub(crate) failures: u32,
-    /// Second attempts beside slow ones, in this epoch.
+    /// The backup attempts for slow tasks, in this epoch.
     #[serde(default)]
     pub(crate) backups: u32,
     /// How long this coordinator has worked for the job.
     #[serde(default)]
     pub(crate) seconds: f64,
-    /// Sums over the winners.
+    /// The counters, summed over the winning attempts.
     pub(crate) counters: Counters,
 }
 
 impl Standing {
-    /// The coordinator's numbers, under a name that is to be completed.
+    /// Copies the figures of a coordinator's status. The caller fills in the other fields.
     pub(crate) fn of(status: Status) -> Self {
         Self {
             pid: std::process::id(),
@@ -81,11 +81,11 @@ pub(crate) enum Finish {
     },
 }
 
-/// What is known about a job.
+/// A job's state, as read from the store.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(crate) struct Seen {
     pub(crate) job: String,
-    /// `running`, `orphaned` (nobody coordinates it now), `succeeded` or `failed`.
+    /// `running`, `orphaned` (it has no coordinator now), `succeeded` or `failed`.
     pub(crate) state: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) standing: Option<Standing>,
@@ -94,21 +94,19 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// Whether it has ended.
+    /// Returns true if the job has ended.
     pub(crate) fn is_over(&self) -> bool {
         self.end.is_some()
     }
 }
 
-/// A partition whose reduce is done. What one has that is many times larger than the others holds up the job:
-/// its counters show it.
+/// A partition whose reduce is done. Its counters show whether it is far larger than the others, and so
+/// delays the job.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(crate) struct Partition {
-    /// From 0.
     pub(crate) partition: u32,
-    /// The winner.
+    /// The winning attempt.
     pub(crate) attempt: String,
-    /// What it counted.
     pub(crate) counters: Counters,
 }
 
@@ -122,7 +120,7 @@ pub(crate) struct Detail {
     pub(crate) logs: Vec<AttemptLog>,
 }
 
-/// What is known about this job and its partitions.
+/// Reads a job's state, with its partitions and logs.
 ///
 /// # Errors
 /// As [`look`].
@@ -161,17 +159,17 @@ fn partitions_of(records: &[Record]) -> Vec<Partition> {
     winners.into_iter().map(partition).collect()
 }
 
-/// The names of all jobs, oldest first.
+/// Returns the names of all jobs, oldest first.
 pub(crate) fn names(store: &mut Store) -> Result<Vec<JobId>> {
     let text = store.get(INDEX)?.unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let mut seen = BTreeSet::new();
     let ids = text.lines().filter_map(|line| JobId::parse(line).ok());
-    // A name whose outcome was unknown is written twice.
+    // A write that was retried after an unknown outcome lists a name twice.
     Ok(ids.filter(|id| seen.insert(id.clone())).collect())
 }
 
-/// What is known about this job.
+/// Reads a job's state.
 ///
 /// # Errors
 /// If there is none of this name, or the store does not answer.
@@ -180,7 +178,7 @@ pub(crate) fn look(store: &mut Store, id: &JobId) -> Result<Seen> {
     seen.ok_or_else(|| Error::new(format!("there is no job {id}")))
 }
 
-/// The same of a name that may be all that is left: whoever needs a record no more deletes its keys.
+/// Reads a job's state; `None` if a user has deleted its keys, and only its name is left in the index.
 ///
 /// # Errors
 /// If the store does not answer, or the record is damaged.
@@ -212,8 +210,7 @@ pub(crate) fn look_for(store: &mut Store, id: &JobId) -> Result<Option<Seen>> {
     }))
 }
 
-/// Has a job end. Its coordinator hears of it with its next renewal; one that nobody coordinates is ended
-/// here.
+/// Kills a job. Its coordinator learns that at its next lease renewal; a job without one is ended here.
 ///
 /// # Errors
 /// If there is no such job, or it has ended.
@@ -234,7 +231,7 @@ pub(crate) fn kill(mut store: Store, id: &JobId) -> Result<()> {
     tenure.append(Record::Failed {
         reason: reason.clone(),
     });
-    // If another coordinator has come in between, it will find the word that the job is to end.
+    // If another coordinator has taken over meanwhile, it will find the kill request.
     if tenure.sync()? {
         tenure.finish(&Finish::Failed { reason })?;
     }

@@ -1,26 +1,27 @@
-//! Jobs whose record is kept in the store, so that no process and no machine is needed to end them.
+//! Jobs whose record is kept in the store, so that they survive the loss of any process or machine.
 //!
 //! All keys of a job have one tag, so they lie in one slot:
 //!
 //! | key | what |
 //! |---|---|
 //! | `{mr:JOB}:0` | the description of the job |
-//! | `{mr:JOB}:1`, `:2`, ... | its records: a batch in each place, each place written once |
-//! | `{mr:JOB}:lease:EPOCH` | a coordinator of this epoch lives; ends by itself |
+//! | `{mr:JOB}:1`, `:2`, ... | its records: a batch at each position, each position written once |
+//! | `{mr:JOB}:lease:EPOCH` | a coordinator of this epoch is alive; expires by itself |
 //! | `{mr:JOB}:standing` | how far the job is, and where its coordinator listens; for display |
 //! | `{mr:JOB}:kill` | the job is to end |
 //! | `{mr:JOB}:end` | how it ended; written once |
 //! | `{mr:JOB}:log:ATTEMPT`, `{mr:JOB}:logs` | the log of an attempt; the attempts that have one |
 //! | `{mr}:jobs` | the names of all jobs, a line for each |
 //!
-//! **The places decide.** A coordinator writes each batch of records into the next place, on condition that
-//! the place is empty, and goes on only when it is written. Another that takes over reads all places and
-//! writes its epoch into the first empty one. So there is one row of records, whoever writes it; and who was
-//! replaced learns it from the very write that it wanted to rest a decision on. No clock has a part in that.
+//! **The positions decide.** A coordinator writes each batch of records to the next position, on condition
+//! that it is empty, and continues only when the write has succeeded. Another that takes over reads all
+//! positions and writes its epoch to the first empty one. So there is one log of records, whoever writes it;
+//! and a replaced coordinator learns that from the very write on which it wanted to base a decision. No clock
+//! is involved.
 //!
-//! **Leases only save work.** A lease says that it is no use to take over. One that runs out too early, or is
-//! believed too long, costs time and nothing else. Each epoch has a lease of its own, which only those write
-//! who want to be of that epoch.
+//! **Leases only save work.** A lease says that a takeover is pointless. One that expires too early, or is
+//! believed too long, costs time and nothing else. Each epoch has a lease of its own, which only the
+//! candidates for that epoch write.
 
 pub(crate) mod client;
 pub(crate) mod jobs;
@@ -36,15 +37,14 @@ use crate::error::{Error, Result};
 use crate::store::client::Store;
 use kvorum_secret::{random, to_hex};
 
-/// How long the store may be away before whoever asks it gives up: longer than its shards take to find
-/// another primary.
+/// How long a request to the store is retried: longer than a shard's failover takes.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// The same for people, who wait for the answer.
+/// The shorter timeout for interactive commands.
 pub(crate) const BRIEFLY: Duration = Duration::from_secs(10);
 /// The key with the names of all jobs.
 pub(crate) const INDEX: &str = "{mr}:jobs";
 
-/// Where the store is.
+/// The address of the store, and the login there.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StoreOptions {
     /// Client or HTTP addresses of nodes or routers of the cluster that keeps the jobs
@@ -69,14 +69,14 @@ pub(crate) struct StoreOptions {
 }
 
 impl StoreOptions {
-    /// Connections to it, none of which is made yet. A request is repeated for so long.
+    /// Creates a client, which connects lazily. It retries each request for up to `patience`.
     pub(crate) fn open(&self, patience: Duration) -> Store {
         let password = self.password.clone().filter(|text| !text.is_empty());
         let login = Login::new(self.user.clone(), password);
         Store::new(&self.cluster, login, patience)
     }
 
-    /// The words that say the same to a process that is started, but for user and password.
+    /// Returns these options as arguments for a child process, without user and password.
     pub(crate) fn words(&self) -> [String; 2] {
         ["--cluster".to_owned(), self.cluster.join(",")]
     }
@@ -87,7 +87,7 @@ impl StoreOptions {
 pub(crate) struct JobId(String);
 
 impl JobId {
-    /// A new one that begins with what runs.
+    /// Generates a unique job name that begins with the program's name.
     pub(crate) fn draw(program: &str) -> Self {
         let program: String = program
             .chars()
@@ -99,7 +99,7 @@ impl JobId {
         Self(format!("{program}-{}", to_hex(&bytes)))
     }
 
-    /// Reads one that somebody has written.
+    /// Validates a job name from outside.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let good = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
         if text.is_empty() || text.len() > 64 || !text.bytes().all(good) {
@@ -112,7 +112,7 @@ impl JobId {
         &self.0
     }
 
-    /// The key with this name among those of the job.
+    /// Returns the job's key with the suffix `name`.
     pub(crate) fn key(&self, name: impl std::fmt::Display) -> String {
         format!("{{mr:{}}}:{name}", self.0)
     }

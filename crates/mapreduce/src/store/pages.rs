@@ -1,7 +1,7 @@
-//! Jobs for whoever serves pages about them: read-only, as JSON, and cheap however many ask.
+//! Jobs for HTTP pages: read-only, as JSON, and cached.
 //!
-//! What was read is good for a moment, and a job that is over does not change any more. So a page that many
-//! browsers poll costs the store some reads a second, and one that is away is asked by one thread at a time.
+//! An answer is cached for a moment, and a finished job for ever. So a page that many browsers poll costs the
+//! store a few reads a second, and only one thread at a time waits for an unreachable store.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,11 +15,11 @@ use crate::store::JobId;
 use crate::store::client::Store;
 use crate::store::jobs::{Seen, inspect, look_for, names};
 
-/// How many jobs the list has: the last ones.
+/// The maximum number of jobs in the list, counted from the newest.
 const LISTED_MAX: usize = 100;
-/// How old an answer may be.
+/// How long an answer is cached.
 const AGE: Duration = Duration::from_secs(1);
-/// How long the store may be away before a page says so.
+/// How long the store may be unreachable before a page reports that.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// An answer: JSON, `None` if there is no such job, or why the store does not answer.
@@ -36,14 +36,14 @@ impl fmt::Debug for Jobs {
 
 struct Reader {
     store: Store,
-    /// Jobs of the list that have ended.
+    /// The cache of the listed jobs that have ended.
     over: BTreeMap<JobId, Seen>,
-    /// The last answer to each question, and when it was given.
+    /// The last answer for each job name, or for the list, with its time.
     answers: BTreeMap<Option<String>, (Instant, Answer)>,
 }
 
 impl Jobs {
-    /// For a store that is reached at this address, HOST:PORT. Nothing is connected yet.
+    /// Creates a reader for the store at this address, HOST:PORT. It connects lazily.
     #[must_use]
     pub fn new(address: String, password: Option<String>) -> Self {
         Self(Mutex::new(Reader {
@@ -53,7 +53,7 @@ impl Jobs {
         }))
     }
 
-    /// The last jobs, oldest first, or with a name this one and the sizes of its partitions. It may wait for
+    /// Returns the last jobs, oldest first, or the named job with the sizes of its partitions. May block on
     /// the store.
     ///
     /// # Errors

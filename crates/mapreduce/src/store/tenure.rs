@@ -1,5 +1,5 @@
-//! One coordinator's hold on a job: the place of its next batch, its lease, and how it learns that it is
-//! over.
+//! One coordinator's hold on a job: the position of its next batch, its lease, and how it learns of a
+//! takeover.
 
 use std::time::{Duration, Instant};
 
@@ -13,19 +13,19 @@ use crate::store::jobs::{Finish, Standing};
 use crate::store::{INDEX, JobId};
 use kvorum_secret::{MAC_LEN, Secret, from_hex, random, to_hex};
 
-/// Places that are read at once.
+/// The number of record positions that one request reads.
 const PLACES_AT_ONCE: u64 = 64;
-/// Renewals of a lease within its time.
+/// The number of renewals within one lease period.
 const RENEWALS_PER_LEASE: u32 = 4;
 
-/// What stands in one place. `by` is a number that only one life of one coordinator has: it tells its own
-/// writes from those of others.
+/// The value at one position of a job's log. `by` is unique to one run of a coordinator, which recognises its
+/// own writes by it.
 #[derive(Serialize, Deserialize)]
 struct StoredBatch {
     by: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     job: Option<Box<Job>>,
-    /// The MAC of the job, by the secret of who began it, in hexadecimal digits.
+    /// The MAC of the job's description, by its creator's secret, in hexadecimal digits.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     seal: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -36,23 +36,23 @@ struct StoredBatch {
 pub(crate) struct Found {
     pub(crate) job: Job,
     pub(crate) records: Vec<Record>,
-    /// The first free place.
+    /// The first free position.
     next: u64,
     seal: String,
 }
 
-/// What a job's MAC is for.
+/// The purpose string of a job's MAC.
 const SEAL: &str = "job";
 
 fn described(job: &Job) -> Result<Vec<u8>> {
     serde_json::to_vec(job).map_err(|error| Error::new(error.to_string()))
 }
 
-/// What a coordinator hears when it renews its lease.
+/// The news that a coordinator finds when it renews its lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum News {
     Nothing,
-    /// Somebody wants the job to end.
+    /// A user wants to kill the job.
     Kill,
     /// Another coordinator has written a record.
     Deposed,
@@ -63,9 +63,9 @@ pub(crate) struct Tenure {
     store: Store,
     id: JobId,
     by: String,
-    /// The place of the next batch: all before it are known.
+    /// The position of the next batch; all earlier ones are known.
     next: u64,
-    /// What stands beside the job's description.
+    /// The MAC that is stored with the job's description.
     seal: String,
     pending: Vec<Record>,
     lease: Duration,
@@ -73,10 +73,10 @@ pub(crate) struct Tenure {
 }
 
 impl Tenure {
-    /// A new job of this name. Whoever looks for work finds it when this returns.
+    /// Creates a job with this name. Workers can find it once this returns.
     pub(crate) fn create(store: Store, id: JobId, job: &Job, secret: &Secret) -> Result<Self> {
         let mut this = Self::new(store, id, job.lease_ms);
-        // Before there is anything that could be taken over.
+        // Take the lease first, before there is a job that could be taken over.
         this.claim(1)?;
         let place = StoredBatch {
             by: this.by.clone(),
@@ -91,7 +91,7 @@ impl Tenure {
         Ok(this)
     }
 
-    /// The hold on a job that exists, the job, and its records so far.
+    /// Opens an existing job. Returns the hold on it, its description, and its records so far.
     pub(crate) fn open(mut store: Store, id: JobId) -> Result<(Self, Job, Vec<Record>)> {
         let Found {
             job,
@@ -104,8 +104,8 @@ impl Tenure {
         Ok((this, job, records))
     }
 
-    /// Whether a job was begun by somebody who holds the secret. Others who write to the store could have
-    /// commands of their own run.
+    /// Returns true if the job's creator held the secret. Otherwise anyone who can write to the store could
+    /// have workers run any command.
     pub(crate) fn is_sealed(&self, job: &Job, secret: &Secret) -> Result<bool> {
         let parts = [self.id.as_str().as_bytes(), &described(job)?];
         Ok(from_hex::<MAC_LEN>(&self.seal).is_some_and(|seal| secret.verify(SEAL, &parts, &seal)))
@@ -124,37 +124,37 @@ impl Tenure {
         }
     }
 
-    /// The store and the name of the job, for keys that decide nothing.
+    /// Returns the store and the job's name, for keys that decide nothing, such as logs.
     pub(crate) fn store(&mut self) -> (&mut Store, &JobId) {
         (&mut self.store, &self.id)
     }
 
-    /// Has the job found by those who look for work; a second time is harmless.
+    /// Adds the job to the index in which workers find it. Adding it twice is harmless.
     pub(crate) fn list(&mut self) -> Result<()> {
         self.store
             .append(INDEX, format!("{}\n", self.id).as_bytes())
     }
 
-    /// Whether a coordinator of the last epoch of these records lives.
+    /// Returns true if the last epoch in `records` has a live lease.
     pub(crate) fn is_held(&mut self, records: &[Record]) -> Result<bool> {
         let key = lease_key(&self.id, epoch_of(records).max(1));
         Ok(self.store.get(&key)?.is_some())
     }
 
-    /// Writes the lease of this epoch. Before the epoch is recorded: in between nobody shall find an epoch
-    /// without a lease, and take over from one that has only begun.
+    /// Writes the lease of this epoch. Call it before the epoch is recorded, or another process could find an
+    /// epoch without a lease, and take over from a coordinator that has only just begun.
     pub(crate) fn claim(&mut self, epoch: u32) -> Result<()> {
         self.renewed = Instant::now();
         let key = lease_key(&self.id, epoch);
         self.store.set_for(&key, self.by.as_bytes(), self.lease)
     }
 
-    /// Keeps a record for the next sync.
+    /// Buffers a record for the next sync.
     pub(crate) fn append(&mut self, record: Record) {
         self.pending.push(record);
     }
 
-    /// Writes what was appended into the next place; false if that is taken. Then this hold is over.
+    /// Writes the buffered records to the next position. Returns false if that is taken: this hold is over.
     pub(crate) fn sync(&mut self) -> Result<bool> {
         if self.pending.is_empty() {
             return Ok(true);
@@ -176,12 +176,12 @@ impl Tenure {
         Ok(free)
     }
 
-    /// Whether it is time for [`Tenure::renew`].
+    /// Returns true if it is time for [`Tenure::renew`].
     pub(crate) fn is_due(&self) -> bool {
         self.renewed.elapsed() >= self.lease / RENEWALS_PER_LEASE
     }
 
-    /// Renews the lease, says how far the job is, and looks whether anybody has something to say.
+    /// Renews the lease, publishes the job's progress, and checks for a kill request or a takeover.
     pub(crate) fn renew(&mut self, standing: &Standing) -> Result<News> {
         let keys = [self.id.key(self.next), self.id.key("kill")];
         let found = self.store.get_all(&keys)?;
@@ -197,19 +197,18 @@ impl Tenure {
         })
     }
 
-    /// Says how the job ended, unless somebody has.
+    /// Records how the job ended, unless an outcome is already recorded.
     pub(crate) fn finish(&mut self, finish: &Finish) -> Result<()> {
         let text = serde_json::to_vec(finish).map_err(|error| Error::new(error.to_string()))?;
         self.store.set_once(&self.id.key("end"), &text).map(drop)
     }
 }
 
-/// The key of an epoch's lease.
 pub(crate) fn lease_key(id: &JobId, epoch: u32) -> String {
     id.key(format_args!("lease:{epoch}"))
 }
 
-/// The last epoch that these records tell of.
+/// Returns the highest epoch in these records.
 pub(crate) fn epoch_of(records: &[Record]) -> u32 {
     let epoch = |record: &Record| match record {
         Record::Epoch(epoch) => Some(*epoch),
@@ -218,7 +217,7 @@ pub(crate) fn epoch_of(records: &[Record]) -> u32 {
     records.iter().filter_map(epoch).max().unwrap_or(0)
 }
 
-/// The job, its records, and the first empty place.
+/// Reads the job, its records, and the first empty position.
 pub(crate) fn read(store: &mut Store, id: &JobId) -> Result<Found> {
     let (mut job, mut seal) = (None, String::new());
     let mut records = Vec::new();

@@ -1,14 +1,14 @@
 //! Functions that are executables, by the contract of Hadoop streaming, so that the same scripts run there.
 //!
-//! A command gets lines on its standard input and gives lines on its standard output; in both, key and value
-//! are told apart by the first tab. A map gets the input's lines (key TAB value if the format has keys); a
-//! reduce gets the pairs of its partition, sorted by key, one line for each value. What it writes is the
-//! output. The environment tells the task (`mapreduce_task_partition` and so on) and the job's parameters.
-//! On standard error, `reporter:counter:GROUP,COUNTER,AMOUNT` counts and `reporter:status:TEXT` is a
-//! status; anything else goes into the log, and is shown if the command fails.
+//! A command reads lines from its standard input and writes lines to its standard output; in both, the first
+//! tab separates key and value. A map gets the input's lines (key TAB value if the format has keys); a reduce
+//! gets the pairs of its partition, sorted by key, one line for each value, and writes the output. The
+//! environment describes the task (`mapreduce_task_partition` and so on) and the job's parameters. On
+//! standard error, `reporter:counter:GROUP,COUNTER,AMOUNT` counts and `reporter:status:TEXT` is a status;
+//! anything else goes into the log, and is shown if the command fails.
 //!
-//! Three threads serve the three pipes. The task itself never blocks on a full pipe while the other one has
-//! something for it: otherwise a command that writes much before it reads on would stop both.
+//! Three threads serve the three pipes. The task never blocks on a full input pipe while there is output to
+//! read: otherwise a command that writes much before it reads on would deadlock.
 
 mod group;
 mod pipes;
@@ -36,11 +36,11 @@ use crate::job::Job;
 use crate::worker::pulse::Pulse;
 
 const BLOCK_BYTES: usize = 64 << 10;
-/// Blocks that wait in each direction.
+/// The number of blocks that are buffered in each direction.
 const BLOCKS: usize = 4;
-/// How often a command that has nothing to say is looked after: whether it is still wanted, whether it lives.
+/// The interval at which a silent command is checked: is it still alive, and still wanted?
 const LOOK: Duration = Duration::from_millis(20);
-/// The variables about the file of a map. Hadoop has two names for the first.
+/// The environment variables about a map's input file. Hadoop has two names for the first.
 const FILE_VARIABLES: [&str; 4] = [
     "mapreduce_map_input_file",
     "map_input_file",
@@ -51,7 +51,7 @@ const FILE_VARIABLES: [&str; 4] = [
 /// Names and values for the environment of a command.
 type Environment = Vec<(String, OsString)>;
 
-/// What a command may know about its task, under the names that Hadoop gives it.
+/// Returns the environment variables that describe a task, under the names that Hadoop gives them.
 fn environment(job: &Job, attempt: AttemptId, split: Option<&Split>) -> Environment {
     let is_map = attempt.task.phase == Phase::Map;
     let letter = if is_map { 'm' } else { 'r' };
@@ -102,7 +102,7 @@ pub(crate) struct Launch {
     keyed: bool,
     /// Whether the input is one whole file, to which nothing is added.
     pub(crate) exact: bool,
-    /// Whether all workers are on this machine: then no other finds a program that this one lacks.
+    /// True if all workers are on this machine, so that no other has a program that this one lacks.
     local: bool,
     /// Whether the standard error goes into the log.
     logged: bool,
@@ -111,7 +111,7 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
-    /// `split` is the input of a map.
+    /// Prepares a command for an attempt. `split` is the input, if the task is a map.
     pub(crate) fn new(
         command: &str,
         job: &Job,
@@ -141,7 +141,7 @@ impl Launch {
         }
     }
 
-    /// Looks whether the command is still wanted.
+    /// Fails if the command is no longer wanted, or has passed its deadline.
     fn beat(&self) -> Result<()> {
         if self
             .deadline
@@ -152,7 +152,7 @@ impl Launch {
         self.pulse.beat()
     }
 
-    /// Whether a command that ended in this way has done its work.
+    /// Checks a finished command's exit status and pipeline stages, and returns its failure, if any.
     fn judge(&self, status: ExitStatus, errors: &Errors) -> Result<()> {
         let (how, code) = match errors.stages.failure() {
             Some(code) => (
@@ -195,9 +195,9 @@ pub(crate) fn put_line(key: Option<&[u8]>, value: &[u8], input: &mut Vec<u8>) {
 pub(crate) struct Child {
     launch: Launch,
     process: std::process::Child,
-    /// Ends what the shell has started when it is dropped.
+    /// Kills the shell's child processes when it is dropped.
     _group: Group,
-    /// To the thread that writes; `None` once the input is closed.
+    /// The channel to the thread that writes standard input; `None` once the input is closed.
     input: Option<SyncSender<Vec<u8>>>,
     block: Vec<u8>,
     output: Receiver<Vec<u8>>,
@@ -228,7 +228,7 @@ impl Child {
         let (input, blocks) = sync_channel::<Vec<u8>>(BLOCKS);
         let (lines, output) = sync_channel(BLOCKS);
         if let Some(mut stdin) = process.stdin.take() {
-            // A command that stops reading has seen enough; whether that is an error, its status tells.
+            // A command may stop reading early; only its exit status says whether that is an error.
             std::thread::spawn(move || blocks.iter().try_for_each(|block| stdin.write_all(&block)));
         }
         let forwarder = process.stdout.take().map(|stdout| {
@@ -258,7 +258,7 @@ impl Child {
         }
     }
 
-    /// Gives the block to the writer, and takes what the command has written meanwhile.
+    /// Passes the input block to the writer thread, and emits the command's output meanwhile.
     fn hand_over(&mut self, out: &mut Emit<'_>) -> Result<()> {
         let mut block = std::mem::take(&mut self.block);
         while let Ok(lines) = self.output.try_recv() {
@@ -277,7 +277,7 @@ impl Child {
                     match self.output.recv_timeout(LOOK) {
                         Ok(lines) => emit_lines(&lines, out)?,
                         Err(RecvTimeoutError::Timeout) => {}
-                        // It has closed its output and may still read.
+                        // The command has closed its output, and may still be reading.
                         Err(RecvTimeoutError::Disconnected) => {
                             std::thread::sleep(Duration::from_millis(1));
                         }
@@ -311,13 +311,13 @@ impl Child {
     /// Waits until the standard error of a command that has ended is read.
     fn last_words(&mut self) -> io::Result<Errors> {
         if self.listener.is_some() {
-            // It fails only if the listener has ended, which then says why.
+            // This fails only if the listener has ended, which then reports why.
             let _ = self.stderr.write_all(END.as_bytes());
         }
         join(&mut self.listener)
     }
 
-    /// Waits for the end of a command that has closed its output, as long as somebody wants it.
+    /// Waits for the exit of a command that has closed its output, unless the attempt is abandoned.
     fn wait(&mut self) -> Result<ExitStatus> {
         let mut pause = Duration::from_micros(100);
         loop {
@@ -360,14 +360,14 @@ impl Reduce for Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        // An abandoned attempt must not leave it behind.
+        // An abandoned attempt must not leave its process running.
         let _ = self.process.kill();
         let _ = self.process.wait();
         let _ = self.last_words();
     }
 }
 
-/// What the thread that reads a pipe has come to.
+/// Joins the thread that reads a pipe, and returns its result.
 fn join<T>(thread: &mut Option<JoinHandle<io::Result<T>>>) -> io::Result<T> {
     let result = thread.take().and_then(|thread| thread.join().ok());
     result.unwrap_or_else(|| Err(io::Error::other("the pipe was not read to its end")))

@@ -1,4 +1,4 @@
-//! Reading what a command writes. Every byte on either pipe is progress of its task.
+//! Reads a command's output pipes. Every byte on either counts as progress of its task.
 
 use std::io::{self, Read};
 use std::sync::mpsc::SyncSender;
@@ -8,13 +8,13 @@ use crate::streaming::BLOCK_BYTES;
 use crate::streaming::watch::{FAILED, Verdict};
 use crate::worker::pulse::Pulse;
 
-/// What a failure shows of the standard error.
+/// The bytes at the end of standard error that a failure's message shows.
 const TAIL_BYTES: usize = 4 << 10;
-/// The worker's own last line on the standard error. A process that has left the group may keep
-/// the pipe open.
+/// The end marker that the worker itself writes to standard error, since a stray process may keep the pipe
+/// open.
 pub(super) const END: &str = "kvorum-command-ended\n";
 
-/// What came on the standard error.
+/// The counters, the last bytes and the stage reports from a command's standard error.
 #[derive(Default)]
 pub(super) struct Errors {
     pub(super) counters: Counters,
@@ -58,11 +58,11 @@ pub(super) fn forward_lines(
     to.send(block).map_err(io::Error::other)
 }
 
-/// Reads the standard error up to [`END`]. What is no counter and no status goes into the log, if `logged`.
+/// Reads standard error up to [`END`]. Lines other than counters and statuses go into the log, if `logged`.
 pub(super) fn listen(mut from: impl Read, pulse: &Pulse, logged: bool) -> io::Result<Errors> {
     let (mut errors, mut block) = (Errors::default(), Vec::new());
     while read_more(&mut from, &mut block, pulse)? {
-        // Of a line without an end, enough stays to hold the beginning of a report.
+        // Of an unfinished line, keep enough to hold the beginning of a stage's report.
         let whole = memchr::memrchr(b'\n', &block)
             .map_or(block.len().saturating_sub(TAIL_BYTES), |end| end + 1);
         for line in block[..whole].split_inclusive(|byte| *byte == b'\n') {
@@ -81,9 +81,9 @@ pub(super) fn listen(mut from: impl Read, pulse: &Pulse, logged: bool) -> io::Re
 }
 
 impl Errors {
-    /// Takes in a line, and returns what of it is meant for people.
+    /// Parses a line of standard error, and returns the part that is meant for the user.
     fn hear<'a>(&mut self, line: &'a [u8]) -> &'a [u8] {
-        // What later stages say of their broken input would hide the cause.
+        // Messages of later stages about their broken input would hide the cause.
         let is_shown = !self.stages.is_certain();
         let report = memchr::memmem::find(line, FAILED.as_bytes());
         let (said, report) = line.split_at(report.unwrap_or(line.len()));
@@ -105,7 +105,7 @@ impl Errors {
     }
 }
 
-/// `reporter:counter:GROUP,COUNTER,AMOUNT`; the counter is then called GROUP.COUNTER.
+/// Parses `reporter:counter:GROUP,COUNTER,AMOUNT`; the counter is then called GROUP.COUNTER.
 fn counter(line: &[u8]) -> Option<(String, i64)> {
     let text = std::str::from_utf8(line)
         .ok()?

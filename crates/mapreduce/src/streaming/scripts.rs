@@ -8,12 +8,12 @@ use kvorum_base::crc::crc32c;
 use crate::input::stamp::Stamp;
 use crate::streaming::shell::words;
 
-/// A larger file is no script. Its size and time stand for its content.
+/// A larger file is not treated as a script. Its size and time stand for its content.
 const SCRIPT_BYTES_MAX: u64 = 8 << 20;
-/// What the names of the variables about a map's file have in common.
+/// The common suffixes of the environment variables about a map's input file.
 const VARIABLES: [&str; 3] = ["map_input_file", "map_input_start", "map_input_length"];
 
-/// A checksum of each file that these commands name, by its path.
+/// Returns a checksum of each file that these commands name, by its path.
 pub(crate) fn checksums<'a>(commands: impl Iterator<Item = &'a String>) -> BTreeMap<String, u32> {
     let files = commands.flat_map(|command| named(command));
     files
@@ -21,7 +21,7 @@ pub(crate) fn checksums<'a>(commands: impl Iterator<Item = &'a String>) -> BTree
         .collect()
 }
 
-/// `None` if the file cannot be read here.
+/// Returns a file's checksum; `None` if it cannot be read here.
 pub(crate) fn checksum(path: &Path) -> Option<u32> {
     let stamp = Stamp::of(&path.metadata().ok()?);
     if stamp.size > SCRIPT_BYTES_MAX {
@@ -40,7 +40,7 @@ pub(crate) fn asks_for_file(command: &str) -> bool {
 fn mentions_variable(text: &str, depth: u32) -> bool {
     let mentions =
         |script: Vec<u8>| mentions_variable(&String::from_utf8_lossy(&script), depth - 1);
-    // Words of tables and compiled programs are too many to look for.
+    // Data files and compiled programs have too many words to try each as a file name.
     let may_name = depth > 0 && text.len() < 64 << 10;
     VARIABLES.iter().any(|name| text.contains(name))
         || (may_name
@@ -55,7 +55,7 @@ fn content(path: &Path) -> Option<Vec<u8>> {
     (meta.is_file() && meta.len() <= SCRIPT_BYTES_MAX).then(|| std::fs::read(path).ok())?
 }
 
-/// The words that are files, or scripts on the `PATH`.
+/// Returns the files, and the scripts on the `PATH`, that a command's words name.
 fn named(command: &str) -> Vec<PathBuf> {
     let (words, folders) = names_and_folders(command);
     let find = |word: &String| {
@@ -90,7 +90,7 @@ fn on_path(word: &str) -> Option<PathBuf> {
     content(&program)?.starts_with(b"#!").then_some(program)
 }
 
-/// What may be the name of a file in a command, and the folders that it may lie in.
+/// Returns the words of a command that may be file names, and the folders that they may be in.
 fn names_and_folders(command: &str) -> (BTreeSet<String>, BTreeSet<PathBuf>) {
     let mut all: Vec<String> = Vec::new();
     for word in words(command) {
@@ -120,7 +120,7 @@ fn names_and_folders(command: &str) -> (BTreeSet<String>, BTreeSet<PathBuf>) {
     (names, folders)
 }
 
-/// A path with the value of the `~` or the `$NAME` that it begins with.
+/// Expands a leading `~` or `$NAME` in a path.
 fn expand(word: &str) -> PathBuf {
     let (first, rest) = word.split_once('/').unwrap_or((word, ""));
     let name = if first == "~" {

@@ -1,7 +1,7 @@
-//! Finding the records that a command fails on. It reads ahead, so the moment of its failure does not tell.
+//! Finds the records that a command fails on. It reads ahead, so the time of its failure does not show them.
 //!
 //! The command runs again on batches of its input, and a batch that fails is halved until single records are
-//! left. Every run begins with the first good record: a command that reads titles from its first line would
+//! left. Every run begins with the first good record: a command that reads a header from its first line would
 //! fail on every other half, and good records would be blamed.
 
 use std::time::{Duration, Instant};
@@ -11,19 +11,19 @@ use crate::error::{Error, Result};
 use crate::function::{Emit, Sink};
 use crate::streaming::{Child, Launch};
 
-/// What a batch holds in memory.
+/// The size of a batch of records in memory.
 const BATCH_BYTES: usize = 2 << 20;
-/// A command that fails on so many first records, and on none at all, fails on any input.
+/// A command that fails on this many first records, and on an empty input, is taken to fail on any input.
 const HOPELESS_RECORDS: usize = 8;
-/// How long a search may take that only makes a message better.
+/// The time limit of a search that only improves an error message.
 const NAMING_PATIENCE: Duration = Duration::from_secs(120);
 
 /// A record as the command gets it.
 pub(crate) struct Suspect {
-    /// Its number in the task.
+    /// The record's number in the task.
     pub(crate) number: u64,
     pub(crate) input: Vec<u8>,
-    /// For people: where it stands.
+    /// The record's position, for messages.
     pub(crate) place: String,
 }
 
@@ -34,11 +34,11 @@ pub(crate) struct Culprit {
     pub(crate) reason: String,
 }
 
-/// A search at work. It stops whatever feeds it by [`Error::Abandoned`].
+/// A running search for bad records. It stops its feeder by [`Error::Abandoned`].
 pub(crate) struct Search {
     launch: Launch,
     culprits: Vec<Culprit>,
-    /// How many may be skipped; the search ends at the next one.
+    /// The number of records that may be skipped; the search ends at the next bad one.
     allowed: u64,
     first_good: Option<Vec<u8>>,
     batch: Vec<Suspect>,
@@ -54,8 +54,8 @@ impl Sink for Nowhere {
 }
 
 impl Search {
-    /// The culprits among what `feed` adds, in their order: at most one more than `allowed`. None if the
-    /// command fails whatever it reads, or does not fail again.
+    /// Returns the bad records among those that `feed` adds, in their order: at most one more than `allowed`.
+    /// Returns none if the command fails on any input, or does not fail again.
     pub(crate) fn run(
         launch: &Launch,
         allowed: u64,
@@ -125,8 +125,8 @@ impl Search {
             let (front, back) = suspects.split_at(suspects.len() / 2);
             return self.halve(front).and_then(|()| self.halve(back));
         };
-        // The cause may lie outside, in a full disk or a service that is away: then the command fails without
-        // the record too, or does not fail twice.
+        // The cause may be external, such as a full disk or a service that is down: then the command fails
+        // without the record too, or does not fail twice.
         if self.first_good.is_some() && self.failure(&[])?.is_some() {
             self.culprits.clear();
             return Err(Error::Abandoned);
@@ -145,7 +145,7 @@ impl Search {
         }
     }
 
-    /// How the command fails on these records, if it does.
+    /// Runs the command on these records, and returns its failure, if any.
     fn failure(&self, suspects: &[Suspect]) -> Result<Option<String>> {
         self.launch.beat()?;
         let mut child = Child::start(&self.launch)?;

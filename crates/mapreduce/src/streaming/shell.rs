@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Groups that are nested more deeply are not watched: each level takes room on the stack.
+/// Groups that are nested more deeply are not watched, since each level takes stack space.
 const DEPTH_MAX: usize = 64;
 /// Programs that run the program which their arguments name.
 const RUNNERS: [&str; 10] = [
@@ -20,7 +20,7 @@ struct Token<'a> {
     text: &'a str,
 }
 
-/// The pipelines of a line, as far as its syntax is known.
+/// Returns the pipelines of a line, as far as its syntax is known.
 pub(super) fn pipelines(line: &str) -> Vec<Pipeline<'_>> {
     let mut parser = Parser {
         tokens: tokens(line).into(),
@@ -31,7 +31,7 @@ pub(super) fn pipelines(line: &str) -> Vec<Pipeline<'_>> {
     pipelines
 }
 
-/// The words of a line, without quotes, and without the files that it writes by `>`, `-o` or `tee`.
+/// Returns the words of a line, without quotes, and without the files that it writes by `>`, `-o` or `tee`.
 pub(super) fn words(line: &str) -> Vec<String> {
     let (mut words, mut written) = (Vec::new(), Vec::new());
     let (mut before, mut in_tee) = ("", false);
@@ -78,7 +78,7 @@ fn tokens(line: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// The length of the word at the front, with all quotes and substitutions in it.
+/// Returns the length of the word at the front, with all quotes and substitutions in it.
 fn word_len(text: &[u8]) -> usize {
     let (mut closers, mut at) = (Vec::new(), 0);
     while let Some(&byte) = text.get(at) {
@@ -109,12 +109,12 @@ pub(super) struct Pipeline<'a> {
     /// Whether it follows `if`, `while` or the like.
     pub(super) is_condition: bool,
     pub(super) is_negated: bool,
-    /// The two tokens behind it, apart from `;` and line ends.
+    /// The two tokens after the pipeline, apart from `;` and line ends.
     pub(super) next: [&'a str; 2],
 }
 
 impl Pipeline<'_> {
-    /// Whether its status may become that of the group around it.
+    /// Returns true if the pipeline's exit status may become that of the enclosing group.
     pub(super) fn may_end_group(&self) -> bool {
         CLOSERS.contains(&self.next[0]) || matches!(self.next[0], "&&" | "else" | "elif")
     }
@@ -125,7 +125,7 @@ impl Pipeline<'_> {
 pub(super) struct Stage<'a> {
     pub(super) start: usize,
     pub(super) end: usize,
-    /// Without quotes and redirections; none for a group.
+    /// The command's words without quotes and redirections; none for a group.
     pub(super) words: Vec<String>,
     pub(super) redirects_errors: bool,
     /// The pipelines inside a group.
@@ -147,7 +147,7 @@ impl Stage<'_> {
             .filter_map(|word| word.rsplit('/').next())
     }
 
-    /// The program that does the work: `grep` in `timeout 5 grep`. Empty for a group.
+    /// Returns the program that does the work: `grep` in `timeout 5 grep`. Empty for a group.
     pub(super) fn program(&self) -> &str {
         self.names()
             .find(|name| !RUNNERS.contains(name))
@@ -161,7 +161,7 @@ impl Stage<'_> {
     }
 }
 
-/// Its methods return `None` at syntax that they do not know.
+/// A parser of shell syntax. Its methods return `None` at syntax that they do not know.
 struct Parser<'a> {
     tokens: VecDeque<Token<'a>>,
     /// Where the last token that was taken ends.
@@ -179,7 +179,7 @@ impl<'a> Parser<'a> {
         Some(token.text)
     }
 
-    /// Pipelines up to the end of their group. `tested` says that they begin as a condition.
+    /// Parses pipelines up to the end of their group. `tested` is true if they begin as a condition.
     fn list(&mut self, depth: usize, mut tested: bool, into: &mut Vec<Pipeline<'a>>) -> Option<()> {
         loop {
             match self.peek() {

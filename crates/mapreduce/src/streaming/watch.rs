@@ -1,12 +1,12 @@
-//! A command line as the shell is given it: with every stage of its pipelines watched.
+//! Rewrites a command line for the shell, so that a failure in any stage of a pipeline is reported.
 //!
 //! `sh` reports only the last stage of `a | b`. The option `pipefail` does not help: not every `sh` has it,
 //! and it takes SIGPIPE and a `grep` without a match for failures. So each stage that writes to a pipe is
-//! wrapped to report its status on the standard error, behind [`FAILED`]. Conditions are left alone.
+//! wrapped to report its status on standard error, after [`FAILED`]. Conditions are left alone.
 
 use crate::streaming::shell::{Pipeline, Stage, pipelines};
 
-/// Begins a report for [`Verdict::hear`].
+/// The prefix of a stage's report, which [`Verdict::hear`] parses.
 pub(super) const FAILED: &str = "kvorum-stage-failed:";
 /// The programs whose status 1 says that nothing matched.
 const GREPS: [&str; 8] = [
@@ -14,10 +14,10 @@ const GREPS: [&str; 8] = [
 ];
 /// Other programs whose status 1 is the answer "no".
 const TESTS: [&str; 6] = ["[", "test", "diff", "cmp", "expr", "read"];
-/// What Python, xargs and others say of a closed pipe, before they end with a status of their own.
+/// The messages of Python, xargs and others about a closed pipe, before they exit with their own status.
 const BROKEN_PIPE: [&str; 4] = ["broken pipe", "epipe", "sigpipe", "signal 13"];
 
-/// The line with its stages watched.
+/// Returns the command line with its pipeline stages wrapped to report their failures.
 pub(super) fn watched(line: &str) -> String {
     let mut watcher = Watcher {
         insertions: Vec::new(),
@@ -45,10 +45,10 @@ pub(super) fn watched(line: &str) -> String {
     text + &line[from..]
 }
 
-/// What the line does with the status of the group around a pipeline.
+/// How the command line uses the exit status of the group around a pipeline.
 #[derive(Clone, Copy, Default)]
 struct Around {
-    /// The group writes to a pipe, and reports it.
+    /// True if the group writes to a pipe, and so reports its status.
     reported: bool,
     /// `&&` or `||` follows.
     tested: bool,
@@ -57,9 +57,9 @@ struct Around {
 }
 
 struct Watcher {
-    /// Texts that are put in at offsets of the line.
+    /// The texts to insert, by offset in the line.
     insertions: Vec<(usize, String)>,
-    /// Whether the line would notice a changed status.
+    /// True if the line reads `$?`, and so would notice a changed status.
     reads_status: bool,
 }
 
@@ -123,7 +123,8 @@ impl Watcher {
         self.wrap(stage, &format!("kvorum_stage $? {kind} {voice}"), "");
     }
 
-    /// Not `( STAGE ) || JUDGE`: that would switch off a `set -e` inside the stage.
+    /// Wraps a stage to pass its status to `judge`. `( STAGE ) || JUDGE` would turn off a `set -e` in the
+    /// stage.
     fn wrap(&mut self, stage: &Stage<'_>, judge: &str, then: &str) {
         let open =
             " { ( kvorum_e=+e; case $- in *e*) kvorum_e=-e;; esac; set +e; ( set $kvorum_e; ";
@@ -159,7 +160,7 @@ fn may_end_in_test(group: &Stage<'_>) -> bool {
     })
 }
 
-/// What the reports of a command's stages come to.
+/// The outcome of a command's pipeline stages, from their reports.
 #[derive(Default)]
 pub(super) struct Verdict {
     /// The status of the first stage that has failed for certain.
@@ -169,7 +170,7 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    /// Takes in a status and a word about it. `said` is the end of the standard error so far.
+    /// Records a stage's report: an exit status and a keyword. `said` is the end of standard error so far.
     pub(super) fn hear(&mut self, report: &str, said: &[u8]) {
         let (status, word) = report.split_once(' ').unwrap_or((report, ""));
         let status = status.parse().unwrap_or(1);
@@ -192,7 +193,7 @@ impl Verdict {
         self.failed.is_some()
     }
 
-    /// The status of a stage that has failed, once the command has ended.
+    /// Returns the status of a stage that has failed, once the command has ended.
     pub(super) fn failure(&self) -> Option<i32> {
         self.failed.or(self.doubts.first().copied())
     }

@@ -1,4 +1,4 @@
-//! How a file is written, told by its beginning: the encoding, CSV or JSON Lines, the separator, the header.
+//! Detects a file's layout from its beginning: the encoding, CSV or JSON Lines, the separator, the header.
 //!
 //! Each separator is tried with each of the first rows as the header. The names that the user gave decide
 //! first, and then the shape: a header is as wide as most rows, and a title leaves most of its cells empty.
@@ -18,38 +18,38 @@ use crate::table::names;
 use crate::table::read::{CsvShape, Syntax, checksum};
 use crate::table::row::Column;
 
-/// How much of a file is looked at.
+/// The bytes at the start of a file that are inspected.
 pub(super) const FRONT_BYTES: u64 = 256 << 10;
 const ROWS_MAX: usize = 100;
-/// As many as a spreadsheet has. Giving the columns names of their own takes quadratic time.
+/// The maximum number of columns, as in a spreadsheet. Making their names unique takes quadratic time.
 const COLUMNS_MAX: usize = 16_384;
-/// In the order in which they win a tie.
+/// The separators to try, in the order in which they win a tie.
 const SEPARATORS: [u8; 4] = *b",\t;|";
 
 pub(super) struct Detected {
     pub(super) syntax: Syntax,
     pub(super) encoding: Option<String>,
-    /// The columns of CSV, each with a name of its own. Documents have none here.
+    /// The unique names of the CSV columns; empty for JSON documents.
     pub(super) names: Vec<String>,
 }
 
 /// One of the first rows that are not empty.
 struct FrontRow {
     line: u64,
-    /// The offset behind the row.
+    /// The offset after the row.
     end: u64,
     cells: Vec<String>,
 }
 
 impl FrontRow {
-    /// Numbers and dates are rare in a header.
+    /// Returns true if a cell begins with a digit. Numbers and dates are rare in a header.
     fn has_numbers(&self) -> bool {
         self.cells
             .iter()
             .any(|cell| cell.starts_with(|first: char| first.is_ascii_digit()))
     }
 
-    /// Cells up to the last one with text.
+    /// Returns the number of cells up to the last one with text.
     fn width(&self) -> usize {
         self.cells
             .iter()
@@ -70,7 +70,7 @@ struct Score {
     fitting_rows: usize,
 }
 
-/// Looks at a whole file. One that turns out to need decoding is marked so in `piece`.
+/// Detects the layout of a file. One that turns out to need decoding is marked so in `piece`.
 pub(super) fn detect(piece: &mut Piece, dialect: &Dialect, wanted: &[Column]) -> Result<Detected> {
     let (name, mut dialect) = (piece.name(), dialect.clone());
     let mut text = front(piece, &dialect)?;
@@ -95,7 +95,7 @@ pub(super) fn detect(piece: &mut Piece, dialect: &Dialect, wanted: &[Column]) ->
     })
 }
 
-/// The first whole lines of a file.
+/// Returns the first whole lines of a file.
 fn front(piece: &Piece, dialect: &Dialect) -> Result<Vec<u8>> {
     let mut reader = BufReader::new(read::open(&piece.front(FRONT_BYTES), dialect)?);
     let mut text = Vec::new();
@@ -109,7 +109,8 @@ fn front(piece: &Piece, dialect: &Dialect) -> Result<Vec<u8>> {
     Ok(text)
 }
 
-/// `None` for UTF-8, also with a few damaged characters: another encoding would garble all the others.
+/// Guesses an encoding; `None` for UTF-8, even with a few damaged characters, since another would garble the
+/// rest.
 fn guess_encoding(text: &[u8]) -> Option<&'static str> {
     str::from_utf8(text).err()?;
     let (mut valid, mut invalid) = (0, 0);
@@ -197,7 +198,7 @@ fn csv(
         shape.body = header.end;
         shape.header = (width > 1).then(|| (titles[0].clone(), checksum(&header.cells)));
     }
-    // No name confirms the choice.
+    // No column name from the flags confirms that this row is the header.
     if wanted.is_empty() && dialect.header.is_none() && (header.line > 1 || header.has_numbers()) {
         warn(&format!(
             "{place} is read as the header: name another line with --header N, or none with 0"
@@ -226,7 +227,7 @@ fn front_rows(text: &[u8], separator: u8, first_line: u64) -> Vec<FrontRow> {
     found
 }
 
-/// The row that looks most like the header; the first one if the user has named its line.
+/// Returns the row that looks most like the header; the first one if the user has named its line.
 fn best_header(rows: &[FrontRow], wanted: &[Column], is_named: bool) -> Option<(Score, usize)> {
     let widths: Vec<_> = rows
         .iter()

@@ -14,9 +14,9 @@ use crate::table::row::Column;
 
 /// The column with the name of a key of the store.
 pub(super) const KEY: &str = "_key";
-/// The column with that name without the fixed beginning of the pattern: `42` of `user:42` under `user:*`.
+/// The column with the key's name without the pattern's fixed prefix: `42` of `user:42` under `user:*`.
 pub(super) const ID: &str = "_id";
-/// More names of fields are not collected: such fields are data, not columns.
+/// The maximum number of field names that are collected. Beyond it, names are data, not columns.
 pub(super) const NAMES_MAX: usize = 2000;
 
 /// Picks the job's columns out of documents. A field that a document lacks is NULL.
@@ -41,7 +41,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A cell for each column, of the last document.
+    /// Returns the last document's cells, one for each column.
     pub(super) fn cells(&self) -> Cells<'_> {
         Cells {
             bytes: &self.bytes,
@@ -146,14 +146,14 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Of several fields with one name the last counts, as in most readers of JSON.
+/// Finds a field by name. Of several with one name the last counts, as in most readers of JSON.
 fn find<T: Copy>(fields: &[(Cow<'_, str>, T)], name: &str) -> Option<T> {
     let exact = fields.iter().rfind(|(field, _)| field == name);
     let found = exact.or_else(|| fields.iter().rfind(|(field, _)| names::same(field, name)));
     found.map(|(_, value)| *value)
 }
 
-/// The field with this name, or else the field `b` of the object `a` for `a.b`.
+/// Returns the field with this name, or else the field `b` of the object `a` for `a.b`.
 fn find_nested<'a>(fields: &[(Cow<'_, str>, &'a RawValue)], path: &str) -> Option<&'a RawValue> {
     find(fields, path).or_else(|| {
         let (outer, inner) = path.split_once('.')?;

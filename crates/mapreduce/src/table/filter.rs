@@ -11,7 +11,7 @@ use crate::table::notation::readings;
 use crate::table::query::quoted_name;
 use crate::table::row::{Column, Content, Row, has_leading_zero};
 
-/// Each operator with the outcomes that it accepts. A longer one stands before its prefix.
+/// Each operator with the orderings that it accepts. A longer operator precedes its prefix.
 const OPERATORS: [(&str, &[Ordering]); 8] = [
     ("<=", &[Less, Equal]),
     (">=", &[Greater, Equal]),
@@ -104,7 +104,7 @@ impl Condition {
             && !self.compares_timestamps(content)
     }
 
-    /// As in SQL, an empty cell passes no comparison with a value.
+    /// Returns true if the row passes. As in SQL, an empty cell passes no comparison with a value.
     pub(super) fn holds(&self, row: &Row<'_>, column: usize) -> Result<bool> {
         let cell = row.cell(column).text;
         let outcome = match &self.operand {

@@ -24,7 +24,7 @@ use crate::worker::pulse::Pulse;
 /// The index of the right table. A value begins with the index of its table.
 const RIGHT: u8 = 1;
 
-/// The columns of `--on` in the left and in the right table.
+/// Returns the columns of `--on` in the left and in the right table.
 pub(super) fn key_columns(query: &Query) -> Result<[Vec<Column>; 2]> {
     if query.on.is_empty() {
         return Err(Error::new(
@@ -45,11 +45,11 @@ pub(super) fn key_columns(query: &Query) -> Result<[Vec<Column>; 2]> {
 /// The part of one table in a join.
 struct Side {
     key: Vec<usize>,
-    /// Each column that is copied, and its place in the output.
+    /// Each column that is copied, and its position in the output.
     copied: Vec<(usize, usize)>,
 }
 
-/// The output has all left columns, and the right ones without the key.
+/// Plans both sides of a join. The output has all left columns, and the right ones without the key.
 fn sides(job: &TableJob) -> Result<(Vec<Side>, Writer)> {
     let (mut sides, mut output) = (Vec::new(), Vec::new());
     for (columns, key) in job.tables.iter().zip(key_columns(&job.query)?) {

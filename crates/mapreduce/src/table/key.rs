@@ -1,16 +1,16 @@
 //! The key of a group or of a join: the texts of its cells, with a separator between them.
 //!
-//! Most keys have 4 to 16 bytes, and their lengths vary from row to row. A loop over such a key ends where
-//! the processor does not expect it, which costs more than the work. So these keys are read without a loop.
+//! Most keys have 4 to 16 bytes, and their lengths vary from row to row. The end of a loop over such a key is
+//! a mispredicted branch, which costs more than the work. So these keys are read without a loop.
 
-/// UTF-8 has no such byte.
+/// The separator between the cells of a key: a byte that never occurs in UTF-8.
 pub(super) const KEY_SEPARATOR: u8 = 0xff;
 
 pub(super) fn key_parts(key: &[u8]) -> impl Iterator<Item = &[u8]> {
     key.split(|byte| *byte == KEY_SEPARATOR)
 }
 
-/// All of 4 to 16 bytes in two words, in which some bytes may stand twice.
+/// Loads a text of 4 to 16 bytes into two 64-bit words, in which some bytes may appear twice.
 #[inline(always)]
 fn words(text: &[u8]) -> Option<[u64; 2]> {
     let last = text.len().checked_sub(4).filter(|last| *last <= 12)?;
@@ -33,7 +33,7 @@ pub(super) fn is_ascii(text: &[u8]) -> bool {
     }
 }
 
-/// The same on every machine, since it chooses the key's reduce. Hostile keys cost time, nothing else.
+/// Hashes a key, equally on every machine, since that chooses its reduce. Hostile keys can only cost time.
 #[inline(always)]
 pub(super) fn hash_of(key: &[u8]) -> u32 {
     const MIXER: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,10 +1,10 @@
 //! Jobs on tables: the apps [`group`] and [`join`].
 //!
-//! The flags ([`query`], [`filter`]) name columns. Before any task runs, the job finds out how each input is
-//! written ([`detect`]), looks at its first rows ([`sample`]), and records what it found ([`plan`]). So all
-//! tasks read a file in the same way, and a wrong name is refused at once. A map reads rows ([`read`],
-//! [`fields`], [`totals`]), whose cells are texts, keys, numbers, dates or missing ([`row`], [`key`],
-//! [`notation`], [`dates`], [`nulls`]). A reduce writes them ([`output`]).
+//! The flags ([`query`], [`filter`]) name columns. Before any task runs, the job detects each input's layout
+//! ([`detect`]), samples its first rows ([`sample`]), and records what it found ([`plan`]). So all tasks read
+//! a file in the same way, and a wrong name is refused immediately. A map reads rows ([`read`], [`fields`],
+//! [`totals`]), whose cells are texts, keys, numbers, dates or missing ([`row`], [`key`], [`notation`],
+//! [`dates`], [`nulls`]). A reduce writes them ([`output`]).
 
 mod dates;
 mod detect;

@@ -2,7 +2,7 @@
 
 use unicode_normalization::UnicodeNormalization;
 
-/// Names that a message lists.
+/// The maximum number of column names that a message lists.
 const LISTED_MAX: usize = 40;
 
 pub(crate) fn same(a: &str, b: &str) -> bool {
@@ -13,7 +13,7 @@ pub(crate) fn same(a: &str, b: &str) -> bool {
     fold(a) == fold(b)
 }
 
-/// The position of a name. The exact spelling wins over another letter case.
+/// Returns the position of a name. The exact spelling wins over another letter case.
 pub(crate) fn position(names: &[impl AsRef<str>], name: &str) -> Option<usize> {
     let exact = names.iter().position(|other| other.as_ref() == name);
     exact.or_else(|| names.iter().position(|other| same(other.as_ref(), name)))
@@ -31,7 +31,7 @@ pub(crate) fn unite(all: &mut Vec<String>, names: &[impl AsRef<str>]) {
     }
 }
 
-/// Adds a name, with the number of its column behind it if it is taken.
+/// Adds a name, with its column's number appended if the name is taken.
 pub(crate) fn push_unique(names: &mut Vec<String>, name: &str) {
     let (mut unique, mut number) = (name.to_owned(), names.len());
     while names.contains(&unique) {
@@ -41,7 +41,7 @@ pub(crate) fn push_unique(names: &mut Vec<String>, name: &str) {
     names.push(unique);
 }
 
-/// The message for a name that is not among the columns.
+/// Returns the message for a name that is not among the columns.
 pub(crate) fn unknown(name: &str, columns: &[String]) -> String {
     let shown = columns
         .iter()

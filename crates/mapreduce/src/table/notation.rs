@@ -27,7 +27,7 @@ pub(crate) enum Notation {
 }
 
 impl Notation {
-    /// The digits and the scale of a short number that raises no question.
+    /// Returns the digits and the scale of a short, unambiguous number.
     #[inline]
     pub(crate) fn read_short(self, text: &[u8]) -> Option<(i128, u32)> {
         let mark = if self == Self::Comma { b',' } else { b'.' };
@@ -65,7 +65,7 @@ impl Notation {
     }
 }
 
-/// The number that a text means with a decimal point, and with a decimal comma.
+/// Returns the number that a text means with a decimal point, and with a decimal comma.
 pub(crate) fn readings(text: &[u8]) -> [Option<Number>; 2] {
     let mut plain = String::new();
     for letter in String::from_utf8_lossy(text).trim().chars() {
@@ -93,7 +93,7 @@ pub(crate) fn readings(text: &[u8]) -> [Option<Number>; 2] {
     })
 }
 
-/// Whether digits stand in groups of three, or with commas in the Indian way: `12,34,567`.
+/// Returns true if digits stand in groups of three, or with commas in the Indian way: `12,34,567`.
 fn is_grouped(whole: &str, mark: char) -> bool {
     let lens: Vec<usize> = whole.split(mark).map(str::len).collect();
     let [1..=3, middle @ .., 3] = &lens[..] else {
@@ -107,7 +107,7 @@ fn is_grouped(whole: &str, mark: char) -> bool {
         && (all_have(3) || (mark == ',' && all_have(2)))
 }
 
-/// What the numbers of a file say about its decimal mark.
+/// The evidence that the numbers of a file give about its decimal mark.
 #[derive(Default)]
 pub(crate) struct Evidence {
     point: bool,
@@ -129,7 +129,7 @@ impl Evidence {
         }
     }
 
-    /// Takes in a cell that need not be meant as a number.
+    /// Adds the evidence of a cell that need not be meant as a number.
     pub(crate) fn add_hint(&mut self, text: &[u8]) {
         self.comma_anywhere |=
             Number::digits(text, b',').is_some_and(|(_, scale)| !matches!(scale, 0 | 3));

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What spreadsheets, databases and statistics programs write, in any letter case.
+/// The placeholders that spreadsheets, databases and statistics programs write, in any letter case.
 const COMMON: [&str; 25] = [
     "na", "n/a", "n.a.", "#n/a", "<na>", "#nv", "k.a.", "nan", "nat", "null", "(null)", "\\n",
     "nil", "none", "-", "--", "\u{2013}", "\u{2014}", "\u{2212}", ".", "..", "...", "\u{2026}",
@@ -37,7 +37,7 @@ impl Nulls {
         !self.common && self.named.is_empty()
     }
 
-    /// False for nearly every value, and cheap enough for every cell.
+    /// A fast pre-check for a placeholder: false for nearly every value, and cheap enough for every cell.
     #[inline(always)]
     pub(super) fn may_contain(&self, text: &[u8]) -> bool {
         self.common && (!matches!(text, [] | [.., b'0'..=b'9']) || text.starts_with(ZERO_DATE))

@@ -25,7 +25,7 @@ pub(crate) enum OutputFormat {
 /// Writes the cells and rows of one table.
 pub(super) struct Writer {
     format: OutputFormat,
-    /// What stands before the cell of each column: a comma, and in JSON the name.
+    /// The text before the cell of each column: a comma, and in JSON the name.
     labels: Vec<Vec<u8>>,
     /// The header of CSV, until it is written.
     header: Option<Vec<u8>>,
@@ -103,8 +103,8 @@ impl Writer {
     }
 }
 
-/// The cells of a key with colons between them. Among several cells, `:` and `%` are escaped as in a URL, so
-/// that no two keys get one name.
+/// Returns the cells of a key with colons between them. Among several cells, `:` and `%` are escaped as in a
+/// URL, so that no two keys get one name.
 fn hash_name(key: &[u8], serial: Option<u64>) -> Vec<u8> {
     let parts: Vec<_> = key_parts(key).map(String::from_utf8_lossy).collect();
     let mut names: Vec<String> = match &parts[..] {
@@ -155,7 +155,7 @@ fn put_csv(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-/// Whether a spreadsheet would compute this cell. An apostrophe in front makes it text there.
+/// Returns true if a spreadsheet would compute this cell. An apostrophe in front makes it text there.
 fn is_formula(text: &[u8]) -> bool {
     match text.trim_ascii_start() {
         [b'=' | b'@', ..] => true,

@@ -25,11 +25,11 @@ use crate::table::row::{Column, Content};
 use crate::table::sample::{Extent, Sample, Sampler};
 use crate::table::{join, names};
 
-/// Inputs up to this size give one output file by default: a second reducer would save no time to speak of.
+/// Inputs up to this size give one output file by default: a second reducer would save almost no time.
 const ONE_FILE_BYTES_MAX: u64 = 64 << 20;
-/// Inputs that are sampled at once. An object store answers each request slowly.
+/// The number of inputs that are sampled concurrently. An object store answers each request slowly.
 const SAMPLERS: usize = 16;
-/// Inputs whose first rows are computed before the job begins.
+/// The number of inputs whose first rows are computed as a trial before the job begins.
 const DRY_RUNS: usize = 32;
 
 /// The part of a job's record that is about tables.
@@ -275,7 +275,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Refuses a column that no document has. A rare field may come late, so a wrong name costs a whole reading.
+/// Refuses a column that no document has. A rare field may come late, so a wrong name costs a full read.
 fn find_column(sampler: &Sampler<'_>, samples: &mut [Sample], column: usize) -> Result<()> {
     let name = &sampler.wanted[column].name;
     if samples.iter().any(|sample| sample.found[column]) {

@@ -1,4 +1,4 @@
-//! What the first cells of a column hold: numbers, dates, times or other texts.
+//! The content of a column's first cells: numbers, dates, times or other texts.
 
 use crate::table::dates::{OrderEvidence, Timestamp, begins_with_month};
 use crate::table::notation::readings;
@@ -76,12 +76,12 @@ impl Profile {
         }
     }
 
-    /// Whether a text like `NA` cannot be one of the column's values.
+    /// Returns true if most cells are numbers, codes, dates or times, so that a text like `NA` is no value.
     pub(super) fn is_mostly_digits(self) -> bool {
         (self.numbers + self.codes + self.dates + self.times) * 2 > self.cells
     }
 
-    /// Whether the order of the texts is probably not the order that the user means.
+    /// Returns true if the order of the texts is probably not the order that the user means.
     pub(super) fn misleads_as_text(self) -> bool {
         self.numbers + self.dates + self.times > 0 || self.misleading * 2 > self.cells
     }

@@ -43,22 +43,22 @@ pub(crate) struct Query {
     /// Find the largest number, date, time or text of these columns
     #[arg(long, value_name = "COLUMNS", num_args = 1..)]
     pub(super) max: Vec<String>,
-    /// Count the different values of these columns
+    /// Count the distinct values of these columns
     #[arg(long, value_name = "COLUMNS", num_args = 1..)]
     pub(super) distinct: Vec<String>,
     /// Group only the rows that pass this comparison, such as 'amount>=100' or 'city!=Oslo'. Repeat the flag
     /// for more conditions
     #[arg(long = "where", value_name = "CONDITION")]
     pub(super) conditions: Vec<String>,
-    /// The decimal mark of the input's numbers [default: found for each file]
+    /// The decimal mark of the input's numbers [default: detected for each file]
     #[arg(long, value_name = "MARK")]
     pub(super) decimal: Option<Notation>,
-    /// The order of day, month and year in dates like 1/2/2024 [default: found for each file]
+    /// The order of day, month and year in dates like 1/2/2024 [default: detected for each file]
     #[arg(long, value_name = "ORDER", ignore_case = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) date_order: Option<DateOrder>,
-    /// Read these texts as empty cells in every column, such as missing,-999. Among numbers, dates and
-    /// times, NA, N/A, NULL, - and the like are too, except in keys
+    /// Read these texts as empty cells in every column, such as missing,-999. In columns of numbers, dates or
+    /// times, NA, N/A, NULL, - and the like count as empty anyway, except in key columns
     #[arg(long = "null", value_name = "TEXTS", allow_hyphen_values = true)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     nulls: Vec<String>,
@@ -82,7 +82,7 @@ impl Query {
         !self.on.is_empty()
     }
 
-    /// A column of an input, in which the texts of `--null` are empty cells.
+    /// Returns a column of an input, in which the texts of `--null` are empty cells.
     pub(super) fn column(&self, name: &str) -> Column {
         let texts =
             |list: &String| split_line(list.as_bytes(), b',').unwrap_or_else(|| vec![list.clone()]);
@@ -135,7 +135,7 @@ impl Query {
     }
 }
 
-/// The names in the arguments of a flag. Each argument is a row of CSV, so quotes protect a comma.
+/// Returns the names in the arguments of a flag. Each argument is a row of CSV, so quotes protect a comma.
 pub(super) fn listed(arguments: &[String]) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for argument in arguments {
@@ -150,7 +150,7 @@ pub(super) fn listed(arguments: &[String]) -> Result<Vec<String>> {
     Ok(all)
 }
 
-/// The name in double quotes at the start of a text, and the text behind it. A quote inside is written twice.
+/// Splits off a leading name in double quotes, and returns it with the rest. A quote inside is doubled.
 pub(super) fn quoted_name(text: &str) -> Option<(String, &str)> {
     let (inner, mut end) = (text.trim_start().strip_prefix('"')?, 0);
     loop {

@@ -30,7 +30,7 @@ pub(crate) struct Layout {
     pub(super) syntax: Syntax,
     pub(super) encoding: Option<String>,
     pub(super) notation: Notation,
-    /// The cell of each column of that table, if the input has the column.
+    /// For each column of that table, the index of its cell, if the input has the column.
     pub(super) positions: Vec<Option<usize>>,
     /// The order of day and month in each column, as far as it is known and needed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -48,9 +48,9 @@ pub(super) enum Syntax {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct CsvShape {
     pub(super) separator: u8,
-    /// The offset behind the header.
+    /// The offset after the header.
     pub(super) body: u64,
-    /// Cells of a row. More may follow if they are empty.
+    /// The number of cells in a row. More may follow if they are empty.
     pub(super) width: usize,
     /// The header's first name and the [`checksum`] of all. Files that `cat` has joined repeat the header.
     pub(super) header: Option<(String, u32)>,
@@ -63,7 +63,7 @@ pub(super) fn checksum(names: &[String]) -> u32 {
 }
 
 impl CsvShape {
-    /// Whether a row is data at first sight, as nearly all rows are.
+    /// A fast check that a row is ordinary data, as nearly all rows are.
     #[inline(always)]
     fn is_ordinary(&self, cells: Cells<'_>) -> bool {
         let first = cells.get(0).text;
@@ -77,7 +77,7 @@ impl CsvShape {
             && !may_be_label(cells.get(1).text)
     }
 
-    /// False for an empty row, a repeated header, and a row that `--skip-totals` leaves out.
+    /// Returns false for an empty row, a repeated header, and a row that `--skip-totals` leaves out.
     #[cold]
     fn is_data(&self, rows: &Rows, source: &str, extras: &mut Extras) -> Result<bool> {
         let cells = rows.cells()?;
@@ -137,11 +137,11 @@ impl CsvShape {
     }
 }
 
-/// Takes the rows of a piece.
+/// A consumer of the rows of a piece.
 pub(crate) trait Visitor {
     fn row(&mut self, row: &Row<'_>) -> Result<()>;
 
-    /// A row cannot be read, or [`Visitor::row`] has failed. An error from here ends the reading.
+    /// Called if a row cannot be read, or [`Visitor::row`] has failed. Returning an error ends the reading.
     fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()>;
 }
 
@@ -166,7 +166,7 @@ impl<'a> TableReader<'a> {
         }
     }
 
-    /// One warning for each kind of unusual cell or row that was read so far.
+    /// Returns one warning for each kind of unusual cell or row that was read so far.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let extras = self.extras.values().map(|(first, count)| match *count {
             1 => first.clone(),
@@ -178,7 +178,7 @@ impl<'a> TableReader<'a> {
             .collect()
     }
 
-    /// A note for the user, if the rows so far had placeholders that `--null` does not name.
+    /// Returns a note for the user, if the rows so far had placeholders that `--null` does not name.
     fn note_on_placeholders(&self) -> Option<String> {
         let found = self
             .columns
@@ -191,7 +191,7 @@ impl<'a> TableReader<'a> {
         (!list.is_empty()).then(|| format!("placeholders count as empty cells, such as {list}"))
     }
 
-    /// Returns how many bytes were read.
+    /// Passes the rows of a piece to `visitor`. Returns how many bytes were read.
     pub(crate) fn read(
         &mut self,
         piece: &Piece,

@@ -18,7 +18,7 @@ use crate::table::nulls::{Nulls, is_common_placeholder};
 /// The first byte of U+0300 in UTF-8. Text without a later character is in composed form already.
 const FIRST_ACCENT_BYTE: u8 = 0xcc;
 
-/// What the first rows of the inputs hold in a column.
+/// The kind of a column's content, judged by the first rows of the inputs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Content {
@@ -54,7 +54,7 @@ impl AsRef<str> for Column {
 
 /// The map of an app on tables.
 pub(crate) trait RowMap {
-    /// A row that is a bad record leaves no trace in the output.
+    /// Maps one row. A row that is a bad record must leave no trace in the output.
     fn map(&mut self, row: &Row<'_>, out: &mut Emit<'_>) -> Result<()>;
 
     fn finish(&mut self, _: &mut Emit<'_>) -> Result<()> {
@@ -66,7 +66,7 @@ pub(crate) trait RowMap {
 pub(crate) struct Row<'a> {
     pub(super) cells: Cells<'a>,
     pub(super) columns: &'a [Column],
-    /// The cell of each column, if the input has that column.
+    /// For each column, the index of its cell, if the input has that column.
     pub(super) positions: &'a [Option<usize>],
     pub(super) notation: Notation,
     pub(super) date_orders: &'a [Option<DateOrder>],
@@ -75,7 +75,7 @@ pub(crate) struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// The cell of a column, which is empty if it holds a placeholder for a missing value.
+    /// Returns the cell of a column, which is empty if it holds a placeholder for a missing value.
     #[inline(always)]
     pub(super) fn cell(&self, column: usize) -> Cell<'a> {
         let cell = self.written_cell(column);
@@ -98,7 +98,7 @@ impl<'a> Row<'a> {
         is_placeholder
     }
 
-    /// The cell of a column as the input has it, also if it is a placeholder.
+    /// Returns the cell of a column as the input has it, also if it is a placeholder.
     #[inline(always)]
     pub(super) fn written_cell(&self, column: usize) -> Cell<'a> {
         self.cells.get(self.positions[column].unwrap_or(usize::MAX))
@@ -115,7 +115,7 @@ impl<'a> Row<'a> {
         })
     }
 
-    /// The text with composed accents, so that texts that look the same are equal.
+    /// Returns the text with composed accents, so that texts that look the same are equal.
     pub(super) fn text(&self, column: usize) -> Result<Cow<'a, [u8]>> {
         let text = self.utf8(column)?;
         if text.bytes().all(|byte| byte < FIRST_ACCENT_BYTE) || unicode_normalization::is_nfc(text)
@@ -145,8 +145,8 @@ impl<'a> Row<'a> {
         Ok(buffer)
     }
 
-    /// A cell of ASCII text as a key. `12.0` is `12` in a column of integers: some programs write all
-    /// integers so once a cell is empty.
+    /// Returns a cell of ASCII text as a key. `12.0` is `12` in a column of integers: some programs write all
+    /// integers that way once a cell is empty.
     #[inline(always)]
     fn plain_key(&self, column: usize) -> Option<&'a [u8]> {
         let Cell { text, kind } = self.cell(column);
@@ -190,7 +190,7 @@ impl<'a> Row<'a> {
         self.put_key(column, key)
     }
 
-    /// `None` for an empty cell.
+    /// Parses a cell as a number; `None` for an empty cell.
     #[inline(always)]
     pub(super) fn number(&self, column: usize) -> Result<Option<Number>> {
         let Cell { text, kind } = self.cell(column);
@@ -209,7 +209,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// The nanoseconds of a cell that must be a date if `is_date`, and else a time.
+    /// Returns the nanoseconds of a cell that must be a date if `is_date`, and else a time.
     pub(super) fn timestamp(&self, column: usize, is_date: bool) -> Result<i128> {
         let text = self.cell(column).text;
         let read = match Timestamp::parse(text).filter(|found| found.has_date == is_date) {
@@ -236,7 +236,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// The `12` of `12` and of `12.00`; `None` for `12.5`, `012` and other texts.
+/// Returns the `12` of `12` and of `12.00`; `None` for `12.5`, `012` and other texts.
 pub(super) fn integer_part(text: &[u8]) -> Option<&[u8]> {
     let point = text.iter().position(|byte| *byte == b'.');
     let (whole, fraction) = text.split_at(point.unwrap_or(text.len()));
@@ -247,7 +247,7 @@ pub(super) fn integer_part(text: &[u8]) -> Option<&[u8]> {
     is_integer.then_some(whole)
 }
 
-/// Whether digits are a code, such as `007`, that differs from the number 7.
+/// Returns true if digits are a code, such as `007`, that differs from the number 7.
 pub(super) fn has_leading_zero(text: &[u8]) -> bool {
     matches!(text, [b'0', b'0'..=b'9', ..])
 }

@@ -1,4 +1,4 @@
-//! What a job learns from one input before it begins: its layout, its columns and what they hold.
+//! Samples one input before the job begins: its layout, its columns and their content.
 
 use indicatif::ProgressBar;
 
@@ -18,10 +18,10 @@ use crate::table::query::Query;
 use crate::table::read::{Layout, Syntax, TableReader, Visitor};
 use crate::table::row::{Column, Row};
 
-/// Rows of each input whose cells are looked at.
+/// The number of rows that are sampled of each input.
 const ROWS: u64 = 1000;
 
-/// A whole file, or a part of a view of the store.
+/// The sample of one input: a whole file, or a part of a view of the store.
 pub(super) struct Sample {
     pub(super) piece: Piece,
     pub(super) layout: Layout,
@@ -59,7 +59,7 @@ impl Sample {
         }
     }
 
-    /// Notes in the layout where these columns stand.
+    /// Records the positions of these columns in the layout.
     pub(super) fn locate(&mut self, columns: &[Column]) {
         let position = |(at, column): (usize, &Column)| match self.has_documents() {
             true => Some(at),
@@ -154,7 +154,7 @@ impl Sampler<'_> {
         sample.layout.notation = self.query.decimal.unwrap_or(match &sample.layout.syntax {
             Syntax::Csv(shape) => tally.evidence.notation(shape.separator == b';'),
             Syntax::Json => tally.evidence.notation(false),
-            // The keys of a part are a random choice, and all parts must agree.
+            // The keys of a part are a random sample, and all parts must agree.
             Syntax::Keys => Notation::Plain,
         });
         if sample.has_documents() {
@@ -167,7 +167,7 @@ impl Sampler<'_> {
     }
 }
 
-/// Looks at rows. It ends the reading with [`Error::Abandoned`] when it has seen enough.
+/// Collects statistics of rows. It ends the reading with [`Error::Abandoned`] when it has seen enough.
 struct Tally<'a> {
     sampler: &'a Sampler<'a>,
     extent: Extent,

@@ -1,6 +1,6 @@
 //! Rows of a report that are not data: totals, subtotals and footnotes.
 //!
-//! A row is judged by its own cells and by the rows behind it, never by earlier rows. So the result does not
+//! A row is judged by its own cells and by the rows after it, never by earlier rows. So the result does not
 //! depend on where a file is split.
 
 use crate::input::cells::Cells;
@@ -58,7 +58,7 @@ const QUALIFIERS: [&str; 8] = [
     "geral",
     "complessivo",
 ];
-/// What stands between the words of a label.
+/// The characters between the words of a label.
 const SEPARATORS: [char; 5] = [' ', '-', ':', '*', '\u{a0}'];
 /// The first word of a footnote.
 const NOTE_WORDS: [&str; 20] = [
@@ -91,14 +91,14 @@ const SENTENCE_WORDS: usize = 5;
 pub(super) enum Extra {
     /// The last row before any footnotes, with a clear label, numbers and an empty cell.
     ClearTotal,
-    /// It may as well be the row of a company named Total.
+    /// Probably a total, but it may be the row of a company named Total.
     LikelyTotal,
     /// A label with other words, such as `Oslo Total` or `Dim Sum`. The row is never left out.
     NameOrTotal,
     Footnote,
 }
 
-/// False for nearly every text that is no label of a total, and cheap enough for every row.
+/// A fast pre-check for a total's label: false for nearly every other text, and cheap enough for every row.
 #[inline(always)]
 pub(super) fn may_be_label(text: &[u8]) -> bool {
     /// For each hash of three bytes, whether a label word begins with them, and whether one ends with them.
@@ -112,7 +112,7 @@ pub(super) fn may_be_label(text: &[u8]) -> bool {
         }
         ends
     };
-    /// Ignores the bits in which Latin and Cyrillic letters differ from their capitals.
+    /// Hashes three bytes, ignoring the bits in which Latin and Cyrillic letters differ from their capitals.
     const fn hash([a, b, c]: &[u8; 3]) -> usize {
         ((u32::from_le_bytes([*a, *b, *c, 0]) | 0x21_2020).wrapping_mul(0x9e37_79b1) >> 20) as usize
     }
@@ -157,7 +157,7 @@ fn lower_case(text: &[u8]) -> String {
     String::from_utf8_lossy(text).trim().to_lowercase()
 }
 
-/// A label in the first filled cell or in the second column, and only amounts behind it.
+/// Returns true for a label in the first filled cell or in the second column, followed only by amounts.
 fn is_total(cells: Cells<'_>, accepts_label: fn(&[u8]) -> bool) -> bool {
     let first = cells.texts().take_while(|text| text.is_empty()).count();
     [first, 1].into_iter().any(|at| {
@@ -185,7 +185,7 @@ fn is_label(text: &[u8]) -> bool {
     }
 }
 
-/// A label without a name in it, such as `Grand Total` or `Total (all years)`.
+/// Returns true for a label without a name in it, such as `Grand Total` or `Total (all years)`.
 fn is_bare_label(text: &[u8]) -> bool {
     if !is_label(text) {
         return false;
@@ -214,7 +214,7 @@ fn has_clear_label(cells: Cells<'_>) -> bool {
         && texts.all(|text| readings(text) != [None, None])
 }
 
-/// A lone name with empty cells behind it is data: its values are missing.
+/// Returns true for a footnote. A lone name followed by empty cells is data: its values are missing.
 fn is_note(cells: Cells<'_>, width: usize) -> bool {
     let text = lower_case(cells.get(0).text);
     let (word, rest) = text.split_at(text.find([':', ' ']).unwrap_or(text.len()));

@@ -6,7 +6,7 @@ use crate::coordinator::AttemptId;
 use crate::logs::WARNINGS_MAX;
 use crate::wire::ToCoordinator;
 
-/// So much is kept of the beginning of a log, and as much of its end.
+/// The bytes that are kept of a log's beginning, and again of its end.
 const KEPT_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub(crate) struct Log {
     head: Vec<u8>,
     tail: VecDeque<u8>,
     left_out: usize,
-    /// For the terminal of the user too.
+    /// The warnings that are also shown in the user's terminal.
     warnings: Vec<String>,
     changed: bool,
 }
@@ -32,13 +32,13 @@ impl Log {
 
     pub(crate) fn warn(&mut self, warning: &str) {
         self.write(format!("warning: {warning}\n").as_bytes());
-        // One beyond the limit makes the coordinator say that the logs have more.
+        // Send one beyond the limit, so that the coordinator says that the logs have more.
         if self.warnings.len() <= WARNINGS_MAX {
             self.warnings.push(warning.replace('\n', " "));
         }
     }
 
-    /// All of the log, if it has changed since the last call.
+    /// Returns a message with the whole log, if it has changed since the last call.
     pub(crate) fn news(&mut self, attempt: AttemptId) -> Option<ToCoordinator> {
         if !std::mem::take(&mut self.changed) {
             return None;

@@ -17,8 +17,8 @@ use crate::streaming::Child;
 use crate::streaming::search::{Culprit, Search, Suspect};
 use crate::worker::task::Task;
 
-/// In plain lines the encoding is checked at the start of a file, and then in one of so many lines: checking
-/// all would slow the fastest jobs down.
+/// In plain lines, the encoding is checked for this many bytes at the start of a file, and then once in
+/// `CHECKED_EVERY` lines: checking all would slow the fastest jobs down.
 const CHECKED_BYTES: u64 = 16 << 10;
 const CHECKED_EVERY: u64 = 64;
 
@@ -80,7 +80,7 @@ impl Task<'_> {
         )
     }
 
-    /// Maps the records of a split, but for the culprits.
+    /// Maps the records of a split, except the `culprits` on which the command is known to fail.
     fn map_all(
         &self,
         split: &Split,
@@ -119,7 +119,8 @@ impl Task<'_> {
         })
     }
 
-    /// Makes the attempt's files from what `map` emits and skips. `map` returns the records and bytes read.
+    /// Writes the attempt's files from the output and the skips of `map`, which returns the records and bytes
+    /// read.
     pub(super) fn with_map_output(
         &self,
         map: impl FnOnce(&mut Emit<'_>, &mut Skipped) -> Result<(u64, u64)>,
@@ -157,7 +158,7 @@ impl Task<'_> {
         Ok(counters)
     }
 
-    /// Whether a record is UTF-8 text. If not, the user is warned.
+    /// Returns true if a record is UTF-8 text. If not, the user is warned.
     fn is_text(&self, place: &RecordOrigin<'_>) -> bool {
         let is_text = str::from_utf8(place.text).is_ok() && !place.text.contains(&0);
         if !is_text {
@@ -170,7 +171,7 @@ impl Task<'_> {
     }
 }
 
-/// The failure at a bad record that may not be skipped.
+/// Returns the error for a bad record that may not be skipped.
 fn too_many(reason: &str, place: &str, allowed: u64) -> Error {
     Error::Lasting(match allowed {
         0 => format!("{place}: {reason}"),
@@ -202,7 +203,7 @@ impl Skipped {
         self.count >= self.count_max
     }
 
-    /// Keeps a bad record if `--skip-bad` allows it. Any other error comes back with its place.
+    /// Saves a bad record if `--skip-bad` allows it. Returns any other error with the record's position.
     pub(super) fn skip_or_fail(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()> {
         match error {
             Error::BadRecord(reason) if self.is_full() => {
@@ -243,7 +244,7 @@ impl Skipped {
         file.write_all(&line).map_err(failed)
     }
 
-    /// Unlike a run file, this one is not made again if it is lost.
+    /// Syncs the file of skipped records. Unlike a run file, it is not recreated if it is lost.
     fn sync(&mut self) -> Result<()> {
         let synced = self
             .file

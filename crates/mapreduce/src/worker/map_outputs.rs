@@ -1,9 +1,9 @@
 //! Serves the outputs of maps to other workers, and fetches theirs.
 //!
 //! A worker of a cluster keeps the run files of its maps and serves them, a partition at a time. A connection
-//! begins with the proof of the secret; then each request is a frame, and its answer a frame and the bytes
-//! that it announces: the segments of the partition, one after the other, as they lie in the file. Nothing is
-//! checked on the way: each block carries its CRC, and whoever reads it looks at that.
+//! begins with the proof of the secret. Then each request is a frame, and its answer is a frame followed by
+//! the announced bytes: the segments of the partition, as they are in the file. Nothing is checked in
+//! transit: each block carries a CRC, which its reader verifies.
 //!
 //! A reduce fetches all of its partition into one file before it merges, so that it holds no connection while
 //! its function runs, and the merge is that of local files.
@@ -32,17 +32,15 @@ use crate::worker::station::Station;
 use kvorum_secret::Secret;
 use kvorum_tls::blocking::Stream;
 
-/// What connections between workers are for.
+/// The purpose string in the handshake between workers.
 const PURPOSE: &str = "outputs of maps";
-/// How long a connection may take, and the next bytes on it. A worker that is slower is as good as gone: its
-/// maps are done again.
+/// The timeout for connecting, and for each read. A slower worker counts as gone, and its maps run again.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a connection may be idle.
 const IDLE_PATIENCE: Duration = Duration::from_secs(60);
-/// Bytes that are copied at once.
+/// The size of the copy buffer.
 const COPY_BYTES: usize = 256 << 10;
 
-/// A request.
 #[derive(Serialize, Deserialize)]
 struct Want {
     job: String,
@@ -50,17 +48,17 @@ struct Want {
     partition: u32,
 }
 
-/// The head of an answer.
+/// The header of a response.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Have {
     /// The lengths in bytes, and the numbers of pairs, of the segments that follow.
     Segments(Vec<(u64, u64)>),
-    /// Why there are none.
+    /// The reason why the segments cannot be served.
     Nothing(String),
 }
 
-/// Serves what lies below this directory, in a folder for each job, until the process ends. Returns where.
+/// Serves the map outputs below `dir`, in a folder for each job, until the process ends. Returns the address.
 pub(crate) fn open(listen: &str, secret: &Secret, dir: &Path) -> Result<String> {
     let (listener, address) = bind(listen, kvorum_tls::of_process())?;
     let (secret, dir) = (secret.clone(), dir.to_owned());
@@ -71,7 +69,7 @@ pub(crate) fn open(listen: &str, secret: &Secret, dir: &Path) -> Result<String> 
                 continue;
             };
             let (secret, dir) = (secret.clone(), dir.clone());
-            // A broken connection is the business of the worker at its other end.
+            // Ignore a broken connection: the worker at its other end handles that.
             std::thread::spawn(move || serve(stream, &secret, &dir).ok());
         }
     });
@@ -110,7 +108,7 @@ fn serve(stream: TcpStream, secret: &Secret, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The run file that is asked for. Nothing but run files of jobs is ever given out.
+/// Opens the requested run file. No other kind of file is ever served.
 fn find(want: &Want, dir: &Path) -> Result<RunFile, String> {
     let job = JobId::parse(&want.job).map_err(|error| error.to_string())?;
     if want.attempt.task.phase != Phase::Map {
@@ -119,20 +117,20 @@ fn find(want: &Want, dir: &Path) -> Result<RunFile, String> {
     RunFile::open(&folder(dir, &job).join(want.attempt.to_string()))
 }
 
-/// The folder of a job below a worker's directory.
+/// Returns the folder of a job below a worker's directory.
 pub(crate) fn folder(dir: &Path, job: &JobId) -> PathBuf {
     dir.join(job.as_str())
 }
 
-/// What one reduce fetches.
+/// Fetches the map outputs for one reduce attempt.
 pub(crate) struct Fetcher<'a> {
     station: &'a Station,
     attempt: AttemptId,
     links: BTreeMap<String, Stream>,
-    /// Where it is put: a file whose name is gone already.
+    /// The unlinked temporary file that holds the fetched segments.
     file: Option<Arc<File>>,
     len: u64,
-    /// What is on its way from a connection to the file.
+    /// The buffer for copying from a connection to the file.
     bytes: Vec<u8>,
 }
 
@@ -148,10 +146,10 @@ impl<'a> Fetcher<'a> {
         }
     }
 
-    /// Readers of what this map has for a partition.
+    /// Fetches one map's segments for a partition, and returns their readers.
     ///
     /// # Errors
-    /// [`Error::InputLost`] if it cannot be had; if the disk here fails, an error of this attempt.
+    /// [`Error::InputLost`] if they cannot be fetched; an error of this attempt if the local disk fails.
     pub(crate) fn fetch(
         &mut self,
         input: &Input,
@@ -225,7 +223,7 @@ impl<'a> Fetcher<'a> {
             .truncate(true)
             .open(&path)
             .map_err(what())?;
-        // The open descriptor keeps the bytes, and nobody has to clean up after a crash of this task.
+        // The open descriptor keeps the bytes, and a crash of this task leaves nothing to clean up.
         std::fs::remove_file(&path).map_err(what())?;
         let file = Arc::new(file);
         self.file = Some(Arc::clone(&file));
@@ -262,7 +260,7 @@ mod tests {
 
     type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-    /// What comes of fetching this: pairs, or whether the place was reached.
+    /// Fetches a partition. Returns its pairs, or whether the worker was reached.
     fn fetch(
         station: &Station,
         place: &str,

@@ -1,8 +1,8 @@
-//! The pulse of an attempt: proof of life for the coordinator, and its word that nobody waits any more.
+//! The pulse of an attempt: its progress for the coordinator, and the flag that cancels it.
 //!
-//! The task counts what it does here; another thread reads that and renews the lease. Both sides touch
-//! atomics only, so reporting costs the task next to nothing, and the lease is renewed in the middle of a
-//! sort too. A long sort moves nothing; that is what the difference between a lease and a stall is for.
+//! The task counts its progress here; another thread reads that and renews the lease. Both sides touch only
+//! atomics, so reporting costs the task next to nothing, and the lease is renewed even in the middle of a
+//! sort. A long sort shows no progress, which is why the stall timeout is separate from the lease.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,29 +10,29 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::error::{Error, Result};
 use crate::worker::log::Log;
 
-/// Shared between the task and the thread that speaks for it.
+/// An attempt's progress and cancellation flag, shared with the thread that renews its lease.
 #[derive(Debug, Default)]
 pub(crate) struct Pulse {
     units: AtomicU64,
     abandoned: AtomicBool,
-    /// Reads from the pipes of commands, by threads of their own.
+    /// The number of reads from the pipes of commands, which other threads count.
     stirs: AtomicU64,
     log: Mutex<Log>,
 }
 
 impl Pulse {
-    /// So many records, keys or values more are done.
+    /// Adds `units` records, keys or values to the progress.
     ///
     /// # Errors
-    /// [`Error::Abandoned`] if the coordinator said so.
+    /// [`Error::Abandoned`] if the coordinator has cancelled the attempt.
     pub(crate) fn advance(&self, units: u64) -> Result<()> {
-        // One writer: no need for a read-modify-write of the whole machine.
+        // There is only one writer, so no atomic read-modify-write is needed.
         let done = self.units.load(Ordering::Relaxed) + units;
         self.units.store(done, Ordering::Relaxed);
         self.beat()
     }
 
-    /// Looks whether the attempt is still wanted.
+    /// Checks that the attempt is still wanted.
     ///
     /// # Errors
     /// [`Error::Abandoned`] if it is not.
@@ -47,7 +47,7 @@ impl Pulse {
         self.units.load(Ordering::Relaxed) + self.stirs.load(Ordering::Relaxed)
     }
 
-    /// A command has written something.
+    /// Counts output of a command as progress.
     pub(crate) fn stir(&self) {
         self.stirs.fetch_add(1, Ordering::Relaxed);
     }
@@ -56,7 +56,7 @@ impl Pulse {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Nobody waits for the attempt any more. Says whether that is new.
+    /// Cancels the attempt. Returns false if it was cancelled already.
     pub(crate) fn abandon(&self) -> bool {
         !self.abandoned.swap(true, Ordering::Relaxed)
     }

@@ -1,7 +1,7 @@
-//! The worker of a cluster: it looks into the store for a job, works for it, and looks for the next one.
+//! The worker of a cluster: it polls the store for a job, works for it, and then searches for the next one.
 //!
-//! It also keeps jobs alive. A job whose coordinator's lease has run out gets another one from the first
-//! worker that sees it: a process of its own, so that neither ends with the other.
+//! It also keeps jobs alive. A job whose coordinator's lease has expired gets a new coordinator from the
+//! first worker that sees it. That is a separate process, so that neither ends with the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -22,14 +22,14 @@ use crate::worker::map_outputs;
 use crate::worker::serve::{AtEnd, join, raise_file_limit, session};
 use crate::worker::station::{Own, Station};
 
-/// How often a worker without work looks for some.
+/// The interval at which an idle worker polls for jobs.
 const LOOK: Duration = Duration::from_millis(200);
-/// How long a coordinator may take to take a connection.
+/// The timeout for connecting to a coordinator.
 const DIAL_PATIENCE: Duration = Duration::from_secs(2);
 
 struct Roamer<'a> {
     site: &'a Site,
-    /// The words before the command, for coordinators that are started.
+    /// The arguments before the subcommand, for starting coordinators.
     prefix: &'a [&'a str],
     dir: PathBuf,
     place: String,
@@ -37,14 +37,14 @@ struct Roamer<'a> {
     over: BTreeSet<JobId>,
     /// Coordinators that this process has started.
     started: BTreeMap<JobId, Child>,
-    /// What was last complained about, so that it is said once.
+    /// The last error that was printed, so that it is not repeated.
     complaint: String,
 }
 
 /// Works for the jobs of a cluster, for ever.
 ///
 /// # Errors
-/// If it cannot begin: the secret, the directory or the address is of no use.
+/// If it cannot start: the secret, the directory or the address is unusable.
 pub(crate) fn run(site: &Site, dir: &Path, apps: &[App], prefix: &[&str]) -> Result<ExitCode> {
     raise_file_limit();
     let _lock = settle_in(dir)?;
@@ -67,13 +67,13 @@ pub(crate) fn run(site: &Site, dir: &Path, apps: &[App], prefix: &[&str]) -> Res
     }
 }
 
-/// Map outputs may hold keys and values of the store, so only the owner may enter.
+/// Creates a directory for its owner alone, since map outputs may hold keys and values of the store.
 fn make_private_dir(dir: &Path) -> std::io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
-/// Takes a directory for this worker alone, without what an earlier one has left there: nobody knows of it at
-/// this worker's address.
+/// Locks a directory for this worker, and removes an earlier worker's map outputs, which no coordinator knows
+/// at this worker's address.
 fn settle_in(dir: &Path) -> Result<File> {
     let what = || Error::io(format!("use {}", dir.display()));
     make_private_dir(dir).map_err(what())?;
@@ -89,7 +89,7 @@ fn settle_in(dir: &Path) -> Result<File> {
     for entry in fs::read_dir(dir).map_err(what())? {
         let entry = entry.map_err(what())?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        // Folders of jobs, and nothing else that might lie here.
+        // Remove only the folders of jobs, and nothing else that may be here.
         if entry.path().is_dir() && name.contains('-') && JobId::parse(&name).is_ok() {
             fs::remove_dir_all(entry.path()).map_err(what())?;
         }
@@ -98,7 +98,7 @@ fn settle_in(dir: &Path) -> Result<File> {
 }
 
 impl Roamer<'_> {
-    /// Works for the first job that has a coordinator, and sees to those that have none.
+    /// Works for the first job that has a coordinator, and starts coordinators for jobs that have none.
     fn look(&mut self, apps: &[App]) -> Result<()> {
         self.started
             .retain(|_, child| matches!(child.try_wait(), Ok(None)));
@@ -108,12 +108,12 @@ impl Roamer<'_> {
             }
             let seen = match look_for(&mut self.store, &id) {
                 Ok(Some(seen)) => seen,
-                // Its record was deleted, and the name is left.
+                // The job's record was deleted, and only its name is left.
                 Ok(None) => {
                     self.over.insert(id);
                     continue;
                 }
-                // One that cannot be read must not keep from the next.
+                // An unreadable job must not block the next one.
                 Err(error) => {
                     self.complain(&error);
                     continue;
@@ -128,7 +128,7 @@ impl Roamer<'_> {
                 }
             } else if let Some(standing) = seen.standing {
                 let layout = Layout::new(Path::new(&standing.output));
-                // One that cannot be worked for, as it has another secret, must not keep from the next.
+                // A job that this worker cannot join, as with another secret, must not block the next one.
                 match self.work(&id, layout, &standing.address, apps) {
                     Ok(()) => return Ok(()),
                     Err(error) => self.complain(&error),
@@ -157,7 +157,7 @@ impl Roamer<'_> {
         }
     }
 
-    /// Starts a coordinator, unless one that was started here is still at it. It ends by itself if another
+    /// Starts a coordinator, unless one that was started here still runs. It exits by itself if another
     /// worker's was faster.
     fn start_coordinator(&mut self, id: &JobId) -> Result<()> {
         if self.started.contains_key(id) {

@@ -1,9 +1,9 @@
-//! The worker's life with one coordinator: join, ask, run, report, until it is let go.
+//! A worker's session with one coordinator: join, request a task, run it, report, until it is dismissed.
 //!
-//! The task has the main thread. A second thread hears the coordinator, a third renews the lease. For a
-//! worker of one job the end of the connection ends the process at once, whatever the task does: nobody waits
-//! for it any more. One that goes on with other jobs abandons the task. And an attempt that does not let go
-//! after it was abandoned, because its function hangs, ends with its process.
+//! The task has the main thread. A second thread reads the coordinator's messages, a third renews the lease.
+//! For a worker of one job, the end of the connection ends the process immediately, whatever the task does. A
+//! worker of a cluster only abandons the task. And if an abandoned attempt does not stop, because its
+//! function hangs, its process exits.
 
 use std::io::BufReader;
 use std::net::TcpStream;
@@ -32,33 +32,33 @@ use kvorum_tls::blocking::Stream;
 /// How long a worker waits for a coordinator to appear.
 const CONTACT_PATIENCE: Duration = Duration::from_secs(10);
 const CONTACT_PAUSE: Duration = Duration::from_millis(20);
-/// How long a coordinator may take to say who it is.
+/// The timeout for a coordinator's welcome message.
 const WELCOME_PATIENCE: Duration = Duration::from_secs(5);
-/// Renewals of a lease within its time.
+/// The number of renewals within one lease period.
 const BEATS_PER_LEASE: u32 = 5;
-/// What connections to a coordinator on the same machine are for.
+/// The purpose string in the handshake with a coordinator on the same machine.
 pub(crate) const LOCAL_PURPOSE: &str = "job on this machine";
 
-/// How workers on the same machine find and convince their coordinator: the file `_job/coordinator`.
+/// The coordinator's address and secret for workers on the same machine: the file `_job/coordinator`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Contact {
     pub(crate) address: String,
     pub(crate) secret: String,
 }
 
-/// What becomes of the worker when its coordinator is gone.
+/// What a worker does when its coordinator is gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AtEnd {
-    /// It ends.
+    /// The process exits.
     Exit,
-    /// It looks for another job.
+    /// The worker searches for another job.
     Return,
 }
 
-/// What the threads share.
+/// The state that a session's threads share.
 struct Shared {
     stream: Mutex<Stream>,
-    /// The attempt at work.
+    /// The running attempt.
     at_work: Mutex<Option<(AttemptId, Arc<Pulse>)>>,
     /// The connection has ended.
     over: AtomicBool,
@@ -94,7 +94,7 @@ impl Shared {
         self.over.load(Ordering::SeqCst)
     }
 
-    /// Has the attempt at work end, and the process with it if the attempt does not within this time.
+    /// Cancels the running attempt, and exits the process if the attempt does not stop within `patience`.
     fn abandon(&self, patience: Duration) {
         if let Some((_, pulse)) = self.at_work() {
             insist(pulse, patience);
@@ -122,7 +122,7 @@ pub(crate) fn run(output: &Path, apps: &[App]) -> Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// A connection to the coordinator of the job in this directory; `None` if the job is over.
+/// Connects to the coordinator of the job in this directory; `None` if the job is over.
 fn find(layout: &Layout) -> Result<Option<(Secret, Stream)>> {
     let began = Instant::now();
     loop {
@@ -149,14 +149,14 @@ fn find(layout: &Layout) -> Result<Option<(Secret, Stream)>> {
     }
 }
 
-/// A connection that was welcomed, and to what.
+/// A connection that the coordinator has welcomed, with its job.
 pub(crate) struct Joined {
     job: Job,
     stream: Stream,
     reader: BufReader<Stream>,
 }
 
-/// Says hello over a connection whose ends have proved themselves; `None` if the job is over already.
+/// Sends the hello over an authenticated connection. Returns `None` if the job is already over.
 pub(crate) fn join(stream: Stream, place: &str) -> Result<Option<Joined>> {
     let what = || Error::io("speak with the coordinator");
     stream.socket().set_nodelay(true).map_err(what())?;
@@ -190,7 +190,7 @@ pub(crate) fn join(stream: Stream, place: &str) -> Result<Option<Joined>> {
 /// Works until the connection ends, or the coordinator ends it.
 ///
 /// # Errors
-/// If the coordinator says what makes no sense.
+/// If the coordinator sends an invalid message.
 pub(crate) fn session(
     joined: Joined,
     apps: &[App],
@@ -225,8 +225,8 @@ pub(crate) fn session(
         std::thread::spawn(move || renew(&shared, lease / BEATS_PER_LEASE));
     }
     let result = work(&job, apps, station, &shared, &orders);
-    // Whoever ended it, the other threads end with the connection: soon the one that renews, at once the
-    // one that hears, which may still give orders.
+    // The other threads end with the connection: the lease thread soon, and immediately the reader, which
+    // might otherwise still pass on orders.
     shared.over.store(true, Ordering::SeqCst);
     if let Ok(stream) = shared.stream.lock() {
         let _ = stream.socket().shutdown(std::net::Shutdown::Both);
@@ -235,7 +235,7 @@ pub(crate) fn session(
     result
 }
 
-/// Hears the coordinator to the end of the connection. Whether it said that this is the end.
+/// Reads the coordinator's messages until the connection ends. Returns true if it announced the end.
 fn hear(
     reader: &mut BufReader<Stream>,
     shared: &Shared,
@@ -269,8 +269,8 @@ fn hear(
     }
 }
 
-/// Ends an attempt, and the process if it still goes on after a while. Once: another one's reference would
-/// look like that of a task that goes on.
+/// Cancels an attempt, and exits the process if it still runs after `patience`. Only the first call acts: a
+/// second one's reference would look like that of a running task.
 fn insist(pulse: Arc<Pulse>, patience: Duration) {
     if !pulse.abandon() {
         return;
@@ -330,7 +330,7 @@ fn work(
         let pulse = Arc::new(Pulse::default());
         shared.set_at_work(Some((attempt, Arc::clone(&pulse))));
         if shared.is_over() {
-            // The thread that hears may not have seen this attempt.
+            // The reader thread may not have seen this attempt.
             pulse.abandon();
         }
         let task = Task {
@@ -369,8 +369,8 @@ fn work(
     }
 }
 
-/// What to say about a finished attempt. Files of one that failed are removed here already; the coordinator
-/// does it again, for those who died.
+/// Builds the report for a finished attempt. Removes a failed attempt's files; the coordinator does that
+/// again, in case the worker has died.
 fn report(
     attempt: AttemptId,
     result: Result<Counters>,
@@ -408,7 +408,7 @@ fn report(
     }
 }
 
-/// The most memory that this process has had, in bytes; 0 where the system does not tell.
+/// Returns the most memory that this process has had, in bytes; 0 where the system does not tell.
 fn peak_memory() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -416,7 +416,7 @@ fn peak_memory() -> u64 {
     kilobytes.unwrap_or(0u64) * 1024
 }
 
-/// A merge may hold a file of each map open.
+/// Raises the limit on open files, since a merge may hold a file of each map open.
 pub(crate) fn raise_file_limit() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);

@@ -1,4 +1,4 @@
-//! Where a worker has its files: all in the job's folder, or what maps write on its own disk.
+//! Where a worker keeps its files: all in the job's folder, or its map outputs on its own disk.
 
 use std::path::PathBuf;
 
@@ -8,29 +8,29 @@ use crate::objects;
 use crate::store::JobId;
 use kvorum_secret::Secret;
 
-/// A worker's place in one job.
+/// A worker's file locations for one job.
 #[derive(Clone, Debug)]
 pub(crate) struct Station {
     layout: Layout,
     own: Option<Own>,
-    /// Whether what reduces make is sent to an object store: then nobody else reads the file.
+    /// True if reduce outputs are uploaded to an object store, so that no other process reads their files.
     sends_results: bool,
 }
 
-/// What a worker has that keeps the outputs of its maps itself.
+/// The settings of a worker that keeps its map outputs on its own disk.
 #[derive(Clone, Debug)]
 pub(crate) struct Own {
     /// The folder of this job on its own disk.
     pub(crate) folder: PathBuf,
-    /// Where it serves what lies there.
+    /// The address at which the worker serves that folder.
     pub(crate) place: String,
     pub(crate) job: JobId,
-    /// What it proves to other workers.
+    /// The secret with which it authenticates to other workers.
     pub(crate) secret: Secret,
 }
 
 impl Station {
-    /// All files lie in the job's folder.
+    /// Keeps all files in the job's folder.
     pub(crate) fn local(layout: Layout) -> Self {
         Self {
             layout,
@@ -39,7 +39,7 @@ impl Station {
         }
     }
 
-    /// Only the outputs of reduces do, if they are files.
+    /// Keeps only the reduces' output files in the job's folder, and the rest on the worker's own disk.
     pub(crate) fn with(layout: Layout, own: Own) -> Self {
         let sends_results = objects::is_url(layout.output());
         Self {
@@ -49,7 +49,7 @@ impl Station {
         }
     }
 
-    /// Where others find what maps write here; empty if in the job's folder.
+    /// Returns the address that serves this worker's map outputs; empty if they are in the job's folder.
     pub(crate) fn place(&self) -> &str {
         self.own.as_ref().map_or("", |own| &own.place)
     }
@@ -58,12 +58,12 @@ impl Station {
         self.own.as_ref()
     }
 
-    /// Whether what is served at this place has to be fetched.
+    /// Returns true if an output at the address `place` has to be fetched from another worker.
     pub(crate) fn is_elsewhere(&self, place: &str) -> bool {
         !place.is_empty() && place != self.place()
     }
 
-    /// The file of an attempt: the run file of a map, the output of a reduce.
+    /// Returns the file of an attempt: the run file of a map, the output of a reduce.
     pub(crate) fn file(&self, attempt: AttemptId) -> PathBuf {
         match (&self.own, attempt.task.phase) {
             (Some(own), phase) if phase == Phase::Map || self.sends_results => {
@@ -82,7 +82,7 @@ impl Station {
         }
     }
 
-    /// A file that an attempt needs for itself.
+    /// Returns the path of a temporary file of an attempt.
     pub(crate) fn scratch(&self, attempt: AttemptId, what: &str) -> PathBuf {
         let name = format!("{attempt}.{what}");
         match &self.own {

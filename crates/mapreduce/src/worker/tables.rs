@@ -108,7 +108,7 @@ impl<M: RowMap> Visitor for Mapper<'_, '_, M> {
 
     fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()> {
         let mut place = *place;
-        // Counting lines reads the file up to here, which only the record that ends the job is worth.
+        // Counting lines rereads the file up to here, so do it only for the record that ends the job.
         if matches!(error, Error::BadRecord(_)) && self.skipped.is_full() && self.piece.start > 0 {
             place.line = line_at(self.piece, place.offset).ok();
         }

@@ -1,4 +1,4 @@
-//! One attempt at one task, from its input to its complete file. What only maps do is in `map`.
+//! One attempt at one task, from its input to its complete file. The parts specific to maps are in `map`.
 
 use std::fs::File;
 use std::io::Write;
@@ -22,11 +22,11 @@ use crate::worker::map_outputs::Fetcher;
 use crate::worker::pulse::Pulse;
 use crate::worker::station::Station;
 
-/// What an open segment of a merge takes: a block, its packed form, and room.
+/// The memory of an open segment in a merge: a block, its compressed form, and some slack.
 const SEGMENT_BYTES: usize = 3 * BLOCK_BYTES;
-/// More segments at once only cost file descriptors and comparisons.
+/// The maximum number of segments in one merge. More would only cost file descriptors and comparisons.
 const FAN_IN_MAX: usize = 512;
-/// Bytes of output that are written at once.
+/// The size of the output buffer.
 const OUTPUT_BYTES: usize = 256 << 10;
 /// The search for the key that a command fails on keeps the values of a key together, up to this size.
 const SUSPECT_BYTES: usize = 1 << 20;
@@ -38,7 +38,7 @@ pub(crate) struct Task<'a> {
     pub(crate) station: &'a Station,
     pub(crate) attempt: AttemptId,
     pub(crate) pulse: &'a Arc<Pulse>,
-    /// Whether its failure ends the job: then it is worth the time to look for the record.
+    /// True if a failure ends the job, which makes it worth the time to search for the bad record.
     pub(crate) is_last: bool,
 }
 
@@ -150,9 +150,9 @@ impl Task<'_> {
         Ok(counters)
     }
 
-    /// One merge of everything that the maps have for this partition. Segments that are too many for the
-    /// memory are merged into fewer, larger ones first, in their order, so that equal keys keep theirs; and
-    /// as soon as they are too many, so that no more files are open than are merged.
+    /// Opens one merge of all map outputs for this partition. If the segments are too many for the memory,
+    /// they are first merged into fewer, larger ones, in their order, so that equal keys keep theirs. That
+    /// happens as soon as they are too many, which bounds the open files.
     fn open_inputs(&self, inputs: &[Input], counters: &mut Counters) -> Result<Merge> {
         let partition = if self.job.partitioner.is_per_map() {
             0
@@ -199,7 +199,7 @@ impl Task<'_> {
         Merge::new(sources)
     }
 
-    /// What one map has for a partition: as it lies, or fetched from where it is served.
+    /// Returns readers of one map's segments for a partition: from a local file, or fetched from its worker.
     fn readers(
         &self,
         input: &Input,
@@ -219,7 +219,7 @@ impl Task<'_> {
         fetcher.fetch(input, partition, self.pulse)
     }
 
-    /// A run file of this attempt for one pass of merging.
+    /// Creates a temporary run file for one pass of merging.
     fn scratch(&self, pass: u32) -> Result<RunWriter> {
         let path = self.station.scratch(self.attempt, &format!("merge-{pass}"));
         RunWriter::create(&path, 1)
@@ -283,7 +283,7 @@ impl OutputFile {
         Ok(())
     }
 
-    /// Syncs: the report of this attempt promises that the output is there.
+    /// Flushes and syncs the file, since the attempt's report promises that the output is durable.
     fn finish(mut self, pulse: &Pulse) -> Result<u64> {
         self.flush()?;
         pulse.beat()?;

@@ -47,7 +47,7 @@ pub(super) struct Timestamp {
 }
 
 impl Timestamp {
-    /// The nanoseconds, or the rest of a sentence that says why the text has no single reading.
+    /// Returns the nanoseconds, or the rest of a sentence that says why the text is ambiguous or invalid.
     pub(super) fn resolve(&self, order: Option<DateOrder>) -> Result<i128, String> {
         if let Some(order) = order {
             return self.readings[order as usize].ok_or_else(|| {
@@ -80,14 +80,14 @@ impl Timestamp {
     }
 }
 
-/// The value that all items have, if there are any.
+/// Returns the common value if there are items and all are equal.
 fn unanimous<T: PartialEq>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items
         .next()
         .filter(|first| items.all(|item| item == *first))
 }
 
-/// What some dates say about their order.
+/// The evidence that some dates give about their order of day and month.
 #[derive(Clone, Copy, Default)]
 pub(super) struct OrderEvidence {
     /// For each [`DateOrder`], whether a date rules it out.
@@ -119,12 +119,12 @@ impl OrderEvidence {
         }
     }
 
-    /// The only order in which all dates are valid.
+    /// Returns the only order in which all dates are valid.
     fn order(self) -> Option<DateOrder> {
         unanimous(self.possible())
     }
 
-    /// Whether the dates need an order, and are valid in several.
+    /// Returns true if the dates need an order, and are valid in several.
     pub(super) fn is_open(self) -> bool {
         self.needs_order && self.possible().count() > 1
     }

@@ -96,7 +96,7 @@ struct Parts {
     numbers: [Digits; 3],
     count: usize,
     named_month: Option<u32>,
-    /// The character behind the first number or month name.
+    /// The character after the first number or month name.
     separator: Option<char>,
     /// Nanoseconds since midnight in UTC.
     time: Option<i128>,
@@ -220,7 +220,7 @@ impl<'a> Scanner<'a> {
         (!ends_with_month || parts.numbers[0].len == 4).then_some(parts)
     }
 
-    /// A time of day with its zone, or a duration, in nanoseconds.
+    /// Parses a time of day with its zone, or a duration, to nanoseconds.
     fn time(&mut self, follows_date: bool) -> Option<i128> {
         let (mut fields, mut count) = (
             [self.digits().filter(|hours| hours.len < 4)?.value, 0, 0],
@@ -262,7 +262,7 @@ impl<'a> Scanner<'a> {
         Some((seconds - zone) * NANOS_PER_SECOND + i128::from(nanos))
     }
 
-    /// How far the zone is ahead of UTC; 0 if the time names none.
+    /// Returns how far the zone is ahead of UTC; 0 if the time names none.
     fn zone_seconds(&mut self) -> Option<i128> {
         self.take_while(char::is_whitespace);
         let _ = self.eat("z") || self.eat("utc") || self.eat("gmt");
@@ -302,7 +302,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// The number of the only month that a word in lower case can mean.
+/// Returns the number of the only month that a word in lower case can mean.
 fn month_of(word: &str) -> Option<u32> {
     let fits = |names: &[&str]| word.len() >= 3 && names.iter().any(|name| name.starts_with(word));
     super::unanimous(

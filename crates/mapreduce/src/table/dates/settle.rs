@@ -5,7 +5,7 @@ use crate::error::{Result, warn};
 use crate::table::read::Syntax;
 use crate::table::sample::{Extent, Sample, Sampler};
 
-/// Notes the order of a column's dates in each layout, and returns the order that all inputs share.
+/// Records the order of a column's dates in each layout, and returns the order that all inputs share.
 ///
 /// An input's own dates decide first. A file of one day cannot show its order, so the other inputs decide
 /// next. Without an order, a date with two readings is a bad record.
@@ -33,7 +33,7 @@ pub(in crate::table) fn settle_order(
     let shared = given.or(all.order()).or(customary);
     let mut guessed = None;
     for sample in samples {
-        // The keys of a part are a random choice, and all parts must agree.
+        // The keys of a part are a random sample, and all parts must agree.
         let is_file = sample.layout.syntax != Syntax::Keys;
         let own = if is_file { evidence(sample) } else { all };
         sample.layout.date_orders.resize(sampler.wanted.len(), None);

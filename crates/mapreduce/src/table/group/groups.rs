@@ -6,24 +6,24 @@ use super::state::{Aggregate, Function, State};
 use crate::error::{Error, Result};
 
 const SLOTS_MIN: usize = 1 << 12;
-/// Slots for each key, at least. A look-up that passes another key costs a wrong guess of the processor.
+/// The minimum number of slots per key. Each collision in a look-up costs a mispredicted branch.
 const SLOTS_PER_KEY: usize = 4;
 
 #[derive(Clone, Copy, Default)]
 struct Slot {
     hash: u32,
-    /// Zero in a free slot.
+    /// The group's number plus one; zero in a free slot.
     group_and_one: u32,
 }
 
 pub(super) struct Groups {
     functions: Vec<Function>,
-    /// Their number is a power of two.
+    /// The slots of the hash table. Their number is a power of two.
     slots: Vec<Slot>,
     keys: Vec<u8>,
     /// The key of group *i* is `keys[bounds[i]..bounds[i + 1]]`.
     bounds: Vec<usize>,
-    /// For each group, one for each function.
+    /// The partial results: for each group, one for each aggregate function.
     states: Vec<State>,
     heap_bytes: usize,
 }
@@ -47,13 +47,13 @@ impl Groups {
         self.bounds.len() - 1
     }
 
-    /// About how much memory the groups take.
+    /// Returns about how much memory the groups take.
     pub(super) fn bytes(&self) -> usize {
         let index = self.len() * (2 * SLOTS_PER_KEY * size_of::<Slot>() + size_of::<usize>());
         index + self.keys.len() + size_of_val(&self.states[..]) + self.heap_bytes
     }
 
-    /// The number of a key's group, which is made if it is new.
+    /// Returns the number of a key's group, which is made if it is new.
     #[inline(always)]
     pub(super) fn find(&mut self, key: &[u8], hash: u32) -> usize {
         let mask = self.slots.len() - 1;
@@ -125,7 +125,7 @@ impl Groups {
             .for_each(|(state, function)| state.encode(function, out));
     }
 
-    /// Keeps room for as many groups as there were.
+    /// Removes all groups, but keeps capacity for as many.
     pub(super) fn clear(&mut self) {
         self.slots.truncate(
             (self.len() * SLOTS_PER_KEY)

@@ -11,12 +11,12 @@ use crate::table::key::hash_of;
 use crate::table::plan::TableJob;
 use crate::table::row::{Row, RowMap};
 
-/// With more buckets, the ends of their chunks would not stay in the processor's cache.
+/// The minimum number of buckets. With many more, the ends of their chunks would not stay in the CPU cache.
 const BUCKETS_MIN: u32 = 512;
 const CHUNK_BYTES: usize = 2 << 10;
-/// In a larger table a look-up misses the cache, and costs more than sending the row.
+/// The size limit of the map's table. In a larger one a cache miss costs more than sending the row.
 const TABLE_BYTES_MAX: usize = 4 << 20;
-/// If a full table has merged few rows, so many times as many rows bypass it before the next try.
+/// If a full table has merged few rows, this many times as many rows bypass it before it is tried again.
 const BYPASS_FACTOR: usize = 64;
 
 pub(crate) struct GroupMap {
@@ -104,7 +104,7 @@ impl RowMap for GroupMap {
 struct Chunks(Vec<Vec<u8>>);
 
 impl Chunks {
-    /// The high bits of a hash choose the bucket, since its low bits choose the slot in a table.
+    /// Returns a key's bucket from the high bits of its hash, since the low bits choose the slot in a table.
     fn bucket(&self, hash: u32) -> u32 {
         ((u64::from(hash) * self.0.len() as u64) >> 32) as u32
     }
@@ -130,7 +130,7 @@ impl Chunks {
 struct Distinct {
     /// For each such aggregate: its index, its column, and its pair for the current row.
     columns: Vec<(u64, usize, Vec<u8>)>,
-    /// The pairs that were sent lately. They need not be sent again.
+    /// The recently sent pairs, which need not be sent again.
     sent: Groups,
     bytes_max: usize,
 }

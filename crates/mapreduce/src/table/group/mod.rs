@@ -1,7 +1,7 @@
 //! The app `group`: aggregates by key, with hash tables instead of sorting.
 //!
 //! A row becomes a *record*: its key and a partial result for each aggregate ([`state`]). Records with one
-//! key merge into one ([`groups`]). A [`map`] merges what fits into the processor's cache, and spreads the
+//! key merge into one ([`groups`]). A [`map`] merges as many as fit into the CPU cache, and spreads the
 //! records over some hundred *buckets* by the hash of their keys. The shuffle carries chunks of records under
 //! the number of their bucket, so it sorts chunks and not rows. A [`reduce`] merges one bucket at a time,
 //! which again fits into the cache for millions of groups.
@@ -26,7 +26,7 @@ use crate::table::names;
 use crate::table::query::{ALL_ROWS, Query, listed};
 use crate::table::row::{Column, Content, Row};
 
-/// The flags of `group`, with an index into `columns` in the place of each name.
+/// The flags of `group`, with each column name resolved to an index into `columns`.
 #[derive(Default)]
 pub(super) struct Grouping {
     columns: Vec<Column>,
@@ -88,7 +88,7 @@ impl Grouping {
         })
     }
 
-    /// Replaces `partials` by the partial results of a row. False if `--where` rejects the row.
+    /// Replaces `partials` by the partial results of a row. Returns false if `--where` filters the row out.
     #[inline(always)]
     pub(super) fn compute(&self, row: &Row<'_>, partials: &mut Vec<u8>) -> Result<bool> {
         if !self.conditions.is_empty() && !self.passes(row)? {
@@ -101,7 +101,7 @@ impl Grouping {
         Ok(true)
     }
 
-    /// A cell that cannot be compared does not matter if another condition rejects its row.
+    /// Evaluates `--where`. A cell that cannot be compared is no error if another condition excludes its row.
     fn passes(&self, row: &Row<'_>) -> Result<bool> {
         let mut verdict = Ok(true);
         for (column, condition) in &self.conditions {
@@ -117,7 +117,7 @@ impl Grouping {
         &self.columns
     }
 
-    /// The columns that may be read as numbers.
+    /// Returns the columns that may be read as numbers.
     pub(super) fn numeric(&self) -> Vec<usize> {
         let computed = self
             .aggregates
@@ -133,7 +133,7 @@ impl Grouping {
             .collect()
     }
 
-    /// Whether the result depends on the order of a column's texts.
+    /// Returns true if the result depends on the order of a column's texts.
     pub(super) fn orders_texts(&self, column: usize, content: Content) -> bool {
         content == Content::Text && self.has_extreme(column)
             || self
@@ -141,7 +141,7 @@ impl Grouping {
                 .any(|condition| condition.orders_texts(content))
     }
 
-    /// Whether the result may depend on how a column's dates are read.
+    /// Returns true if the result may depend on how a column's dates are read.
     pub(super) fn compares_dates(&self, column: usize, content: Content) -> bool {
         matches!(content, Content::Dates | Content::Empty)
             && (self.has_extreme(column)
@@ -150,14 +150,14 @@ impl Grouping {
                     .any(|condition| condition.compares_timestamps(content)))
     }
 
-    /// Whether a column is read as numbers, dates or times, as far as its content is known.
+    /// Returns true if a column is read as numbers, dates or times, as far as its content is known.
     pub(super) fn parses(&self, column: usize, content: Content) -> bool {
         self.aggregates_by(column, [Function::Sum, Function::Average])
             || content != Content::Text && self.numeric().contains(&column)
             || self.compares_dates(column, content)
     }
 
-    /// Whether no aggregate and no condition reads a column.
+    /// Returns true if no aggregate and no condition reads a column.
     pub(super) fn is_only_key(&self, column: usize) -> bool {
         let reads = |one: &Aggregate| one.column == column && one.function != Function::Rows;
         !self.aggregates.iter().any(reads) && self.conditions_on(column).next().is_none()

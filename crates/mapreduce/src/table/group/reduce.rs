@@ -24,7 +24,7 @@ use crate::table::output::Writer;
 use crate::table::plan::TableJob;
 use crate::worker::pulse::Pulse;
 
-/// A file with more groups is not sorted.
+/// The maximum number of groups in a sorted output file. A larger file is not sorted.
 const SORTED_GROUPS_MAX: usize = 50_000;
 
 pub(crate) struct GroupReduce<'a> {
@@ -106,7 +106,7 @@ impl<'a> GroupReduce<'a> {
         self.write(0..self.groups.len(), out)
     }
 
-    /// `Oslo`, `OSLO` and `Oslo.` are three groups, as in SQL, but seldom on purpose.
+    /// Warns of keys like `Oslo`, `OSLO` and `Oslo.`: three groups, as in SQL, but seldom on purpose.
     fn warn_of_similar_keys(&self, groups: &[usize]) {
         let mut spellings = BTreeMap::new();
         let cells = groups

@@ -14,17 +14,17 @@ use crate::table::dates::Timestamp;
 use crate::table::notation::readings;
 use crate::table::row::{Content, Row};
 
-/// Nothing follows.
+/// The tag of a missing value. Nothing follows.
 const NULL: u8 = 0;
-/// The scale as a byte, and the digits as an i32.
+/// The tag of a number: its scale as a byte, and its digits as an i32.
 const NUMBER_32: u8 = 1;
-/// The scale as a byte, and the digits as an i64.
+/// The tag of a number: its scale as a byte, and its digits as an i64.
 const NUMBER_64: u8 = 2;
-/// Any other number, as text with its length.
+/// The tag of any other number, as text with its length.
 const NUMBER_TEXT: u8 = 3;
-/// Text with its length.
+/// The tag of a text with its length.
 const TEXT: u8 = 4;
-/// A date or time with its length: a sort key of [`SORT_KEY_BYTES`], and the text of its cell.
+/// The tag of a date or time: its length, a sort key of [`SORT_KEY_BYTES`], and the text of its cell.
 const TIMESTAMP: u8 = 5;
 const SORT_KEY_BYTES: usize = size_of::<i128>();
 
@@ -92,7 +92,7 @@ fn is_text(row: &Row<'_>, column: usize) -> bool {
         }
 }
 
-/// Appends a cell that is no number, in a form whose bytes have the order of the values.
+/// Appends a non-numeric cell, in a form whose bytes sort like the values.
 fn put_text(row: &Row<'_>, column: usize, out: &mut Vec<u8>) -> Result<()> {
     let text = row.text(column)?;
     let is_date = match row.columns[column].content {
@@ -132,7 +132,7 @@ fn put_number(number: &Number, out: &mut Vec<u8>) {
     put_block(out, number.to_string().as_bytes());
 }
 
-/// The order of the variants is that of the output's rows.
+/// A minimum, maximum or sum. The order of the variants is that of the output's rows.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value {
     Number(Number),
