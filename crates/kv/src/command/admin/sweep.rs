@@ -120,7 +120,7 @@ const SWEEPS: &[Spec] = &[
     ))
     .categories(Categories::DANGEROUS)
     .summary("Removes all keys in the given slots.")
-    .complexity("O(N) in the number of keys; in that of slots where nothing else is held"),
+    .complexity("O(N) in the number of keys, or of slots if the shard has no other keys"),
     sweep(Spec::long(KEYS, "kvorum.slots|keys", -5, keys))
         .summary("Lists the keys in the given slots that match a pattern.")
         .complexity("O(N) in the number of all keys"),

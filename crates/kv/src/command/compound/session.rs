@@ -58,7 +58,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .docs(Group::Kvorum, "kvorum")
         .summary("Runs a command at most once in a session; a retry gets the same reply.")
-        .complexity("That of the command"),
+        .complexity("Depends on the command"),
     Spec::shard_read(VERSIONS, "kvorum.versions", -2, versions)
         .flags(Flags::FAST)
         .categories(Categories::KEYSPACE)

@@ -68,7 +68,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::SKIP_SLOWLOG)
         .docs(Group::Transactions, "1.2.0")
         .summary("Atomically runs the commands queued since MULTI.")
-        .complexity("That of the commands"),
+        .complexity("Depends on the queued commands"),
     transaction(Spec::node("discard", 1, NodeCommand::Discard))
         .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
         .docs(Group::Transactions, "2.0.0")
@@ -95,7 +95,7 @@ pub(crate) const SPECS: &[Spec] = &[
              version, the number of commands, and each command preceded by its number of \
              arguments.",
         )
-        .complexity("That of the commands"),
+        .complexity("Depends on the queued commands"),
 ];
 
 const fn transaction(spec: Spec) -> Spec {

@@ -41,7 +41,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .traits(Traits::HIDES_TARGET)
         .docs(Group::Generic, "6.2.0")
         .summary("Copies a key's value to another key.")
-        .complexity("O(N) in the size of what it holds"),
+        .complexity("O(N) in the size of the value"),
     Spec::shard_write(0, "move", 3, resolve_move, apply_rename)
         .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)

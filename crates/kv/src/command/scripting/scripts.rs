@@ -120,7 +120,7 @@ const SCRIPT: &[Spec] = &[
         ])
         .docs(Group::Scripting, "2.6.0")
         .summary("Checks which scripts are cached, by SHA1.")
-        .complexity("O(N) in the number of scripts asked for"),
+        .complexity("O(N) in the number of scripts given"),
     about("script|flush", -2, ScriptCommand::Flush)
         .tips(ON_ALL_NODES)
         .docs(Group::Scripting, "2.6.0")

@@ -125,7 +125,7 @@ pub(crate) const SPECS: &[Spec] = &[
              is a null array, and a push says when to retry. With STILL in place of the command, \
              the reply says whether the number is still queued. The number alone cancels the wait.",
         )
-        .complexity("That of the command"),
+        .complexity("Depends on the command"),
     connection(Spec::node("readonly", 1, NodeCommand::Readonly))
         .flags(LOADING_STALE.with(Flags::FAST))
         .docs(Group::Cluster, "3.0.0")

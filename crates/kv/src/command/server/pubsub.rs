@@ -24,7 +24,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(ONE_KEY, NOT_KEYS)
         .docs(Group::PubSub, "7.0.0")
         .summary("Sends a message to a shard channel's subscribers.")
-        .complexity("O(N) in the number of listeners"),
+        .complexity("O(N) in the number of subscribers"),
     message("subscribe", -2, ListenCommand::Subscribe)
         .flags(LISTENS)
         .docs(Group::PubSub, "2.0.0")

@@ -116,7 +116,7 @@ const fn of_documents(spec: Spec) -> Spec {
     spec.needs(Rule::Documents)
         .clock(Clock::Unused)
         .docs(Group::Json, "8.0.0")
-        .complexity("O(N) in the size of the values that the path looks at")
+        .complexity("O(N) in the size of the values that the path visits")
 }
 
 const fn write<const OPERATION: u16>(name: &'static str, arity: i32, apply: Apply) -> Spec {

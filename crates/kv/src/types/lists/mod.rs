@@ -139,7 +139,7 @@ const SPECS: &[Spec] = &[
         .cost(|_| Cost::Reply)
         .docs(Group::List, "1.0.0")
         .summary("Returns the list elements in a range of indexes.")
-        .complexity("O(N) in the length of the part"),
+        .complexity("O(N) in the length of the range"),
     Spec::read(LPOS, "lpos", -3, lpos)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)

@@ -35,14 +35,14 @@ pub(super) const SPECS: &[Spec] = &[
         .event(Event::Named("setbit"))
         .docs(Group::Bitmap, "3.2.0")
         .summary("Reads, sets and increments integers of any width in a string.")
-        .complexity("O(N) in the number of steps"),
+        .complexity("O(N) in the number of operations"),
     Spec::read(BITFIELD_RO, "bitfield_ro", -2, bitfield_ro)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .docs(Group::Bitmap, "6.0.0")
         .summary("Reads integers of any width in a string.")
-        .complexity("O(N) in the number of steps"),
+        .complexity("O(N) in the number of operations"),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -165,7 +165,7 @@ const SPECS: &[Spec] = &[
         .cost(|_| Cost::Reply)
         .docs(Group::String, "2.4.0")
         .summary("Returns a byte range of a key's string.")
-        .complexity("O(N) in the length of the part"),
+        .complexity("O(N) in the length of the range"),
     Spec::read(SUBSTR, "substr", 4, getrange)
         .keys(ONE_KEY, &["RO", "access"])
         .deprecated("2.0.0", "`GETRANGE`")
@@ -173,7 +173,7 @@ const SPECS: &[Spec] = &[
         .cost(|_| Cost::Reply)
         .docs(Group::String, "1.0.0")
         .summary("Returns a byte range of a key's string; the old name of GETRANGE.")
-        .complexity("O(N) in the length of the part"),
+        .complexity("O(N) in the length of the range"),
     Spec::write(SETRANGE, "setrange", 4, resolve_setrange, apply_setrange)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])

@@ -43,7 +43,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .cost(|_| Cost::Payload)
         .docs(Group::Generic, "2.6.0")
         .summary("Serializes a key's value for RESTORE.")
-        .complexity("O(N) in the size of what it holds"),
+        .complexity("O(N) in the size of the value"),
     Spec::write(RESTORE, "restore", -4, resolve_restore, apply_restore)
         .flags(Flags::DENYOOM)
         .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
@@ -54,7 +54,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::Generic, "2.6.0")
         .summary("Creates a key from a DUMP payload.")
-        .complexity("O(N) in the size of what it holds"),
+        .complexity("O(N) in the size of the value"),
 ];
 
 /// The value in a payload.
