@@ -135,7 +135,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A replica stays behind its primary.
-          description: Stop no other node. If the replica does not gain, check its disk and network.
+          description: Stop no other node. If the replica is not catching up, check its disk and network.
       - alert: KvorumRouterNotReady
         expr: max by (job) (kvorum_fault{fault="router_not_ready"}) == 1
         for: 30s

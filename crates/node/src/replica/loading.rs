@@ -77,7 +77,7 @@ impl Replica {
             return;
         }
         shared.out.counters.states_unloaded += 1;
-        let text = "drops its state from memory to make room for the primary's snapshot".to_owned();
+        let text = "drops its state to free memory for the primary's snapshot".to_owned();
         shared.out.note(Level::Info, Some(self.id), text);
     }
 

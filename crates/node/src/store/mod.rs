@@ -267,7 +267,7 @@ impl Store {
         self.env.is_memory_exhausted = is_exhausted;
         if is_exhausted {
             let text =
-                "this process is nearly out of memory: it drops its views, and takes no more data";
+                "this process is nearly out of memory: it drops its views, and refuses new data";
             self.shared.out.note(Level::Warn, None, text.to_owned());
             let states = (self.groups.iter_mut()).flat_map(|group| group.executor.summary_mut());
             effects.extend(

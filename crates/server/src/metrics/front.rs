@@ -28,11 +28,11 @@ impl SocketMetrics {
                 counter.get(),
             );
         };
-        total("turns", &self.turns, "Turns of the loop.");
+        total("turns", &self.turns, "Event loop turns.");
         total(
             "client_reads",
             &self.client_reads,
-            "Reads of client sockets that delivered something.",
+            "Reads of client sockets that returned data.",
         );
         total(
             "client_received_bytes",
@@ -47,7 +47,7 @@ impl SocketMetrics {
         total(
             "clients_accepted",
             &self.clients_accepted,
-            "Client connections taken.",
+            "Client connections accepted.",
         );
         total(
             "clients_refused",
@@ -74,7 +74,7 @@ const TOTALS: &[(&str, &str, &str)] = &[
     (
         "sent_to_replicas",
         "at_replicas",
-        "Those of them that went to replicas.",
+        "Requests, and parts of them, sent to replicas.",
     ),
     (
         "local_reads",
@@ -84,17 +84,17 @@ const TOTALS: &[(&str, &str, &str)] = &[
     (
         "speculations_confirmed",
         "speculations_confirmed",
-        "Scripts and transactions that only read and took no entry, with the reads between them.",
+        "Read-only scripts and transactions, and reads between them, that needed no log entry.",
     ),
     (
         "speculations_given_up",
         "speculations_given_up",
-        "Those that were tried so, and went through the log.",
+        "Speculative requests that fell back to the log.",
     ),
     (
         "speculation_conflicts",
         "speculation_conflicts",
-        "Runs of them here that were repeated or given up, since their keys had changed.",
+        "Speculative runs here that were repeated or abandoned because their keys had changed.",
     ),
     ("redirects", "redirects", "Redirects followed."),
     (
@@ -116,9 +116,9 @@ const TOTALS: &[(&str, &str, &str)] = &[
     (
         "receipts",
         "receipts",
-        "Writes whose answers were lost, and whose shards were asked for them.",
+        "Writes whose replies were lost and then requested again from their shards.",
     ),
-    ("maps", "maps", "Maps of the cluster learnt."),
+    ("maps", "maps", "Slot maps received."),
     ("links_broken", "links_broken", "Links to nodes that broke."),
 ];
 
@@ -147,7 +147,7 @@ const OF_NODES: &[Figure<NodeReport>] = &[
     ("links", "Links to a node that are up.", |node| {
         node.links as f64
     }),
-    ("unanswered", "Requests at a node.", |node| {
+    ("unanswered", "Unanswered requests at a node.", |node| {
         node.unanswered as f64
     }),
 ];

@@ -40,7 +40,7 @@ macro_rules! figures {
                 $(page.single($metric, $help, Kind::$kind, self.$name.get());)*
                 page.nanos(
                     "kvorum_log_sync_seconds",
-                    "Time from a batch of the log to its being durable.",
+                    "Time to write and fsync a batch of the log.",
                     &self.sync_seconds,
                 );
             }
@@ -56,14 +56,14 @@ figures! {
     Counter peer_frames_dropped = "kvorum_peer_frames_dropped_total":
         "Frames to other nodes that were dropped: no link, or its queue was full.",
     Counter peer_messages_dropped = "kvorum_peer_messages_dropped_total":
-        "Frames of messages to listeners (PUBLISH) that another node did not get: it was away, or behind.",
-    Gauge peer_queue_bytes = "kvorum_peer_queue_bytes": "Bytes that wait for other nodes to take them.",
+        "Frames of Pub/Sub messages that another node did not get because it was unreachable or behind.",
+    Gauge peer_queue_bytes = "kvorum_peer_queue_bytes": "Bytes queued for sending to other nodes.",
     Gauge peer_links = "kvorum_peer_links": "Links to other nodes that are up; two to each.",
     Counter peer_resets = "kvorum_peer_resets_total": "Links to other nodes that ended.",
     Counter peer_handshakes_failed = "kvorum_peer_handshakes_failed_total":
         "Links whose two ends did not accept each other.",
     Counter log_bytes = "kvorum_log_written_bytes_total": "Bytes of the log made durable.",
-    Counter inline_syncs = "kvorum_log_inline_syncs_total": "Syncs on the loop's own thread.",
+    Counter inline_syncs = "kvorum_log_inline_syncs_total": "Log fsyncs on the event loop's thread.",
     Counter snapshots_stored = "kvorum_snapshots_total": "Snapshot files made durable.",
     Counter snapshot_bytes = "kvorum_snapshot_written_bytes_total": "Bytes of snapshot files made durable.",
     Gauge snapshot_seconds = "kvorum_snapshot_timestamp_seconds":

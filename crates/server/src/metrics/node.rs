@@ -59,7 +59,7 @@ const TOTALS: &[Figure<NodeStatus>] = &[
     ),
     (
         "kvorum_truncations_total",
-        "Times that entries without a majority gave way to those of a new primary.",
+        "Times that a new primary's entries replaced uncommitted entries.",
         |node| node.counted("truncations"),
     ),
     (
@@ -74,7 +74,7 @@ const TOTALS: &[Figure<NodeStatus>] = &[
     ),
     (
         "kvorum_listeners_closed_total",
-        "Client connections closed since they listened and did not read.",
+        "Subscribers disconnected because they did not read their messages.",
         |node| node.counted("deaf"),
     ),
     (
@@ -84,7 +84,7 @@ const TOTALS: &[Figure<NodeStatus>] = &[
     ),
     (
         "kvorum_snapshots_installed_total",
-        "Snapshots taken over from primaries.",
+        "Snapshots installed from primaries.",
         |node| node.counted("snapshots_installed"),
     ),
     (
@@ -114,7 +114,7 @@ const TOTALS: &[Figure<NodeStatus>] = &[
     ),
     (
         "kvorum_epoch_refusals_total",
-        "Bursts that could not run in an epoch here, and took a slower way.",
+        "Bursts that could not run in an epoch here, and took a slower path.",
         |node| node.counted("epoch_refusals"),
     ),
     (
@@ -129,7 +129,7 @@ const TOTALS: &[Figure<NodeStatus>] = &[
     ),
     (
         "kvorum_moves_broken_total",
-        "Streams of moves that arrived wrong and were begun anew.",
+        "Streams of slot moves that arrived broken and were restarted.",
         |node| node.counted("moves_broken"),
     ),
 ];
@@ -142,12 +142,12 @@ const GAUGES: &[Figure<NodeStatus>] = &[
     ),
     (
         "kvorum_lost",
-        "1 if the node is out of service for good: its disk lost what it had promised.",
+        "1 if the node is out of service for good: its disk lost acknowledged writes or votes.",
         |node| flag(node.lost.is_some()),
     ),
     (
         "kvorum_disk_full",
-        "1 while writes are refused for want of room on the disk.",
+        "1 while writes are refused because the disk is full.",
         |node| flag(node.disk_full),
     ),
     (
@@ -157,12 +157,12 @@ const GAUGES: &[Figure<NodeStatus>] = &[
     ),
     (
         "kvorum_disk_size_bytes",
-        "The size of that file system.",
+        "The size of the data directory's file system.",
         |node| node.disk_total_bytes as f64,
     ),
     (
         "kvorum_disk_reserve_bytes",
-        "The free space below which the node refuses growth.",
+        "The free space below which the node refuses writes that add data.",
         |node| node.disk_reserve_bytes as f64,
     ),
     (
@@ -172,7 +172,7 @@ const GAUGES: &[Figure<NodeStatus>] = &[
     ),
     (
         "kvorum_log_sync_outstanding_seconds",
-        "For how long the oldest sync of the log has not returned.",
+        "Age of the oldest unfinished fsync of the log.",
         |node| seconds(node.sync_outstanding_ms),
     ),
     (
@@ -252,12 +252,12 @@ const OF_SHARDS: &[Figure<GroupStatus>] = &[
     ),
     (
         "kvorum_shard_loans",
-        "Loans that other shards have of this one.",
+        "Open loans of this shard's keys to other shards.",
         |shard| shard.lent.iter().map(|(_, loans)| loans).sum::<u64>() as f64,
     ),
     (
         "kvorum_shard_loans_stuck",
-        "Those of them at shards without a primary.",
+        "Open loans to shards that have no primary.",
         |shard| {
             shard
                 .lent
@@ -287,7 +287,7 @@ const OF_MOVES: &[Figure<MoveStatus>] = &[
     ),
     (
         "kvorum_move_progress_bytes",
-        "Bytes of them that were sent.",
+        "Bytes that an open move has sent.",
         |moving| moving.sent_bytes as f64,
     ),
     (
@@ -317,7 +317,7 @@ const OF_REPLICAS: &[Figure<Replica>] = &[
     ),
     (
         "kvorum_replica_silent_seconds",
-        "Time since the primary last heard a replica.",
+        "Time since the primary last received a message from a replica.",
         |replica| seconds(replica.silent_ms),
     ),
 ];
@@ -350,7 +350,7 @@ const OF_CATCH_UPS: &[Figure<CatchUp>] = &[
     ),
     (
         "kvorum_catch_up_left_seconds",
-        "Time until the replica has caught up; NaN while it does not gain.",
+        "Time until the replica has caught up; NaN while its lag is not shrinking.",
         |catch_up| catch_up.left_ms.map_or(f64::NAN, seconds),
     ),
     (

@@ -6,12 +6,12 @@ use crate::usage;
 const TOTALS: &[Figure<usage::DetailedUsage>] = &[
     (
         "process_cpu_seconds_total",
-        "Processor time, user and system.",
+        "CPU time, user and system.",
         |usage| (usage.basic.cpu_user_us + usage.basic.cpu_system_us) as f64 / 1e6,
     ),
     (
         "kvorum_event_loop_cpu_seconds_total",
-        "Processor time of the thread that runs the event loop.",
+        "CPU time of the thread that runs the event loop.",
         |usage| usage.event_loop_us as f64 / 1e6,
     ),
 ];
@@ -52,7 +52,7 @@ pub fn write(page: &mut Page) {
     let version = env!("CARGO_PKG_VERSION");
     page.family(
         "kvorum_build_info",
-        "The version of the program; always 1.",
+        "The version of the binary; always 1.",
         Kind::Gauge,
     );
     page.sample("kvorum_build_info", &[("version", version)], 1);

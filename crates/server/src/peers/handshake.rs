@@ -192,7 +192,7 @@ impl Claim {
         let (status, reason) = match dialer {
             _ if self.version != VERSION => (
                 REFUSED_VERSION,
-                "it speaks another version of the peer protocol. Run the same program on all nodes.",
+                "it speaks another version of the peer protocol. Run the same version on all nodes.",
             ),
             _ if self.cluster != identity.cluster => (
                 REFUSED_CLUSTER,
@@ -207,7 +207,7 @@ impl Claim {
                 );
                 return Some((REFUSED_NODE, text));
             }
-            Dialer::Unknown => (REFUSED_NODE, "this node has not heard of it yet."),
+            Dialer::Unknown => (REFUSED_NODE, "this node does not know it yet."),
             Dialer::Member => return None,
         };
         Some((status, format!("Refused node {from}: {reason}")))

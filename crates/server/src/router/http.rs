@@ -64,7 +64,7 @@ impl Shared {
         let ready = u8::from(self.trouble().is_none());
         page.single(
             "kvorum_router_ready",
-            "1 if requests get to nodes.",
+            "1 if the router can reach nodes.",
             Kind::Gauge,
             ready,
         );

@@ -79,6 +79,6 @@ fn maybe_log(keeper: &impl Keeper, from: SocketAddr, reason: &str) {
     let logged = &mut keeper.sockets().greeted.logged;
     if logged.is_none_or(|when| when.elapsed() >= QUIET) {
         *logged = Some(Instant::now());
-        tracing::warn!(%from, "a client was turned away: {reason}");
+        tracing::warn!(%from, "a client was refused: {reason}");
     }
 }

@@ -26,7 +26,7 @@ pub(crate) enum Unreadable {
 impl fmt::Display for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Mixed => f.write_str("its pieces belong to different snapshots"),
+            Self::Mixed => f.write_str("its chunks belong to different snapshots"),
             Self::Damaged(error) => error.fmt(f),
             Self::WrongIndex => {
                 f.write_str("its index differs from the index that the primary announced")

@@ -303,7 +303,7 @@ impl Shared {
     pub async fn carry_out(self: &Arc<Self>, given: &Given) -> Result<Carried, Failure> {
         let state = self
             .cluster()
-            .ok_or("this node has not heard from the shard manager yet: try again")
+            .ok_or("this node has no state from the shard manager yet: try again")
             .map_err(|text| Failure::Unanswered(text.to_owned()))?;
         let request = Request {
             once: given.issuer.map(|issuer| (IssuerId(issuer), 1)),

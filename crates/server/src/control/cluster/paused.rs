@@ -146,9 +146,9 @@ impl Shared {
         let reason = if has_reached || records.all.iter().any(is_later) {
             "it has applied the command, or is running it. If that replica serves, the paused ones copy its state"
         } else if !crash.skippable || place.group == kvorum_cluster::MANAGER {
-            "this is no client's command, and other shards may rely on it"
+            "this is not a client's command, and other shards may rely on it"
         } else if deals && !crash.panicked {
-            "a skip could tear a transaction over shards, or a move"
+            "a skip could tear a transaction across shards, or a slot move"
         } else {
             return Ok(());
         };

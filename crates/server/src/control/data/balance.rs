@@ -195,7 +195,7 @@ impl Balance {
         );
         page.single(
             "kvorum_balance_steps_total",
-            "Steps of balancing since the cluster was made.",
+            "Balancing steps since the cluster was created.",
             Kind::Counter,
             self.balancing.steps_taken(),
         );
@@ -216,7 +216,7 @@ pub(super) async fn of_cluster(
         return unavailable(&format!("{reason}\n")).into_response();
     }
     let Some(mut balance) = shared.look().await.balance.clone() else {
-        return unavailable("this node has not heard from the shard manager yet\n").into_response();
+        return unavailable("this node has no state from the shard manager yet\n").into_response();
     };
     // The poll may be older than an order that the caller has just given.
     shared.status_from_now().await;

@@ -43,7 +43,7 @@ const START_NODES: &str = "Start the nodes that are down.";
 const MAKE_ROOM: &str = "Add nodes, delete keys, or raise the limit with CONFIG SET maxmemory.";
 const FREE_SPACE: &str = "Delete keys, or free space on the disk.";
 const AWAIT_REPLICA: &str =
-    "Stop no other node. If the replica does not gain, check its disk and network.";
+    "Stop no other node. If the replica is not catching up, check its disk and network.";
 const RENEW: &str = "Replace the certificate's files. No restart is needed.";
 
 kinds! {

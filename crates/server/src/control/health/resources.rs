@@ -38,7 +38,7 @@ impl Facts<'_> {
                 if status.memory_exhausted {
                     let text = || {
                         format!(
-                            "its process takes {}, nearly all that it may",
+                            "its process takes {}, nearly all the memory allowed",
                             size(status.process.memory_bytes)
                         )
                     };

@@ -284,7 +284,7 @@ async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Respon
 async fn current_state(shared: &Shared) -> Result<Arc<kvorum_cluster::State>, String> {
     shared.check_member()?;
     shared.status_from_now().await;
-    let unheard = || "this node has not heard from the shard manager yet".to_owned();
+    let unheard = || "this node has no state from the shard manager yet".to_owned();
     shared.cluster().ok_or_else(unheard)
 }
 

@@ -142,7 +142,7 @@ impl Shared {
                 }
                 Err(error) if error != complaint => {
                     tracing::warn!(
-                        "cannot tell the cluster this node's addresses, retrying: {error}. If most \
+                        "cannot send this node's addresses to the cluster, retrying: {error}. If most \
                          nodes have new addresses, stop them all and run `kvorum ctl readdress`"
                     );
                     complaint = error;

@@ -119,7 +119,7 @@ impl Statistics {
             }
         }
         let name = format!("{prefix}_command_seconds");
-        let help = "Time from a request's arrival at the socket to its reply, where it was done.";
+        let help = "Time from a request's arrival at the socket to its reply, for requests that succeeded.";
         page.family(&name, help, Kind::Histogram);
         for (command, statistics) in &self.commands {
             let labels = [("command", &**command)];
