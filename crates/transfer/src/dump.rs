@@ -228,7 +228,7 @@ impl<'a> Dump<'a> {
                 _ if name == b"none" => {}
                 _ => {
                     return Err(failed!(
-                        "this program does not know the type {}",
+                        "this version does not know the type {}",
                         name.escape_ascii()
                     ));
                 }
@@ -395,7 +395,7 @@ impl<'a> Dump<'a> {
 /// Returns the error for a hash with expiring fields, if the operator named no server.
 pub(crate) fn needs_server(name: &str) -> Error {
     failed!(
-        "fields of {name} have deadlines, which Redis and Valkey keep differently: name the server \
+        "fields of {name} have TTLs, which Redis and Valkey keep differently: name the server \
          that will load the file, such as --for redis-7.4 or --for valkey-9"
     )
 }

@@ -56,7 +56,7 @@ pub enum Error {
     #[error("the value was replaced while it was read")]
     Replaced,
     /// A hash that was begun in the file as one without expiring fields turns out to have some.
-    #[error("a field has a deadline")]
+    #[error("a field has a TTL")]
     FieldDeadline,
     /// The source's stream cannot be followed from the stored position, for this reason.
     #[error("{0}")]

@@ -247,8 +247,8 @@ impl fmt::Display for Report {
         }
         match self.ended {
             0 => {}
-            1 => writeln!(f, "1 key had passed its deadline")?,
-            ended => writeln!(f, "{ended} keys had passed their deadlines")?,
+            1 => writeln!(f, "1 key had already expired")?,
+            ended => writeln!(f, "{ended} keys had already expired")?,
         }
         if let Some(compared) = self.compared {
             let all = if self.different.is_empty() && self.extra.count == 0 {

@@ -177,7 +177,7 @@ fn write(
         Dialect::Tight => "streams cannot be read by servers before Redis 8.8 and Valkey 9.1",
     };
     let endless =
-        "hashes lose the deadlines of their fields, which came with Redis 7.4 and Valkey 9";
+        "hashes lose the expiry times of their fields, which came with Redis 7.4 and Valkey 9";
     let changed = "keys were changed while being read in parts";
     print!("{}", report.changed.listed(changed));
     print!("{}", report.endless.listed(endless));

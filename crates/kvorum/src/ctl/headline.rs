@@ -139,7 +139,7 @@ fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
             "The upgrade to level {newest} is held: see `kvorum ctl upgrade status`."
         ));
     }
-    let older = facts.nodes_are("still running an older program", is_older);
+    let older = facts.nodes_are("still running an older version", is_older);
     let unheard = || {
         facts.nodes_are("not back yet", |node| {
             is_held_back && level_max(node).is_none()

@@ -18,8 +18,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const SILENCE: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(250);
 
-const OTHER_WAYS: &str = "If the shard stays paused, give a node more memory or a corrected program, and \
-    run `kvorum ctl paused retry`. Or run `kvorum ctl restore --from PLACE` on a new cluster";
+const OTHER_WAYS: &str = "If the shard stays paused, give a node more memory or a corrected binary, and \
+    run `kvorum ctl paused retry`. Or run `kvorum ctl restore --from LOCATION` on a new cluster";
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -79,8 +79,8 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
             }
             if super::upgrade::keeps_way_back(&Survey::take(named)) {
                 return Err(
-                    "nothing was done. The upgrade is held, and the old program would run the \
-                    command. Go back to that program, or run `kvorum ctl upgrade finish` first"
+                    "nothing was done. The upgrade is held, and the old version would run the \
+                    command. Go back to that version, or run `kvorum ctl upgrade finish` first"
                         .to_owned(),
                 );
             }

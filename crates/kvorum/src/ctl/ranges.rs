@@ -161,7 +161,7 @@ fn change(named: &[String], (database, key): (u8, &[u8]), verb: &str) -> Result<
     )?;
     let (hex, what) = (
         to_hex(key),
-        format!("the boundary at {} still walks", text_of(key)),
+        format!("the boundary at {} is still moving", text_of(key)),
     );
     wait(named, &what, |survey| {
         let below = of(survey, database).rfind(|range| range.from_hex < hex);

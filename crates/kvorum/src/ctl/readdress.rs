@@ -67,7 +67,7 @@ pub(super) fn run(options: &Options) -> Result<(), String> {
     }
     if options.new_cluster {
         println!(
-            "The copy has the original's secret and users. Give it another place for its backups."
+            "The copy has the original's secret and users. Give it another location for its backups."
         );
     }
     Ok(())

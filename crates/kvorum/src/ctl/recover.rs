@@ -497,7 +497,7 @@ fn misplaced(nodes: &[String], recovered: &[Recovered]) -> Vec<String> {
         let count = serves.difference(&should).count();
         if count > 0 {
             warnings.push(format!(
-                "{name} serves {} that the shard manager has elsewhere: such slots had just moved \
+                "{name} serves {} that the shard manager assigns elsewhere: these slots had just moved \
                  away, and have two owners now. See docs/operate/recovery.md",
                 counted(count, "slots")
             ));
@@ -505,7 +505,7 @@ fn misplaced(nodes: &[String], recovered: &[Recovered]) -> Vec<String> {
         let count = should.difference(&serves).count();
         if count > 0 {
             warnings.push(format!(
-                "{name} has not got {} that the shard manager has there: such slots had just come, and \
+                "{name} lacks {} that the shard manager assigns to it: these slots had just moved in, and \
                  nobody serves them. See docs/operate/recovery.md", counted(count, "slots")
             ));
         }

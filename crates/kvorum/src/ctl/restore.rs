@@ -74,7 +74,7 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
                 counted(keys, "keys")
             ),
         };
-        println!("gave up the restore of backup {name}: the cluster has {left}");
+        println!("abandoned the restore of backup {name}: the cluster has {left}");
         return Ok(());
     };
     let order = restore::Options {
@@ -122,6 +122,6 @@ fn tell(restored: &Restored, options: &Options) {
         );
     }
     if report.ended > 0 && options.deadlines == Deadlines::Keep {
-        println!("--deadlines run-on gives keys the time that they had left");
+        println!("--deadlines run-on gives keys the TTL that they had at the backup");
     }
 }

@@ -253,7 +253,7 @@ fn status(cluster: &[String], as_json: bool) -> Result<(), String> {
         );
         return Ok(());
     } else if standby.is_none() {
-        println!("This cluster is no standby.");
+        println!("This cluster is not a standby.");
     }
     lines(&facts).iter().for_each(|line| println!("{line}"));
     let follower = standby.map(|standby| &standby.follower);

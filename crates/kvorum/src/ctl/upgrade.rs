@@ -100,7 +100,7 @@ pub(crate) fn keeps_way_back(survey: &Survey) -> bool {
 fn hold(named: &[String], before: &Report) -> Result<Report, String> {
     if !before.has_catalog() {
         return Err(
-            "a cluster at level 1 cannot store a hold: start the new program with --hold-upgrade"
+            "a cluster at level 1 cannot store a hold: start the new version with --hold-upgrade"
                 .to_owned(),
         );
     }
@@ -146,7 +146,7 @@ fn finish(named: &[String], before: &Report) -> Result<Report, String> {
         catalog(named, Some(Order::Finish(newest)))?;
     } else if before.held {
         return Err(
-            "at level 1 only the flag holds: restart the nodes without --hold-upgrade".to_owned(),
+            "at level 1 the hold is a flag: restart the nodes without --hold-upgrade".to_owned(),
         );
     }
     let what = format!("the hold has ended, but not all shards are at level {newest} yet");
@@ -245,7 +245,7 @@ impl Report {
         let (level, newest, release) = (self.level, self.newest(), &self.oldest_release);
         match (self.held, level < newest) {
             (true, true) => format!(
-                "held at level {level}: you can go back to {release}. Once all nodes run the new program, \
+                "held at level {level}: you can go back to {release}. Once all nodes run the new version, \
                  `kvorum ctl upgrade finish` raises the level to {newest}"
             ),
             (true, false) => format!(
@@ -253,7 +253,7 @@ impl Report {
                  earlier release"
             ),
             (false, true) => format!(
-                "not held: the level rises from {level} to {newest} once all nodes run the new program. \
+                "not held: the level rises from {level} to {newest} once all nodes run the new version. \
                  Until then you can go back to {release}"
             ),
             (false, false) => {

@@ -24,7 +24,7 @@ use crate::worker::serve;
 /// The commands.
 #[derive(Args)]
 #[command(
-    after_long_help = "Count the words of some files, with a worker process for each processor:\n  \
+    after_long_help = "Count the words of some files, with a worker process for each CPU:\n  \
     run --app wc --input 'books/*.txt' --output out\n  \
     sort -k2nr out/part-* | head\n\n\
     What else can be run: `apps` lists the functions of this program; any two commands that read and write \

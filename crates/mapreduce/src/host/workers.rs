@@ -82,7 +82,7 @@ impl Workers {
             )));
         }
         while self.children.len() < self.wanted as usize {
-            let program = std::env::current_exe().map_err(Error::io("find this program"))?;
+            let program = std::env::current_exe().map_err(Error::io("find this executable"))?;
             let child = Command::new(program)
                 .args(&self.recipe.prefix)
                 .arg("worker")

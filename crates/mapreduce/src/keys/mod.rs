@@ -86,7 +86,7 @@ fn look(store: &mut Store, seeds: &[String], patience: Duration) -> Result<SlotM
                     let text = format!("{seed} answers CLUSTER SLOTS with {other:?}");
                     return Err(Error::new(text));
                 }
-                Try::Elsewhere(to) => last = format!("{seed} leads to {to}"),
+                Try::Elsewhere(to) => last = format!("{seed} redirects to {to}"),
                 Try::Again(reason) => last = reason,
             }
         }
@@ -222,7 +222,7 @@ fn cover(
                 return Err(Uncovered::Refused(at, text));
             }
             Err(Try::Elsewhere(to)) => {
-                let reason = format!("{at} leads to {to}");
+                let reason = format!("{at} redirects to {to}");
                 at = to;
                 redirects += 1;
                 // Two nodes may redirect to each other until one of them learns the new owner.

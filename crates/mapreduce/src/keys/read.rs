@@ -201,7 +201,7 @@ impl Pages<'_> {
                     Try::Reply(other) => {
                         return Err(Error::new(format!("{node} answers with {other:?}")));
                     }
-                    Try::Elsewhere(to) => reason = format!("{node} leads to {to}"),
+                    Try::Elsewhere(to) => reason = format!("{node} redirects to {to}"),
                     Try::Again(text) => reason = text,
                 }
                 self.at = (self.at + 1) % self.nodes.len();
@@ -214,7 +214,7 @@ impl Pages<'_> {
                 ));
             }
             if began.elapsed() > PATIENCE {
-                return Err(Error::new(format!("no node shows the input: {reason}")));
+                return Err(Error::new(format!("no node can serve the input: {reason}")));
             }
             std::thread::sleep(super::PAUSE);
         }

@@ -235,7 +235,7 @@ pub(crate) fn read(store: &mut Store, id: &JobId) -> Result<Found> {
                 });
             };
             let place: StoredBatch = serde_json::from_slice(&value)
-                .map_err(|error| Error::new(format!("place {next} of job {id}: {error}")))?;
+                .map_err(|error| Error::new(format!("batch {next} of job {id}: {error}")))?;
             if let Some(found) = place.job {
                 (job, seal) = (Some(*found), place.seal);
             }

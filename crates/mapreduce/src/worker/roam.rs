@@ -163,7 +163,7 @@ impl Roamer<'_> {
         if self.started.contains_key(id) {
             return Ok(());
         }
-        let program = std::env::current_exe().map_err(Error::io("find this program"))?;
+        let program = std::env::current_exe().map_err(Error::io("find this executable"))?;
         // The address of this worker with any port.
         let host = self.place.rsplit_once(':').map_or("", |(host, _)| host);
         let mut command = Command::new(program);

@@ -121,7 +121,7 @@ impl Folder {
             if !may_succeed || !self.await_silence(other, seen)? && !claim.is_confirmed {
                 return Err(failed!(
                     "{place} belongs to cluster {}, whose nodes last wrote there at {}. Back up to \
-                     another place. Only if that cluster is gone for good, add --take-over: a restore \
+                     another location. Only if that cluster is gone for good, add --take-over: a restore \
                      then gives this cluster's data instead",
                     name_of(other),
                     time_of(seen.moment_ms)
@@ -155,7 +155,7 @@ impl Folder {
             let now = Self::of(self.place.clone(), None)?.activity_of(cluster);
             if now.is_some_and(|now| now.moment_ms > seen.moment_ms) {
                 return Err(failed!(
-                    "cluster {} is running and writes to {}. Back up to another place, or stop that \
+                    "cluster {} is running and writes to {}. Back up to another location, or stop that \
                      cluster first",
                     name_of(cluster),
                     self.place

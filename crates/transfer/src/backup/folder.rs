@@ -145,7 +145,7 @@ impl Backup {
             return Err(damaged(&"the checksum does not match"));
         }
         if sealed.backup["format"] != FORMAT {
-            return Err(wrong(&"a newer kvorum wrote this backup: use that program"));
+            return Err(wrong(&"a newer kvorum wrote this backup: use that version"));
         }
         let backup: Self =
             serde_json::from_value(sealed.backup).map_err(|error| damaged(&error))?;
@@ -256,7 +256,7 @@ impl Folder {
                 .filter(|_| chain.len() < self.backups.len());
             let backup = backup.ok_or_else(|| match self.damaged.get(link) {
                 Some(why) if link == name => why.clone(),
-                Some(why) => format!("{name} rests on {link}: {why}"),
+                Some(why) => format!("{name} depends on {link}: {why}"),
                 None => format!("{name} depends on {link}, which is not in {}", self.place),
             })?;
             chain.push(backup);

@@ -280,7 +280,7 @@ fn check_schedule(
         }
         return Err(failed!(
             "the last backup in {0} belongs to another cluster. If you need its data, restore it first. \
-             If cluster {1} still uses that place, give --backup-to another one. If it is gone, run \
+             If cluster {1} still uses that location, give --backup-to another one. If it is gone, run \
              'kvorum ctl backup' once with this --backup-to as --to, and with --take-over if it asks",
             folder.place,
             last.cluster_name()

@@ -147,7 +147,7 @@ impl<'a, 'c> Follower<'a, 'c> {
         }
         let (tracker, mut progress) = (
             &mut self.batch.tracker,
-            Progress::new("read the deadlines of", None),
+            Progress::new("read the TTLs of", None),
         );
         tracker.known = Some(HashSet::new());
         for database in 0..DATABASES {

@@ -32,7 +32,7 @@ use crate::transaction::Transaction;
 /// one has taken over, and that one waits three times as long.
 const LOOK: Duration = Duration::from_millis(500);
 
-const OLDER_NODES: &str = "a node runs an older program: upgrade all nodes and routers first";
+const OLDER_NODES: &str = "a node runs an older version: upgrade all nodes and routers first";
 const OVERWRITE: &str =
     "Add --replace --prune to remove all keys of the cluster and load those of the source";
 

@@ -43,7 +43,7 @@ fn put_key(
         stored.encoding.kind(),
     ) else {
         return Err(failed!(
-            "{} has a key that this program does not know",
+            "{} has a key that this version does not know",
             file.path.display()
         ));
     };

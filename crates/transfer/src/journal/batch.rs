@@ -121,7 +121,7 @@ impl Batch {
         let header: serde_json::Value =
             serde_json::from_slice(&plain).map_err(|_| damaged(&path))?;
         if header["format"] != FORMAT {
-            return Err(failed!("a newer kvorum wrote {path}: use that program"));
+            return Err(failed!("a newer kvorum wrote {path}: use that version"));
         }
         Ok(Self {
             header: serde_json::from_value(header).map_err(|_| damaged(&path))?,

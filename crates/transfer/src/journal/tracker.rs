@@ -129,7 +129,7 @@ impl<'a> Tracker<'a> {
                     .elapsed()
                     < LOST_AFTER =>
             {
-                Err("no node shows the last mark of a shard".into())
+                Err("no node can serve the last mark of a shard".into())
             }
             Err(error) if error.is_reply("ERR unknown") => Err(OLDER_NODE.into()),
             Err(error) => Err(error),

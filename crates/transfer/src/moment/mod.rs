@@ -15,7 +15,7 @@ use crate::store::number;
 use crate::target::PATIENCE;
 use crate::topology::{Connector, Shard};
 
-pub(crate) const OLDER_NODE: &str = "a node runs an older program: upgrade all nodes first";
+pub(crate) const OLDER_NODE: &str = "a node runs an older version: upgrade all nodes first";
 
 /// A pinned view, or the part of one that has some of its slots.
 #[derive(Clone, Debug, Serialize, Deserialize)]

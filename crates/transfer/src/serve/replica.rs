@@ -38,7 +38,7 @@ use crate::units::amount;
 const MARK_EVERY: Duration = Duration::from_secs(1);
 /// Redis's `repl-timeout`. A replica sends something every second, also while it loads.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-const ENDLESS: &str = "the deadlines of hash fields, which this server does not support";
+const ENDLESS: &str = "the TTLs of hash fields, which this server does not support";
 const SIMPLIFIED: &str = "the state of XADD IDMP and XNACK, which needs --for redis-8.8";
 const MODULE_KEYS: &str = "the keys that --skip-module-keys leaves out";
 const UNMATCHED: &str = "the keys and functions that --match leaves out";

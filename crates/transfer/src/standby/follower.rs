@@ -419,9 +419,9 @@ impl Term<'_, '_> {
                 let (cluster, moment_ms, keys) =
                     (other.cluster.as_deref(), other.moment_ms, other.keys);
                 format!(
-                    "another cluster has taken over the place. Here are {here}, and the place has {}. To \
-                     keep the keys here, run 'kvorum ctl standby promote'. To give them up, run 'kvorum ctl \
-                     standby follow --replace'",
+                    "another cluster has taken over the backup location. The standby has {here}, and the \
+                     location has {}. To keep the keys here, run 'kvorum ctl standby promote'. To discard \
+                     them, run 'kvorum ctl standby follow --replace'",
                     Side {
                         cluster,
                         moment_ms,
@@ -430,8 +430,8 @@ impl Term<'_, '_> {
                 )
             }
             None => format!(
-                "it has all of the journal, which ends with {here}. That cluster is down, writes no journal, \
-                 or was replaced by a new one"
+                "it has read the whole journal, which ends with {here}. That cluster is down, writes no \
+                 journal, or was replaced by a new one"
             ),
         };
         self.follower.tell(|status| status.silence = Some(text));

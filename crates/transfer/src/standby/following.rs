@@ -39,7 +39,7 @@ const UNFINISHED: &str = "'kvorum ctl standby follow' has not ended: run it agai
 
 /// Why a follower of 0.5.0 has paused by itself, and the operator's choices.
 pub(super) const RECOVERED: &str = "the source was recovered from a lost majority, so the standby may have \
-    writes that the source has lost. To keep them, run 'kvorum ctl standby promote'. To give them up, run \
+    writes that the source has lost. To keep them, run 'kvorum ctl standby promote'. To discard them, run \
     'kvorum ctl standby resume --i-accept-loss'";
 
 /// The options of [`follow`].

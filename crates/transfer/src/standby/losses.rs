@@ -65,7 +65,7 @@ impl Loss {
 /// Appends the operator's choices at a standby that has paused by itself. The command `keep` keeps its keys.
 pub(super) fn choices(loss: &str, keep: &str) -> String {
     format!(
-        "{loss}. To keep the keys here, run 'kvorum ctl standby {keep}'. To give them up, run 'kvorum ctl \
+        "{loss}. To keep the keys here, run 'kvorum ctl standby {keep}'. To discard them, run 'kvorum ctl \
          standby resume --i-accept-loss'"
     )
 }

@@ -51,7 +51,7 @@ pub(super) fn why_outdated(
     let has_gap = (last.zip(base.journal)).is_some_and(|(last, id)| id.number < last.span_start);
     Ok(has_gap.then(|| {
         format!(
-            "the newest base in {place} is {name}, and the journal has a gap behind it. Wait for the \
+            "the newest base in {place} is {name}, and the journal has a gap after it. Wait for the \
              source's new base. If the source is lost, use 'kvorum ctl restore'"
         )
     }))
@@ -134,7 +134,7 @@ pub fn test_place(
         let archive = Archive::new(folder.place.clone(), cluster.as_deref());
         if (folder.backups.values().next_back()).is_some_and(|last| last.cluster != cluster) {
             return Err(failed!(
-                "the last backup in {} belongs to another cluster: give the standby a place of its own",
+                "the last backup in {} belongs to another cluster: give the standby its own backup location",
                 folder.place
             ));
         }

@@ -39,7 +39,7 @@ const CLOCK_SKEW_MS: u64 = 1000;
 const POLL: Duration = Duration::from_millis(100);
 const NOTICE_PAUSE: Duration = Duration::from_secs(5);
 
-pub(super) const NO_STANDBY: &str = "this cluster is no standby: name the standby with --cluster";
+pub(super) const NO_STANDBY: &str = "this cluster is not a standby: name one with --cluster";
 const PAUSED: &str = "the standby is paused, so it was not promoted. Run 'kvorum ctl standby resume' first, \
     or promote without --planned to keep its present data";
 const NO_BASE: &str = "the standby has no whole copy yet, so it was not promoted. See 'kvorum ctl standby \
@@ -196,7 +196,7 @@ fn await_follower(look: &dyn Fn() -> Option<Status>) -> (Status, bool) {
     // Wait for the journal's end twice: the first may have been found before this call.
     while last.is_source_closed || ends < 2 && !is_current(&last) {
         if progressed.elapsed() > STALL || failures > FAILURES_MAX {
-            let why = last.failure.as_deref().unwrap_or("no news arrives");
+            let why = last.failure.as_deref().unwrap_or("no progress is reported");
             notice(&format!(
                 "warning: the standby may lack the end of the journal: {why}"
             ));

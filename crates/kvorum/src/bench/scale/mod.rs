@@ -58,7 +58,7 @@ pub(super) fn run(options: &ScaleOptions) -> Result<(), String> {
         .collect();
     let slice = permitted_slice(options).unwrap_or_else(|refusal| {
         notes.push(format!(
-            "The benchmark cannot limit each node's processor time, so the nodes share the \
+            "The benchmark cannot limit each node's CPU time, so the nodes share the \
              machine: {refusal}"
         ));
         None
@@ -117,7 +117,7 @@ fn overbooked(options: &ScaleOptions, slice: Option<Slice>) -> Option<String> {
     let processors = std::thread::available_parallelism().map_or(0, usize::from);
     (wanted + 1.0 > processors as f64).then(|| {
         format!(
-            "{most} nodes may use {wanted:.1} processors and the clients need one more, but the \
+            "{most} nodes may use {wanted:.1} CPUs and the clients need one more, but the \
              machine has {processors}: nodes of the largest clusters get less than their share"
         )
     })

@@ -170,7 +170,7 @@ impl ScaleOptions {
 fn part(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(part) if (0.01..=1.0).contains(&part) => Ok(part),
-        _ => Err("give a share of one processor, from 0.01 to 1".into()),
+        _ => Err("give a share of one CPU, from 0.01 to 1".into()),
     }
 }
 

@@ -66,7 +66,7 @@ impl Slices {
     pub(crate) fn new() -> Result<Self, String> {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         let (generation, root) =
-            controller(&mounts).ok_or("the processor has no control group here")?;
+            controller(&mounts).ok_or("this system has no cgroup for the CPU")?;
         let slices = Self {
             generation,
             root,

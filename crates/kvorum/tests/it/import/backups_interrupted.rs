@@ -134,7 +134,7 @@ fn a_killed_restore_keeps_clients_out_until_it_goes_on_or_is_given_up() {
             is_refused(&nodes, &[&words[..], &["--match", "*"]].concat()).contains("has not ended")
         );
         if goes_on {
-            assert!(restore(&nodes, folder, &[]).contains("1 key had passed its deadline"));
+            assert!(restore(&nodes, folder, &[]).contains("1 key had already expired"));
             assert_same(&wanted, &everything(port));
         } else {
             orders(&nodes, &["restore", "--give-up"]);

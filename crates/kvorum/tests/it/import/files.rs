@@ -353,7 +353,7 @@ fn deadlines_of_fields_and_libraries_go_to_redis_and_valkey_and_come_back() {
         let export = ["ctl", "export", "--from", &address, "--to", text(&path)];
         assert!(refused(&export).contains("such as --for redis-7.4"));
         let said = succeeds(&[&export[..], &["--for", "valkey-8"]].concat());
-        assert!(said.contains("2 hashes lose the deadlines"), "{said}");
+        assert!(said.contains("2 hashes lose the expiry"), "{said}");
         succeeds(&[&export[..], &["--for", server]].concat());
         let _server = start_server(&dir, program, port, &["--dir", text(dir.path())]);
         assert!(timed_hashes(port) == wanted, "{server}");

@@ -61,8 +61,8 @@ const WORDED: [[&str; 4]; 6] = [
         "client-output-buffer-limit",
         "such as `pubsub 64mb 16mb 60`",
         "32 MiB for subscribers",
-        "Unread output that closes a client: class, hard limit, soft limit, seconds. \
-         A size of 0 leaves only the fixed limit. The class `replica` has no effect",
+        "Limits of unread output, above which a client is disconnected: class, hard limit, soft limit, \
+         seconds. A size of 0 leaves only the fixed limit. The class `replica` has no effect",
     ],
     [
         "local-reads",
@@ -92,7 +92,7 @@ const WORDED: [[&str; 4]; 6] = [
         "pipeline-order",
         "`connection` or `key`",
         "`connection`",
-        "What keeps its order in [pipelines](../use/pipelines.md)",
+        "Whether [pipelines](../use/pipelines.md) keep their order per connection or per key",
     ],
 ];
 
@@ -118,14 +118,14 @@ const CHANGEABLE: [Changeable; 16] = [
         least: 1 << 20,
         most: None,
         otherwise: "`--background-bandwidth-min`",
-        meaning: "Bytes a second that moves get even while clients wait",
+        meaning: "Bytes a second guaranteed to slot moves, even under load",
     },
     Changeable {
         name: "busy-reply-threshold",
         least: 0,
         most: None,
         otherwise: "5000",
-        meaning: "Accepted, without effect: no client is told `BUSY`",
+        meaning: "Accepted, without effect: no client receives `BUSY`",
     },
     Changeable {
         name: "lua-time-limit",

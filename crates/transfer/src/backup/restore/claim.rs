@@ -32,7 +32,7 @@ const LEASE: Duration = Duration::from_secs(1);
 const RENEWAL_PAUSE: Duration = Duration::from_millis(250);
 const POLL: Duration = Duration::from_millis(10);
 
-pub(super) const LOST: &str = "another 'kvorum ctl restore' has taken over or given up this restore, \
+pub(super) const LOST: &str = "another 'kvorum ctl restore' has taken over or abandoned this restore, \
      so this command has stopped. The output of the other command says what the cluster has now";
 
 /// A restore command's exclusive right to write: its token, and the phase of the restore.

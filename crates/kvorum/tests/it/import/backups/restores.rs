@@ -257,7 +257,7 @@ fn a_second_command_stops_a_running_restore_and_no_key_of_a_client_is_lost() {
         signal("-CONT", first.child.id());
         let (is_done, said) = end_of(first);
         assert!(
-            !is_done && said.contains("has taken over or given up"),
+            !is_done && said.contains("has taken over or abandoned"),
             "{said}"
         );
         assert!(say(client, "DBSIZE").starts_with("LOADING "));

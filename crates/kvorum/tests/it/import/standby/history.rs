@@ -194,7 +194,7 @@ fn a_standby_names_the_cluster_that_has_taken_over_its_place() {
     drop(nodes);
     wait_for_status(
         &standby[0].http(),
-        &["LATE", "has all of the journal", &here],
+        &["LATE", "read the whole journal", &here],
     );
     let rebuilt = one_node(&dirs[2], 1);
     write(&rebuilt[0], 1, 20);
@@ -202,6 +202,6 @@ fn a_standby_names_the_cluster_that_has_taken_over_its_place() {
     let there = format!("20 keys of cluster {}", id_of(&rebuilt));
     wait_for_status(
         &standby[0].http(),
-        &["has taken over the place", &here, &there],
+        &["over the backup location", &here, &there],
     );
 }

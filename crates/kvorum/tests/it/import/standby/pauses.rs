@@ -66,7 +66,7 @@ fn a_pause_lasts_through_a_restart_and_a_promotion() {
     let nodes = source(&dir, 1, folder, &[]);
     let mut standby = standby_of(&other_dir, 1, folder);
     for verb in ["pause", "resume"] {
-        assert_has(&is_refused(&nodes, &["standby", verb]), "is no standby");
+        assert_has(&is_refused(&nodes, &["standby", verb]), "not a standby");
         for _ in 0..2 {
             orders(&standby, &["standby", verb]);
         }
