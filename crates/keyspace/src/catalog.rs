@@ -30,12 +30,17 @@ pub const SETTING_ROW: u8 = b's';
 pub const USER_ROW: u8 = b'u';
 /// Name prefix of a search index's definition or alias.
 pub const INDEX_ROW: u8 = b'i';
+/// A dictionary of FT.DICTADD.
+pub const DICTIONARY_ROW: u8 = b'd';
 /// Name prefix of the bookkeeping rows of backups and restores. These rows are never backed up.
 pub const BACKUP_ROW: u8 = b'b';
 
 /// Returns true if the row is of a kind that front ends write: a setting, a user or an index.
 pub fn is_of_front_ends(name: &[u8]) -> bool {
-    matches!(name, [SETTING_ROW | USER_ROW | INDEX_ROW, ..])
+    matches!(
+        name,
+        [SETTING_ROW | USER_ROW | INDEX_ROW | DICTIONARY_ROW, ..]
+    )
 }
 
 /// Iterates over the rows of one kind, with the kind byte stripped from their names.
@@ -124,6 +129,7 @@ pub struct Catalog {
     is_closed: bool,
     is_standby: bool,
     has_indexes: bool,
+    has_dictionaries: bool,
 }
 
 impl Catalog {
@@ -144,6 +150,7 @@ impl Catalog {
             is_closed: rows.contains_key(CLOSED_ROW),
             is_standby: rows.contains_key(STANDBY_ROW),
             has_indexes: rows.keys().any(|name| name.starts_with(&[INDEX_ROW])),
+            has_dictionaries: rows.keys().any(|name| name.starts_with(&[DICTIONARY_ROW])),
             version,
             rows,
             encoded,
@@ -194,6 +201,12 @@ impl Catalog {
     #[inline]
     pub fn has_indexes(&self) -> bool {
         self.has_indexes
+    }
+
+    /// Whether the catalog has an [`INDEX_ROW`] or a [`DICTIONARY_ROW`].
+    #[inline]
+    pub fn has_search_rows(&self) -> bool {
+        self.has_indexes || self.has_dictionaries
     }
 
     /// Returns the counter value of the first session since the last restore, or 0 if there was no restore.

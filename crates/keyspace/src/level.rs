@@ -101,6 +101,8 @@ pub enum Rule {
     SmallScanPages,
     /// KEYS, SCAN and RANDOMKEY in a script or transaction skip the slots without keys of their database.
     ListingSkipsSlots,
+    /// The catalog may hold synonyms and dictionaries. Shards serve FT.GET, FT.SPELLCHECK and BM25STD.NORM.
+    Synonyms,
 }
 
 impl Rule {
@@ -145,7 +147,8 @@ impl Rule {
             | Self::IdleIndex
             | Self::TrimBySize
             | Self::SmallScanPages
-            | Self::ListingSkipsSlots => 6,
+            | Self::ListingSkipsSlots
+            | Self::Synonyms => 6,
         };
         level >= since
     }

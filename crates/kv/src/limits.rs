@@ -281,6 +281,9 @@ pub(crate) const FILTER_ITEMS_AT_ONCE: usize = 256;
 /// The most search indexes and aliases in a cluster. Each change of the catalog examines all of them.
 pub const INDEXES_MAX: usize = 1024;
 
+/// The dictionaries of FT.DICTADD. Each is a row, and every change of the catalog copies all rows.
+pub const DICTIONARIES_MAX: usize = 1024;
+
 /// With more dirty (not yet indexed) keys than this, indexing precedes the next writes. Searches scan these
 /// keys.
 pub(crate) const DIRTY_KEYS_FEW: usize = 128;

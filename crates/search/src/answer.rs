@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 
 use kvorum_resp::{Replies, Version};
 
+use crate::addition::OPTION_FIELDS;
 use crate::batch::Batch;
 use crate::error::check_limit;
 use crate::limits::{NAMES_BYTES_MAX, PAGE_NAMES_BYTES};
@@ -23,7 +24,7 @@ pub struct Answer {
     rows: Vec<Row>,
     layout: Layout,
     format: Format,
-    /// The reply of FT.INFO, which has no rows.
+    /// The reply of FT.INFO or FT.SPELLCHECK, which have no rows.
     report: Option<Box<Report>>,
     /// The rows by vector of FT.HYBRID with WITHCURSOR.
     second_list: Option<Box<Table>>,
@@ -107,6 +108,11 @@ impl Answer {
         self.layout.total
     }
 
+    /// Returns the last value of the first row, as a number.
+    pub(crate) fn last_number(&self) -> Option<f64> {
+        self.rows.first()?.values.last()?.to_number()
+    }
+
     pub(crate) fn with_total(mut self, total: u64) -> Self {
         self.layout.total = total;
         self
@@ -141,12 +147,20 @@ impl Answer {
             Format::Search(format) => self.layout.reply_rows(&self.rows, Some(format), replies),
             Format::Aggregate(_) => self.layout.reply_rows(&self.rows, None, replies),
             Format::Hybrid(_) => self.reply_hybrid(replies),
-            Format::Info => self.report.iter().for_each(|report| report.reply(replies)),
+            Format::Info | Format::Spelling => {
+                self.report.iter().for_each(|report| report.reply(replies))
+            }
             Format::TagValues => {
                 replies.set(self.rows.len());
                 self.rows
                     .iter()
                     .for_each(|row| row.values[0].reply(replies));
+            }
+            Format::Documents { is_list } => {
+                if is_list {
+                    replies.array(self.rows.len());
+                }
+                self.rows.iter().for_each(|row| reply_fields(row, replies));
             }
             Format::Keys => Report::texts(self.keys()).reply(replies),
         }
@@ -367,6 +381,24 @@ impl Layout {
             replies.bulk(name);
             value.reply(replies);
         }
+    }
+}
+
+/// Writes one document of FT.GET. As in Redis, the fields are a flat list, and an empty value is a null.
+fn reply_fields(row: &Row, replies: &mut Replies<'_>) {
+    let Some(content) = row.values.first() else {
+        return replies.null();
+    };
+    let fields = Vec::from_iter(content.elements().chunks(2).filter_map(|pair| match pair {
+        [Value::Text(name), Value::Text(value)] if !OPTION_FIELDS.contains(&&name[..]) => {
+            Some((name, value))
+        }
+        _ => None,
+    }));
+    replies.array(2 * fields.len());
+    for (name, value) in fields {
+        replies.bulk(name);
+        replies.bulk_or_null(Some(&value[..]).filter(|value| !value.is_empty()));
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A search that ranks text has two phases. The first counts documents and words, so that in the second all
 //! shards score with the same statistics. Shards keep nothing between phases, so slots may move meanwhile.
+//! BM25STD.NORM adds a phase between the two, which finds the best score.
 //!
 //! A page far down in the results takes two searches: one finds its keys, and one loads only those.
 
@@ -26,6 +27,8 @@ pub struct Coordinator {
     /// The sums so far, during a counting phase.
     counts: Option<Counts>,
     deep_page: Option<DeepPage>,
+    /// For BM25STD.NORM, the client's plan, while `plan` finds the best score.
+    normalized: Option<Plan>,
 }
 
 #[derive(Debug)]
@@ -50,6 +53,7 @@ impl Coordinator {
     /// Parses and plans the arguments behind the name of the index.
     pub fn new(command: Command, words: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
         let mut coordinator = Self::direct(command, words, definition)?;
+        // The search for the keys of one page would have another best score, so BM25STD.NORM is never deep.
         if coordinator.plan.is_deep {
             let words = words.iter().map(|word| word.to_vec()).collect();
             coordinator.search_page(DeepPage {
@@ -72,13 +76,29 @@ impl Coordinator {
         let counts = plan
             .needs_counts()
             .then(|| Counts::new(plan.empty_statistics()));
+        let mut normalized = None;
+        if plan.is_normalized() {
+            let best = Plan::new(command, &words, &definition)?.for_best_score(&definition)?;
+            normalized = Some(mem::replace(&mut plan, best));
+        }
         Ok(Self {
             definition,
             plan,
             request: request::encode(command, &words),
             counts,
             deep_page: None,
+            normalized,
         })
+    }
+
+    /// Whether the search scores by BM25STD.NORM. Valid before the first phase ends.
+    pub fn is_normalized(&self) -> bool {
+        self.normalized.is_some()
+    }
+
+    /// Reads the dictionaries that FT.SPELLCHECK names. `find` returns no bytes for an unknown name.
+    pub fn read_dictionaries<'a>(&mut self, find: impl Fn(&[u8]) -> &'a [u8]) -> Result<()> {
+        (self.plan.spelling.as_mut()).map_or(Ok(()), |spelling| spelling.read_dictionaries(find))
     }
 
     /// The bytes for [`ShardSearch::begin`](crate::ShardSearch::begin) in this phase.
@@ -126,6 +146,13 @@ impl Coordinator {
             ))),
             (Some(counts), _) => {
                 counts.statistics.encode(&mut self.request);
+                self.plan.follow_counts(&counts.statistics);
+                Ok(Next::Again)
+            }
+            (None, _) if let Some(normalized) = self.normalized.take() => {
+                let best = self.answer()?.last_number().unwrap_or(0.0);
+                self.request.extend(best.to_le_bytes());
+                self.plan = normalized;
                 Ok(Next::Again)
             }
             (None, _) => self.end_search(),
@@ -196,7 +223,14 @@ impl Coordinator {
             (Some(fusion), _) => (fusion.fuse(tables), None),
             (None, _) => (tables.next().expect("no phase after the answer"), None),
         };
-        Answer::of_table(table.pass_through(stages)?, columns, format)
+        let mut table = table.pass_through(stages)?;
+        if let Some(spelling) = &self.plan.spelling {
+            return spelling.report(&table.rows).map(Answer::of_report);
+        }
+        if let Format::Documents { .. } = format {
+            table = table.in_order_of(&self.plan.requested)?;
+        }
+        Answer::of_table(table, columns, format)
             .with_second_list(by_vector)
             .check_names()
     }

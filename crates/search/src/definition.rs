@@ -12,6 +12,7 @@ use kvorum_json::Path;
 use kvorum_keyspace::collection::Kind;
 
 use crate::error::{Error, Result, check_limit};
+use crate::lexicon::Synonyms;
 use crate::limits::{DEFINITION_BYTES_MAX, FIELDS_MAX, PATH_UNITS_MAX};
 use crate::pipeline::Filter;
 use crate::report::Report;
@@ -48,6 +49,8 @@ pub struct Definition {
     /// Options that only tune Redis's memory. FT.INFO repeats them.
     hints: BTreeSet<String>,
     fields: Vec<Field>,
+    /// The groups of FT.SYNUPDATE. They affect only queries, and are not among `words`.
+    synonyms: Synonyms,
 }
 
 impl Definition {
@@ -66,6 +69,7 @@ impl Definition {
             stopwords: None,
             hints: BTreeSet::new(),
             fields: Vec::new(),
+            synonyms: Synonyms::default(),
         };
         let mut words = Words::new(words);
         words.value_of("FT.CREATE")?;
@@ -94,7 +98,19 @@ impl Definition {
         if !words.has(1) || last.parse_option(&mut words)? {
             return Err(bad_arguments("ADD"));
         }
-        Self::parse(&[&slices(&self.words), words.rest()].concat())
+        let altered = Self::parse(&[&slices(&self.words), words.rest()].concat())?;
+        Ok(altered.with_synonyms(self.synonyms.clone()))
+    }
+
+    /// Replaces the synonyms. An existing [`Index`](crate::Index) stays valid.
+    #[must_use]
+    pub fn with_synonyms(self, synonyms: Synonyms) -> Self {
+        Self { synonyms, ..self }
+    }
+
+    /// The synonym groups, which expand the words of queries.
+    pub fn synonyms(&self) -> &Synonyms {
+        &self.synonyms
     }
 
     /// The words for [`Self::parse`] that a reply of Redis to FT.INFO, in RESP2, describes.

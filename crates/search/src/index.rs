@@ -31,6 +31,7 @@ use roaring::RoaringBitmap;
 
 use crate::definition::{Definition, FieldId};
 use crate::document::{Document, Extracted};
+use crate::lexicon::Synonyms;
 use crate::stored::{Content, Stored};
 pub(crate) use columns::Column;
 use columns::{Codes, Columns};
@@ -115,6 +116,12 @@ impl Index {
     /// The definition that the index follows.
     pub fn definition(&self) -> &Arc<Definition> {
         &self.current.definition
+    }
+
+    /// Replaces the synonyms for the searches that begin from now on.
+    pub fn set_synonyms(&mut self, synonyms: Synonyms) {
+        let definition = Definition::clone(self.definition());
+        self.current.definition = definition.with_synonyms(synonyms).into();
     }
 
     /// Replaces a key's document, or removes it if the key is none now. Returns the work.

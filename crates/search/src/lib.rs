@@ -22,17 +22,19 @@
 //! | `fuzzing` | the fuzz target |
 //! | `coordinator`, `shard` | a search at the front end, and at a shard |
 //! | `answer`, `explain`, `request`, `counts` | replies; FT.EXPLAIN; messages; the sums of a counting phase |
-//! | `plan` | the arguments of commands |
+//! | `plan`, `addition` | the arguments of commands; FT.ADD |
 //! | `markup` | HIGHLIGHT and SUMMARIZE |
 //! | `pipeline`, `index` | sorting, grouping and expressions; the inverted index |
 //! | `query` | the query language, and its meaning for one document |
 //! | `document` | the record of a key's searchable fields |
 //! | `stored` | reading hashes and JSON |
 //! | `definition` | schemas |
+//! | `lexicon` | synonyms and dictionaries |
 //! | `text`, `geo`, `value` | words and patterns; places; the values of rows |
 //! | `syntax` | cursors for parsers |
 //! | `error`, `report`, `budget`, `limits` | the ground |
 
+mod addition;
 mod answer;
 mod batch;
 mod budget;
@@ -45,6 +47,7 @@ mod explain;
 mod fuzzing;
 mod geo;
 mod index;
+mod lexicon;
 pub mod limits;
 mod markup;
 mod pipeline;
@@ -58,6 +61,7 @@ mod syntax;
 mod text;
 mod value;
 
+pub use addition::script_of_add;
 pub use answer::{Answer, Cursor};
 pub use coordinator::{Coordinator, Next};
 pub use definition::Definition;
@@ -65,6 +69,7 @@ pub use error::Error;
 pub use explain::explain;
 pub use fuzzing::fuzz;
 pub use index::{Garbage, Index};
+pub use lexicon::{Synonyms, blocks_in, edit_dictionary};
 pub use plan::Command;
 pub use shard::ShardSearch;
 pub use stored::Stored;

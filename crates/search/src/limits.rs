@@ -34,6 +34,15 @@ pub const PATTERN_BYTES_MAX: usize = 256;
 /// Edits that a fuzzy term allows, as in Redis.
 pub const EDITS_MAX: usize = 3;
 
+/// The greatest DISTANCE of FT.SPELLCHECK, as in Redis.
+pub const SPELLING_EDITS_MAX: usize = 4;
+
+/// Bytes of the synonyms of one index. Every replica decodes them in one step after each change.
+pub const SYNONYM_BYTES_MAX: usize = 256 * 1024;
+
+/// Bytes of one dictionary. A front end rewrites it in one step for each change.
+pub const DICTIONARY_BYTES_MAX: usize = 512 * 1024;
+
 /// Columns of a row, and keys of a sort. Names are resolved by linear search.
 pub const COLUMNS_MAX: usize = 1024;
 

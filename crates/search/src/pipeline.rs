@@ -14,7 +14,7 @@ mod shortcuts;
 mod sort;
 mod sum;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use kvorum_base::Reader;
@@ -397,6 +397,19 @@ impl Table {
             total: rows.len() as u64,
             rows,
         }
+    }
+
+    /// Returns one row for each of `keys`, which may repeat. The row of a missing key has no values.
+    pub(crate) fn in_order_of(self, keys: &[Vec<u8>]) -> Result<Self> {
+        let by_key = BTreeMap::from_iter(self.rows.iter().map(|row| (&row.key, row)));
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for key in keys {
+            let row = (by_key.get(key)).map_or_else(|| Row::of_nulls(0), |row| Row::clone(row));
+            bytes += row.memory_bytes();
+            check_memory(bytes)?;
+            rows.push(row);
+        }
+        Ok(Self::of(rows))
     }
 
     pub(crate) fn pass_through(mut self, stages: Vec<Stage>) -> Result<Self> {

@@ -10,18 +10,22 @@ mod aggregate;
 mod hybrid;
 mod options;
 mod search;
+mod spelling;
 
 use std::num::NonZeroUsize;
 
+use kvorum_keyspace::collection::Kind;
+
 use crate::definition::{Definition, FieldType};
 use crate::error::{Error, Result, check_limit};
-use crate::limits::{CURSOR_IDLE_MS_MAX, KEYS_MAX, REQUEST_BYTES_MAX};
+use crate::limits::{CLAUSES_MAX, CURSOR_IDLE_MS_MAX, KEYS_MAX, REQUEST_BYTES_MAX};
 use crate::markup::Markup;
-use crate::pipeline::{Builder, Clause, GroupClause, Pipeline, SortKey, Source, Stage};
-use crate::query::{Parameters, Query, Scorer, Statistics};
+use crate::pipeline::{Builder, Clause, GroupClause, Pipeline, Sort, SortKey, Source, Stage};
+use crate::query::{Node, Parameters, Query, Scorer, Statistics};
 use crate::syntax::{Grammar, Words};
 pub(crate) use hybrid::Fusion;
 use options::Options;
+use spelling::Spelling;
 
 /// The rows of FT.SEARCH and FT.HYBRID without LIMIT.
 const DEFAULT_LIMIT: usize = 10;
@@ -41,6 +45,12 @@ pub enum Command {
     Info = 4,
     /// Up to [`KEYS_MAX`] keys of documents, for FT.DROPINDEX with DD.
     Keys = 5,
+    /// FT.GET.
+    Get = 6,
+    /// FT.MGET.
+    GetMany = 7,
+    /// FT.SPELLCHECK.
+    Spellcheck = 8,
 }
 
 #[derive(Debug)]
@@ -57,6 +67,9 @@ pub(crate) struct Plan {
     pub(crate) loads_arrays: bool,
     /// Whether the shards would load the content of many rows that LIMIT skips.
     pub(crate) is_deep: bool,
+    /// The keys of FT.GET or FT.MGET, in the order of the reply.
+    pub(crate) requested: Vec<Vec<u8>>,
+    pub(crate) spelling: Option<Box<Spelling>>,
 }
 
 #[derive(Debug)]
@@ -75,6 +88,11 @@ pub(crate) enum Format {
     TagValues,
     Info,
     Keys,
+    /// The reply of FT.MGET if `is_list`, and else of FT.GET.
+    Documents {
+        is_list: bool,
+    },
+    Spelling,
 }
 
 /// The parts of each document that FT.SEARCH replies besides its key.
@@ -95,13 +113,16 @@ pub(crate) struct CursorOptions {
 }
 
 impl Command {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Search,
         Self::Aggregate,
         Self::Hybrid,
         Self::TagValues,
         Self::Info,
         Self::Keys,
+        Self::Get,
+        Self::GetMany,
+        Self::Spellcheck,
     ];
 }
 
@@ -139,6 +160,10 @@ impl Plan {
             Command::Search => return search::plan(words, definition),
             Command::Aggregate => return aggregate::plan(words, definition),
             Command::Hybrid => return hybrid::plan(words, definition),
+            Command::Spellcheck => return spelling::plan(words, definition),
+            Command::Get | Command::GetMany => {
+                return Self::of_keys(words.rest(), command == Command::GetMany, definition);
+            }
             Command::TagValues => {
                 group_by_tag(words.value_of("FT.TAGVALS")?, definition, &mut builder)?;
                 Format::TagValues
@@ -164,9 +189,35 @@ impl Plan {
     /// Whether a first phase must count documents and words.
     pub(crate) fn needs_counts(&self) -> bool {
         let first = &self.branches[0];
-        matches!(self.format, Format::Info)
+        matches!(self.format, Format::Info | Format::Spelling)
+            || self.is_normalized()
             || self.markup.as_ref().is_some_and(Markup::needs_counts)
             || first.scorer.is_some() && !first.query.terms.is_empty()
+    }
+
+    /// Whether the scorer is BM25STD.NORM, which needs the plan of [`Self::for_best_score`] to run first.
+    pub(crate) fn is_normalized(&self) -> bool {
+        self.branches[0].scorer == Some(Scorer::Bm25Normalized)
+    }
+
+    /// Returns a plan whose only row ends with the highest BM25STD among the matches of this plan.
+    pub(crate) fn for_best_score(mut self, definition: &Definition) -> Result<Self> {
+        let (query, mut builder) = (self.branches.swap_remove(0).query, Builder::new(definition));
+        add_distances(&query, &mut builder, false)?;
+        let score = builder.columns().add_hidden(b"", Source::Score)?;
+        builder.sort(Sort::by([SortKey::descending(score)]).limited(0, 1));
+        let (format, options) = (Format::Aggregate(None), Options::new(2));
+        Ok(Self {
+            timeout_ms: self.timeout_ms,
+            ..Self::of_query(query, Some(Scorer::Bm25), builder.build(), format, &options)
+        })
+    }
+
+    /// Adapts the plan to the result of the counting phase.
+    pub(crate) fn follow_counts(&mut self, statistics: &Statistics) {
+        if let Some(spelling) = &mut self.spelling {
+            spelling.seek_misspelled(&mut self.branches[0].query, statistics);
+        }
     }
 
     /// Whether the words of documents matter.
@@ -178,6 +229,24 @@ impl Plan {
 
     pub(crate) fn empty_statistics(&self) -> Statistics {
         Statistics::new(self.branches[0].query.terms.len())
+    }
+
+    /// Plans FT.GET or FT.MGET. As in Redis, a JSON document yields no fields.
+    fn of_keys(keys: &[&[u8]], is_list: bool, definition: &Definition) -> Result<Self> {
+        check_limit(keys.len(), CLAUSES_MAX, "keys")?;
+        let requested = Vec::from_iter(keys.iter().map(|key| key.to_vec()));
+        let (options, mut builder) = (Options::new(2), Builder::new(definition));
+        let mut query = options.query(b"*", definition)?;
+        query.root = Node::Keys(requested.iter().cloned().collect());
+        match definition.kind() {
+            Kind::Json => _ = builder.columns().add_hidden(b"", Source::Computed)?,
+            _ => builder.columns().load_all()?,
+        }
+        let format = Format::Documents { is_list };
+        Ok(Self {
+            requested,
+            ..Self::of_query(query, None, builder.build(), format, &options)
+        })
     }
 
     /// The pipeline must begin with the columns of [`add_distances`].
@@ -219,6 +288,8 @@ impl Plan {
             timeout_ms: options.timeout_ms,
             loads_arrays: options.syntax.dialect >= 3,
             is_deep: false,
+            requested: Vec::new(),
+            spelling: None,
         }
     }
 }
@@ -242,8 +313,15 @@ fn group_by_tag(name: &[u8], definition: &Definition, builder: &mut Builder<'_>)
     if definition.fields()[field].kind() != FieldType::Tag {
         return Err(Error::about("Not a tag field:", name));
     }
-    builder.columns().add_hidden(b"tag", Source::Tags(field))?;
-    // Documents without tags would form the group of null.
-    builder.add(&Clause::Filter(b"@tag"), &Parameters::default())?;
-    builder.group(&GroupClause::parse(&mut Words::new(&[b"1", b"tag"]))?)
+    group_by(Source::Tags(field), &[], builder)
+}
+
+/// Groups the documents by each item of a list. `reducers` has the syntax of GROUPBY.
+fn group_by(list: Source, reducers: &[&str], builder: &mut Builder<'_>) -> Result<()> {
+    builder.columns().add_hidden(b"item", list)?;
+    // Documents with an empty list would form the group of null.
+    builder.add(&Clause::Filter(b"@item"), &Parameters::default())?;
+    let words = ["1", "item"].iter().chain(reducers);
+    let words = Vec::from_iter(words.map(|word| word.as_bytes()));
+    builder.group(&GroupClause::parse(&mut Words::new(&words))?)
 }

@@ -24,7 +24,7 @@ use crate::syntax::{Grammar, Words};
 use crate::text::{Language, Pattern};
 pub(crate) use ceiling::Ceiling;
 pub(crate) use fields::range;
-pub(crate) use matcher::{Frequencies, Matcher, Vectors};
+pub(crate) use matcher::{Frequencies, Matcher, NearWord, Vectors};
 pub(crate) use parser::Parser;
 pub(crate) use probe::Probe;
 pub(crate) use score::{Scorer, Statistics, highest_frequency};

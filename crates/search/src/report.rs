@@ -1,4 +1,5 @@
 //! The reply of FT.INFO as a tree, so that each part of an index describes itself once for RESP2 and RESP3.
+//! The reply of FT.SPELLCHECK, which has no rows either, is a report too.
 
 use kvorum_resp::{Replies, Version};
 
@@ -11,6 +12,15 @@ pub(crate) enum Report {
     Map(Vec<(&'static str, Report)>),
     /// A map with flags. RESP3 lists them under `flags`, and RESP2 appends them.
     Flagged(Vec<(&'static str, Report)>, Vec<&'static str>),
+    Corrections(Vec<Correction>),
+}
+
+/// A misspelled word in the reply of FT.SPELLCHECK.
+#[derive(Debug)]
+pub(crate) struct Correction {
+    pub(crate) word: Vec<u8>,
+    /// The scores and the suggested words, the best first.
+    pub(crate) suggestions: Vec<(f64, Vec<u8>)>,
 }
 
 impl Report {
@@ -44,6 +54,38 @@ impl Report {
                 replies.map(entries.len() + 1);
                 reply_entries(entries, replies);
                 reply_entries(&[("flags", Self::texts(flags))], replies);
+            }
+            Self::Corrections(all) => replies.by_version(|version, replies| {
+                if version == Version::Resp2 {
+                    replies.array(all.len());
+                } else {
+                    replies.map(1);
+                    replies.simple("results");
+                    replies.map(all.len());
+                }
+                all.iter().for_each(|one| one.reply(version, replies));
+            }),
+        }
+    }
+}
+
+impl Correction {
+    fn reply(&self, version: Version, replies: &mut Replies<'_>) {
+        if version == Version::Resp2 {
+            replies.array(3);
+            replies.simple("TERM");
+        }
+        replies.bulk(&self.word);
+        replies.array(self.suggestions.len());
+        for (score, word) in &self.suggestions {
+            if version == Version::Resp2 {
+                replies.array(2);
+                replies.double(*score);
+                replies.bulk(word);
+            } else {
+                replies.map(1);
+                replies.bulk(word);
+                replies.double(*score);
             }
         }
     }

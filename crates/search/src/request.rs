@@ -6,6 +6,7 @@
 //! | command 1 | the number of the [`Command`] |
 //! | varint count, blocks | the client's words behind the name of the index |
 //! | the rest | in a second phase, the summed statistics; else nothing |
+//! | best score 8 | only in the third phase of BM25STD.NORM |
 //!
 //! A partial result is the version, and then either the counts, or a block for each branch of the plan.
 //! Such a block has the number of matches, and the rows or groups of the shard.
@@ -43,13 +44,20 @@ pub(crate) fn decode(
     let words: Vec<&[u8]> = (0..count)
         .map(|_| reader.block("word"))
         .collect::<Result<_, _>>()?;
-    let plan = Plan::new(command, &words, definition)?;
+    let mut plan = Plan::new(command, &words, definition)?;
     let mut statistics = plan.empty_statistics();
     if plan.needs_counts() {
         if reader.is_empty() {
             return Ok((plan, None));
         }
         statistics.merge(&mut reader)?;
+        plan.follow_counts(&statistics);
+    }
+    if plan.is_normalized() && reader.is_empty() {
+        plan = plan.for_best_score(definition)?;
+    } else if plan.is_normalized() {
+        let best = f64::from_bits(reader.u64("best score")?);
+        statistics.best_score = Some(best).filter(|best| *best > 0.0);
     }
     reader.end("request")?;
     Ok((plan, Some(statistics)))

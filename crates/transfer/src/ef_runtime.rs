@@ -56,13 +56,15 @@ impl Import {
         given: &[EfRuntime],
     ) -> Result<()> {
         for index in given.iter().filter_map(|one| one.index.as_ref()) {
-            if (indexes.0.get(index.as_bytes())).is_none_or(|words| graphs(words).is_empty()) {
+            if (indexes.definitions.get(index.as_bytes()))
+                .is_none_or(|words| graphs(words).is_empty())
+            {
                 return Err(failed!(
                     "--ef-runtime names {index}, which is not an index with an HNSW field: see FT._LIST"
                 ));
             }
         }
-        for (index, words) in &mut indexes.0 {
+        for (index, words) in &mut indexes.definitions {
             let there = self.index_in_target(index).await?.unwrap_or_default();
             // Go backwards, so that an insertion shifts no position that is still needed.
             for graph in graphs(words).into_iter().rev() {
@@ -85,7 +87,7 @@ impl Import {
         let mut indexes = Indexes::default();
         for name in texts(&self.target.read(b"", &[b"FT._LIST"]).await?) {
             let words = self.index_in_target(&name).await?;
-            indexes.0.extend(words.map(|words| (name, words)));
+            indexes.definitions.extend(words.map(|words| (name, words)));
         }
         self.complete_indexes(&mut indexes, given).await?;
         self.copy_indexes(&indexes, false).await?;

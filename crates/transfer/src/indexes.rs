@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::thread::sleep;
 
 use kvorum_client::reply_text;
-use kvorum_kv::catalog::INDEX_ROW;
-use kvorum_kv::limits::INDEXES_MAX;
+use kvorum_kv::catalog::{DICTIONARY_ROW, INDEX_ROW, rows_of};
+use kvorum_kv::limits::{DICTIONARIES_MAX, INDEXES_MAX};
 use kvorum_kv::search::{DATABASE, Definition, rows};
+use kvorum_resp::answer::Elements;
 
 use crate::backup::restore::{Options, SPREAD};
 use crate::error::{Result, failed};
@@ -25,9 +26,14 @@ pub(crate) const IN_FILES: &str = "modules have search indexes, which are not re
     again, or import from the running server";
 const NOT_COPIED: &str = "search indexes are not copied";
 
-/// The arguments of FT.CREATE, by index name.
+/// The search indexes of a server, by name.
 #[derive(Default)]
-pub(crate) struct Indexes(pub(crate) BTreeMap<Vec<u8>, Words>);
+pub(crate) struct Indexes {
+    /// The arguments of FT.CREATE.
+    pub(crate) definitions: BTreeMap<Vec<u8>, Words>,
+    /// The words of each synonym group.
+    synonyms: BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Words>>,
+}
 
 impl Indexes {
     /// Adds the index definitions of a server. One without a search module has none.
@@ -38,7 +44,18 @@ impl Indexes {
         }
         for name in texts(&listed) {
             match Definition::words_of_info(&source.reply_to(&[b"FT.INFO", &name]).await?) {
-                Ok(words) => drop(self.0.insert(name, words)),
+                Ok(words) => {
+                    let dump = source.reply_to(&[b"FT.SYNDUMP", &name]).await?;
+                    if dump.starts_with(b"-NOPERM") {
+                        notice(&format!(
+                            "warning: synonyms are not copied: {}",
+                            reply_text(&dump)
+                        ));
+                    }
+                    self.synonyms
+                        .insert(name.clone(), groups_in(&dump).unwrap_or_default());
+                    self.definitions.insert(name, words);
+                }
                 Err(why) => {
                     report
                         .leave_out_once(NOT_COPIED, format!("{}: {}", name_of(&name), why.text()));
@@ -47,6 +64,19 @@ impl Indexes {
         }
         Ok(())
     }
+}
+
+/// Returns the words of each group in a reply to FT.SYNDUMP, which lists the groups of each word.
+fn groups_in(dump: &[u8]) -> Option<BTreeMap<Vec<u8>, Words>> {
+    let (mut elements, mut groups) = (Elements::new(dump), BTreeMap::<_, Words>::new());
+    for _ in 0..elements.array()? / 2 {
+        let word = elements.text()?;
+        for _ in 0..elements.array()? {
+            let members = groups.entry(elements.text()?.to_vec()).or_default();
+            members.push(word.to_vec());
+        }
+    }
+    Some(groups)
 }
 
 /// Translates an index command of a replication stream for the cluster; `None` for other commands.
@@ -65,6 +95,7 @@ pub(crate) fn replicated(command: &[&[u8]]) -> Option<Words> {
         // The stream has its own DEL for each document that is dropped with its index.
         b"DROP" | b"DROPINDEX" => (&b"DROPINDEX"[..], rest.get(..1)?),
         verb @ (b"CREATE" | b"ALTER" | b"ALIASADD" | b"ALIASUPDATE" | b"ALIASDEL") => (verb, rest),
+        verb @ (b"SYNUPDATE" | b"DICTADD" | b"DICTDEL") => (verb, rest),
         _ => return None,
     };
     Some(
@@ -79,9 +110,12 @@ impl Import {
     /// Defines indexes in the cluster. An existing one with another definition ends the import before any key
     /// is copied, unless the import replaces or `skips`.
     pub(crate) async fn copy_indexes(&mut self, indexes: &Indexes, skips: bool) -> Result<()> {
-        for (name, words) in &indexes.0 {
+        for (name, words) in &indexes.definitions {
             match self.index_in_target(name).await? {
-                Some(there) if there == *words => continue,
+                Some(there) if there == *words => {
+                    self.copy_synonyms(name, indexes).await?;
+                    continue;
+                }
                 Some(_) if self.replaces => {
                     drop(self.target.read(b"", &[b"FT.DROPINDEX", name]).await?);
                 }
@@ -104,8 +138,23 @@ impl Import {
             let reply = self.target.read(b"", &Vec::from_iter(create)).await?;
             // A retried request may have failed on the index that its first attempt created.
             match self.index_in_target(name).await? {
-                Some(_) => self.report.indexes += 1,
+                Some(_) => {
+                    self.report.indexes += 1;
+                    self.copy_synonyms(name, indexes).await?;
+                }
                 None => drop(self.report.refused.insert(shown(name), reply_text(&reply))),
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_synonyms(&mut self, name: &[u8], indexes: &Indexes) -> Result<()> {
+        for (group, words) in indexes.synonyms.get(name).into_iter().flatten() {
+            let head = [b"FT.SYNUPDATE", name, group, b"SKIPINITIALSCAN"].into_iter();
+            let update = Vec::from_iter(head.chain(words.iter().map(Vec::as_slice)));
+            let reply = self.target.read(b"", &update).await?;
+            if reply.starts_with(b"-") {
+                self.report.refused.insert(shown(name), reply_text(&reply));
             }
         }
         Ok(())
@@ -113,7 +162,7 @@ impl Import {
 
     /// Reports the indexes that the cluster lacks.
     pub(crate) async fn compare_indexes(&mut self, indexes: &Indexes) -> Result<()> {
-        for name in indexes.0.keys() {
+        for name in indexes.definitions.keys() {
             if self.index_in_target(name).await?.is_none() {
                 self.report.different.insert(shown(name));
             }
@@ -127,25 +176,31 @@ impl Import {
     }
 }
 
-/// Defines the indexes and aliases among a backup's rows that a cluster in use lacks, and returns their
-/// names. A restore of only some keys defines none, since an index may have been dropped on purpose. Every
-/// index that stays missing or different gets a warning.
+/// Defines the indexes, aliases and dictionaries among a backup's rows that a cluster in use lacks, and
+/// returns their names. A restore of only some keys defines none, since an index may have been dropped on
+/// purpose. Every one that stays missing or different gets a warning.
 pub(crate) fn restore_missing(
     nodes: &mut Nodes<'_>,
     backed_up: &[(Vec<u8>, Vec<u8>)],
     options: &Options,
 ) -> Result<Vec<String>> {
-    let is_index = |(name, _): &&(Vec<u8>, Vec<u8>)| name.starts_with(&[INDEX_ROW]);
-    let mut wanted = Vec::from_iter(backed_up.iter().filter(is_index));
+    let is_of_search = |name: &[u8]| matches!(name, [INDEX_ROW | DICTIONARY_ROW, ..]);
+    let mut wanted = Vec::from_iter(backed_up.iter().filter(|(name, _)| is_of_search(name)));
     if wanted.is_empty() || options.database.is_some_and(|only| only != DATABASE) {
         return Ok(Vec::new());
     }
     // An alias needs its index first.
     wanted.sort_by_key(|(_, row)| rows::alias_in(row).is_some());
     let catalog = nodes.put_rows(&[])?;
-    let (mut present, mut added) = (BTreeMap::from_iter(rows::all(&catalog)), Vec::new());
+    let of_kind = |kind| BTreeMap::from_iter(rows_of(catalog.rows(), kind));
+    let (mut indexes, mut dictionaries) = (of_kind(INDEX_ROW), of_kind(DICTIONARY_ROW));
+    let mut added = Vec::new();
     for (row_name, row) in wanted {
-        let name = &row_name[1..];
+        let (name, is_index) = (&row_name[1..], row_name[0] == INDEX_ROW);
+        let (kind, present, count_max) = match is_index {
+            true => ("search index", &mut indexes, INDEXES_MAX),
+            false => ("dictionary", &mut dictionaries, DICTIONARIES_MAX),
+        };
         let is_defined = |index: &[u8]| {
             present
                 .get(index)
@@ -155,8 +210,8 @@ pub(crate) fn restore_missing(
             Some(there) if *there == &row[..] => continue,
             Some(_) => "the cluster keeps its own definition, which differs",
             None if options.pattern.as_deref() != Some("*") => "only --match '*' restores indexes",
-            None if present.len() >= INDEXES_MAX => "the cluster has too many indexes and aliases",
-            None if !rows::alias_in(row).is_none_or(is_defined) => {
+            None if present.len() >= count_max => "the cluster has too many of them",
+            None if is_index && !rows::alias_in(row).is_none_or(is_defined) => {
                 "it is an alias of a missing index"
             }
             None => {
@@ -166,7 +221,7 @@ pub(crate) fn restore_missing(
             }
         };
         notice(&format!(
-            "warning: the search index {} is not restored: {why}",
+            "warning: the {kind} {} is not restored: {why}",
             name_of(name)
         ));
     }
@@ -195,6 +250,7 @@ mod tests {
             ),
             ("FT._DROPINDEXIFX a DD", Some("FT.DROPINDEX a")),
             ("FT.ALIASUPDATE b a", Some("FT.ALIASUPDATE b a")),
+            ("_FT.SYNUPDATE a g b", Some("FT.SYNUPDATE a g b")),
             ("FT.SUGADD a b 1", None),
             ("SET a b", None),
         ] {

@@ -216,10 +216,12 @@ pub(crate) fn config_set_queued(
 
 /// Returns true if an FT.* command only changes the catalog. FT.DROPINDEX DD must first search for keys.
 pub(crate) fn changes_indexes(command: SearchCommand, args: Args<'_>) -> bool {
-    use SearchCommand::{AliasAdd, AliasDel, AliasUpdate, Alter, Create, DropIndex};
+    use SearchCommand::{
+        AliasAdd, AliasDel, AliasUpdate, Alter, Create, DictAdd, DictDel, DropIndex, SynUpdate,
+    };
     let deletes = args.len() == 3 && args.get(2).eq_ignore_ascii_case(b"DD");
     match command {
-        Create | Alter | AliasAdd | AliasUpdate | AliasDel => true,
+        Create | Alter | AliasAdd | AliasUpdate | AliasDel | SynUpdate | DictAdd | DictDel => true,
         DropIndex => !deletes,
         _ => false,
     }

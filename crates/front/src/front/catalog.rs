@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use kvorum_base::ConnId;
-use kvorum_kv::catalog::{INDEX_ROW, RESTORING_ROW, SETTING_ROW, USER_ROW, rows_of};
+use kvorum_kv::catalog::{
+    DICTIONARY_ROW, INDEX_ROW, RESTORING_ROW, SETTING_ROW, USER_ROW, rows_of,
+};
 use kvorum_kv::{Catalog, Spec};
 use kvorum_resp::Args;
 
@@ -53,7 +55,7 @@ impl Front {
             self.cx.env.is_loading =
                 catalog.is_closed() || catalog.rows().contains_key(RESTORING_ROW);
         }
-        if has_other_users || has_other_settings || differs(INDEX_ROW) {
+        if has_other_users || has_other_settings || differs(INDEX_ROW) || differs(DICTIONARY_ROW) {
             links::tell_catalog(&mut self.cx);
         }
     }

@@ -27,6 +27,7 @@ use crate::pipeline::queue::Member;
 use crate::pubsub::listeners::Kind;
 use crate::request::{Call, Cause, Origin, Ran, ReplyTo};
 use crate::router::table::{Owner, SubRequest};
+use crate::search::check_level;
 
 const OF_NODES: &str =
     "ERR slots and views are an affair of the nodes: ask at a node's --listen port";
@@ -134,7 +135,7 @@ impl Front {
         if self.local_reads.maybe_answer(&mut self.cx, call, groups) {
             return Ok(());
         }
-        if self.cx.env.catalog.has_indexes() && flushes_indexes(&self.cx, call) {
+        if self.cx.env.catalog.has_search_rows() && flushes_indexes(&self.cx, call) {
             return self.changes.begin(&mut self.cx, &self.acl, call);
         }
         if call.spec.waits.is_some() && !self.cx.clients.is_link(call.asked.conn) {
@@ -307,6 +308,10 @@ impl Front {
     }
 
     fn search(&mut self, call: &Call<'_>, command: SearchCommand) -> Ran {
+        if let Err(text) = check_level(&self.cx, call.spec.is_known_at(self.cx.env.level)) {
+            self.cx.clients.reply_error(call.asked, text);
+            return Ok(());
+        }
         if changes_indexes(command, call.args) {
             return self.changes.begin(&mut self.cx, &self.acl, call);
         }

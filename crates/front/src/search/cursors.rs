@@ -146,7 +146,7 @@ impl Cursors {
         check_rights(
             &cx.clients[call.asked.conn],
             (call.spec, args),
-            &open.index,
+            open.index.prefixes(),
             false,
         )?;
         if !reads {

@@ -1,13 +1,13 @@
-//! The commands that change indexes and aliases, as changes of the [catalog](crate::catalog).
+//! Turns commands on indexes, aliases, synonyms and dictionaries into [catalog](crate::catalog) changes.
 //!
 //! Every row that a command looks at is a part of its change, also if it stays. So the shard manager confirms
 //! what an error rests on.
 
 use std::collections::BTreeMap;
 
-use kvorum_kv::catalog::INDEX_ROW;
-use kvorum_kv::limits::INDEXES_MAX;
-use kvorum_kv::search::{DATABASE, Definition, Error, rows};
+use kvorum_kv::catalog::{DICTIONARY_ROW, INDEX_ROW, rows_of};
+use kvorum_kv::limits::{DICTIONARIES_MAX, INDEXES_MAX};
+use kvorum_kv::search::{DATABASE, Definition, Error, edit_dictionary, rows};
 use kvorum_kv::{Catalog, NodeCommand, Run, SearchCommand as Is, Spec};
 use kvorum_resp::Args;
 
@@ -44,30 +44,58 @@ pub(super) fn unknown(spec: &Spec, name: &[u8]) -> Vec<u8> {
 pub(super) fn check_rights(
     client: &Client,
     request: Request<'_>,
-    index: &Definition,
+    prefixes: &[Vec<u8>],
     writes: bool,
 ) -> Done {
     match &client.restricted {
-        Some(user) if !user.rights.covers(request, index.prefixes(), writes) => {
-            Err(NO_RIGHTS.into())
-        }
+        Some(user) if !user.rights.covers(request, prefixes, writes) => Err(NO_RIGHTS.into()),
         _ => Ok(()),
     }
 }
 
 /// The change of an FT.* command, or of a flush.
 pub(crate) fn change(catalog: &Catalog, client: &Client, request: Request<'_>) -> Change {
+    let mut change = Change::default();
+    match request.0.run {
+        Run::Node(NodeCommand::Search(command @ (Is::DictAdd | Is::DictDel))) => {
+            let done = change_dictionary(catalog, request.1, command == Is::DictAdd, &mut change);
+            return change.ended(done.map(Some));
+        }
+        Run::Node(_) => {}
+        // As in Redis, a flush removes the dictionaries too.
+        _ => rows_of(catalog.rows(), DICTIONARY_ROW)
+            .for_each(|(name, row)| change.put(DICTIONARY_ROW, name, row, Vec::new())),
+    }
     let mut draft = Draft {
         catalog,
         client,
         request,
         rows: BTreeMap::new(),
     };
-    let (done, mut change) = (draft.run(), Change::default());
+    let done = draft.run();
     for (name, after) in draft.rows {
         change.put(INDEX_ROW, name, rows::row_of(catalog, name), after);
     }
     change.ended(done.map(|()| None))
+}
+
+/// Runs FT.DICTADD or FT.DICTDEL, and returns the number of added or removed words.
+fn change_dictionary(
+    catalog: &Catalog,
+    args: Args<'_>,
+    adds: bool,
+    change: &mut Change,
+) -> Done<i64> {
+    let (name, words) = (args.get(1), Vec::from_iter(args.iter().skip(2)));
+    let before = rows::dictionary(catalog, name);
+    let edited = edit_dictionary(before, &words, adds).map_err(|error| text_of(&error));
+    let after = edited.as_ref().map_or(before, |(after, _)| after);
+    change.put(DICTIONARY_ROW, name, before, after.to_vec());
+    let is_full = || rows_of(catalog.rows(), DICTIONARY_ROW).count() >= DICTIONARIES_MAX;
+    if adds && before.is_empty() && is_full() {
+        return Err(format!("ERR a cluster has at most {DICTIONARIES_MAX} dictionaries").into());
+    }
+    edited.map(|(_, count)| count as i64)
 }
 
 struct Draft<'a> {
@@ -96,6 +124,15 @@ impl<'a> Draft<'a> {
                 let new = old.altered(&words[1..]).map_err(|error| text_of(&error))?;
                 (name, rows::of_definition(&new))
             }
+            Is::SynUpdate => {
+                let (name, old) = self.index(name)?;
+                // Synonyms apply to all documents immediately, so this option changes nothing.
+                let skips = words[2].eq_ignore_ascii_case(b"SKIPINITIALSCAN");
+                let added = &words[2 + usize::from(skips)..];
+                let synonyms = old.synonyms().clone().with_words(words[1], added);
+                let synonyms = synonyms.map_err(|error| text_of(&error))?;
+                (name, rows::of_definition(&old.with_synonyms(synonyms)))
+            }
             Is::DropIndex => (self.drop_aliases(name, &words[1..])?, Vec::new()),
             _ => (name, self.alias(command, &words)?),
         };
@@ -119,7 +156,8 @@ impl<'a> Draft<'a> {
         let name = rows::alias_in(self.read(given)).unwrap_or(given);
         let definition =
             rows::definition_in(self.read(name)).ok_or_else(|| unknown(self.request.0, given))?;
-        check_rights(self.client, self.request, &definition, false).map(|()| (name, definition))
+        check_rights(self.client, self.request, definition.prefixes(), false)
+            .map(|()| (name, definition))
     }
 
     fn create(&mut self, words: &[&'a [u8]]) -> Done<Vec<u8>> {
@@ -127,7 +165,7 @@ impl<'a> Draft<'a> {
             return Err("Cannot create index on db != 0".into());
         }
         let definition = Definition::parse(words).map_err(|error| text_of(&error))?;
-        check_rights(self.client, self.request, &definition, false)?;
+        check_rights(self.client, self.request, definition.prefixes(), false)?;
         match self.read(words[0]) {
             [] => Ok(rows::of_definition(&definition)),
             _ => Err("Index already exists".into()),

@@ -20,14 +20,15 @@ use kvorum_base::crc::crc32c;
 use kvorum_base::name::name_of;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
+use kvorum_kv::limits::NOT_UPGRADED;
 use kvorum_kv::search::message::{Question, Verdict};
 use kvorum_kv::search::{
-    Answer, Command, Coordinator, DATABASE, Definition, KEYS_MAX, Next, explain, is_shard_search,
-    rows,
+    Answer, Command, Coordinator, DATABASE, Definition, KEYS_MAX, Next, blocks_in, explain,
+    is_shard_search, rows, script_of_add,
 };
-use kvorum_kv::{Catalog, SearchCommand as Is, Spec, installing, swept_slots};
+use kvorum_kv::{Catalog, Rule, SearchCommand as Is, Spec, installing, named, swept_slots};
 use kvorum_resp::covered::{Covered, slot_words};
-use kvorum_resp::{ArgsBuf, Replies};
+use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::config::Config;
 use crate::context::{Context, spec_of};
@@ -99,8 +100,8 @@ enum Stage {
     /// The client gets this stored reply, unless a shard has a newer catalog.
     Confirming(Vec<u8>),
     Searching(Box<Coordinator>, Arc<Definition>),
-    /// FT.DEL deletes the key of this name, unless a shard has a newer catalog.
-    Removing(Vec<u8>),
+    /// FT.ADD or FT.DEL sends this write to the owner of the slot, unless a shard has a newer catalog.
+    Writing(ArgsBuf, Slot),
     /// FT.DROPINDEX with DD deletes a page of documents at each shard.
     Deleting {
         is_last: bool,
@@ -179,7 +180,7 @@ impl Searches {
             found: Vec::new(),
         };
         match search.stage {
-            Stage::Confirming(_) | Stage::Removing(_) => {
+            Stage::Confirming(_) | Stage::Writing(..) => {
                 search.ask(cx, &SlotSet::of_runs([(0, 0)]));
             }
             _ => self.division.iter().for_each(|slots| search.ask(cx, slots)),
@@ -193,18 +194,28 @@ impl Searches {
             .clients
             .get(order.asked.conn)
             .ok_or("ERR the client is gone")?;
-        let writes = matches!(order.command, Is::DropIndex | Is::Del);
-        let permit = |index: &Definition| check_rights(client, (order.spec, args), index, writes);
+        let writes = matches!(order.command, Is::DropIndex | Is::Del | Is::Add);
+        let permit = |keys: &[Vec<u8>]| check_rights(client, (order.spec, args), keys, writes);
         let (command, skipped) = match order.command {
             Is::List => {
                 let all = rows::all(catalog).filter_map(|(_, row)| self.definition(row));
-                let shown = Vec::from_iter(all.filter(|index| permit(index).is_ok()));
+                let shown = Vec::from_iter(all.filter(|index| permit(index.prefixes()).is_ok()));
                 return Ok(confirming(|replies| {
                     replies.set(shown.len());
                     shown.iter().for_each(|index| replies.bulk(index.name()));
                 }));
             }
+            Is::DictDump => {
+                let words = Vec::from_iter(blocks_in(rows::dictionary(catalog, args.get(1))));
+                return Ok(confirming(|replies| {
+                    replies.set(words.len());
+                    words.iter().for_each(|word| replies.bulk(word));
+                }));
+            }
             Is::DropIndex => (Command::Keys, 3),
+            Is::Get => (Command::Get, 2),
+            Is::Mget => (Command::GetMany, 2),
+            Is::Spellcheck => (Command::Spellcheck, 2),
             Is::Info => (Command::Info, 2),
             Is::TagValues => (Command::TagValues, 2),
             Is::Aggregate => (Command::Aggregate, 2),
@@ -214,32 +225,42 @@ impl Searches {
         let index = self
             .definition(rows::resolve(catalog, args.get(1)).1)
             .ok_or_else(|| unknown(order.spec, args.get(1)))?;
-        permit(&index)?;
-        if order.command == Is::Del {
-            return Ok(match index.covers(args.get(2)) {
-                true => Stage::Removing(name_of(DATABASE, args.get(2)).into()),
-                false => confirming(|replies| replies.integer(0)),
-            });
-        }
+        permit(index.prefixes())?;
         let words = Vec::from_iter(args.iter().skip(skipped));
-        if matches!(order.command, Is::Explain | Is::ExplainLines) {
-            let text = coordinate(|| explain(&words, &index))?;
-            return Ok(confirming(|replies| match order.command {
-                Is::Explain => replies.bulk(text.as_bytes()),
-                _ => {
-                    replies.array(text.split('\n').count());
-                    text.split('\n').for_each(|line| replies.simple(line));
+        match order.command {
+            Is::Del if !index.covers(words[0]) => Ok(confirming(|replies| replies.integer(0))),
+            Is::Del => writing([b"DEL", words[0]].iter().collect(), args),
+            Is::Add => {
+                // As in Redis, the key need not have a prefix of the index.
+                if !index.covers(words[0]) {
+                    permit(&[words[0].to_vec()])?;
                 }
-            }));
+                writing(coordinate(|| script_of_add(&words))?, args)
+            }
+            Is::SynDump => Ok(confirming(|replies| index.synonyms().reply(replies))),
+            Is::Explain | Is::ExplainLines => {
+                let text = coordinate(|| explain(&words, &index))?;
+                Ok(explaining(&text, order.command == Is::ExplainLines))
+            }
+            _ => {
+                let mut search =
+                    coordinate(|| Coordinator::new(command, &words, Arc::clone(&index)))?;
+                check_level(
+                    cx,
+                    !search.is_normalized() || Rule::Synonyms.holds_at(cx.env.level),
+                )?;
+                coordinate(|| search.read_dictionaries(|name| rows::dictionary(catalog, name)))?;
+                Ok(Stage::Searching(search.into(), index))
+            }
         }
-        let coordinator = coordinate(|| Coordinator::new(command, &words, Arc::clone(&index)))?;
-        Ok(Stage::Searching(coordinator.into(), index))
     }
 
     fn definition(&mut self, row: &[u8]) -> Option<Arc<Definition>> {
         if !self.parsed.contains_key(row) {
-            self.parsed
-                .insert(row.to_vec(), rows::definition_in(row)?.into());
+            let definition = rows::definition_in(row)?;
+            // Each FT.SYNUPDATE would otherwise leave another copy of the synonyms.
+            self.parsed.retain(|_, old| old.name() != definition.name());
+            self.parsed.insert(row.to_vec(), definition.into());
         }
         self.parsed.get(row).cloned()
     }
@@ -296,10 +317,10 @@ impl Searches {
         }
         match &mut search.stage {
             Stage::Confirming(stored) => cx.clients.reply_stored(asked, stored),
-            Stage::Removing(name) => {
-                let name = std::mem::take(name);
+            Stage::Writing(write, slot) => {
+                let (write, slot) = (std::mem::take(write), *slot);
                 search.stage = Stage::Confirming(Vec::new());
-                search.send(cx, &[b"DEL", &name[..]].iter().collect(), slot_of(&name));
+                search.send(cx, &write, slot);
                 self.running.insert(search.number, search);
             }
             Stage::Deleting { is_last: false } => {
@@ -319,6 +340,11 @@ impl Searches {
                 match coordinate(|| coordinator.end_phase())? {
                     Next::Again => self.division.iter().for_each(|slots| search.ask(cx, slots)),
                     Next::Done(_) if search.order.command == Is::DropIndex => search.delete(cx),
+                    // The shards have confirmed the index, but not the dictionaries.
+                    Next::Done(answer) if search.order.command == Is::Spellcheck => {
+                        search.stage = confirming(|replies| answer.reply(replies));
+                        search.ask(cx, &SlotSet::of_runs([(0, 0)]));
+                    }
                     Next::Done(answer)
                         if !self.memory.admits(cx, search.number, answer.reply_bytes()) =>
                     {
@@ -384,6 +410,32 @@ fn coordinate<T>(step: impl FnOnce() -> Result<T, kvorum_kv::search::Error>) -> 
 
 fn confirming(write: impl FnOnce(&mut Replies<'_>)) -> Stage {
     Stage::Confirming(kvorum_resp::store(write))
+}
+
+fn explaining(text: &str, as_lines: bool) -> Stage {
+    confirming(|replies| match as_lines {
+        false => replies.bulk(text.as_bytes()),
+        true => {
+            replies.array(text.split('\n').count());
+            text.split('\n').for_each(|line| replies.simple(line));
+        }
+    })
+}
+
+/// Returns the stage that sends `write` to the shard of the key in `args`, those of FT.ADD or FT.DEL.
+fn writing(write: ArgsBuf, args: Args<'_>) -> Done<Stage> {
+    let named = named(spec_of(&write), write.as_args(), DATABASE)
+        .map_err(|refusal| refusal.text().to_owned())?;
+    let slot = slot_of(&name_of(DATABASE, args.get(2)));
+    Ok(Stage::Writing(named.unwrap_or(write), slot))
+}
+
+/// Refuses a command or an option that the cluster's level lacks. Level 1 may be that of a new cluster.
+pub(crate) fn check_level(cx: &Context, is_known: bool) -> Done {
+    match is_known || cx.env.level <= 1 {
+        true => Ok(()),
+        false => Err(NOT_UPGRADED.into()),
+    }
 }
 
 impl Order {
@@ -470,7 +522,7 @@ impl Search {
         let reply = outcome.value()?;
         self.open -= 1;
         let Some(Ok(mut left)) = swept_slots(request.spec, request.args.as_args()) else {
-            // The reply to the DEL of FT.DEL is the client's.
+            // The client gets the reply to the write of FT.ADD or FT.DEL.
             if let Stage::Confirming(stored) = &mut self.stage {
                 *stored = reply.to_vec();
             }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use kvorum_kv::Catalog;
-use kvorum_kv::catalog::{RequestLimits, SETTING_ROW, rows_of};
+use kvorum_kv::catalog::{DICTIONARY_ROW, INDEX_ROW, RequestLimits, SETTING_ROW, rows_of};
 use kvorum_kv::limits::{STRING_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use kvorum_resp::number::parse_integer;
 
@@ -292,5 +292,5 @@ pub(crate) fn is_of_shards(row: &[u8]) -> bool {
         RequestLimits::SCRIPT_MEMORY,
     ];
     let is_named = |name: &&str| row.strip_prefix(&[SETTING_ROW]) == Some(name.as_bytes());
-    row.starts_with(&[kvorum_kv::catalog::INDEX_ROW]) || names.iter().any(is_named)
+    matches!(row, [INDEX_ROW | DICTIONARY_ROW, ..]) || names.iter().any(is_named)
 }

@@ -214,8 +214,8 @@ pub const REFUSED: &[Refused] = &[
     ),
     refused(
         Group::Search.name(),
-        &["ft.add", "ft.drop", "ft.get", "ft.mget"],
-        "this command is obsolete; use the commands on hashes, and FT.DROPINDEX",
+        &["ft.drop"],
+        "this command is obsolete; use FT.DROPINDEX",
     ),
     refused(
         Group::Search.name(),
@@ -229,19 +229,8 @@ pub const REFUSED: &[Refused] = &[
     ),
     refused(
         Group::Search.name(),
-        &[
-            "ft.dictadd",
-            "ft.dictdel",
-            "ft.dictdump",
-            "ft.spellcheck",
-            "ft.sugadd",
-            "ft.sugdel",
-            "ft.sugget",
-            "ft.suglen",
-            "ft.syndump",
-            "ft.synupdate",
-        ],
-        "kvorum has no dictionaries, suggestions or synonyms; use prefix and fuzzy queries",
+        &["ft.sugadd", "ft.sugdel", "ft.sugget", "ft.suglen"],
+        "kvorum has no suggestions for autocompletion; use prefix and fuzzy queries",
     ),
     refused(
         Group::Cluster.name(),

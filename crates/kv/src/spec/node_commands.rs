@@ -134,6 +134,15 @@ pub enum SearchCommand {
     /// FT.EXPLAINCLI.
     ExplainLines,
     Cursor,
+    Add,
+    Get,
+    Mget,
+    SynUpdate,
+    SynDump,
+    Spellcheck,
+    DictAdd,
+    DictDel,
+    DictDump,
 }
 
 /// The subcommands of ACL.

@@ -18,7 +18,7 @@ use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::{Slot, SlotSet};
 use kvorum_keyspace::loans::Name;
 use kvorum_keyspace::{Dirty, IndexLoad, Locator, Position, StoredKey, ValueRef};
-use kvorum_search::{Definition, Garbage, Index, Stored};
+use kvorum_search::{Definition, Garbage, Index, Stored, Synonyms};
 
 use super::graphs::{GraphJob, GraphTask, Graphs};
 use super::prefixes::Prefixes;
@@ -54,6 +54,7 @@ pub(crate) struct Indexes {
 
 /// An index, with its dirty keys and stale slots.
 pub(crate) struct Maintained {
+    /// The row of the index in the catalog, without its synonyms.
     row: Vec<u8>,
     pub(crate) index: Index,
     dirty: BTreeSet<Name>,
@@ -249,7 +250,7 @@ impl Indexes {
         let catalog = keyspace.catalog();
         self.wake_all();
         let outdated = self.busy.extract_if(.., |name, one| {
-            drops_all || one.row != rows::row_of(catalog, name)
+            drops_all || one.row != rows::schema_in(rows::row_of(catalog, name))
         });
         for (_, mut one) in outdated {
             let has_vectors = one.index.vector_indexes().next().is_some();
@@ -258,9 +259,12 @@ impl Indexes {
             self.garbage.push(one.index.into_garbage());
         }
         for (name, row) in rows::all(catalog) {
-            if !self.busy.contains_key(name)
-                && let Some(definition) = rows::definition_in(row)
-            {
+            if let Some(one) = self.busy.get_mut(name) {
+                let synonyms = rows::synonyms_in(row);
+                if one.index.definition().synonyms().encoded() != synonyms {
+                    one.index.set_synonyms(Synonyms::decode(synonyms));
+                }
+            } else if let Some(definition) = rows::definition_in(row) {
                 self.busy.insert(
                     name.to_vec(),
                     Maintained::new(row, definition.into(), keyspace).into(),
@@ -299,6 +303,7 @@ impl Maintained {
             .memory_by_slot(keyspace.served())
             .filter(|(_, bytes)| *bytes > 0);
         let stale = SlotSet::of_runs(used.map(|(slot, _)| (slot.get(), slot.get())));
+        let row = rows::schema_in(row);
         Self {
             row: row.to_vec(),
             index: Index::new(definition, keyspace.locator().member_hash(row).into()),

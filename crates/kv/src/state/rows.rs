@@ -1,23 +1,33 @@
-//! Indexes and aliases as rows of the catalog. Backups and the journal store these bytes.
+//! Indexes, aliases and dictionaries as rows of the catalog. Backups and the journal store these bytes.
 //!
 //! ```text
 //! name of the row   'i' | the name of the index or the alias
 //! an index          'D' | the arguments after FT.CREATE, as blocks
+//! with synonyms     'S' | synonyms, block | the row of the index without them
 //! an alias          'A' | the name of its index
+//!
+//! name of the row   'd' | the name of the dictionary
+//! a dictionary      its words, as blocks
 //! ```
 
 use kvorum_base::Reader;
 use kvorum_base::cursor::put_block;
-use kvorum_keyspace::catalog::{Catalog, INDEX_ROW, rows_of};
-use kvorum_search::Definition;
+use kvorum_keyspace::catalog::{Catalog, DICTIONARY_ROW, INDEX_ROW, rows_of};
+use kvorum_search::{Definition, Synonyms, blocks_in};
 
 const DEFINITION: u8 = b'D';
+const SYNONYMS: u8 = b'S';
 const ALIAS: u8 = b'A';
 
 /// Encodes an index's definition as a catalog row.
 #[must_use]
 pub fn of_definition(definition: &Definition) -> Vec<u8> {
-    let mut row = vec![DEFINITION];
+    let (mut row, synonyms) = (Vec::new(), definition.synonyms().encoded());
+    if !synonyms.is_empty() {
+        row.push(SYNONYMS);
+        put_block(&mut row, synonyms);
+    }
+    row.push(DEFINITION);
     definition
         .words()
         .iter()
@@ -34,11 +44,31 @@ pub fn of_alias(index: &[u8]) -> Vec<u8> {
 /// Decodes the index definition in a row; `None` for an alias, or for options unknown to this version.
 #[must_use]
 pub fn definition_in(row: &[u8]) -> Option<Definition> {
-    let mut reader = Reader::new(row.strip_prefix(&[DEFINITION])?);
-    Definition::parse(&Vec::from_iter(std::iter::from_fn(|| {
-        reader.block("word").ok()
-    })))
-    .ok()
+    let words = blocks_in(schema_in(row).strip_prefix(&[DEFINITION])?);
+    let definition = Definition::parse(&Vec::from_iter(words)).ok()?;
+    Some(definition.with_synonyms(Synonyms::decode(synonyms_in(row))))
+}
+
+/// Returns the row without its synonyms. An index is rebuilt only if these bytes change.
+pub(crate) fn schema_in(row: &[u8]) -> &[u8] {
+    split(row).map_or(row, |(_, schema)| schema)
+}
+
+/// Returns the encoded synonyms in a row, which are empty if it has none.
+pub(crate) fn synonyms_in(row: &[u8]) -> &[u8] {
+    split(row).map_or(&[], |(synonyms, _)| synonyms)
+}
+
+fn split(row: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut reader = Reader::new(row.strip_prefix(&[SYNONYMS])?);
+    Some((reader.block("synonyms").ok()?, reader.rest()))
+}
+
+/// Returns the row of a dictionary, which is empty if there is none.
+#[must_use]
+pub fn dictionary<'a>(catalog: &'a Catalog, name: &[u8]) -> &'a [u8] {
+    let name = [&[DICTIONARY_ROW], name].concat();
+    catalog.rows().get(&name[..]).map_or(&[], |row| row)
 }
 
 /// Returns the index that the row of an alias names.

@@ -9,7 +9,7 @@ use super::postings::Postings;
 use super::term::{Class, Term};
 use crate::budget::Budget;
 use crate::definition::FieldId;
-use crate::limits::WORD_LISTS_MAX;
+use crate::limits::{EDITS_MAX, WORD_LISTS_MAX};
 use crate::query::{Form, Query, TextTerm};
 use crate::text::Pattern;
 
@@ -50,7 +50,7 @@ impl Walk {
         mut visit: impl FnMut(&Postings, &mut Budget),
     ) -> bool {
         let automaton = match &self.pattern {
-            Some(Pattern::Fuzzy(word, edits)) => Automaton::new(word, *edits),
+            Some(Pattern::Fuzzy(word, edits @ ..=EDITS_MAX)) => Automaton::new(word, *edits),
             _ => None,
         };
         let mut terms = snapshot.dictionary.terms_from(&self.terms.start);

@@ -21,6 +21,8 @@ pub(crate) enum Source {
     SortKey(FieldId),
     /// The list of a field's indexed tags.
     Tags(FieldId),
+    /// The list of the encoded [`NearWord`](crate::query::NearWord)s of the document.
+    NearWords,
     /// A hash field or a JSON path, as text.
     Stored(Identifier),
     /// The whole document, as a list of names and values in turn.

@@ -45,7 +45,7 @@ impl Ceiling {
         let shares = (0..query.terms.len()).map(|term| {
             let average_length = statistics.average_length(term);
             let (gain, saturation, base, slope) = match scorer {
-                Scorer::Bm25 | Scorer::Bm25Tanh => {
+                Scorer::Bm25 | Scorer::Bm25Tanh | Scorer::Bm25Normalized => {
                     (K1 + 1.0, 1.0, K1 * (1.0 - B), K1 * B / average_length)
                 }
                 Scorer::LegacyBm25 => (1.0, 1.0, K1 * (0.5 + 0.5 * average_length), 0.0),
@@ -65,7 +65,7 @@ impl Ceiling {
             constant: 0.0,
             scale: match scorer {
                 Scorer::DisMax => 1.0,
-                _ => definition.score(),
+                _ => definition.score() / statistics.best_score.unwrap_or(1.0),
             },
         };
         let mut weights = definition.fields().iter().map(|field| field.weight());

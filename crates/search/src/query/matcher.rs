@@ -1,7 +1,7 @@
 //! The meaning of a query: whether one document matches it. Whatever the index does must agree with this.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_vectors::Snapshot;
 
@@ -9,7 +9,8 @@ use super::{Form, Node, Proximity, Query, TextTerm};
 use crate::definition::FieldId;
 use crate::document::{Document, Extracted, FieldData};
 use crate::error::{Result, check_limit};
-use crate::limits::UNSLICED_UNITS_MAX;
+use crate::limits::{GROUPS_PER_ROW_MAX, UNSLICED_UNITS_MAX};
+use crate::text::Pattern;
 
 /// The work of one node of the query, beyond the bytes that it reads.
 pub(super) const NODE_UNITS: usize = 20;
@@ -31,6 +32,32 @@ pub(crate) struct Frequencies<'a> {
     pub(crate) terms: &'a [Option<f64>],
     /// See [`highest_frequency`](super::highest_frequency).
     pub(crate) highest: f64,
+}
+
+/// A word of a document that matches a fuzzy term. FT.SPELLCHECK groups documents by its encoding:
+/// `| term 2 | field 2 | word |`.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NearWord<'a> {
+    /// A position in [`Query::terms`].
+    pub(crate) term: usize,
+    /// The field that contains the word. `None` stands for any field, and so occurs once in a document.
+    pub(crate) field: Option<FieldId>,
+    pub(crate) word: &'a [u8],
+}
+
+impl<'a> NearWord<'a> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let field = self.field.map_or(0, |field| field + 1);
+        let head = [self.term, field].map(|number| (number as u16).to_be_bytes());
+        [head.as_flattened(), self.word].concat()
+    }
+
+    pub(crate) fn decode(bytes: &'a [u8]) -> Option<Self> {
+        let (&[a, b, c, d], word) = bytes.split_first_chunk()?;
+        let [term, field] = [[a, b], [c, d]].map(|pair| usize::from(u16::from_be_bytes(pair)));
+        let field = field.checked_sub(1);
+        Some(Self { term, field, word })
+    }
 }
 
 /// One query on one document. Every method fails once the work has passed its limit.
@@ -131,6 +158,23 @@ impl<'a> Matcher<'a> {
             Form::Stem => term.pattern.matches(token.stem),
         });
         Ok(found.map(|token| token.position))
+    }
+
+    /// Returns the words of the document that match the fuzzy terms of the query.
+    pub(crate) fn near_words(&self) -> Result<BTreeSet<NearWord<'a>>> {
+        let (mut found, terms) = (BTreeSet::new(), self.query.terms.iter().enumerate());
+        for (term, fuzzy) in terms.filter(|(_, term)| matches!(term.pattern, Pattern::Fuzzy(..))) {
+            for &field in &fuzzy.fields {
+                let tokens = self.read(field, fuzzy.pattern.passes())?.tokens();
+                let words = tokens.map(|token| token.word);
+                for word in words.filter(|word| fuzzy.pattern.matches(word)) {
+                    self.spend(2 * POSITION_UNITS)?;
+                    found.extend([None, Some(field)].map(|field| NearWord { term, field, word }));
+                    check_limit(found.len(), GROUPS_PER_ROW_MAX, "suggestions in a document")?;
+                }
+            }
+        }
+        Ok(found)
     }
 
     pub(crate) fn spent_units(&self) -> u64 {

@@ -13,6 +13,7 @@
 //! intersection, and `-` and `~` take a whole intersection.
 //! A stop word yields `None` and drops out of its clause.
 
+use std::collections::BTreeSet;
 use std::mem;
 
 use super::fields::{self, check_empty, pattern};
@@ -322,7 +323,7 @@ impl<'a> Parser<'a> {
         Ok(combine(parts, |parts| Node::And(parts, Proximity::PHRASE)))
     }
 
-    /// A word matches itself, the other words of its stem, and the stem.
+    /// A word matches itself, its synonyms, the other words of its stem, and the stem.
     fn word(&mut self, word: Vec<u8>) -> Parsed {
         let fields = self.definition.fields();
         if word.is_empty() {
@@ -335,6 +336,15 @@ impl<'a> Parser<'a> {
         let mut forms =
             vec![self.text(self.scope.clone(), Form::Word, Pattern::Exact(word.clone()))?];
         if !self.syntax.is_verbatim && !word.is_empty() {
+            let mut synonyms = BTreeSet::new();
+            for group in self.definition.synonyms().groups_of(&word) {
+                self.count(group.len())?;
+                synonyms.extend(group.iter().filter(|other| **other != word));
+            }
+            for synonym in synonyms {
+                let pattern = Pattern::Exact(synonym.clone());
+                forms.push(self.text(self.scope.clone(), Form::Word, pattern)?);
+            }
             let stem = self
                 .syntax
                 .language

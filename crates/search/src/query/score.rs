@@ -29,6 +29,7 @@ const COUNTING_PASSES: usize = 10;
 const SCORERS: &[(&str, Scorer)] = &[
     ("BM25STD", Scorer::Bm25),
     ("BM25STD.TANH", Scorer::Bm25Tanh),
+    ("BM25STD.NORM", Scorer::Bm25Normalized),
     ("BM25", Scorer::LegacyBm25),
     ("TFIDF", Scorer::TfIdf),
     ("TFIDF.DOCNORM", Scorer::TfIdfByLength),
@@ -42,6 +43,8 @@ pub(crate) enum Scorer {
     #[default]
     Bm25,
     Bm25Tanh,
+    /// BM25STD divided by [`Statistics::best_score`].
+    Bm25Normalized,
     LegacyBm25,
     TfIdf,
     TfIdfByLength,
@@ -58,6 +61,8 @@ pub(crate) struct Statistics {
     pub(crate) length: u64,
     /// The number of documents that match each term of the query.
     pub(crate) frequencies: Vec<u64>,
+    /// The highest BM25STD among all matches. `None` until it is known, and if it is 0.
+    pub(crate) best_score: Option<f64>,
 }
 
 struct Scoring<'a> {
@@ -115,6 +120,10 @@ impl Scorer {
         Ok(match self {
             Self::Bm25 | Self::LegacyBm25 => weighted,
             Self::Bm25Tanh => libm::tanh(weighted / TANH_FACTOR),
+            // A write after the phase that found the best score may have exceeded it.
+            Self::Bm25Normalized => {
+                (statistics.best_score).map_or(weighted, |best| (weighted / best).min(1.0))
+            }
             Self::TfIdf => weighted / scoring.highest_frequency()?,
             Self::TfIdfByLength => weighted / matcher.document().length().max(1) as f64,
             Self::DisMax => sum,
@@ -185,7 +194,7 @@ impl Scoring<'_> {
         let idf = self.statistics.idf(term, self.scorer);
         let average_length = self.statistics.average_length(term);
         match self.scorer {
-            Scorer::Bm25 | Scorer::Bm25Tanh => {
+            Scorer::Bm25 | Scorer::Bm25Tanh | Scorer::Bm25Normalized => {
                 let relative_length = self.matcher.document().length() as f64 / average_length;
                 idf * frequency * (K1 + 1.0) / (frequency + K1 * (1.0 - B + B * relative_length))
             }
@@ -218,7 +227,7 @@ impl Statistics {
     pub(super) fn idf(&self, term: usize, scorer: Scorer) -> f64 {
         let (matching, documents) = self.counts(term);
         match scorer {
-            Scorer::Bm25 | Scorer::Bm25Tanh => {
+            Scorer::Bm25 | Scorer::Bm25Tanh | Scorer::Bm25Normalized => {
                 libm::log(1.0 + (documents - matching + 0.5) / (matching + 0.5))
             }
             Scorer::LegacyBm25 | Scorer::TfIdf | Scorer::TfIdfByLength => {

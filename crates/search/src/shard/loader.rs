@@ -95,6 +95,10 @@ impl Loader {
                 Source::Tags(field) => {
                     Value::List(document.field(*field).tags().map(Value::text).collect())
                 }
+                Source::NearWords => {
+                    let words = matcher.near_words()?.into_iter();
+                    Value::List(words.map(|word| Value::text(word.encode())).collect())
+                }
                 Source::Field(field) => field_value(*field)?,
                 Source::SortKey(field) => match field_value(*field)? {
                     Value::Text(text) if self.definition.fields()[*field].sorts_in_lower_case() => {

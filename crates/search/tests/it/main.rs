@@ -7,6 +7,7 @@ mod equivalence;
 mod filters;
 mod hostile;
 mod index;
+mod lexicon;
 mod markup;
 mod ranking;
 mod support;

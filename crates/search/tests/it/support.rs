@@ -193,6 +193,8 @@ pub(crate) fn coordinate(
         b"AGGREGATE" => Command::Aggregate,
         b"HYBRID" => Command::Hybrid,
         b"TAGVALS" => Command::TagValues,
+        b"MGET" => Command::GetMany,
+        b"SPELLCHECK" => Command::Spellcheck,
         b"INFO" => Command::Info,
         _ => Command::Keys,
     };

@@ -13,11 +13,12 @@
 //!
 //! PUT changes the rows of users, settings, indexes and backups if each has its expected value
 //! (compare-and-swap). An empty value stands for no row. INSTALL follows if apply depends on one of the rows.
-//! A PUT of an index with FILTER ends with the empty row [`NEEDS_FILTERS`].
+//! A PUT of an index with FILTER ends with the empty row [`NEEDS_FILTERS`], and one with synonyms with
+//! [`NEEDS_SYNONYMS`].
 
 use bytes::Bytes;
 use kvorum_keyspace::Rule;
-use kvorum_keyspace::catalog::{BACKUP_ROW, Catalog, INDEX_ROW, is_of_front_ends};
+use kvorum_keyspace::catalog::{BACKUP_ROW, Catalog, DICTIONARY_ROW, INDEX_ROW, is_of_front_ends};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::command::admin::sweep::{self, Sweeping};
@@ -38,6 +39,8 @@ const TOO_LARGE: &str =
     "ERR users, settings and libraries together have at most 2 MiB; nothing was changed";
 /// A marker row that is never stored. Release 0.4.0 refuses it, and so stores no FILTER that it cannot read.
 const NEEDS_FILTERS: &[u8] = b"?filters";
+/// Like [`NEEDS_FILTERS`], for release 0.5.0 and synonyms.
+const NEEDS_SYNONYMS: &[u8] = b"?synonyms";
 const NO_CATALOG: Refusal = fixed("ERR this is no catalog, or one of a time that is far ahead");
 
 /// Describes where the slot arguments of KVORUM.CATALOG INSTALL are.
@@ -80,6 +83,7 @@ const CATALOG: &[Spec] = &[
             let is_known = |name: &[u8]| match name {
                 [INDEX_ROW, ..] => Rule::Documents.holds_at(level),
                 NEEDS_FILTERS => Rule::IndexFilters.holds_at(level),
+                [DICTIONARY_ROW, ..] | NEEDS_SYNONYMS => Rule::Synonyms.holds_at(level),
                 _ => true,
             };
             spec.is_known_at(level) && args.iter().skip(2).step_by(3).all(is_known)
@@ -127,9 +131,13 @@ pub fn putting(rows: &[[Vec<u8>; 3]]) -> ArgsBuf {
             && before != after
             && rows::definition_in(after).is_some_and(|index| index.has_filter())
     });
-    let last = adds_filter.then_some([NEEDS_FILTERS, b"", b""]);
+    let has_synonyms = rows.iter().any(|[name, _, after]| {
+        name.starts_with(&[INDEX_ROW]) && !rows::synonyms_in(after).is_empty()
+    });
+    let last = [(adds_filter, NEEDS_FILTERS), (has_synonyms, NEEDS_SYNONYMS)]
+        .map(|(is_needed, name)| is_needed.then_some([name, b"", b""]));
     head.chain(rows.iter().flatten().map(Vec::as_slice))
-        .chain(last.into_iter().flatten())
+        .chain(last.into_iter().flatten().flatten())
         .collect()
 }
 
@@ -155,7 +163,7 @@ fn apply_change(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
 fn resolve_put(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let rows = args.skip(2);
     let may_be_put = |at| match rows.get(at) {
-        NEEDS_FILTERS => rows.get(at + 2).is_empty(),
+        NEEDS_FILTERS | NEEDS_SYNONYMS => rows.get(at + 2).is_empty(),
         name => is_of_front_ends(name) || name.starts_with(&[BACKUP_ROW]),
     };
     if !rows.len().is_multiple_of(3) || !(0..rows.len()).step_by(3).all(may_be_put) {
@@ -202,7 +210,7 @@ fn apply_install(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
 
 #[cfg(test)]
 mod tests {
-    use kvorum_search::Definition;
+    use kvorum_search::{Definition, Synonyms};
 
     use super::*;
 
@@ -216,6 +224,18 @@ mod tests {
             let is_known =
                 |level: &u32| spec.options_known.is_some_and(|it| it(spec, *level, args));
             assert_eq!((1..=5).find(is_known), Some(level_min), "{line}");
+        }
+    }
+
+    #[test]
+    fn synonyms_and_dictionaries_wait_for_their_level() {
+        let index = Definition::parse(&[b"i", b"SCHEMA", b"t", b"TEXT"]).expect("a definition");
+        let synonyms = Synonyms::default().with_words(b"g", &[b"a"]);
+        let row = rows::of_definition(&index.with_synonyms(synonyms.expect("synonyms")));
+        for (name, row) in [(b"ii", row), (b"dd", b"\x01a".to_vec())] {
+            let request = putting(&[[name.to_vec(), Vec::new(), row]]);
+            let is_known = |level| CATALOG[2].knows_options(level, request.as_args());
+            assert_eq!([5, 6].map(is_known), [false, true]);
         }
     }
 }

@@ -18,7 +18,10 @@ pub use crate::state::graphs::{GraphJob, GraphTask};
 pub use crate::state::indexes::{DATABASE, Memory, Upkeep, do_upkeep, has_indexes, restore_graphs};
 pub use crate::state::rows;
 pub use kvorum_search::limits::KEYS_MAX;
-pub use kvorum_search::{Answer, Command, Coordinator, Cursor, Definition, Error, Next, explain};
+pub use kvorum_search::{
+    Answer, Command, Coordinator, Cursor, Definition, Error, Next, blocks_in, edit_dictionary,
+    explain, script_of_add,
+};
 
 const SEARCH: u16 = 380;
 
@@ -52,6 +55,35 @@ pub(crate) const SPECS: &[Spec] = &[
         .complexity("O(N) in the length of the query")
         .summary("Shows how a query is parsed, as a list of lines."),
     read("ft.cursor", -4, Is::Cursor).summary("Reads or ends a cursor of FT.AGGREGATE."),
+    change("ft.add", -4, Is::Add)
+        .needs(Rule::Synonyms)
+        .summary("Writes a hash, under the conditions that its options set."),
+    read("ft.get", 3, Is::Get)
+        .needs(Rule::Synonyms)
+        .summary("Returns the fields of a document of an index."),
+    read("ft.mget", -3, Is::Mget)
+        .needs(Rule::Synonyms)
+        .summary("Returns the fields of several documents of an index."),
+    change("ft.synupdate", -4, Is::SynUpdate)
+        .needs(Rule::Synonyms)
+        .summary("Adds words to a synonym group of an index."),
+    read("ft.syndump", 2, Is::SynDump)
+        .needs(Rule::Synonyms)
+        .complexity("O(N) in the number of words")
+        .summary("Lists the synonyms of an index, with their groups."),
+    read("ft.spellcheck", -3, Is::Spellcheck)
+        .needs(Rule::Synonyms)
+        .summary("Suggests corrections for the words of a query that no document contains."),
+    change("ft.dictadd", -3, Is::DictAdd)
+        .needs(Rule::Synonyms)
+        .summary("Adds words to a dictionary for FT.SPELLCHECK."),
+    change("ft.dictdel", -3, Is::DictDel)
+        .needs(Rule::Synonyms)
+        .summary("Removes words from a dictionary."),
+    read("ft.dictdump", 2, Is::DictDump)
+        .needs(Rule::Synonyms)
+        .complexity("O(N) in the number of words")
+        .summary("Lists the words of a dictionary."),
     read("kvorum.verify", -3, Is::Verify)
         .flags(Flags::ADMIN)
         .docs(Group::Kvorum, "kvorum")

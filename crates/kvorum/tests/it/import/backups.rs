@@ -3,6 +3,7 @@
 mod buckets;
 mod rehearsal;
 mod restores;
+mod synonyms;
 
 use std::fs;
 use std::path::Path;

@@ -36,7 +36,7 @@ fn say(client: &mut Client, line: &str) -> String {
 }
 
 /// Each line has a command, an arrow, and a part of the reply. The clients take turns.
-fn converse(clients: &mut [Client], script: &str) {
+pub(crate) fn converse(clients: &mut [Client], script: &str) {
     for (at, line) in script.lines().enumerate() {
         let (command, wanted) = line.trim().split_once(" -> ").unwrap();
         let reply = say(&mut clients[at % clients.len()], command);
@@ -127,9 +127,22 @@ fn a_search_needs_all_keys_of_its_index_and_no_transaction() {
          KVORUM.SEARCH x 0 1 -> NOPERM
          FT.CREATE wide PREFIX 1 item SCHEMA n NUMERIC -> NOPERM
          FT.DEL shop item:1 -> NOPERM
+         FT.ADD shop item:3 1 FIELDS n 3 -> NOPERM
+         FT.GET shop item:1 -> [n 1]
+         FT.MGET all item:1 -> NOPERM
+         FT.SPELLCHECK all word -> NOPERM
+         FT.SYNUPDATE all group word -> NOPERM
+         FT.SYNDUMP all -> NOPERM
+         ACL SETUSER reader %W~item:* -> OK
+         FT.ADD shop item:3 1 FIELDS n 3 -> OK
+         FT.ADD shop other 1 FIELDS n 3 -> NOPERM
+         ACL SETUSER reader resetkeys %R~item:* -> OK
          FT.DROPINDEX shop DD -> NOPERM
          FT.DROPINDEX shop -> OK
-         EXISTS item:1 -> 1",
+         EXISTS item:1 -> 1
+         ACL SETUSER reader -@write -> OK
+         FT.DICTADD names word -> NOPERM
+         FT.DICTDUMP names -> []",
     );
 }
 

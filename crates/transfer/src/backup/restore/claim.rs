@@ -131,7 +131,7 @@ impl Claim {
         let rows = rows.map(|(name, value)| (&name[..], &value[..]));
         let rows = Vec::from_iter(rows.chain([(RESTORING_ROW, &[][..])]));
         let catalog = self.advance(nodes, ENDED, &rows)?;
-        if catalog.has_indexes() {
+        if catalog.has_search_rows() {
             // Clients may have written by now, so a failure must not undo the restore. A search repairs the
             // shards.
             _ = nodes.install(&catalog);
