@@ -26,7 +26,7 @@ pub struct Answer {
     format: Format,
     /// The reply of FT.INFO or FT.SPELLCHECK, which have no rows.
     report: Option<Box<Report>>,
-    /// The rows by vector of FT.HYBRID with WITHCURSOR.
+    /// The rows of the vector search of FT.HYBRID with WITHCURSOR.
     second_list: Option<Box<Table>>,
     elapsed_ms: f64,
 }
@@ -38,12 +38,12 @@ pub struct Cursor {
     layout: Layout,
     options: CursorOptions,
     memory_bytes: usize,
-    /// Whether the shards may have rows behind these.
+    /// Whether the shards may have rows after these.
     has_more: bool,
     next_batch: Batch,
 }
 
-/// What all pages of a result share.
+/// The columns and the total count, which all pages of a result share.
 #[derive(Debug)]
 struct Layout {
     columns: Vec<Column>,
@@ -80,7 +80,7 @@ impl Answer {
         }
     }
 
-    /// Fails if the names of the columns, which a reply repeats for each row, are too much. A cursor shortens
+    /// Fails if the column names, which a reply repeats for each row, exceed their limit. A cursor shortens
     /// its pages instead.
     pub(crate) fn check_names(self) -> crate::error::Result<Self> {
         if !matches!(
@@ -97,7 +97,7 @@ impl Answer {
         Ok(self)
     }
 
-    /// About the memory of the rows, with the names that the first reply repeats.
+    /// Estimates the memory of the rows, with the column names that the first reply repeats.
     pub fn reply_bytes(&self) -> usize {
         let names = self.rows.iter().map(|row| self.layout.name_bytes(row));
         names.sum::<usize>().min(NAMES_BYTES_MAX)
@@ -128,7 +128,7 @@ impl Answer {
         self.rows.iter().map(|row| &row.key[..])
     }
 
-    /// The cursor, if the client asked for one, and the second of FT.HYBRID. Otherwise the answer.
+    /// Converts the answer into its cursor, and the second cursor of FT.HYBRID. Fails without WITHCURSOR.
     pub fn into_cursors(self) -> Result<(Cursor, Option<Cursor>), Self> {
         let (Format::Aggregate(Some(options)) | Format::Hybrid(Some(options))) = self.format else {
             return Err(self);
@@ -194,14 +194,14 @@ impl Cursor {
         }
     }
 
-    /// Sets the rows of a page from now on, unless the count is 0.
+    /// Sets the number of rows in each later page, unless `count` is 0.
     pub fn set_count(&mut self, count: usize) {
         if count > 0 {
             self.options.count = count;
         }
     }
 
-    /// If the next page needs another batch: the words to append to those of the search.
+    /// If the next page needs another batch, returns the arguments to append to those of the search.
     ///
     /// The batch is only a page if memory is short, or if an earlier attempt has failed.
     pub fn resumption(&mut self, has_room: bool) -> Option<Vec<Vec<u8>>> {
@@ -216,14 +216,14 @@ impl Cursor {
         Some(batch.words(self.options.count))
     }
 
-    /// Goes on with the cursor that the [`Self::resumption`] has given. The total stays the first batch's.
+    /// Continues with the batch that [`Self::resumption`] requested. The total stays that of the first batch.
     pub fn refill(&mut self, mut next: Self) {
         (next.next_batch.delivered, next.layout.total) =
             (self.next_batch.delivered, self.layout.total);
         *self = next;
     }
 
-    /// Replies with the next rows, and with `id` or, behind the last row, with 0.
+    /// Replies with the next page and the cursor's `id`, or with the id 0 after the last row.
     pub fn read(&mut self, id: u64, replies: &mut Replies<'_>) {
         let mut bytes = 0;
         let fitting = self.rows.iter().take(self.options.count).take_while(|row| {

@@ -1,7 +1,7 @@
 //! A cursor whose rows are in the order of their keys fetches them in batches, so it may have any number.
 //!
-//! Each batch is a search of its own: the client's words, and RESUME with a [`Batch`]. It begins behind the
-//! last key that the client has got. So no key comes twice, whatever moves or fails over in between.
+//! Each batch is a search of its own: the client's arguments, and RESUME with a [`Batch`]. It begins after
+//! the last key that the client has received. So no key comes twice, even across moves and failovers.
 
 use crate::error::Result;
 use crate::limits::{BATCH_BYTES, BATCH_ROWS_MAX};
@@ -13,7 +13,7 @@ pub(crate) const RESUME: &str = "_RESUME";
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Batch {
     pub(crate) last_key: Vec<u8>,
-    /// The rows that the client has got, which count against its LIMIT.
+    /// The number of rows that the client has received, which count against its LIMIT.
     pub(crate) delivered: usize,
     pub(crate) rows: usize,
 }
@@ -27,14 +27,14 @@ impl Batch {
         })
     }
 
-    /// The rows of the next batch, after one of this size. A few rows say little about the others.
+    /// Returns the row count of the next batch from the size of the last. A few rows are a poor sample.
     pub(crate) fn rows_after(rows: usize, bytes: usize) -> usize {
         (rows * BATCH_BYTES / bytes.max(1))
             .min(4 * rows)
             .min(BATCH_ROWS_MAX)
     }
 
-    /// The words that ask for this batch, and for pages of `count` rows.
+    /// Returns the arguments that request this batch, and pages of `count` rows.
     pub(crate) fn words(&self, count: usize) -> Vec<Vec<u8>> {
         let number = |number: usize| number.to_string().into_bytes();
         vec![

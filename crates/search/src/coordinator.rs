@@ -18,7 +18,7 @@ use crate::pipeline::{Output, Table};
 use crate::plan::{Command, Format, Plan};
 use crate::request;
 
-/// One command, from its words to its answer.
+/// The state of one search command at the front end, from its arguments to its answer.
 #[derive(Debug)]
 pub struct Coordinator {
     definition: Arc<Definition>,
@@ -33,7 +33,7 @@ pub struct Coordinator {
 
 #[derive(Debug)]
 struct DeepPage {
-    /// The client's words.
+    /// The client's arguments.
     words: Vec<Vec<u8>>,
     tries: u8,
     /// The page without content, once it is found.
@@ -45,12 +45,12 @@ struct DeepPage {
 pub enum Next {
     /// All shards must get the new [`Coordinator::request`].
     Again,
-    /// The coordinator has ended.
+    /// The search is complete.
     Done(Answer),
 }
 
 impl Coordinator {
-    /// Parses and plans the arguments behind the name of the index.
+    /// Parses and plans the arguments after the name of the index.
     pub fn new(command: Command, words: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
         let mut coordinator = Self::direct(command, words, definition)?;
         // The search for the keys of one page would have another best score, so BM25STD.NORM is never deep.
@@ -101,7 +101,7 @@ impl Coordinator {
         (self.plan.spelling.as_mut()).map_or(Ok(()), |spelling| spelling.read_dictionaries(find))
     }
 
-    /// The bytes for [`ShardSearch::begin`](crate::ShardSearch::begin) in this phase.
+    /// Returns the request of this phase, for [`ShardSearch::begin`](crate::ShardSearch::begin).
     pub fn request(&self) -> &[u8] {
         &self.request
     }
@@ -121,7 +121,7 @@ impl Coordinator {
         Ok(reader.end("partial result")?)
     }
 
-    /// Takes the keys out that [`Command::Keys`] has found since the last call.
+    /// Removes and returns the keys that [`Command::Keys`] has found since the last call.
     pub fn take_keys(&mut self) -> Vec<Vec<u8>> {
         match self.plan.branches[0].stage.take_output() {
             (_, Output::Rows(rows)) => rows.into_iter().map(|row| row.key).collect(),

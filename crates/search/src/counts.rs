@@ -1,7 +1,7 @@
-//! What a counting phase sums over the shards: the statistics of scores, and the figures of FT.INFO.
+//! The sums of a counting phase over all shards: the statistics for scores, and the figures of FT.INFO.
 //!
-//! Documents, failures and statistics are exact at each shard's moment, except that FT.INFO takes the far
-//! rest of a build as valid. Sizes are those of the indexes.
+//! Documents, failures and statistics are exact at each shard's moment, except that FT.INFO does not validate
+//! all documents that a build has yet to reach. Sizes are those of the indexes.
 
 use kvorum_base::Reader;
 use kvorum_base::cursor::{put_block, put_varint};
@@ -21,7 +21,7 @@ pub(crate) struct Counts {
     /// The documents that a building shard had to scan.
     pub(crate) pending: u64,
     failures: u64,
-    /// The least key that has failed, with the reason.
+    /// The smallest key that failed to index, and the reason.
     example: Option<[Vec<u8>; 2]>,
     terms: u64,
     postings: u64,

@@ -1,7 +1,7 @@
 //! The definition of an index: which keys are its documents, and which of their fields it reads.
 //!
-//! A definition is stored as the words of its FT.CREATE, and FT.ALTER appends to them. So there is no second
-//! format, but every later release must accept all words that this one accepts.
+//! A definition is stored as the arguments of its FT.CREATE, and FT.ALTER appends to them. So there is no
+//! second format, but every later release must accept all arguments that this one accepts.
 
 mod field;
 mod import;
@@ -25,7 +25,7 @@ const KINDS: &[(&str, Kind)] = &[("HASH", Kind::Hash), ("JSON", Kind::Json)];
 /// The position of a field in its schema.
 pub(crate) type FieldId = usize;
 
-/// Where a value lies in a document.
+/// The hash field or JSON path that selects a value of a document.
 #[derive(Clone, Debug)]
 pub(crate) struct Identifier {
     pub(crate) text: Vec<u8>,
@@ -44,7 +44,7 @@ pub struct Definition {
     filter: Option<Filter>,
     score: f64,
     language: Language,
-    /// `None` for the default list.
+    /// The stop words, or `None` for the default list.
     stopwords: Option<BTreeSet<Vec<u8>>>,
     /// Options that only tune Redis's memory. FT.INFO repeats them.
     hints: BTreeSet<String>,
@@ -54,7 +54,7 @@ pub struct Definition {
 }
 
 impl Definition {
-    /// Parses the words behind `FT.CREATE`, beginning with the name.
+    /// Parses the arguments of `FT.CREATE`, beginning with the name.
     pub fn parse(words: &[&[u8]]) -> Result<Self> {
         let bytes = words.iter().map(|word| word.len() + 1).sum();
         check_limit(bytes, DEFINITION_BYTES_MAX, "bytes in a definition")?;
@@ -86,14 +86,14 @@ impl Definition {
         Ok(definition)
     }
 
-    /// The definition after the words behind `FT.ALTER name`. It needs a new [`Index`](crate::Index).
+    /// Applies the arguments after `FT.ALTER name`. The result needs a new [`Index`](crate::Index).
     pub fn altered(&self, words: &[&[u8]]) -> Result<Self> {
         let mut words = Words::new(words);
         if !words.accept("SCHEMA") {
             words.end()?;
         }
         words.expect("ADD")?;
-        // Behind the stored words, an option would change the last field.
+        // Appended to the stored arguments, a leading option would change the last field.
         let mut last = self.fields.last().expect("a schema has a field").clone();
         if !words.has(1) || last.parse_option(&mut words)? {
             return Err(bad_arguments("ADD"));
@@ -113,13 +113,13 @@ impl Definition {
         &self.synonyms
     }
 
-    /// The words for [`Self::parse`] that a reply of Redis to FT.INFO, in RESP2, describes.
+    /// Converts a RESP2 reply of Redis to FT.INFO into the arguments for [`Self::parse`].
     pub fn words_of_info(reply: &[u8]) -> Result<Vec<Vec<u8>>> {
         let words = import::words_of_info(reply)?;
         Ok(Self::parse(&slices(&words))?.words)
     }
 
-    /// The words that [`Self::parse`] turns into this definition.
+    /// Returns the arguments that [`Self::parse`] turns into this definition.
     pub fn words(&self) -> &[Vec<u8>] {
         &self.words
     }

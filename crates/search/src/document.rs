@@ -1,7 +1,7 @@
-//! What a query can see of a key: its words, tags, numbers and places, packed into one buffer.
+//! The searchable record of a key: its words, tags, numbers and locations, packed into one buffer.
 //!
 //! The index keeps this record for each key, and the scan makes a fresh one. Queries are evaluated on records
-//! only, so both give the same answer. The record also tells which postings to remove when its key changes.
+//! only, so both give the same answer. The record also shows which postings to remove when its key changes.
 //!
 //! The buffer has a block with the key, and then a block for each field. The block of a missing field is
 //! empty. Any other begins with the value that the field sorts by, if the record keeps it, and goes on with:
@@ -51,7 +51,7 @@ pub(crate) struct Document {
     buffer: Arc<[u8]>,
     slot: Slot,
     deadline: Deadline,
-    /// After this time, the record is out of date although nobody wrote the key.
+    /// The next expiry time of a hash field. After it, the record is out of date without any write.
     field_deadline: Deadline,
     /// The number of words, each times the weight of its field.
     length: u32,
@@ -59,11 +59,11 @@ pub(crate) struct Document {
     has_failed: bool,
 }
 
-/// An optional time in 8 bytes: its complement. The end of time is the same as no deadline.
+/// An optional expiry time in 8 bytes, stored as its complement. The greatest time means no expiry.
 #[derive(Clone, Copy, Debug)]
 struct Deadline(Option<NonZeroU64>);
 
-/// A fresh record, with the vectors of each field.
+/// A record that was just extracted from a key, with the vectors of each field.
 pub(crate) struct Extracted {
     pub(crate) document: Document,
     vectors: Vec<Vec<Vector>>,
@@ -78,7 +78,7 @@ pub(crate) struct FieldData<'a>(&'a [u8]);
 pub(crate) struct Token<'a> {
     pub(crate) position: u64,
     pub(crate) word: &'a [u8],
-    /// Empty if the word is its own stem.
+    /// The stem, or empty if the word is its own stem.
     pub(crate) stem: &'a [u8],
 }
 
@@ -200,7 +200,7 @@ impl Extractor<'_> {
                 .collect();
         }
         for item in &items {
-            // The nulls of an array take time, and are no input.
+            // The nulls of an array cost work, but do not count as input bytes.
             if let Item::Json(value) = item {
                 self.count_selected(value.text_len() as usize)?;
             }

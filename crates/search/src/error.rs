@@ -8,7 +8,7 @@ use kvorum_base::Malformed;
 /// How much of a client's argument an error repeats.
 const EXCERPT_BYTES: usize = 64;
 
-/// Stands in the place of a failure in the record of a key that FILTER leaves out. No client sees it.
+/// The failure text in the record of a key that FILTER excludes. No client sees it.
 pub(crate) const LEFT_OUT: &str = "left out by FILTER";
 
 /// An error reply.

@@ -18,7 +18,7 @@ struct Printer<'a> {
     depth: usize,
 }
 
-/// Explains the query in the arguments of FT.SEARCH or FT.AGGREGATE behind the name of the index.
+/// Explains the query in the arguments of FT.SEARCH or FT.AGGREGATE after the name of the index.
 pub fn explain(words: &[&[u8]], definition: &Definition) -> Result<String> {
     let plan = Plan::new(Command::Search, words, definition)
         .or_else(|error| Plan::new(Command::Aggregate, words, definition).or(Err(error)))?;
@@ -150,7 +150,7 @@ impl<'a> Printer<'a> {
         format!("{{{goal} in vector index associated with field @{field}{alias}}}")
     }
 
-    /// The like of `@title:`, if all words of a node are sought in the same part of the text fields.
+    /// Returns a prefix such as `@title:`, if all words of a node are limited to the same text fields.
     fn prefix(&self, node: &Node) -> String {
         match self.scope(node) {
             Some([]) => "@NULL:".to_owned(),
@@ -175,7 +175,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// A long name is cut, since thousands of lines may repeat it.
+    /// Returns a field's name. A long one is truncated, since thousands of lines may repeat it.
     fn name(&self, field: FieldId) -> String {
         excerpt(self.definition.fields()[field].name()).into_owned()
     }

@@ -1,4 +1,4 @@
-//! Places on the earth, and the grid by which an index finds them.
+//! Geographic locations, and the grid by which an index finds them.
 //!
 //! Cells are numbered row by row from the south-west, so a circle is covered by one range of cells in each
 //! row. The cover is generous: the exact distance decides afterwards.

@@ -58,11 +58,11 @@ pub struct Index {
     current: Snapshot,
     vectors: BTreeMap<FieldId, VectorIndex>,
     codes: Codes,
-    /// Exactly the slots that have a record.
+    /// The hash slots in which the index has at least one record.
     slots: SlotSet,
-    /// The ids that were [buried](Self::bury). Each has a record.
+    /// The ids of deleted documents that await their purge; see [`Self::bury`]. Each still has a record.
     tombstones: RoaringBitmap,
-    /// Exactly the ids below `ids_end` that have no record.
+    /// All ids below `ids_end` that have no record, for reuse.
     free_ids: RoaringBitmap,
     ids_end: u32,
 }
@@ -78,7 +78,7 @@ pub(crate) struct Snapshot {
     readers: Arc<()>,
 }
 
-/// The memory of a dropped [`Index`].
+/// The memory of a dropped [`Index`], which is freed in steps.
 pub struct Garbage {
     pieces: Box<dyn Iterator<Item = ()> + Send>,
     vectors: Vec<kvorum_vectors::Garbage>,
@@ -86,7 +86,7 @@ pub struct Garbage {
 }
 
 impl Index {
-    /// An empty index. The same seed and calls give the same graphs.
+    /// Creates an empty index. The same seed and calls give the same graphs.
     pub fn new(definition: Arc<Definition>, seed: u64) -> Self {
         let vectors = definition
             .fields()
@@ -124,7 +124,7 @@ impl Index {
         self.current.definition = definition.with_synonyms(synonyms).into();
     }
 
-    /// Replaces a key's document, or removes it if the key is none now. Returns the work.
+    /// Indexes a key, or removes it from the index if it is no longer a document. Returns the work.
     ///
     /// No later search may have an earlier clock, since what has expired by `clock` is left out.
     pub fn put(&mut self, stored: Stored<'_>, clock: UnixMillis) -> u64 {
@@ -203,7 +203,7 @@ impl Index {
         self.sizes().memory_bytes + self.record_bytes() + self.vector_bytes()
     }
 
-    /// The share of [`Self::memory_bytes`] that removed vectors have left for later ones.
+    /// The part of [`Self::memory_bytes`] that removed vectors have freed for reuse.
     pub fn reusable_bytes(&self) -> usize {
         self.vectors.values().map(VectorIndex::reusable_bytes).sum()
     }
@@ -294,7 +294,7 @@ impl Index {
         self.vectors.values().map(VectorIndex::memory_bytes).sum()
     }
 
-    /// The vectors that wait for their place in a graph.
+    /// Returns the number of vectors that await insertion into an HNSW graph.
     pub fn vector_backlog(&self) -> usize {
         self.vectors.values().map(VectorIndex::backlog).sum()
     }
@@ -339,7 +339,7 @@ impl Index {
 }
 
 impl Snapshot {
-    /// Brings the lists of words from a document's old record to its present one. Returns the work.
+    /// Updates the posting lists of words from a document's old record to its current one. Returns the work.
     fn update_words(&mut self, id: u32, old: Option<&Document>) -> u64 {
         let [old_words, new_words] = [old, self.records.get(id)].map(|version| {
             version.map_or_else(Vec::new, |document| words_of(document, &self.definition))
@@ -411,8 +411,8 @@ impl Snapshot {
 }
 
 impl Garbage {
-    /// Whether a search still reads the index. It would free all that it shares at once when it ends, so
-    /// [`Self::free`] should wait.
+    /// Whether a search still reads the index. That search would free all shared memory in one step when it
+    /// ends, so [`Self::free`] should wait.
     pub fn is_in_use(&self) -> bool {
         Arc::strong_count(&self.readers) > 1
     }
@@ -427,7 +427,7 @@ impl Garbage {
     }
 }
 
-/// The positions of each word.
+/// Splits sorted occurrences into one run for each word.
 fn runs(words: &[(Term, u32)]) -> impl Iterator<Item = &[(Term, u32)]> {
     words.chunk_by(|one, next| one.0 == next.0)
 }

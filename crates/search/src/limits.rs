@@ -5,10 +5,10 @@
 /// Fields of an index. Every write of a document reads all of them.
 pub const FIELDS_MAX: usize = 1024;
 
-/// Bytes of all words of a definition, which every shard keeps in its catalog.
+/// Bytes of all arguments of a definition, which every shard keeps in its catalog.
 pub const DEFINITION_BYTES_MAX: usize = 64 * 1024;
 
-/// Bytes of the indexed texts, tags, numbers and places of one document, which is indexed in one step. A
+/// Bytes of the indexed texts, tags, numbers and locations of one document, which is indexed in one step. A
 /// larger document counts as an indexing failure.
 pub const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
 
@@ -90,17 +90,17 @@ pub(crate) const GRAPH_UNITS_MAX: u64 = 3_000_000;
 /// Work of looking a filter up before a search of a graph. A costlier filter is checked at each node.
 pub(crate) const GRAPH_FILTER_UNITS_MAX: u64 = 300_000;
 
-/// Keys that a search passes in order, without a pause, in the hope of meeting its first matches early.
+/// Keys that a search visits in key order, in one step, to find its first matches early.
 pub(crate) const KEY_WALK_MAX: usize = 2 * KEYS_MAX;
 
-/// Lists of words that a search holds for its patterns. With more, it scores each match by its record.
+/// Posting lists that a search holds for its patterns. With more, it scores each match by its record.
 pub(crate) const WORD_LISTS_MAX: usize = 64 * 1024;
 
 /// Terms of a phrase or a SLOP that is checked by the index's positions, all of which are read for one
 /// document in one step. A longer one is checked by the records.
 pub(crate) const NEAR_TERMS_MAX: usize = 48;
 
-/// Lists of words in which each candidate is sought. With more, reading its record is faster.
+/// Posting lists in which each candidate is sought. With more, reading its record is faster.
 pub(crate) const NEAR_LISTS_MAX: usize = 256;
 
 /// Keys of one SORTBY. Sorting is not done in slices.
@@ -110,7 +110,7 @@ pub const SORT_KEYS_MAX: usize = 16;
 pub const DOCUMENT_VECTORS_MAX: usize = 4096;
 
 /// The work that a shard may do for each millisecond of a TIMEOUT; generous, since units are estimates. No
-/// clock decides: programs ask for 10 ms, which a round trip between zones may take.
+/// clock is used: clients request 10 ms, which a round trip between zones may take.
 pub(crate) const UNITS_PER_TIMEOUT_MS: u64 = 2_000_000;
 
 /// The most rows that a shard sorts, so that an index and a scan give the same bytes. More would stall it.
@@ -128,6 +128,6 @@ pub(crate) const SKIPPED_ROWS_MAX: usize = 500;
 /// Attempts of a search with a large offset to load only its page. Then it loads the skipped rows too.
 pub(crate) const PAGE_TRIES_MAX: u8 = 3;
 
-/// Work with which FT.INFO looks for wrong values in documents that a build has yet to reach. It only counts
-/// the others, since programs poll it with a timeout of a few seconds.
+/// Work that FT.INFO spends on validating documents that the build has not reached. It only counts the rest,
+/// since clients poll it with a timeout of a few seconds.
 pub(crate) const INFO_CHECK_UNITS_MAX: u64 = 20_000_000;

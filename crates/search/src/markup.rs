@@ -47,7 +47,7 @@ struct Hit {
     expansion: Vec<u8>,
 }
 
-/// The rewriting of one document.
+/// The state of highlighting and summarizing one document.
 struct Marker<'a> {
     query: &'a Query,
     definition: &'a Definition,
@@ -58,7 +58,7 @@ struct Marker<'a> {
 }
 
 impl Markup {
-    /// With RETURN, a name in FIELDS that is not returned means nothing.
+    /// Plans the markup. With RETURN, a name in FIELDS that is not returned is ignored.
     pub(crate) fn new(
         query: Query,
         mut styles: Styles,
@@ -76,7 +76,7 @@ impl Markup {
         Ok(Self { query, styles })
     }
 
-    /// Whether fragments are chosen, which goes by the rarity of their words.
+    /// Whether SUMMARIZE needs the counting phase, to choose fragments by the rarity of their words.
     pub(crate) fn needs_counts(&self) -> bool {
         self.styles.has_summary() && !self.query.terms.is_empty()
     }
@@ -236,7 +236,7 @@ fn add_matching_terms(node: &Node, matcher: &Matcher<'_>, terms: &mut Vec<usize>
     Ok(())
 }
 
-/// The words that [`tokenize`] gives, each with its place in the text.
+/// Returns the words of [`tokenize`], each with its byte range in the text.
 fn words(text: &[u8]) -> impl Iterator<Item = (Range<usize>, Vec<u8>)> {
     let mut scanner = Scanner::new(text);
     let places = iter::from_fn(move || {

@@ -34,7 +34,7 @@ use group::Groups;
 use sort::TopRows;
 pub(crate) use sort::{Sort, SortKey};
 
-/// The words of one step. Their names are resolved later, since PARAMS may come last.
+/// The arguments of one step. Property names are resolved later, since PARAMS may come last.
 #[derive(Debug)]
 pub(crate) enum Clause<'a> {
     Load(Words<'a>),
@@ -94,7 +94,7 @@ pub(crate) struct Table {
 pub(crate) struct Pipeline {
     /// The columns of a document's row.
     pub(crate) input: Vec<Column>,
-    /// At least one, when built.
+    /// The stages in order. [`Builder::build`] makes at least one.
     pub(crate) stages: Vec<Stage>,
     pub(crate) output: Vec<Column>,
 }
@@ -277,7 +277,7 @@ impl Stage {
         }
     }
 
-    /// How many rows the stage keeps, if their keys alone decide which.
+    /// Returns how many rows the stage keeps, if they are chosen by key order alone.
     pub(crate) fn wanted_by_key(&self) -> Option<usize> {
         match &self.sink {
             Sink::Top(top) if !has_filter(&self.steps) => top.wanted_by_key(),
@@ -285,7 +285,7 @@ impl Stage {
         }
     }
 
-    /// Keeps so many rows from the start or from a batch on. Returns `false` unless they go by key.
+    /// Limits the stage to a cursor's batch of `rows` rows. Returns `false` unless the stage sorts by key.
     pub(crate) fn narrow_to_batch(&mut self, batch: Option<Batch>, rows: usize) -> bool {
         match &mut self.sink {
             Sink::Top(top) if top.wanted_by_key().is_some() => {
@@ -299,7 +299,7 @@ impl Stage {
         }
     }
 
-    /// The key behind which a later batch begins.
+    /// Returns the key after which a cursor's later batch begins.
     pub(crate) fn last_key(&self) -> Option<&[u8]> {
         match &self.sink {
             Sink::Top(top) => top.last_key(),
@@ -307,7 +307,7 @@ impl Stage {
         }
     }
 
-    /// The key behind which a later batch begins, and the number of its rows.
+    /// Returns the key after which a cursor's later batch begins, and the number of its rows.
     pub(crate) fn later_batch(&self) -> Option<(&[u8], usize)> {
         match &self.sink {
             Sink::Top(top) => top.last_key().zip(top.wanted_by_key()),
@@ -366,7 +366,7 @@ impl Stage {
         }
     }
 
-    /// Takes in a shard's output: the count, and then rows of `width` columns or groups.
+    /// Merges a shard's output: the count, and then rows of `width` columns or groups.
     pub(crate) fn merge(&mut self, output: &[u8], width: usize) -> Result<()> {
         let reader = &mut Reader::new(output);
         add_count(&mut self.count, reader)?;

@@ -1,6 +1,6 @@
-//! From the words of a command to its plan: queries, a pipeline, and the form of the reply.
+//! From the arguments of a command to its plan: queries, a pipeline, and the form of the reply.
 //!
-//! The front end and every shard make the same plan from the same words, so no plan travels.
+//! The front end and every shard make the same plan from the same arguments, so no plan travels.
 //!
 //! A [`Branch`] is a query with the stage that the shards run on its matches. Usually that is the first stage
 //! of the pipeline. But the nearest k are known only after all shards have answered, so KNN has a stage of
@@ -30,7 +30,7 @@ use spelling::Spelling;
 /// The rows of FT.SEARCH and FT.HYBRID without LIMIT.
 const DEFAULT_LIMIT: usize = 10;
 
-/// A command that asks all shards.
+/// A command that queries all shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Command {
     /// FT.SEARCH.
@@ -58,7 +58,7 @@ pub(crate) struct Plan {
     /// Only the first branch is scored.
     pub(crate) branches: Vec<Branch>,
     pub(crate) fusion: Option<Fusion>,
-    /// Its stages are those that the front end runs.
+    /// The pipeline, with only the stages that the front end runs.
     pub(crate) pipeline: Pipeline,
     pub(crate) format: Format,
     pub(crate) markup: Option<Markup>,
@@ -133,7 +133,7 @@ impl CursorOptions {
         batch_rows: None,
     };
 
-    /// Takes WITHCURSOR or one of its options. Returns `false` for any other.
+    /// Parses WITHCURSOR or one of its options. Returns `false` for any other option.
     fn accept(cursor: &mut Option<Self>, option: &str, words: &mut Words<'_>) -> Result<bool> {
         match (option, cursor.as_mut()) {
             ("WITHCURSOR", _) => *cursor = Some(Self::DEFAULT),
@@ -220,7 +220,7 @@ impl Plan {
         }
     }
 
-    /// Whether the words of documents matter.
+    /// Whether a scan must tokenize the text fields of documents.
     pub(crate) fn needs_words(&self) -> bool {
         self.branches
             .iter()
@@ -249,7 +249,7 @@ impl Plan {
         })
     }
 
-    /// The pipeline must begin with the columns of [`add_distances`].
+    /// Plans a single query. The pipeline must begin with the columns of [`add_distances`].
     fn of_query(
         query: Query,
         scorer: Option<Scorer>,

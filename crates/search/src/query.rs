@@ -77,7 +77,7 @@ pub(crate) enum Form {
 /// How near to each other the words of an intersection must be. The default demands nothing.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 pub(crate) struct Proximity {
-    /// The most other words between them.
+    /// The greatest number of other words between the matching words.
     pub(crate) slop: Option<u64>,
     pub(crate) is_in_order: bool,
 }
@@ -98,12 +98,12 @@ pub(crate) struct Syntax<'a> {
 #[derive(Default, Debug)]
 pub(crate) struct Parameters<'a> {
     values: BTreeMap<&'a [u8], &'a [u8]>,
-    /// A short query could otherwise copy a long value thousands of times.
+    /// The bytes substituted so far. They are limited, since a query may repeat a long value many times.
     substituted_bytes: Cell<usize>,
 }
 
 impl Query {
-    /// Demands further conditions, before any nearest neighbours are chosen.
+    /// Adds conditions that a match must also meet, before any nearest neighbours are chosen.
     pub(crate) fn restrict(&mut self, mut conditions: Vec<Node>) {
         if !conditions.is_empty() {
             conditions.push(mem::replace(&mut self.root, Node::Nothing));
@@ -117,7 +117,7 @@ impl Query {
         Some((self.probes.len() - 1, k))
     }
 
-    /// A probe that every result is near to, so that its graph can propose the candidates.
+    /// Returns a query vector that every result must be near, so that its graph can propose the candidates.
     pub(crate) fn leading_probe(&self) -> Option<&Probe> {
         let nearest = self.nearest().map(|(probe, _)| probe);
         Some(&self.probes[nearest.or_else(|| self.root.required_range())?])

@@ -20,8 +20,9 @@ use crate::limits::REQUEST_BYTES_MAX;
 use crate::plan::{Command, Plan};
 use crate::query::Statistics;
 
-/// It must rise when these bytes change. That fails every search during an upgrade, so it stays when only
-/// the meaning of some words is corrected. Such a query may then fail, or get each shard's own meaning.
+/// The version of the messages. It must rise when their format changes. That fails every search during an
+/// upgrade, so it stays when only the meaning of some arguments is corrected. Such a query may then fail, or
+/// mean something different at each shard.
 pub(crate) const VERSION: u8 = 1;
 
 pub(crate) fn encode(command: Command, words: &[&[u8]]) -> Vec<u8> {
@@ -31,7 +32,7 @@ pub(crate) fn encode(command: Command, words: &[&[u8]]) -> Vec<u8> {
     request
 }
 
-/// The plan, and the statistics for its scores. Without those, the request asks for counts.
+/// Decodes the plan, and the statistics for its scores. A request without statistics asks for counts.
 pub(crate) fn decode(
     request: &[u8],
     definition: &Definition,

@@ -120,7 +120,7 @@ impl ShardSearch {
         })
     }
 
-    /// Tells FT.INFO whether the shard still builds the index. Scanned documents then count as not indexed.
+    /// Sets whether the index is still being built. FT.INFO then counts scanned documents as not indexed.
     pub fn set_building(&mut self, is_building: bool) {
         self.is_building = is_building;
     }
@@ -132,7 +132,7 @@ impl ShardSearch {
         }
     }
 
-    /// Lets the search fail once it holds more than so many bytes. The partial result is a further copy.
+    /// Makes the search fail once it holds more than `bytes`. The partial result is a further copy.
     pub fn limit_memory(&mut self, bytes: usize) {
         if let Task::Select(loader, _) = &mut self.task {
             loader.room_bytes = bytes;

@@ -28,9 +28,9 @@ pub struct Stored<'a> {
     pub key: &'a [u8],
     /// The slot that holds the key.
     pub slot: Slot,
-    /// A value of another kind than the index's is no document.
+    /// The key's value. It is no document unless it has the type of the index.
     pub value: CollectionRef<'a>,
-    /// The key has expired when this is before the clock.
+    /// The key's expiry time. The key has expired when this is before the clock.
     pub deadline: Option<UnixMillis>,
     /// The keyspace's keyed hash, which finds fields.
     pub locator: &'a Locator,
@@ -53,7 +53,7 @@ pub(crate) enum Item<'a> {
 }
 
 impl<'a> Content<'a> {
-    /// `None` if the key is no document of the index.
+    /// Opens a key for reading, or returns `None` if it is no document of the index.
     pub(crate) fn open(
         stored: Stored<'a>,
         definition: &Definition,
@@ -86,7 +86,7 @@ impl<'a> Content<'a> {
         Some(content)
     }
 
-    /// Whether FILTER leaves the key out until it is written. If a field expires first, it needs a record.
+    /// Whether FILTER excludes the key until its next write. An expiring field may end that sooner.
     pub(crate) fn stays_left_out(&self) -> bool {
         self.is_left_out && self.field_deadline().is_none()
     }
@@ -99,7 +99,7 @@ impl<'a> Content<'a> {
         OPEN_UNITS + self.filter_units + self.json.as_ref().map_or(0, json::Document::spent)
     }
 
-    /// The deadline of the hash field that expires next.
+    /// Returns the expiry time of the hash field that expires next.
     pub(crate) fn field_deadline(&self) -> Option<UnixMillis> {
         let hash = Some(self.stored.value).filter(|hash| hash.has_deadlines())?;
         hash.fields(self.clock).next_deadline()
@@ -172,7 +172,7 @@ impl<'a> Content<'a> {
         ))
     }
 
-    /// All names and values in turn. JSON has the one name `$`.
+    /// Returns all field names and values, alternating. JSON has the one name `$`.
     pub(crate) fn load_everything(&self, as_array: bool) -> Result<Value> {
         let bytes = self.stored.value.logical_bytes();
         check_limit(bytes, RESULT_BYTES_MAX as u64, "bytes in a document")?;

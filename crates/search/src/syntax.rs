@@ -11,17 +11,17 @@ pub(crate) type Words<'a> = kvorum_resp::Words<'a, &'a [&'a [u8]]>;
 
 /// Adds the grammar of the FT.* commands to [`Words`]. An error names the `option` whose argument is bad.
 pub(crate) trait Grammar<'a>: Sized {
-    /// Takes the next word in upper case, as errors quote it.
+    /// Consumes the next argument, and returns it in upper case, as errors quote it.
     fn option(&mut self) -> Option<String>;
     fn expect(&mut self, keyword: &str) -> Result<()>;
     fn value_of(&mut self, option: &str) -> Result<&'a [u8]>;
     fn values_of(&mut self, count: usize, option: &str) -> Result<Self>;
-    /// Takes an option with its argument, if it comes next.
+    /// Consumes an option and returns its value, if the option comes next.
     fn optional(&mut self, option: &str) -> Result<Option<&'a [u8]>>;
     fn has_count(&self) -> bool;
-    /// Takes an optional `ASC` or `DESC`, and returns whether it was `DESC`.
+    /// Consumes an optional `ASC` or `DESC`, and returns whether it was `DESC`.
     fn descending(&mut self) -> bool;
-    /// Refuses any further word.
+    /// Fails if any argument is left.
     fn end(self) -> Result<()>;
 
     fn integer_of<T: FromStr>(&mut self, option: &str) -> Result<T> {
@@ -32,7 +32,7 @@ pub(crate) trait Grammar<'a>: Sized {
         magnitude(self.value_of(option)?).ok_or_else(|| bad_arguments(option))
     }
 
-    /// Takes a count and that many words.
+    /// Consumes a count and that many arguments.
     fn counted(&mut self, option: &str) -> Result<Self> {
         let count = self.integer_of(option)?;
         self.values_of(count, option)
@@ -101,7 +101,7 @@ impl<'a> Scanner<'a> {
         self.text[..self.at].last().copied()
     }
 
-    /// Skips white space, and returns the byte behind it.
+    /// Skips white space, and returns the next byte.
     pub(crate) fn peek(&mut self) -> Option<u8> {
         self.at = self.text.len() - self.rest().trim_ascii_start().len();
         self.rest().first().copied()
@@ -111,7 +111,7 @@ impl<'a> Scanner<'a> {
         self.at = self.text.len().min(self.at + 1);
     }
 
-    /// Takes a token if it comes next, with no space before it.
+    /// Consumes a token if it comes next, with no space before it.
     pub(crate) fn accept_adjacent(&mut self, token: &str) -> bool {
         let next = self.rest().get(..token.len());
         let is_next = next.is_some_and(|next| next.eq_ignore_ascii_case(token.as_bytes()));
@@ -126,7 +126,7 @@ impl<'a> Scanner<'a> {
         self.accept_adjacent(token)
     }
 
-    /// Takes all of the tokens, or none.
+    /// Consumes all of the tokens, or none.
     pub(crate) fn accept_all(&mut self, tokens: &[&str]) -> bool {
         let mut ahead = *self;
         let are_next = tokens.iter().all(|token| ahead.accept(token));
@@ -142,7 +142,7 @@ impl<'a> Scanner<'a> {
             .ok_or_else(|| self.syntax_error())
     }
 
-    /// Takes wanted and escaped bytes. The result still has its backslashes.
+    /// Consumes bytes while they satisfy `is_wanted` or are escaped. The result keeps its backslashes.
     pub(crate) fn take_while(&mut self, is_wanted: impl Fn(u8) -> bool) -> &'a [u8] {
         let start = self.at;
         loop {
@@ -154,7 +154,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Takes a string in single or double quotes, if one comes next. The result still has its backslashes.
+    /// Consumes a string in single or double quotes, if one comes next. The result still has its backslashes.
     pub(crate) fn quoted(&mut self) -> Result<Option<&'a [u8]>> {
         let Some(quote) = ["\"", "'"].into_iter().find(|quote| self.accept(quote)) else {
             return Ok(None);

@@ -96,7 +96,7 @@ impl Pattern {
         }
     }
 
-    /// How often [`Self::matches`] may look at each byte of a word.
+    /// Returns how many times [`Self::matches`] may read each byte of a word.
     pub(crate) fn passes(&self) -> usize {
         match self {
             Self::Infix(text) | Self::Wildcard(text) | Self::Fuzzy(text, _) => text.len(),

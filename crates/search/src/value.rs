@@ -21,20 +21,20 @@ use crate::syntax;
 
 /// Redis prints computed numbers with this precision, and clients' tests compare the text.
 const SIGNIFICANT_DIGITS: usize = 12;
-/// What a counted allocation takes beyond its content: the counts, and rounding.
+/// The overhead of a reference-counted allocation: its counts, and the allocator's rounding.
 pub(crate) const ALLOCATION_BYTES: usize = 24;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Value {
     Number(Number),
     Text(Arc<[u8]>),
-    /// No element is a list.
+    /// A list of values, none of which is a list.
     List(Arc<[Value]>),
     Json(Arc<Json>),
     Null,
 }
 
-/// Loaded JSON whose text says more than the value that steps compute with: an array, or a long integer.
+/// A JSON array or long integer, whose text has more information than the operand that steps compute with.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Json {
     /// A null, a number or a text.

@@ -1,4 +1,4 @@
-//! Giving stored vectors the links that they have in a cache, in three passes over its records.
+//! Restores the links of stored vectors from a graph's cache file, in three passes over its records.
 //!
 //! 1. Verify the bytes, and count the vectors that came back. If most did not, the remaining links
 //!    would fall apart into islands, so the cache is discarded like a damaged one.
@@ -15,7 +15,7 @@ use crate::limits::{ROW_UNITS, TREE_UNITS};
 use crate::store::{Node, Store};
 use crate::table::Table;
 
-/// An adoption in progress.
+/// The state of restoring a graph's links from its cache file.
 pub(crate) struct Adoption {
     decoder: CacheDecoder,
     pass: Pass,

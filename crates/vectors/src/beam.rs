@@ -13,7 +13,7 @@ use crate::graph::Layers;
 use crate::limits::{PREFETCH_NODES, ROW_UNITS};
 use crate::store::{Node, Target, Vectors};
 
-/// A node and its distance from a target. Nearer ones come first.
+/// A node and its distance from the search target. Nearer nodes sort first.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) struct Neighbour {
     pub(crate) distance: f64,
@@ -35,7 +35,7 @@ pub(crate) struct Beam {
     width: usize,
     /// Accepted nodes up to this distance are kept even beyond the width.
     radius: f64,
-    /// A bit for each node.
+    /// A bitmap of the visited nodes.
     visited: Vec<u64>,
     /// Visited nodes whose distance the next step computes.
     unmeasured: Vec<Node>,
@@ -140,7 +140,7 @@ impl Beam {
         self.is_done
     }
 
-    /// The nearest accepted nodes, in order.
+    /// Removes and returns the nearest accepted nodes, nearest first.
     pub(crate) fn take_nearest(&mut self) -> Vec<Neighbour> {
         let mut nearest = mem::take(&mut self.nearest).into_vec();
         nearest.sort_unstable();

@@ -19,7 +19,7 @@
 //! | 8 | XXH3 of the vector's blob |
 //! | varints | for each layer from 0: the number of links, then the record that each leads to |
 //!
-//! Nothing is assumed of the medium. The file needs no sync, and may be torn, old, or another replica's.
+//! The file needs no fsync. It may be torn, old, or another replica's.
 
 use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_base::cursor::put_varint;
@@ -36,12 +36,12 @@ const VERSION: u8 = 1;
 
 /// Encodes a snapshot of a graph in slices.
 pub struct CacheEncoder {
-    /// Empty once it is written.
+    /// The file's header; empty once `encode` has written it.
     header: Vec<u8>,
     layers: Layers,
     hashes: Table<u64>,
     nodes: std::ops::Range<u32>,
-    /// The CRC of the bytes so far; `None` once it is written.
+    /// The CRC of the bytes so far; `None` once `encode` has appended it.
     checksum: Option<u32>,
 }
 
@@ -150,7 +150,7 @@ impl CacheDecoder {
         })
     }
 
-    /// Gives `None` after the last record if the checksum is right, and then starts again.
+    /// Returns the next record. After the last one, verifies the checksum, returns `None` and rewinds.
     pub(crate) fn next_record(&mut self) -> Result<Option<Record>, Malformed> {
         let rest = &self.bytes[self.next.offset..];
         let mut reader = Reader::new(rest);
@@ -198,7 +198,7 @@ pub(crate) fn with_correct_checksum(bytes: &[u8]) -> Vec<u8> {
     [body, &crc32c(body).to_le_bytes()].concat()
 }
 
-/// The part of the header that must match the index.
+/// Returns the part of the file's header that must match the index.
 fn definition(space: Space, parameters: Parameters) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
     bytes.extend([VERSION, space.element_type() as u8, space.metric() as u8]);

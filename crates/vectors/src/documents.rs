@@ -1,8 +1,8 @@
 //! Which document has which nodes, and which documents wait for the graph.
 //!
-//! A document may have many vectors, and many documents may share one. Each pair of a document and a
-//! node is a *posting*, which is in two linked lists: the document's and the node's. The node's list
-//! is doubly linked, so that one of a million equal documents leaves it at once.
+//! A document may have many vectors, and many documents may share one. Each pair of a document and a node is
+//! a *posting*, which is in two linked lists: the document's and the node's. The node's list is doubly
+//! linked, so that removing one of a million equal documents takes constant time.
 
 use std::iter::from_fn;
 
@@ -32,7 +32,7 @@ pub(crate) struct Documents {
 /// The documents that may have a node outside the graph. Every query compares them exactly.
 #[derive(Default)]
 pub(crate) struct Pending {
-    /// Has no document twice. A removed document stays until it is popped.
+    /// The pending document ids, without duplicates. A removed document stays until it is popped.
     stack: Stack,
     is_on_stack: Table<bool>,
 }
@@ -59,7 +59,7 @@ impl Documents {
         self.len += usize::from(posting.next_of_document.is_none());
     }
 
-    /// Takes the first node from a document's list.
+    /// Removes and returns the first node of a document's list.
     pub(crate) fn pop(&mut self, document: u32) -> Option<Node> {
         let id = self.first_of_document.get(document)?;
         let posting = self.postings.get(id);

@@ -23,13 +23,13 @@ pub(crate) struct Parameters {
     pub(crate) ef_construction: usize,
 }
 
-/// The life of a node, in order.
+/// The states that a node passes through, in order.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) enum State {
     /// Free, or waiting for its insertion. No link leads to it.
     #[default]
     Absent,
-    /// Its lower layers may have no links yet, so no search may descend from it.
+    /// Being inserted. Its lower layers may have no links yet, so no search may descend from it.
     Inserting,
     Linked,
     /// A tombstone. No new link leads to it.
@@ -44,7 +44,7 @@ struct Header {
     level: u8,
     /// A bit for each layer in which the node lacks links that it had in the cache.
     damaged_layers: u32,
-    /// The row of layer 1, if the level is above 0.
+    /// The node's row in `upper` for layer 1, if its level is above 0.
     upper_row: u32,
 }
 
@@ -106,7 +106,7 @@ impl Layers {
         &row[1..=row[0].0 as usize]
     }
 
-    /// Prepares for reading the neighbours in layer 0.
+    /// Prefetches the node's neighbours in layer 0 into the CPU cache.
     pub(crate) fn prefetch(&self, node: Node) {
         prefetch(self.base.row(node.0));
     }
@@ -189,7 +189,7 @@ impl Graph {
         self.header_mut(node).state = State::Condemned;
     }
 
-    /// Afterwards the list counts as repaired.
+    /// Removes the links to tombstones from a node's list, which then counts as repaired.
     pub(crate) fn cut_links_to_tombstones(&mut self, node: Node, layer: u8) {
         let mut neighbours = self.layers.neighbours(node, layer).to_vec();
         neighbours.retain(|&other| !self.layers.is_tombstone(other));
@@ -197,7 +197,7 @@ impl Graph {
         self.header_mut(node).damaged_layers &= !(1 << layer);
     }
 
-    /// Makes a condemned node absent.
+    /// Frees a condemned tombstone, whose state becomes [`State::Absent`].
     pub(crate) fn free(&mut self, node: Node) {
         for layer in 1..=self.layers.level(node) {
             self.upper_rows.release(self.layers.upper_row(node, layer));
@@ -214,7 +214,7 @@ impl Graph {
         &self.layers
     }
 
-    /// The top layer, and the node in it at which searches start.
+    /// Returns the top layer, and the node in it at which searches start.
     pub(crate) fn entry_point(&self) -> Option<(u8, Node)> {
         self.linked.last().copied()
     }

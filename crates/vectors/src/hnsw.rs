@@ -1,9 +1,9 @@
 //! The maintenance of a graph: which step comes next.
 //!
-//! The adoption of a cache comes first, since it saves the insertions. A linking that has begun runs
-//! to its end. Otherwise insertions and the sweep take turns: the former keep queries fast, and the
-//! latter keeps memory level. Only while most nodes are tombstones does the sweep run alone, because
-//! each insertion would wade through them.
+//! Restoring links from a cache (adoption) comes first, since it saves the insertions. An insertion or repair
+//! that has begun runs to its end. Otherwise insertions and the sweep of tombstones take turns: insertions
+//! keep queries fast, and the sweep bounds memory. The sweep runs alone only while most nodes are tombstones,
+//! because each insertion would have to search through them.
 
 use kvorum_base::{Malformed, Prng};
 
@@ -20,14 +20,14 @@ use crate::sweep::Sweep;
 /// A graph and its unfinished work.
 pub(crate) struct Hnsw {
     graph: Graph,
-    /// Has every document with a node that is not linked.
+    /// The documents that have a node which is not linked yet.
     pending: Pending,
     rng: Prng,
     adoption: Option<Adoption>,
     /// Whether the adoption waits for the caller to set all documents again.
     is_paused: bool,
     adopted: usize,
-    /// Its node is not a tombstone.
+    /// The insertion or repair in progress. Its node is never a tombstone.
     linking: Option<Linking>,
     sweep: Option<Sweep>,
     repairs_since_insertion: usize,
@@ -74,7 +74,7 @@ impl Hnsw {
         }
     }
 
-    /// Does a little of the backlog, and returns the units spent.
+    /// Does one step of maintenance, and returns the units of work spent.
     pub(crate) fn step(&mut self, store: &mut Store, documents: &Documents) -> u64 {
         if let Some(adoption) = &mut self.adoption {
             let units = adoption.step(&mut self.graph, store);
@@ -105,7 +105,7 @@ impl Hnsw {
         (self.pending.stack().len() + repairs).max(usize::from(is_busy))
     }
 
-    /// The graph, unless an adoption has left it incomplete.
+    /// Returns the graph, unless restoring it from a cache is still in progress.
     pub(crate) fn graph(&self) -> Option<&Graph> {
         self.adoption.is_none().then_some(&self.graph)
     }
@@ -195,7 +195,7 @@ impl Hnsw {
         units
     }
 
-    /// One node in M reaches the next layer. The paper's logarithm would depend on the machine.
+    /// Draws a level: one node in M reaches the next layer. The paper's logarithm would vary by machine.
     fn random_level(&mut self) -> u8 {
         let m = self.graph.parameters().m as u64;
         (0..LEVEL_MAX).take_while(|_| self.rng.chance(1, m)).count() as u8

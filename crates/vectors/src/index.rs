@@ -57,7 +57,7 @@ impl Algorithm {
 }
 
 impl VectorIndex {
-    /// An empty index. The same seed and calls give the same graph.
+    /// Creates an empty index. The same seed and calls give the same graph.
     #[must_use]
     pub fn new(space: Space, algorithm: Algorithm, seed: u64) -> Self {
         Self {
@@ -69,11 +69,11 @@ impl VectorIndex {
         }
     }
 
-    /// Takes the bytes of a [`CacheEncoder`], before the first [`Self::maintain`]. Nothing is linked
-    /// until [`Self::end_restore`], and searches are exact meanwhile.
+    /// Starts to restore the graph from the bytes of a [`CacheEncoder`], before the first [`Self::maintain`].
+    /// Nothing is linked until [`Self::end_restore`], and searches are exact meanwhile.
     ///
-    /// Only the header is checked at once. Maintenance discards a cache that turns out to be damaged
-    /// or mostly out of date, and [`Self::adopted_vectors`] then stays zero.
+    /// Only the header is checked immediately. Maintenance discards a cache that turns out to be damaged or
+    /// mostly out of date, and [`Self::adopted_vectors`] then stays zero.
     pub fn begin_restore(&mut self, cache: Vec<u8>) -> Result<(), Malformed> {
         match &mut self.hnsw {
             Some(hnsw) if hnsw.is_empty() => {
@@ -212,7 +212,7 @@ impl VectorIndex {
             + self.hnsw.as_deref().map_or(0, Hnsw::memory_bytes)
     }
 
-    /// The share of [`Self::memory_bytes`] that removed vectors have left for later ones.
+    /// The part of [`Self::memory_bytes`] that removed vectors have freed for reuse.
     #[must_use]
     pub fn reusable_bytes(&self) -> usize {
         let nodes = self.store.ids().end() as usize;

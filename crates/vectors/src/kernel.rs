@@ -50,10 +50,10 @@ impl ElementType {
         }
     }
 
-    /// Appends the nearest float, which may be infinite. An integer type refuses an inexact number.
+    /// Appends `number` as one element. Floats round, perhaps to infinity; integer types refuse to round.
     pub(crate) fn encode(self, number: f64, blob: &mut Vec<u8>) -> Option<()> {
         match self {
-            // `f16::from_f64` rounds once on some processors and twice on others.
+            // `f16::from_f64` rounds once on some CPUs and twice on others.
             Self::Float16 => blob.extend(f16::from_f32(number as f32).to_le_bytes()),
             Self::BFloat16 => blob.extend(bf16::from_f32(number as f32).to_le_bytes()),
             Self::Float32 => blob.extend((number as f32).to_le_bytes()),
@@ -152,7 +152,7 @@ where
     lanes
 }
 
-// Inlined, this is compiled to unaligned stores and loads that take as long as the whole sum.
+// Sums the lanes. If inlined, it compiles to unaligned stores and loads that double the time of a sum.
 #[inline(never)]
 fn fold<F: Copy + Add<Output = F>>(lanes: &[F; LANES]) -> F {
     let sixteen: [F; 16] = from_fn(|lane| lanes[lane] + lanes[lane + 16]);

@@ -1,9 +1,9 @@
 //! Vectors, their distances, and indexes of nearest neighbours.
 //!
 //! An index only proposes candidates. A search takes [`VectorIndex::candidates`] and a
-//! [`VectorIndex::snapshot`] at one moment, and then measures the candidates at its own pace, on any
-//! thread. If the index proposes nothing, the search measures all documents that it allows, and is
-//! exact. The caller sees every distance, so it can break ties as it likes.
+//! [`VectorIndex::snapshot`] at one moment, and then computes the candidates' distances at its own pace, on
+//! any thread. If the index proposes nothing, the search measures all documents that it allows, and is exact.
+//! The caller sees every distance, so it can break ties as it likes.
 //!
 //! ```
 //! use kvorum_vectors::{Algorithm, ElementType, Goal, Metric, Space, VectorIndex};

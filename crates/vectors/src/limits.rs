@@ -33,7 +33,7 @@ pub(crate) const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// Chunks under one shared pointer. A snapshot of a gigabyte then copies about a hundred pointers.
 pub(crate) const CHUNKS_PER_GROUP: usize = 256;
 
-/// Work of reading a row that is probably not in the processor's nearest caches.
+/// Work of reading a row that is probably not in the CPU's nearest caches.
 pub(crate) const ROW_UNITS: u64 = 50;
 
 /// Work of one operation on a large B-tree, which reads several such rows.
@@ -45,7 +45,7 @@ pub(crate) const FREE_CHUNK_UNITS: u64 = 5000;
 /// Work of encoding one byte of a cache, most of which is varints.
 pub(crate) const CACHE_BYTE_UNITS: u64 = 5;
 
-/// Nodes that a range query keeps outside its radius. With too few, it stops at a local minimum.
+/// The nodes outside its radius that a range query keeps. With too few, it stops at a local minimum.
 pub(crate) const RANGE_WIDTH: usize = 64;
 
 /// The most distances that a query expects for a node that it expands. Even with a large M, lists
@@ -63,11 +63,11 @@ pub(crate) const SKETCH_DIMENSIONS_MIN: usize = 64;
 /// is about a fifth of that sum, and so stays below 1 % of the distance.
 pub(crate) const SKETCH_STEPS_MIN: f64 = 30.0;
 
-/// Bytes of a row that are requested ahead of their use. The processor streams the rest by itself.
+/// Bytes of a row that are prefetched. The CPU's own prefetcher streams the rest.
 pub(crate) const PREFETCH_BYTES_MAX: usize = 512;
 
-/// Nodes that a query for the nearest keeps at least. Fewer would not show whether sketches misled it.
+/// The least beam width of a KNN query. A narrower beam would not reveal errors of the quantised vectors.
 pub(crate) const NEAREST_WIDTH_MIN: usize = 8;
 
-/// Nodes whose vectors are requested ahead of their use. With more, the requests themselves must wait.
+/// Nodes whose vectors are prefetched at a time. With more, the prefetches themselves stall.
 pub(crate) const PREFETCH_NODES: usize = 2;

@@ -41,7 +41,7 @@ enum Phase {
 struct Selection {
     owner: Node,
     candidates: VecDeque<Neighbour>,
-    /// With their separation from the owner in place of the distance.
+    /// The selected nodes, each with its [`Space::separation`](crate::Space::separation) from the owner.
     selected: Vec<Neighbour>,
     limit: usize,
 }
@@ -80,7 +80,7 @@ impl Linking {
         }
     }
 
-    /// Returns the units spent. The caller drops the linking if its node is removed.
+    /// Does one step, and returns the units spent. The caller drops the linking if its node is removed.
     pub(crate) fn step(&mut self, graph: &mut Graph, vectors: &Vectors) -> u64 {
         let (node, layer) = (self.node, self.layer);
         match &mut self.phase {
@@ -147,7 +147,7 @@ impl Linking {
         units
     }
 
-    /// A substitute for each tombstone in the node's list. A narrow search finds only near nodes, so
+    /// Returns a substitute for each tombstone in the node's list. A narrow search finds only near nodes, so
     /// without these the long links between clusters would die out.
     fn beyond_tombstones(&self, layers: &Layers) -> impl Iterator<Item = Node> {
         let neighbours = |node| layers.neighbours(node, self.layer).iter().copied();
@@ -232,7 +232,7 @@ impl Selection {
         if !is_redundant {
             self.selected.push(candidate);
         }
-        // These vectors are in the processor's cache.
+        // These vectors are in the CPU cache.
         ROW_UNITS + units / 2
     }
 
@@ -245,7 +245,7 @@ impl Selection {
     }
 }
 
-/// Above the node's own level, the search only looks for the way down.
+/// Creates the search of one layer. Above the node's own level, it only finds the next layer's start.
 fn insertion_beam(graph: &Graph, node: Node, layer: u8, start: Node) -> Beam {
     let is_above = layer > graph.layers().level(node);
     let width = if is_above {

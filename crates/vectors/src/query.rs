@@ -77,7 +77,7 @@ impl Iterator for Candidates {
 }
 
 impl Query<'_> {
-    /// `None` asks for an exact comparison, here and in the methods below.
+    /// Searches the graph. `None`, here and in the methods below, means that the caller must compare exactly.
     pub(crate) fn run(&self) -> Option<Candidates> {
         let units = self.plan()?;
         let budget = &mut Budget(units);
@@ -100,7 +100,7 @@ impl Query<'_> {
         }
     }
 
-    /// The budget of the search, if that will probably suffice.
+    /// Returns the work budget of the graph search, or `None` if the search would probably exceed it.
     fn plan(&self) -> Option<u64> {
         let documents = self.documents.len();
         let allowed_share = self.allowed_count.min(documents) as f64 / documents.max(1) as f64;
@@ -125,7 +125,7 @@ impl Query<'_> {
             .saturating_sub(self.pending.stack().len())
     }
 
-    /// The node at which the search of layer 0 starts.
+    /// Descends the upper layers, and returns the node at which the search of layer 0 starts.
     fn descend(&self, budget: &mut Budget) -> Option<Node> {
         let (top, entry) = self.graph.entry_point()?;
         (1..=top).rev().try_fold(entry, |start, layer| {
@@ -166,8 +166,8 @@ impl Query<'_> {
         }
     }
 
-    /// Replaces estimates with true distances. Gives up if their errors exceed their differences,
-    /// as when a target is far from a tight cluster: the search then chose its nodes by chance.
+    /// Replaces estimates with true distances. Returns `None` if their errors exceed their differences, as
+    /// when a target is far from a tight cluster: the search then chose its nodes by chance.
     fn rerank(&self, estimated: &[Neighbour], budget: &mut Budget) -> Option<Vec<Neighbour>> {
         let target = Target {
             sketch: &[],
@@ -242,8 +242,8 @@ impl Query<'_> {
         Some(())
     }
 
-    /// Leaves out pending documents, which are candidates anyway. Ends early with the budget, since
-    /// any number of documents may share a node.
+    /// Returns a node's documents that pass the filter, except pending ones, which are candidates anyway.
+    /// Stops when the budget is spent, since any number of documents may share a node.
     fn allowed_documents(&self, node: Node, budget: &mut Budget) -> impl Iterator<Item = u32> {
         (self.documents.with_node(node))
             .take_while(|_| budget.spend(2 * ROW_UNITS).is_some())
@@ -252,7 +252,7 @@ impl Query<'_> {
 }
 
 impl Budget {
-    /// Once it has failed, it always fails.
+    /// Deducts `units`, or returns `None` if they exceed the budget. All later calls then fail too.
     fn spend(&mut self, units: u64) -> Option<()> {
         self.0 = self.0.saturating_sub(units);
         (self.0 > 0).then_some(())

@@ -1,7 +1,7 @@
 //! Scalar quantisation: a *sketch* of a vector with one byte for each element.
 //!
-//! A search of the graph mostly waits for memory. So it finds its way by sketches, which are a quarter
-//! of the size of single-precision vectors, and only its results get their true distances.
+//! A search of the graph mostly waits for memory. So it navigates by sketches, which are a quarter of the
+//! size of single-precision vectors, and only its results get their true distances.
 //!
 //! A sketch holds the vector's direction as multiples of a step, then that step and the norm as `f32`.
 //! It needs no training. Its error is negligible for embeddings, but not for vectors that point almost

@@ -34,7 +34,7 @@ pub(crate) struct Vectors {
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub(crate) vector: VectorRef<'a>,
-    /// If this is empty, all estimates are the true distances.
+    /// The quantised vector. If it is empty, all estimates are the true distances.
     pub(crate) sketch: &'a [u8],
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Store {
     vectors: Vectors,
     ids: IdPool,
     hashes: Table<u64>,
-    /// Has only nodes that some document uses.
+    /// The nodes that some document uses, by the hash of their vector.
     by_hash: BTreeMap<u64, Node>,
 }
 
@@ -80,7 +80,7 @@ impl Vectors {
         }
     }
 
-    /// Prepares for [`Self::estimate`].
+    /// Prefetches the bytes that [`Self::estimate`] will read.
     #[inline]
     pub(crate) fn prefetch(&self, target: Target<'_>, node: Node) {
         prefetch(match target.sketch {
@@ -89,7 +89,7 @@ impl Vectors {
         });
     }
 
-    /// The distance by sketches if they suffice, or else the true one. Adds the work to `units`.
+    /// Returns the distance by sketches if they suffice, or else the true one. Adds the work to `units`.
     #[inline]
     pub(crate) fn estimate(&self, target: Target<'_>, node: Node, units: &mut u64) -> f64 {
         if let Some(distance) =
@@ -126,7 +126,7 @@ impl Store {
         }
     }
 
-    /// The node that has this vector, or a new one.
+    /// Returns the node that has this vector, and allocates one if there is none.
     pub(crate) fn intern(&mut self, vector: VectorRef<'_>) -> Node {
         let hash = xxh3_64(vector.blob);
         if let Some(node) = self.find(hash)
@@ -158,7 +158,7 @@ impl Store {
         }
     }
 
-    /// Lets another vector take the room of a retired node.
+    /// Frees the storage of a retired node for another vector.
     pub(crate) fn free(&mut self, node: Node) {
         self.ids.release(node.0);
     }

@@ -55,7 +55,7 @@ impl<T: Copy + Default> Table<T> {
         }
     }
 
-    /// A row that was never written is empty or has default values.
+    /// Returns a row. One that was never written is empty or has default values.
     #[inline]
     pub(crate) fn row(&self, id: u32) -> &[T] {
         let (group, chunk, start) = self.locate(id);
@@ -94,7 +94,7 @@ impl<T: Copy + Default> Table<T> {
         self.values * size_of::<T>()
     }
 
-    /// Frees a chunk with each item, which is the work that this took.
+    /// Returns an iterator that frees one chunk per item. Each item is the work that this took.
     pub(crate) fn into_garbage(self) -> impl Iterator<Item = u64> {
         let chunks = self
             .groups
@@ -152,7 +152,7 @@ impl IdPool {
         self.released.push(id);
     }
 
-    /// All ids that were ever allocated are below this one.
+    /// Returns an exclusive upper bound of all ids that were ever allocated.
     pub(crate) fn end(&self) -> u32 {
         self.end
     }
@@ -166,7 +166,7 @@ impl IdPool {
     }
 }
 
-/// Asks the processor for a row that will be read soon, so that several cache misses overlap.
+/// Prefetches a row that will be read soon, so that several cache misses overlap.
 #[inline]
 pub(crate) fn prefetch<T>(row: &[T]) {
     for line in 0..=size_of_val(row).min(PREFETCH_BYTES_MAX) / CACHE_LINE_BYTES {
@@ -174,7 +174,7 @@ pub(crate) fn prefetch<T>(row: &[T]) {
     }
 }
 
-/// Makes an element exist and be unshared.
+/// Returns an element for writing. Grows the vector, or copies a shared element, if necessary.
 fn make_mut_at<T: Clone + Default>(shared: &mut Vec<Arc<T>>, at: usize) -> &mut T {
     if shared.len() <= at {
         shared.resize(at + 1, Arc::default());

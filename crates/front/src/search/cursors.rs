@@ -24,7 +24,7 @@ const SYNTAX: &str =
 #[derive(Default, Debug)]
 pub(super) struct Cursors {
     open: BTreeMap<u64, Open>,
-    /// Ids are random, so that one of another node or an earlier process finds nothing.
+    /// The seed of the random ids, which keep a cursor of another node or an earlier process from matching.
     seed: u64,
 }
 
@@ -112,7 +112,7 @@ impl Cursors {
 
     fn add(&mut self, cx: &Context, order: &Order, cursor: Cursor, index: &Arc<Definition>) -> u64 {
         self.seed = Prng::new(self.seed).next_u64();
-        // JavaScript has 53 bits for it.
+        // The id must fit the 53 bits of a JavaScript integer.
         let id = 1 + (self.seed >> 12);
         let open = Open {
             end_tick: end_tick(cx, &cursor),
@@ -125,7 +125,7 @@ impl Cursors {
         id
     }
 
-    /// FT.CURSOR. Returns a search, if that must fetch a batch first.
+    /// Runs FT.CURSOR. Returns the arguments of a search if the cursor must fetch a batch first.
     pub(super) fn run(
         &mut self,
         cx: &mut Context,
@@ -176,7 +176,7 @@ impl Cursors {
         }
     }
 
-    /// A cursor that waits for a batch is not idle.
+    /// Removes the cursors that have been idle for too long. One that waits for a batch is not idle.
     pub(super) fn expire(
         &mut self,
         now_tick: u64,
@@ -192,7 +192,7 @@ fn end_tick(cx: &Context, cursor: &Cursor) -> u64 {
     cx.env.now_tick + cursor.max_idle_ms().div_ceil(cx.env.config.tick_ms)
 }
 
-/// The memory for the rows of all cursors.
+/// Returns the memory limit for the rows of all cursors.
 fn bytes_max(cx: &Context) -> usize {
     CURSORS_BYTES_MAX.min(cx.clients.half_of_headroom())
 }

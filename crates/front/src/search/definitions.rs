@@ -1,7 +1,7 @@
 //! Turns commands on indexes, aliases, synonyms and dictionaries into [catalog](crate::catalog) changes.
 //!
-//! Every row that a command looks at is a part of its change, also if it stays. So the shard manager confirms
-//! what an error rests on.
+//! Every row that a command reads is part of its compare-and-swap, even if it stays unchanged. So the shard
+//! manager confirms the rows on which an error is based.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,21 @@ use kvorum_resp::Args;
 use crate::catalog::Change;
 use crate::connection::client::Client;
 
-/// The error is the text of a reply.
+/// A result whose error is the text of an error reply.
 pub(super) type Done<T = ()> = Result<T, Vec<u8>>;
 pub(super) type Request<'a> = (&'static Spec, Args<'a>);
 
 const NO_RIGHTS: &str = "NOPERM User does not have the required permissions to query the index";
 
-/// Libraries know a syntax error by its first words, so it has no code before them, as in Redis.
+/// Returns an error's reply text. Client libraries match the start of a syntax error, so it has no code.
 pub(super) fn text_of(error: &Error) -> Vec<u8> {
     let bare = error.text().strip_prefix("ERR ");
     let bare = bare.filter(|text| text.starts_with("Syntax error"));
     bare.unwrap_or(error.text()).into()
 }
 
-/// Libraries look for either of the two texts that Redis has had. That of FT.DROPINDEX they compare whole.
+/// Returns the error for an unknown index. Libraries look for either text of Redis, and match FT.DROPINDEX's
+/// whole.
 pub(super) fn unknown(spec: &Spec, name: &[u8]) -> Vec<u8> {
     if matches!(spec.run, Run::Node(NodeCommand::Search(Is::DropIndex))) {
         return "Unknown Index name".into();
@@ -40,7 +41,7 @@ pub(super) fn unknown(spec: &Spec, name: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-/// A search names no keys, so its user must have all that the index may show.
+/// Checks that the user may access all keys with these prefixes, since a search names no keys itself.
 pub(super) fn check_rights(
     client: &Client,
     request: Request<'_>,
@@ -53,7 +54,7 @@ pub(super) fn check_rights(
     }
 }
 
-/// The change of an FT.* command, or of a flush.
+/// Computes the catalog change of an FT.* command, or of a flush.
 pub(crate) fn change(catalog: &Catalog, client: &Client, request: Request<'_>) -> Change {
     let mut change = Change::default();
     match request.0.run {
@@ -151,7 +152,7 @@ impl<'a> Draft<'a> {
         row
     }
 
-    /// The name and the definition of the index that a name or an alias stands for.
+    /// Returns the name and the definition of the index that a name or an alias stands for.
     fn index(&mut self, given: &'a [u8]) -> Done<(&'a [u8], Definition)> {
         let name = rows::alias_in(self.read(given)).unwrap_or(given);
         let definition =
@@ -174,7 +175,7 @@ impl<'a> Draft<'a> {
 
     /// Removes the aliases of an index, and returns its name.
     fn drop_aliases(&mut self, given: &'a [u8], options: &[&[u8]]) -> Done<&'a [u8]> {
-        // Some clients send an empty word in place of DD.
+        // Some clients send an empty argument in place of DD.
         if !matches!(options, [] | [b""]) {
             return Err("ERR FT.DROPINDEX takes only the option DD".into());
         }
@@ -185,7 +186,7 @@ impl<'a> Draft<'a> {
         Ok(name)
     }
 
-    /// The new row of an alias.
+    /// Returns the new row of an alias.
     fn alias(&mut self, command: Is, words: &[&'a [u8]]) -> Done<Vec<u8>> {
         let old = self.read(words[0]);
         match (command, rows::alias_in(old)) {

@@ -1,8 +1,8 @@
 //! Large searches wait for their part of the [allowance](crate::connection::allowance).
 //!
-//! Nobody knows the size of a search before the shards answer. So all begin at once. When the large ones hold
-//! too much, each but the oldest drops its rows as it grows, and *waits*. Waiting searches then run again in
-//! their order, as memory is free.
+//! The size of a search is unknown until the shards answer, so every search starts immediately. When the
+//! large ones hold too much memory, each but the oldest drops its rows as it grows, and *waits*. Waiting
+//! searches restart in their order as memory becomes free.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,9 +14,9 @@ use crate::limits::{SEARCH_BYTES_MAX, SMALL_READ_BYTES, UNREAD_REPLIES, UNREAD_S
 pub(super) struct Memory {
     /// The bytes of each large search that runs, by the number of its attempt.
     large: BTreeMap<u64, usize>,
-    /// Since when unread replies have filled the allowance.
+    /// The tick since which unread replies have filled the allowance.
     full_since_tick: Option<u64>,
-    /// Each with an estimate of its memory.
+    /// The searches that wait for memory, each with an estimate of its bytes.
     waiting: VecDeque<(Order, usize)>,
 }
 
@@ -40,7 +40,7 @@ impl Memory {
         fits
     }
 
-    /// An attempt begins after waiting.
+    /// Reserves memory for a search that restarts after waiting.
     pub(super) fn resume(&mut self, number: u64, bytes: usize) {
         self.large.insert(number, bytes);
     }
@@ -57,7 +57,7 @@ impl Memory {
         self.waiting.iter().map(|(order, _)| order)
     }
 
-    /// The search that runs again now. Refuses all waiting ones if no client frees any memory for long.
+    /// Returns the next waiting search that fits. Refuses all waiting ones if memory stays full for too long.
     pub(super) fn next(&mut self, cx: &mut Context) -> Option<(Order, usize)> {
         cx.clients.allowance.search_bytes = self.large.values().sum();
         let (is_full, now) = (cx.clients.room_for_large_reads() == 0, cx.env.now_tick);

@@ -1,12 +1,12 @@
 //! Searches over all shards, at any port.
 //!
-//! A search goes in phases, and each [counts slots](crate::fanout::sweeps), so it meets a moving slot once.
-//! Unlike a sweep it asks all shards at once: it divides the slots as the last replies did, and asks again
-//! for those that a reply has not covered. No two open requests name the same slot.
+//! A search runs in phases. Each [tracks the covered slots](crate::fanout::sweeps), so it meets a moving slot
+//! once. Unlike a sweep it queries all shards concurrently: it divides the slots as the last replies did, and
+//! retries the slots that a reply has not covered. No two open requests name the same slot.
 //!
-//! This front end's catalog may be old. Shards [say so](kvorum_kv::search::message), and the search begins
-//! again. An error or a list of indexes is confirmed by one shard first, since every shard has an
-//! acknowledged change.
+//! This front end's catalog may be stale. Shards [report that](kvorum_kv::search::message), and the search
+//! restarts. A reply that comes from the catalog alone, such as an error or a list of indexes, is confirmed
+//! by one shard first, since every shard has each acknowledged change.
 
 mod cursors;
 pub(crate) mod definitions;
@@ -52,10 +52,10 @@ const ABANDONED: &str = "ERR FT.DROPINDEX has stopped, since the client has clos
 
 #[derive(Default, Debug)]
 pub(crate) struct Searches {
-    /// By the number of the attempt. Replies to earlier attempts find nothing.
+    /// The running searches, by attempt number. A reply to an earlier attempt finds no entry.
     running: BTreeMap<u64, Search>,
     attempts: u64,
-    /// Disjoint sets that have all slots. One shard has covered each lately.
+    /// A partition of all slots. One shard has covered each part in a recent search.
     division: Vec<SlotSet>,
     /// Attempts up to this one began with an earlier division, and must not bring it back.
     divided_after: u64,
@@ -83,12 +83,13 @@ struct Order {
 struct Search {
     order: Order,
     number: u64,
-    /// The catalog that this attempt goes by.
+    /// The catalog that this attempt was planned with.
     catalog: Arc<Catalog>,
     stage: Stage,
-    /// The sub-requests without an answer.
+    /// The number of unanswered sub-requests.
     open: usize,
-    /// The slots that the replies of this phase have covered, and the sum of their seams.
+    /// The slots that this phase's replies have covered. `seam` is not 0 if a key changed its range
+    /// meanwhile.
     covered: Vec<SlotSet>,
     seam: i64,
     /// The keys that FT.DROPINDEX has found at each shard.
@@ -265,7 +266,7 @@ impl Searches {
         self.parsed.get(row).cloned()
     }
 
-    /// Takes the outcome of a sub-request. Returns a newer catalog, after which the search must restart.
+    /// Handles a sub-request's outcome. Returns a shard's newer catalog, with which the search must restart.
     pub(crate) fn answered(
         &mut self,
         cx: &mut Context,
@@ -290,7 +291,7 @@ impl Searches {
         let done = match taken {
             Ok(Some(catalog)) => return Some(catalog),
             Ok(None) if search.open > 0 => return None,
-            // A key has walked between two ranges, and may be missing or found twice.
+            // A key has moved between two ranges, and may be missing or found twice.
             Ok(None) if search.seam != 0 => {
                 self.restart(cx, number);
                 return None;
@@ -309,8 +310,8 @@ impl Searches {
 
     fn end_phase(&mut self, cx: &mut Context, mut search: Search) -> Done {
         let asked = search.order.asked;
-        // A client that has timed out either sends the command again, and must find the index, or goes on,
-        // and must not lose what it writes.
+        // Stop if the client has timed out: a retry must still find the index, and its later writes must not
+        // be deleted.
         let has_left = (cx.clients.get(asked.conn)).is_none_or(|client| client.has_ended);
         if search.order.is_long_drop && has_left {
             return Err(ABANDONED.into());
@@ -439,7 +440,7 @@ pub(crate) fn check_level(cx: &Context, is_known: bool) -> Done {
 }
 
 impl Order {
-    /// Each sub-request has a deadline of its own, and is routed as at a one-Redis port.
+    /// Returns the call for a sub-request, which has its own deadline and is routed as at a one-Redis port.
     fn call(&self, cx: &Context) -> Call<'_> {
         Call::new(
             self.asked,
@@ -451,7 +452,7 @@ impl Order {
 }
 
 impl Search {
-    /// FT.DROPINDEX holds few keys, and must not begin again at will.
+    /// Returns the bytes of merged rows; 0 for FT.DROPINDEX, which holds few keys and must not be restarted.
     fn memory_bytes(&self) -> usize {
         match &self.stage {
             Stage::Searching(coordinator, _) if self.order.command != Is::DropIndex => {
@@ -495,7 +496,7 @@ impl Search {
         self.send_for(cx, question.words().iter().collect(), slots);
     }
 
-    /// The keys of one DEL come from one shard, so it needs no loan unless a slot has moved since.
+    /// Deletes the found keys. Each DEL has the keys of one shard, so it needs no loan unless a slot moved.
     fn delete(&mut self, cx: &mut Context) {
         let found = std::mem::take(&mut self.found);
         for keys in &found {
@@ -512,7 +513,7 @@ impl Search {
         };
     }
 
-    /// Returns a newer catalog, if the shard has one.
+    /// Merges a shard's reply, and retries the slots that it has not covered. Returns its catalog if newer.
     fn take(
         &mut self,
         cx: &mut Context,
@@ -528,7 +529,7 @@ impl Search {
             }
             return Ok(None);
         };
-        // After the catalog is installed, all its slots are asked again.
+        // After the catalog is installed, the request is retried for all its slots.
         if is_shard_search(request.spec) {
             let covered = Covered::read(reply).filter(|covered| !covered.slots.is_empty());
             let mut covered = covered.ok_or(MALFORMED)?;

@@ -1,4 +1,4 @@
-//! One field of a schema: its words in FT.CREATE, and its entry in FT.INFO.
+//! One field of a schema: its arguments in FT.CREATE, and its entry in FT.INFO.
 //!
 //! RedisVL rebuilds its schema from that entry and compares it with its own, so the entry repeats every flag,
 //! also one without effect here.
@@ -28,7 +28,7 @@ const FLAGS: &[(&str, Flag)] = &[
     ("INDEXEMPTY", Flag::IndexEmpty),
     ("INDEXMISSING", Flag::IndexMissing),
 ];
-/// Whether each algorithm has a graph.
+/// The vector algorithms, and whether each uses a graph.
 const ALGORITHMS: &[(&str, bool)] = &[("FLAT", false), ("HNSW", true)];
 const ELEMENT_TYPES: &[(&str, ElementType)] = &[
     ("FLOAT16", ElementType::Float16),
@@ -73,7 +73,7 @@ pub(crate) struct Field {
     /// One bit for each [`Flag`].
     flags: u8,
     weight: f64,
-    /// Splits a value into tags. JSON has none by default.
+    /// The byte that splits a value into tags. JSON has none by default.
     separator: Option<u8>,
     vector: Option<VectorOptions>,
 }
@@ -175,7 +175,7 @@ impl Field {
             FieldType::Tag => entries.push(("SEPARATOR", Report::text(self.separator.as_slice()))),
             _ => entries.extend(self.vector.iter().flat_map(VectorOptions::report)),
         }
-        // Redis also lists UNF where it goes without saying.
+        // Redis also lists UNF where the field's other options imply it.
         let implies_unf = self.has(Flag::Sortable)
             && (self.kind == FieldType::Numeric
                 || self.has(Flag::CaseSensitive)
@@ -198,7 +198,7 @@ impl Field {
         })
     }
 
-    /// Returns `false` if the next word is no option, and so begins another field.
+    /// Parses one option of the field. Returns `false` if the next argument begins another field instead.
     pub(super) fn parse_option(&mut self, words: &mut Words<'_>) -> Result<bool> {
         if let Some(flag) = words.peek().and_then(|word| self.flag_named(word)) {
             words.next();
@@ -299,7 +299,7 @@ impl VectorOptions {
     }
 }
 
-/// Tells a field like `weight NUMERIC` from an option like `WEIGHT 2`.
+/// Distinguishes a field like `weight NUMERIC` from an option like `WEIGHT 2`.
 fn begins_field(mut words: Words<'_>) -> bool {
     words.next();
     words.accept("AS") || TYPES.iter().any(|(name, _)| words.accept(name))

@@ -1,4 +1,4 @@
-//! Turns a reply of Redis to FT.INFO back into the words of FT.CREATE.
+//! Turns a reply of Redis to FT.INFO back into the arguments of FT.CREATE.
 //!
 //! Options that kvorum lacks are passed on too, so that the parser refuses them by name.
 

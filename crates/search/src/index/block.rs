@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 2048;
 const HEADER_BYTES: usize = 6;
 const WIDTHS: [usize; 4] = [0, 1, 2, 4];
 
-/// Never empty.
+/// The encoded postings of one block, with at least one document.
 #[derive(Clone, Debug)]
 pub(super) struct Block(Compact);
 
@@ -108,7 +108,7 @@ impl Block {
         }
     }
 
-    /// Replaces a document's positions; without any, it leaves. Also returns how many it had.
+    /// Replaces a document's positions, or removes it if there are none. Also returns its old position count.
     pub(super) fn edit(&self, id: u32, positions: &[u32]) -> (Option<Self>, u32) {
         let (run, new) = (self.run(), Self::of(id, positions));
         let (mut start, mut end) = (run.len(), run.len());
@@ -128,7 +128,7 @@ impl Block {
         (Self::join(&runs), replaced)
     }
 
-    /// Two blocks in place of one that has grown too large by the document `id`.
+    /// Splits the block in two if the write of document `id` has made it too large.
     pub(super) fn maybe_split(&self, id: u32) -> Option<[Self; 2]> {
         let run = self.run();
         if run.len() <= DOCUMENTS_MAX && self.0.len() <= BYTES_MAX {
@@ -143,7 +143,7 @@ impl Block {
         Some([part(0..at)?, part(at..run.len())?])
     }
 
-    /// One block in place of two neighbours, if it would have room to grow.
+    /// Merges the block with the next one, if the result would have room to grow.
     pub(super) fn maybe_merge(&self, next: &Self) -> Option<Self> {
         let has_room = self.len() + next.len() <= DOCUMENTS_MAX * 3 / 4
             && self.0.len() + next.0.len() <= BYTES_MAX / 2;
@@ -177,7 +177,7 @@ impl Run<'_> {
         });
     }
 
-    /// Replaces the content of `ids`.
+    /// Decodes the document ids into `ids`, which is cleared first.
     pub(super) fn decode_ids(&self, ids: &mut Vec<u32>) {
         self.gaps.decode_sums(self.first, ids);
     }
@@ -217,7 +217,7 @@ impl<'a> Array<'a> {
         .0
     }
 
-    /// Has a loop for each width, which the compiler can unroll.
+    /// Folds the numbers of the array. Each width has its own loop, which the compiler can unroll.
     #[inline]
     pub(super) fn fold<T>(self, initial: T, step: impl FnMut(T, u32) -> T) -> T {
         let (pairs, words) = (self.bytes.as_chunks().0, self.bytes.as_chunks().0);

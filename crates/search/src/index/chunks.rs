@@ -32,7 +32,7 @@ impl<T: Clone + Send + Sync> Chunks<T> {
         chunk.get(id as usize % CHUNK_ITEMS)?.as_ref()
     }
 
-    /// Returns the item that was there.
+    /// Sets or clears the item of an id, and returns the old item.
     pub(super) fn set(&mut self, id: u32, item: Option<T>) -> Option<T> {
         if item.is_none() {
             self.get(id)?;
@@ -54,7 +54,7 @@ impl<T: Clone + Send + Sync> Chunks<T> {
         old
     }
 
-    /// All items have lower ids.
+    /// Returns an exclusive upper bound of the ids that have an item.
     pub(super) fn ids_end(&self) -> usize {
         self.chunks.len() * CHUNK_ITEMS
     }
@@ -63,7 +63,7 @@ impl<T: Clone + Send + Sync> Chunks<T> {
         self.places * size_of::<Option<T>>() + self.chunks.len() * size_of::<Chunk<T>>()
     }
 
-    /// Frees one chunk for each item.
+    /// Returns an iterator that frees one chunk per item.
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> + Send {
         Arc::unwrap_or_clone(self.chunks).into_iter().map(drop)
     }

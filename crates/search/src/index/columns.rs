@@ -22,11 +22,11 @@ use crate::text::lowercase;
 use crate::value::{Number, Value};
 
 const NO_CODE: u16 = u16::MAX;
-/// The prefix of a value that is no text, and so has no known place in the order.
+/// The prefix of a value that is no text, and so has no known position in the sort order.
 const NO_PREFIX: u64 = u64::MAX >> u16::BITS;
 /// The memory of the largest value that gets a code.
 const CODED_BYTES_MAX: usize = 192;
-/// A field has this many codes, and one more for each [`DOCUMENTS_PER_CODE`]. Rarer values gain little.
+/// The codes that any field may use. It gets one more for each [`DOCUMENTS_PER_CODE`] documents.
 const CODES_MIN: usize = 64;
 const DOCUMENTS_PER_CODE: usize = 32;
 /// The memory of a code's entry, beyond its value.
@@ -46,7 +46,7 @@ pub(super) struct Codes {
 struct FieldCodes {
     /// The code of each value, and the number of cells that have it.
     used: BTreeMap<Value, (u16, u32)>,
-    /// With the used codes, these are exactly the numbers from 1 to the count of both.
+    /// The released codes. Together with `used`, they form a range that starts at 1.
     free: Vec<u16>,
 }
 
@@ -69,7 +69,7 @@ impl Columns {
         ))
     }
 
-    /// Follows the change of a record from the first of `versions` to the second.
+    /// Updates a document's cells when its record changes from the first of `versions` to the second.
     pub(super) fn set(
         &mut self,
         id: u32,
@@ -116,7 +116,7 @@ impl Columns {
         self.0.values().map(Chunks::memory_bytes).sum()
     }
 
-    /// Frees one chunk for each item.
+    /// Returns an iterator that frees one chunk per item.
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> + Send {
         (Arc::unwrap_or_clone(self.0).into_values()).flat_map(Chunks::into_garbage)
     }
@@ -127,7 +127,7 @@ impl Codes {
         self.memory_bytes
     }
 
-    /// Frees some codes for each item.
+    /// Returns an iterator that frees some codes per item.
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> + Send {
         let entries = self.fields.into_values().flat_map(|codes| codes.used);
         entries.step_by(CODES_MIN).map(drop)
@@ -162,7 +162,7 @@ impl Codes {
 }
 
 impl<'a> Column<'a> {
-    /// `None` unless the field is SORTABLE or numeric.
+    /// Returns the column of a field, or `None` unless the field is SORTABLE or numeric.
     pub(crate) fn of(snapshot: &'a Snapshot, field: FieldId) -> Option<Self> {
         let is_numeric = snapshot.definition.fields()[field].kind() == FieldType::Numeric;
         let cells = snapshot.columns.0.get(&field);
@@ -183,13 +183,13 @@ impl<'a> Column<'a> {
         if self.cells.is_some() { 6 } else { 60 }
     }
 
-    /// A number that only documents with equal values share, if one is known.
+    /// Returns a grouping key that only documents with equal values share, if the cell has one.
     #[inline]
     pub(crate) fn identity(&self, id: u32) -> Option<u64> {
         Some(self.cell(id)).filter(|cell| self.is_numeric || *cell as u16 != NO_CODE)
     }
 
-    /// A number that never falls along the order of a SORTBY, if one is known. Null comes last.
+    /// Returns a number that never decreases along the order of a SORTBY, if one is known. Null comes last.
     #[inline]
     pub(crate) fn rank(&self, id: u32, is_descending: bool) -> Option<u64> {
         let ascending = match self.cell(id) {

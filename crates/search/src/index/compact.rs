@@ -1,11 +1,11 @@
-//! Immutable bytes that need no allocation while they are few. Most terms and most lists of a word are.
+//! An immutable byte string that is stored inline if it is short, as most terms and posting lists are.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::value::ALLOCATION_BYTES;
 
-/// As much as fits beside the tag and the length in the room of the other variant.
+/// The longest inline string: the size of the heap variant, less the tag and the length.
 const INLINE_BYTES: usize = 22;
 
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ impl Compact {
         Self::Inline(len as u8, bytes)
     }
 
-    /// The first 8 bytes, filled up with zeros. Where these differ, they have the order of the whole.
+    /// Returns the first 8 bytes, padded with zeros. Unequal prefixes sort like the whole strings.
     #[inline]
     pub(super) fn prefix(&self) -> u64 {
         let first = match self {

@@ -39,7 +39,7 @@ struct Node(Vec<Entry>);
 
 #[derive(Clone, Debug)]
 struct Entry {
-    /// For a child, its first term.
+    /// The term of a leaf entry, or the first term of a child node.
     term: Term,
     content: Content,
 }
@@ -50,7 +50,7 @@ enum Content {
     Child { postings: u64, node: Arc<Node> },
 }
 
-/// Passes over the terms in order. It holds the unvisited entries of each node from the root down.
+/// An iterator over the terms in order. It holds the unvisited entries of each node from the root down.
 pub(super) struct Terms<'a>(Vec<&'a [Entry]>);
 
 impl Dictionary {
@@ -104,7 +104,7 @@ impl Dictionary {
         self.sizes
     }
 
-    /// Frees one node for each item.
+    /// Returns an iterator that frees one node per item.
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> + Send {
         let mut nodes = vec![self.root];
         iter::from_fn(move || {
@@ -130,7 +130,7 @@ impl Dictionary {
 }
 
 impl Terms<'_> {
-    /// Passes over the terms before `target`.
+    /// Skips the terms before `target`.
     pub(super) fn skip_to(&mut self, target: &Term) {
         let is_reached = |entry: &Entry| entry.term <= *target;
         let has_skipped = |entries: &&[Entry]| entries.first().is_some_and(is_reached);
@@ -165,7 +165,7 @@ impl<'a> Iterator for Terms<'a> {
 }
 
 impl Node {
-    /// The child that covers a term, or the place of the term in a leaf.
+    /// Returns the position of the child that covers a term, or of the term in a leaf.
     fn position(&self, term: &Term) -> usize {
         match self.0.binary_search_by(|entry| entry.term.cmp(term)) {
             Err(at @ 1..) if self.0[at - 1].child().is_some() => at - 1,

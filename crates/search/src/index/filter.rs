@@ -18,7 +18,7 @@ const POSITION_UNITS: u64 = 3;
 pub(super) struct Filter {
     groups: Vec<Group>,
     proximity: Proximity,
-    /// The candidates below this id are decided.
+    /// The id at which filtering resumes. All candidates below it are decided.
     next_id: u32,
     kept: IdSet,
 }
@@ -55,7 +55,7 @@ impl Filter {
         groups.sum::<usize>() + self.kept.memory_bytes()
     }
 
-    /// Works while the budget lasts, and returns the kept candidates once all are decided.
+    /// Filters until the budget is spent. Returns the kept candidates once all are decided.
     pub(super) fn run(
         &mut self,
         candidates: &RoaringBitmap,

@@ -1,5 +1,5 @@
-//! An automaton for the words within a few edits of one word. When it rejects the beginning of a word, it
-//! names the next beginning that could match, so a walk skips most of the dictionary.
+//! An automaton for the words within a few edits of one word. When it rejects a prefix of a word, it returns
+//! the next prefix that could match, so a walk skips most of the dictionary.
 //!
 //! It is the bit-parallel simulation of Wu and Manber, "Fast Text Searching Allowing Errors".
 
@@ -9,7 +9,7 @@ use crate::limits::EDITS_MAX;
 use crate::text::characters;
 
 pub(super) struct Automaton<'a> {
-    /// The characters of the word in their order as bytes. Bit `i + 1` is set if one is at place `i`.
+    /// The characters of the word in their order as bytes. Bit `i + 1` is set if one is at position `i`.
     places: Vec<(&'a [u8], u64)>,
     /// The same for ASCII, by value.
     ascii_places: [u64; 128],
@@ -24,7 +24,7 @@ type State = [u64; EDITS_MAX + 1];
 pub(super) enum Verdict<'a> {
     Match,
     Miss,
-    /// No word matches from this one up to its first so many bytes followed by these.
+    /// Skip ahead: the next possible match begins with this many bytes of the word, followed by the slice.
     SkipTo(usize, &'a [u8]),
 }
 
@@ -80,7 +80,7 @@ impl<'a> Automaton<'a> {
         found.map_or(0, |(_, places)| *places)
     }
 
-    /// All edits are used up after `len` bytes, so only a character that follows a `reached` place fits.
+    /// All edits are used up after `len` bytes, so only a character that follows a `reached` position fits.
     fn skip(&self, reached: u64, len: usize, rest: &[u8]) -> Verdict<'a> {
         for &(character, places) in &self.places {
             let fits = reached << 1 & places != 0 || matches!(character, [0x80 | 0xff]);

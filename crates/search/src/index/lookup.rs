@@ -23,7 +23,7 @@ use crate::query::{Node, Proximity, Query};
 use crate::text::Pattern;
 use crate::value::Number;
 
-/// The work of checking a candidate, whose record is rarely in the processor's cache.
+/// The work of checking a candidate, whose record is rarely in the CPU cache.
 pub(crate) const CANDIDATE_UNITS: u64 = 200;
 /// The work of a walk for each posting, if no two have the same term.
 const POSTING_UNITS: u64 = 60;
@@ -32,12 +32,12 @@ const OPERATION_UNITS: u64 = 200;
 
 #[derive(Debug)]
 pub(crate) struct Lookup {
-    /// In postfix order. When all have run, the stack holds the result.
+    /// The remaining operations, in postfix order. When all have run, the stack holds the result.
     operations: VecDeque<Operation>,
     stack: Vec<Ids>,
-    /// About how many candidates there are.
+    /// The estimated number of candidates.
     estimate: u64,
-    /// About how much work the operations take.
+    /// The estimated work of the operations.
     cost: u64,
     is_exact: bool,
 }
@@ -111,7 +111,7 @@ impl Planner<'_> {
         }
     }
 
-    /// The documents of a class without values.
+    /// Looks up the documents of a class whose term has no value, such as [`Class::Valid`].
     pub(crate) fn class(self, class: Class) -> Lookup {
         self.terms(iter::once(class.term(&[])))
     }
@@ -158,7 +158,7 @@ impl Lookup {
         Self::push(Union::of(postings, None), estimate, cost)
     }
 
-    /// Plain operands become one operation, which passes over each once.
+    /// Unites look-ups. Operands that are plain posting lists merge into one operation that reads each once.
     pub(crate) fn union(operands: impl IntoIterator<Item = Self>) -> Self {
         let (mut plain, mut union, mut others) = (Union::default(), Self::of(None), Vec::new());
         for mut operand in operands {
@@ -248,7 +248,7 @@ impl Lookup {
         self.cost
     }
 
-    /// The number of candidates, if it takes no work to know.
+    /// Returns the number of candidates, if it is known without running the look-up.
     pub(crate) fn known_len(&self) -> Option<u64> {
         self.as_union()?.known_len()
     }
@@ -305,8 +305,8 @@ impl Lookup {
     }
 }
 
-/// For each child of an intersection that matches by words, the lists that have their positions.
-/// `None` if only the record can tell which words count, or if they are too many.
+/// Returns the posting lists with word positions for each child of an intersection that matches by words.
+/// `None` if only the document's record shows which words count, or if there are too many.
 fn placed_words<'a>(
     children: &[Node],
     query: &Query,

@@ -16,7 +16,7 @@ pub(super) const DECODE_UNITS: u64 = 2;
 /// The work of sharing a block with a copy of its list, and of releasing it later.
 const SHARE_UNITS: u64 = 40;
 
-/// Never empty.
+/// The posting list of a word or stem in one field, with at least one document.
 #[derive(Clone, Debug)]
 pub(crate) struct Occurrences(List);
 
@@ -28,7 +28,7 @@ enum List {
 
 #[derive(Clone, Default, Debug)]
 struct Blocks {
-    /// At least two, by rising ids.
+    /// The blocks of the list by ascending id. There are at least two.
     entries: Vec<Entry>,
     documents: usize,
     block_bytes: usize,
@@ -41,12 +41,12 @@ struct Entry {
     block: Block,
 }
 
-/// Upper bounds for some documents. Unlike a score, they stay right when the index's statistics change.
+/// Upper bounds of a word's frequency in a block. Unlike a score, they are independent of index statistics.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 pub(crate) struct Impact {
-    /// The number of occurrences in one document.
+    /// The most occurrences in one document.
     pub(crate) count: u32,
-    /// That number divided by the document's length.
+    /// The highest ratio of occurrences to document length.
     pub(crate) density: f32,
 }
 
@@ -55,11 +55,11 @@ pub(super) struct Edit<'a> {
     pub(super) id: u32,
     pub(super) positions: &'a [u32],
     pub(super) old_length: u32,
-    /// They have the new record already.
+    /// The records of the index, which already include the document's new record.
     pub(super) records: &'a Records,
 }
 
-/// Moves only towards higher ids.
+/// A cursor over a posting list. It moves only towards higher ids.
 #[derive(Debug)]
 pub(crate) struct Cursor {
     list: Occurrences,
@@ -70,12 +70,12 @@ pub(crate) struct Cursor {
     passed: usize,
     /// A zero, and for each of `ids` the number of positions up to its last; empty until it is needed.
     ends: Vec<u32>,
-    /// All positions of the block, likewise.
+    /// All positions of the block; empty until they are needed.
     positions: Vec<u32>,
 }
 
 impl Impact {
-    /// For short lists, which keep no bounds. No document has more words than bytes.
+    /// The bounds of short lists, which store none. No document has more words than bytes.
     const UNKNOWN: Self = Self {
         count: DOCUMENT_BYTES_MAX as u32,
         density: DOCUMENT_BYTES_MAX as f32,
@@ -120,7 +120,7 @@ impl Occurrences {
         })
     }
 
-    /// The further work of the next edit, which copies the entries if a search still reads them.
+    /// Returns the extra work of the next edit, which copies the entries if a search still reads them.
     pub(super) fn copy_units(&self) -> u64 {
         match &self.0 {
             List::Long(blocks) if Arc::strong_count(blocks) > 1 => {
@@ -188,7 +188,7 @@ impl Occurrences {
         Self(List::Short(block))
     }
 
-    /// Empty for a short list.
+    /// Returns the blocks with their bounds, or none for a short list.
     #[inline]
     fn entries(&self) -> &[Entry] {
         match &self.0 {
@@ -215,7 +215,7 @@ impl Blocks {
                 halves.map(|half| Entry::new(half, edit.records)),
             );
         }
-        // Finding the bounds anew reads the length of each document, so only their holder causes it.
+        // Recomputing the bounds reads each document's length, so it happens only if this document set one.
         let held_bound = old_count > 0
             && (old_count == impact.count && old_count > 1
                 || Impact::of(old_count, edit.old_length).density == impact.density);

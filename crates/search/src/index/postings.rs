@@ -16,10 +16,10 @@ const CONTAINER_BYTES: usize = 64;
 #[derive(Clone, Debug)]
 pub(super) enum Postings {
     One(u32),
-    /// Sorted.
+    /// A few ids in ascending order.
     List(Arc<[u32]>),
     Bitmap(Arc<RoaringBitmap>),
-    /// Of a word or a stem, which also has positions.
+    /// The postings of a word or a stem, which also have positions.
     Word(Occurrences),
 }
 

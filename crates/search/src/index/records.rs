@@ -12,7 +12,7 @@ use crate::query::highest_frequency;
 pub(crate) struct Records {
     documents: Chunks<Document>,
     lengths: Chunks<NonZeroU32>,
-    /// The bits of each highest frequency above 1.
+    /// For each document, the bits of its highest word frequency, if that is above 1.
     highest_frequencies: Chunks<NonZeroU64>,
     /// The sum of the documents' lengths.
     length: u64,
@@ -35,7 +35,7 @@ impl Records {
         bits.map_or(1.0, |bits| f64::from_bits(bits.get()))
     }
 
-    /// Returns the old record.
+    /// Sets or removes the record of an id, and returns the old record.
     pub(super) fn set(
         &mut self,
         id: u32,
@@ -60,7 +60,7 @@ impl Records {
         self.length
     }
 
-    /// All documents have lower ids.
+    /// Returns an exclusive upper bound of the documents' ids.
     pub(crate) fn ids_end(&self) -> usize {
         self.documents.ids_end()
     }
@@ -72,7 +72,7 @@ impl Records {
             + self.highest_frequencies.memory_bytes()
     }
 
-    /// Frees one chunk for each item.
+    /// Returns an iterator that frees one chunk per item.
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> + Send {
         (self.documents.into_garbage())
             .chain(self.lengths.into_garbage())

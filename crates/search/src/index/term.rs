@@ -1,5 +1,5 @@
 //! Terms: the keys of the inverted index. Everything by which documents are found is a term, also their key,
-//! slot and deadline, so one ordered dictionary serves all look-ups.
+//! slot and expiry time, so one ordered dictionary serves all look-ups.
 //!
 //! A term is `| class 1 | field 2 | value |`. Numbers are big-endian, so terms sort like their values.
 
@@ -27,7 +27,7 @@ pub(crate) enum Class {
     Deadline,
     FieldDeadline,
     Missing(FieldId),
-    /// A word, a tag, a number, or the cell of a place.
+    /// A word, a tag, a number, or the grid cell of a location.
     Value(FieldId),
     Stem(FieldId),
 }
@@ -141,7 +141,7 @@ pub(super) fn words_of(document: &Document, definition: &Definition) -> Vec<(Ter
     words
 }
 
-/// The other terms under which a document is listed.
+/// Returns the terms of a document that are not words or stems.
 pub(super) fn terms_of(document: &Document, definition: &Definition) -> BTreeSet<Term> {
     let state = document.failure().map_or(Class::Valid, |_| Class::Failed);
     let mut terms = vec![

@@ -36,7 +36,7 @@ impl Index {
         &self.tombstones
     }
 
-    /// A key's record is about to be replaced or removed.
+    /// Clears a key's tombstone, before its record is replaced or removed.
     pub(super) fn forget_tombstone(&mut self, key: &[u8]) {
         if self.has_tombstones()
             && let Some(id) = self.current.id_of(key)

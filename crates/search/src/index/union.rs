@@ -11,7 +11,7 @@ use super::postings::Postings;
 use super::walk::Walk;
 use crate::budget::Budget;
 
-/// The work of beginning with a list or a block, which is rarely in the processor's cache.
+/// The work of beginning with a list or a block, which is rarely in the CPU cache.
 pub(super) const LIST_UNITS: u64 = 30;
 /// The work of sorting an id, or of taking it from a bitmap.
 const ID_UNITS: u64 = 10;
@@ -22,22 +22,22 @@ pub(crate) type Ids = Arc<RoaringBitmap>;
 
 #[derive(Default, Debug)]
 pub(super) struct Union {
-    /// What has yet to be added. The last comes first.
+    /// The postings that have yet to be added, as a stack.
     postings: Vec<Postings>,
     walks: Vec<Walk>,
-    /// The blocks of the last of `postings` that have been added.
+    /// The number of blocks of the last of `postings` that have been added.
     added_blocks: usize,
     has_begun: bool,
     set: IdSet,
 }
 
-/// Takes ids in any order, in constant time for each.
+/// A set that accepts ids in any order, in constant time for each.
 #[derive(Default, Debug)]
 pub(super) struct IdSet {
     few: Vec<u32>,
     /// A bit for each document, once there are too many ids to sort.
     bits: Vec<u8>,
-    /// Bitmaps need no decoding, and a single one no copy.
+    /// The union of the bitmap operands. They need no decoding, and a single one is not copied.
     bitmap: Option<Ids>,
 }
 
@@ -55,7 +55,7 @@ impl Union {
         self.walks.append(&mut other.walks);
     }
 
-    /// The size of the union, if it takes no work to know.
+    /// Returns the size of the union, if it is known without computing the union.
     pub(super) fn known_len(&self) -> Option<u64> {
         (!self.has_begun && self.walks.is_empty() && self.postings.len() <= 1)
             .then(|| self.postings.iter().map(Postings::len).sum())

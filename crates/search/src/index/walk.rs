@@ -26,7 +26,7 @@ pub(super) struct Walk {
 /// The postings of each text term of a query. Those of a pattern are unknown until [`Self::run`] has ended.
 #[derive(Debug)]
 pub(crate) struct Expansion {
-    /// For each term, by rising field.
+    /// The posting lists of each term, by ascending field.
     lists: Vec<Vec<(FieldId, Occurrences)>>,
     /// The term and the field of each walk that has yet to run. The last runs first.
     walks: Vec<(usize, FieldId, Walk)>,
@@ -109,7 +109,7 @@ impl Expansion {
         }
     }
 
-    /// Works while the budget lasts, and returns whether it has ended. It gives up on too many words.
+    /// Expands patterns until the budget is spent, and returns whether it is done. Stops at too many words.
     pub(crate) fn run(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> bool {
         while let Some((term, field, walk)) = self.walks.last_mut() {
             let has_ended = walk.run(snapshot, budget, |postings, budget| {
@@ -131,7 +131,7 @@ impl Expansion {
         self.is_complete
     }
 
-    /// The lists of each term, unless those of the patterns are unknown.
+    /// Returns the posting lists of each term, or `None` if the patterns are not fully expanded.
     pub(crate) fn all(&self) -> Option<&[Vec<(FieldId, Occurrences)>]> {
         self.is_complete.then_some(&self.lists)
     }

@@ -9,7 +9,7 @@ use crate::error::{Error, Result, check_limit};
 use crate::limits::FIELDS_MAX;
 use crate::syntax::{Grammar, Words};
 
-/// The bytes before and behind a highlighted word.
+/// The bytes before and after a highlighted word.
 pub(super) type Tags = [Vec<u8>; 2];
 
 /// The clauses of a search. Each may come several times, for different fields.

@@ -10,9 +10,9 @@ use std::ops::Range;
 
 use super::Hit;
 
-/// A hit that lies more words behind the last one begins another fragment.
+/// The greatest gap in words between two hits of one fragment.
 const GAP_WORDS: usize = 8;
-/// A length in words becomes one in bytes by this factor.
+/// The assumed bytes of a word, which convert a length in words into one in bytes.
 const WORD_BYTES: usize = 6;
 
 /// The options of SUMMARIZE.
@@ -21,7 +21,7 @@ pub(super) struct Summary {
     pub(super) fragments_max: u32,
     /// The words of a fragment that are no hits.
     pub(super) context_words: u32,
-    /// The bytes behind each fragment.
+    /// The bytes that follow each fragment.
     pub(super) separator: Vec<u8>,
 }
 
@@ -74,7 +74,7 @@ impl Summary {
         head.trim_ascii_end().to_vec()
     }
 
-    /// The bytes of a fragment and its context, which looks at no byte outside `floor..=ceiling`.
+    /// The bytes of a fragment and its context, which reads no byte outside `floor..=ceiling`.
     fn with_context(
         &self,
         text: &[u8],
@@ -90,7 +90,7 @@ impl Summary {
         let before = &text[start.saturating_sub(reach).max(floor)..start];
         let before = whole_words(before.iter());
         let behind = match text.get(end..=ceiling.min(end + reach)) {
-            // The byte behind the last hit always stays.
+            // The byte after the last hit always stays.
             Some([_, behind @ ..]) => 1 + whole_words(behind.iter().rev()),
             _ => 0,
         };
@@ -111,7 +111,7 @@ fn span(hits: &[Hit]) -> Range<usize> {
     hits[0].bytes.start..hits[hits.len() - 1].bytes.end
 }
 
-/// The number of bytes behind the first word, which may be cut, and the separators that follow it.
+/// The number of bytes after the first word, which may be cut, and the separators that follow it.
 fn whole_words<'a>(bytes: impl Iterator<Item = &'a u8>) -> usize {
     let rest = bytes.skip_while(|byte| !is_separator(byte));
     rest.skip_while(|byte| is_separator(byte)).count()

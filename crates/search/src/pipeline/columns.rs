@@ -25,7 +25,7 @@ pub(crate) enum Source {
     NearWords,
     /// A hash field or a JSON path, as text.
     Stored(Identifier),
-    /// The whole document, as a list of names and values in turn.
+    /// The whole document, as a list of alternating names and values.
     Everything,
 }
 
@@ -130,12 +130,12 @@ impl<'a> Columns<'a> {
         self.add(b"*", Source::Everything).map(drop)
     }
 
-    /// The position of a column that LOAD need not load again. One in lower case does not count.
+    /// Returns the position of a column that LOAD can reuse. A lower-cased sort key is not reusable.
     pub(super) fn loaded(&self, name: &[u8]) -> Option<usize> {
         (self.position(name)).filter(|at| !matches!(self.list[*at].source, Source::SortKey(_)))
     }
 
-    /// The position of a column that a step reads.
+    /// Returns the position of a column that a step reads, and loads the property if necessary.
     pub(crate) fn resolve(&mut self, property: &[u8]) -> Result<usize> {
         let name = property_name(property);
         let can_load = |definition: &Definition| {

@@ -72,7 +72,7 @@ impl Expression {
         Ok(expression)
     }
 
-    /// Adds its work to `units`, and fails if they pass the limit.
+    /// Evaluates the expression on a row. Adds the work to `units`, and fails if they exceed the limit.
     pub(super) fn evaluate(&self, row: &[Value], units: &mut u64) -> Result<Value> {
         let mut evaluate = |operand: &Self| operand.evaluate(row, units).map(Value::into_operand);
         let value = match self {

@@ -58,7 +58,7 @@ impl Filter {
         })
     }
 
-    /// Whether a key passes. It does not if it is beyond a limit. Adds the work to `units`.
+    /// Whether a key passes the filter. A key that exceeds a limit fails. Adds the work to `units`.
     pub(crate) fn admits(&self, content: &Content<'_>, units: &mut u64) -> bool {
         let mut room = DOCUMENT_SELECTED_BYTES_MAX;
         let row = self.inputs.iter().map(|input| {
@@ -95,7 +95,7 @@ impl Input {
     }
 }
 
-/// `None` if the key is left out, whatever surrounds the expression.
+/// Evaluates an expression. `None` excludes the key, regardless of the enclosing expression.
 fn evaluate(expression: &Expression, row: &[Value], units: &mut u64) -> Option<Value> {
     let is_missing =
         |operand: &Expression| matches!(operand, Expression::Column(at) if row[*at].is_null());

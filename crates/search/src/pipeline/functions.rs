@@ -139,7 +139,7 @@ fn format_time(values: &[Value]) -> Option<Value> {
 fn parse_time(values: &[Value]) -> Option<Value> {
     let format = values.get(1).map_or(Some(TIME_FORMAT), string)?;
     let mut parsed = Parsed::new();
-    // Like C's `strptime`, this ignores any text behind the format.
+    // Like C's `strptime`, this ignores any text after the format.
     parse_and_remainder(&mut parsed, string(&values[0])?, StrftimeItems::new(format)).ok()?;
     if let Some(seconds) = parsed.timestamp() {
         return Some((seconds as f64).into());
@@ -253,7 +253,7 @@ fn split(values: &[Value]) -> Option<Value> {
     let (separators, padding) = (characters(1, ",")?, characters(2, " ")?);
     let parts = string(&values[0])?.split(|character| separators.contains(&character));
     let parts = parts.map(|part| part.trim_matches(|character| padding.contains(&character)));
-    // This many parts are beyond the limit already.
+    // This many parts already exceed the limit, so splitting can stop.
     let parts = parts
         .filter(|part| !part.is_empty())
         .take(COMPUTED_BYTES_MAX / size_of::<Value>());

@@ -25,7 +25,7 @@ pub(crate) struct Groups {
     memory_bytes: usize,
 }
 
-/// The words of one GROUPBY.
+/// The arguments of one GROUPBY.
 #[derive(Debug)]
 pub(crate) struct GroupClause<'a> {
     properties: Words<'a>,
@@ -94,7 +94,7 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Takes a row in, and returns the work.
+    /// Adds a row to its groups, and returns the work.
     pub(super) fn add(&mut self, row: &Row) -> Result<u64> {
         let lens = self
             .columns
@@ -136,7 +136,7 @@ impl Groups {
         true
     }
 
-    /// Takes in one group of a shard, whose rows have `width` columns.
+    /// Merges one encoded group of a shard, whose rows have `width` columns.
     pub(super) fn merge(&mut self, reader: &mut Reader<'_>, width: usize) -> Result<()> {
         reader.u8("group")?;
         let values = decode_values(reader, self.columns.len())?;
@@ -161,7 +161,7 @@ impl Groups {
         rows.collect()
     }
 
-    /// The columns that tell the groups apart, unless a reducer reads the keys of documents.
+    /// Returns the GROUPBY columns, unless a reducer reads the keys of documents.
     pub(super) fn columns_if_keyless(&self) -> Option<&[usize]> {
         let reads_keys =
             |reducer| matches!(reducer, &Reducer::First { .. } | &Reducer::Sample { .. });

@@ -136,7 +136,7 @@ impl Reducer {
         Ok(reducer)
     }
 
-    /// Takes a row in, and keeps the count of `memory` up to date.
+    /// Adds a row to the reducer's state, and updates the byte count `memory`.
     pub(super) fn add(&mut self, row: &Row, memory: &mut usize) {
         let values = |column: usize| {
             row.values[column]
@@ -213,7 +213,7 @@ impl Reducer {
         }
     }
 
-    /// Takes in the encoded state of a shard, whose rows have `width` columns.
+    /// Merges the encoded state of a shard, whose rows have `width` columns.
     pub(super) fn merge(
         &mut self,
         reader: &mut Reader<'_>,

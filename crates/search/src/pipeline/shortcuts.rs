@@ -1,5 +1,5 @@
-//! What a shard must know of a stage to spare it rows: by what it sorts or groups. A stage with steps needs
-//! every row, since a step may drop it or fail on it.
+//! Exposes the sort key or the grouping of a stage, so that a shard can avoid building rows. A stage with
+//! steps needs every row, since a step may drop a row or fail on it.
 
 use super::{Sink, SortKey, Stage};
 use crate::error::Result;
@@ -14,7 +14,7 @@ impl Stage {
         }
     }
 
-    /// A value of the leading key behind which no row is wanted any more.
+    /// Returns a value of the first sort key after which the stage keeps no more rows.
     pub(crate) fn cutoff_number(&self) -> Option<f64> {
         match &self.sink {
             Sink::Top(top) => top.cutoff()?.values[top.leading_key()?.0.column].to_number(),
@@ -33,7 +33,7 @@ impl Stage {
         }
     }
 
-    /// Takes in so many rows of the group of `row`, which has no lists. `vary` turns it into each of them.
+    /// Adds `rows` rows to the group of `row`, which has no lists. `vary` rewrites `row` into each of them.
     /// Returns the work.
     pub(crate) fn add_to_one_group(
         &mut self,

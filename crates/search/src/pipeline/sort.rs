@@ -32,7 +32,7 @@ pub(crate) struct TopRows {
     rows: Vec<Row>,
     /// Whether the row at `sort.end - 1` is the worst of those up to it.
     is_pruned: bool,
-    /// The key behind which a later batch begins.
+    /// The key after which a cursor's later batch begins.
     last_key: Option<Vec<u8>>,
     memory_bytes: usize,
 }
@@ -139,7 +139,7 @@ impl TopRows {
         self.sort.keys = keys;
     }
 
-    /// Takes a row in, and returns the work, with its share of the sorting.
+    /// Adds a row, and returns the work, including the amortized work of sorting.
     pub(super) fn add(&mut self, row: &Row) -> Result<u64> {
         let wanted = self.sort.end;
         if wanted == 0 || self.is_pruned && self.sort.compare(row, &self.rows[wanted - 1]).is_gt() {
@@ -156,7 +156,7 @@ impl TopRows {
         check_memory(self.memory_bytes).map(|()| (row.memory_bytes() / 2 + 5 * comparisons) as u64)
     }
 
-    /// All rows up to the end of the range. Only the front end knows which to skip.
+    /// Removes and returns all rows up to the end of the range. Only the front end can apply the offset.
     pub(super) fn take_rows(&mut self) -> Vec<Row> {
         self.prune();
         if self.rows.len() <= COMPARABLE_ROWS_MAX {
@@ -184,7 +184,7 @@ impl TopRows {
         Some((*self.sort.keys.first()?, self.sort.end))
     }
 
-    /// A row that enough others precede, so that no row behind it is wanted.
+    /// Returns a row after which no row is wanted, since enough better rows are known.
     pub(super) fn cutoff(&self) -> Option<&Row> {
         self.is_pruned.then(|| &self.rows[self.sort.end - 1])
     }

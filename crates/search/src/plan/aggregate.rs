@@ -1,4 +1,4 @@
-//! FT.AGGREGATE: the client spells the pipeline out.
+//! Plans FT.AGGREGATE, whose arguments list the steps of the pipeline.
 
 use super::{CursorOptions, Format, Options, Plan, add_distances};
 use crate::batch::{Batch, RESUME};

@@ -37,7 +37,7 @@ enum Method {
     Linear([f64; 2]),
 }
 
-/// The words from VSIM on.
+/// The arguments of the VSIM clause.
 struct VectorClause<'a> {
     field: &'a [u8],
     vector: &'a [u8],
@@ -287,7 +287,7 @@ impl Fusion {
     }
 }
 
-/// A score with an alias is shown. Without LOAD, so are the key and the fused score.
+/// Adds the score columns. One with an alias is shown. Without LOAD, so are the key and the fused score.
 fn add_scores(
     aliases: [Option<&[u8]>; 3],
     has_load: bool,

@@ -26,7 +26,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Takes the arguments of an option. Returns `false` if it is not a shared one.
+    /// Parses the arguments of a shared option. Returns `false` for any other option.
     pub(super) fn accept(&mut self, option: &str, words: &mut Words<'a>) -> Result<bool> {
         let syntax = &mut self.syntax;
         match option {

@@ -123,7 +123,7 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// The markup has a query of its own, since a shard's selection takes the branch's.
+/// Plans HIGHLIGHT and SUMMARIZE. They parse the query again, since the shard consumes the branch's copy.
 fn markup(
     text: &[u8],
     options: &Options<'_>,

@@ -1,4 +1,4 @@
-//! Upper bounds for scores, with which a search passes over the matches that cannot be among the best.
+//! Upper bounds for scores, with which a search skips the matches that cannot be among the best.
 //!
 //! A score is at most a constant plus a *share* for each term. For every scorer, the share of a term with
 //! the frequency `f` is `gain * f / (saturation * f + base + slope * norm)`, where the norm is the
@@ -11,9 +11,9 @@ use super::score::{B, K1, TANH_FACTOR, fixed_score};
 use super::{Node, Query, Scorer, Statistics};
 use crate::definition::Definition;
 
-/// With other weights than these and 0, a score could overflow or lose its digits at the deepest nesting.
+/// The weights, besides 0, that allow pruning. Others could overflow a score or lose its digits when nested.
 const USUAL_WEIGHTS: RangeInclusive<f64> = 1e-4..=1e4;
-/// Far more than the rounding by which a sum of shares differs from a score.
+/// A relative safety margin, far above the rounding error between a sum of shares and a score.
 const MARGIN: f64 = 1e-9;
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Share {
 }
 
 impl Ceiling {
-    /// `None` if a weight is too extreme.
+    /// Computes the bounds for a query, or returns `None` if a weight is too extreme.
     pub(crate) fn new(
         scorer: Scorer,
         query: &Query,
@@ -126,7 +126,7 @@ impl Ceiling {
 }
 
 impl Share {
-    /// A document with a frequency above 0 has a norm of at least 1.
+    /// Returns the term's share of a score. A document with a frequency above 0 has a norm of at least 1.
     #[inline]
     pub(crate) fn of(self, frequency: f64, norm: f64) -> f64 {
         let norm = if norm > 1.0 { norm } else { 1.0 };

@@ -1,4 +1,4 @@
-//! The conditions on one field that contain no further query: tags, numbers, places, and patterns.
+//! The conditions on one field that contain no further query: tags, numbers, locations, and patterns.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -94,7 +94,7 @@ pub(super) fn pattern(
     Ok(pattern)
 }
 
-/// Takes the words up to `]`.
+/// Consumes the text up to `]`, and splits it into words.
 pub(super) fn bracket<'a>(scanner: &mut Scanner<'a>) -> Result<Vec<&'a [u8]>> {
     let content = scanner.take_while(|byte| byte != b']');
     scanner.expect("]")?;
@@ -132,7 +132,7 @@ pub(crate) fn range(
     ))
 }
 
-/// Parses the like of `>= 5`, if it comes next.
+/// Parses a comparison such as `>= 5`, if one comes next.
 pub(super) fn comparison(
     scanner: &mut Scanner<'_>,
     field: Option<KnownField<'_>>,
@@ -185,7 +185,7 @@ pub(super) fn check_empty<'a>(mut fields: impl Iterator<Item = &'a Field>) -> Re
     Ok(())
 }
 
-/// An exclusive bound becomes the inclusive one beside it.
+/// Parses a numeric bound. An exclusive bound becomes the adjacent inclusive one.
 fn bound(word: &[u8], beside: fn(f64) -> f64, parameters: &Parameters<'_>) -> Result<f64> {
     match parameters.substitute(word)? {
         [b'(', word @ ..] => signed(word, parameters).map(beside),

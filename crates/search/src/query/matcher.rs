@@ -25,7 +25,7 @@ pub(crate) enum Vectors<'a> {
     Indexed(&'a [Snapshot], u32),
 }
 
-/// What the index has counted for a document, which saves reading its words.
+/// A document's term frequencies from the index, which save reading its words.
 #[derive(Clone, Copy)]
 pub(crate) struct Frequencies<'a> {
     /// For each term of the query, the sum of the fields' weights over its occurrences; `None` without one.
@@ -60,17 +60,18 @@ impl<'a> NearWord<'a> {
     }
 }
 
-/// One query on one document. Every method fails once the work has passed its limit.
+/// Evaluates one query on one document. Every method fails once the work has exceeded its limit.
 pub(crate) struct Matcher<'a> {
     query: &'a Query,
     document: &'a Document,
     vectors: Vectors<'a>,
     pub(super) frequencies: Option<Frequencies<'a>>,
     units: Cell<u64>,
-    /// A probe with its distance, which is wanted first for the match and then for the row.
+    /// Caches the last probe and its distance, which is needed first for the match and then for the row.
     latest_distance: Cell<Option<(usize, f64)>>,
-    /// The answers of [`Self::are_near`] for nested intersections, by the address of their children. Each is
-    /// asked for its match and again for its positions, which would double the work with each level.
+    /// The answers of [`Self::are_near`] for nested intersections, by the address of their children. Without
+    /// this cache, each is evaluated for its match and again for its positions, which would double the work
+    /// with each level.
     nearness: RefCell<BTreeMap<*const Node, bool>>,
 }
 
@@ -258,7 +259,7 @@ impl<'a> Matcher<'a> {
         Ok(lists.is_empty() || any(lists.iter().flatten(), fits_from)?)
     }
 
-    /// A field that will be read several times over.
+    /// Returns a field of the record, and charges the work of `passes` passes over it.
     pub(super) fn read(&self, field: FieldId, passes: usize) -> Result<FieldData<'a>> {
         let data = self.document.field(field);
         self.spend(field + data.len() * passes).map(|()| data)

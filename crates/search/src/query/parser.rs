@@ -249,7 +249,7 @@ impl<'a> Parser<'a> {
         Ok(node)
     }
 
-    /// In dialect 1, an unknown field is no error, and matches nothing.
+    /// Parses a field name. In dialect 1, an unknown field is no error, and matches nothing.
     fn field(&mut self) -> Result<Option<FieldId>> {
         let start = self.scanner;
         let name = unescape(self.scanner.take_while(is_word_byte));
@@ -310,7 +310,7 @@ impl<'a> Parser<'a> {
         self.text(self.scope.clone(), Form::Word, pattern).map(Some)
     }
 
-    /// A minus sign is a part of the word, as in Redis. The point splits a number, as it does in documents.
+    /// Parses a number as text. A minus sign stays in the word, as in Redis; a point splits the word.
     fn number(&mut self, text: &[u8]) -> Parsed {
         text.iter().for_each(|_| self.scanner.skip_byte());
         if text.starts_with(b"-") {
@@ -323,7 +323,7 @@ impl<'a> Parser<'a> {
         Ok(combine(parts, |parts| Node::And(parts, Proximity::PHRASE)))
     }
 
-    /// A word matches itself, its synonyms, the other words of its stem, and the stem.
+    /// Expands a word to itself, its synonyms, its stem, and the other words with that stem.
     fn word(&mut self, word: Vec<u8>) -> Parsed {
         let fields = self.definition.fields();
         if word.is_empty() {

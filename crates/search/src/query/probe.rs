@@ -1,4 +1,4 @@
-//! A *probe* is a vector of a query, with the field that it is compared with and what is wanted near it.
+//! A *probe* is a query vector, with the field to compare it with and the goal: KNN or a radius.
 
 use std::fmt::Display;
 
@@ -8,7 +8,7 @@ use crate::definition::{Definition, FieldId, VectorOptions};
 use crate::error::{Error, Result};
 use crate::syntax::{bad_arguments, magnitude, named, parse};
 
-/// Whether each policy demands that all matches of the filter are measured.
+/// The hybrid policies, and whether each computes the distance of every match of the filter.
 const POLICIES: &[(&str, bool)] = &[("ADHOC_BF", true), ("ADHOC", true), ("BATCHES", false)];
 
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct Probe {
     pub(crate) options: VectorOptions,
     pub(crate) vector: Vector,
     pub(crate) goal: Goal,
-    /// The name under which rows have the distance.
+    /// The name of the property that holds the distance.
     pub(crate) alias: Option<Vec<u8>>,
     is_exact: bool,
 }

@@ -72,7 +72,7 @@ struct Scoring<'a> {
     statistics: &'a Statistics,
 }
 
-/// What the nodes above a node say about it.
+/// The scoring state that a node inherits from its ancestors.
 #[derive(Clone, Copy)]
 struct Context {
     is_match: bool,
@@ -95,7 +95,7 @@ impl Scorer {
         !matches!(self, Self::DocumentScore | Self::Hamming)
     }
 
-    /// The document must match.
+    /// Computes the score of a document, which must match the query.
     pub(crate) fn score(
         self,
         matcher: &Matcher<'_>,
@@ -134,7 +134,7 @@ impl Scorer {
 }
 
 impl Scoring<'_> {
-    /// `None` if the node does not match.
+    /// Returns the score of a node, or `None` if the node does not match.
     fn node(&self, node: &Node, mut context: Context) -> Result<Option<f64>> {
         self.matcher.spend(NODE_UNITS)?;
         context.scores_tags |= matches!(node, Node::Optional(_) | Node::Weighted(..));
@@ -223,7 +223,7 @@ impl Statistics {
         }
     }
 
-    /// The weight of a term by its rarity.
+    /// Returns the inverse document frequency of a term.
     pub(super) fn idf(&self, term: usize, scorer: Scorer) -> f64 {
         let (matching, documents) = self.counts(term);
         match scorer {
@@ -241,8 +241,8 @@ impl Statistics {
         self.length.max(1) as f64 / self.counts(term).1
     }
 
-    /// The documents with a term, and all. The statistics are one phase older than a document, and may not
-    /// count it.
+    /// Returns the number of documents with a term, and of all documents. The statistics are one phase older
+    /// than the scored document, and may not count it.
     fn counts(&self, term: usize) -> (f64, f64) {
         let matching = self.frequencies[term].max(1) as f64;
         (matching, matching.max(self.documents as f64))

@@ -19,7 +19,7 @@ pub(super) struct BatchWalk {
 }
 
 impl BatchWalk {
-    /// `None` for a first batch, and if the query has so few `matches` that visiting all is less work.
+    /// Returns `None` for a first batch, or if the query has so few `matches` that visiting all is cheaper.
     pub(super) fn new(stage: &Stage, snapshot: &Snapshot, matches: u64, keys: u64) -> Option<Self> {
         let (last_key, rows) = stage.later_batch()?;
         // The walk meets `keys / matches` keys for each row.

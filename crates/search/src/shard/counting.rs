@@ -20,7 +20,7 @@ pub(super) struct Counting {
     /// The excluded and the failed documents, whose records must be read.
     unread: Option<IntoIter>,
     scanned: u64,
-    /// Only FT.INFO gets what differs between an index and a scan.
+    /// True for FT.INFO, the only command that gets figures which differ between an index and a scan.
     is_info: bool,
 }
 
@@ -55,7 +55,7 @@ impl Counting {
         }
     }
 
-    /// Counts a document without a look at its values, if this is FT.INFO.
+    /// Counts a document without validating its values, if this is FT.INFO. Returns whether it did.
     pub(super) fn maybe_count_unchecked(&mut self) -> bool {
         self.scanned += u64::from(self.is_info);
         self.is_info
@@ -76,7 +76,7 @@ impl Counting {
         Ok(())
     }
 
-    /// Returns `None` if the budget ends before the work.
+    /// Counts the indexed documents. Returns `None` if the budget is spent before the count is complete.
     pub(super) fn run(
         &mut self,
         snapshot: &Snapshot,

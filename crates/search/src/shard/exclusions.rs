@@ -1,4 +1,4 @@
-//! The records of an index that a search must not believe. All such rules are in [`Exclusions::new`].
+//! The records of an index that a search must not trust. All such rules are in [`Exclusions::new`].
 //!
 //! | the document | the search |
 //! |---|---|
@@ -50,7 +50,7 @@ impl Exclusions {
         }
     }
 
-    /// Works while the budget lasts. Returns the excluded ids once they are complete.
+    /// Runs the look-ups until the budget is spent. Returns the excluded ids once they are complete.
     pub(super) fn resolve(
         &mut self,
         snapshot: &Snapshot,

@@ -19,7 +19,7 @@ const WINDOW_UNITS: u64 = 500_000;
 const BUCKET_UNITS: u64 = 6;
 /// The bytes of rows that go to the reducers in one step, counted once for each reducer.
 const STEP_BYTES: usize = 512 * 1024;
-/// Places of the table of buckets, and how many of them a look-up tries before it makes a new bucket.
+/// The entries of the bucket hash table, and how many a look-up probes before it makes a new bucket.
 const PLACES_MAX: usize = 8192;
 const TRIES: usize = 4;
 
@@ -41,12 +41,12 @@ pub(super) struct Grouping {
 struct Split {
     identity: u64,
     parent: u32,
-    /// 0 if the place is free.
+    /// The bucket's number, or 0 if the entry is free.
     child: u32,
 }
 
 impl Grouping {
-    /// `None` unless the stage groups, and the index has a column for all that it reads.
+    /// Returns `None` unless the stage groups, and the index has a column for every property that it reads.
     pub(super) fn new(
         matches: &Ids,
         stage: &Stage,
@@ -91,7 +91,7 @@ impl Grouping {
         Some(self.ids[self.buckets.last()?.start])
     }
 
-    /// Gives the stage the rows that are like the one of [`Self::next`].
+    /// Adds the rows of the current bucket to the stage, from the row of the document of [`Self::next`].
     pub(super) fn add_rows(
         &mut self,
         row: &mut Row,

@@ -1,5 +1,5 @@
-//! Counts the terms of a query in its matches from the postings, and passes over the matches whose score
-//! cannot reach the best so far.
+//! Computes the term frequencies of matches from the postings, and skips the matches whose score cannot reach
+//! the best so far.
 //!
 //! It works on one window of ids at a time, and there on one term at a time, in the order of what they can
 //! add at most. A match *drops out* once its shares so far and the bounds of the other terms are too low. A
@@ -20,7 +20,7 @@ const WINDOW_IDS_MAX: usize = 4096;
 const HITS_MAX: usize = 1 << 18;
 /// The candidates of a window that are offered first, since they may raise the cutoff above all others.
 const FAVOURITES: usize = 32;
-/// The work of finding the place of a window in a list.
+/// The work of finding the position of a window in a list.
 const LIST_UNITS: u64 = 20;
 /// The work of finding a list's bound in a window, which may decode a block.
 const BOUND_UNITS: u64 = 60;
@@ -32,7 +32,7 @@ const TOKEN_UNITS: u64 = 8;
 
 pub(super) struct Ranking {
     windows: Windows,
-    /// `None` if every candidate is wanted.
+    /// The upper bounds of scores, or `None` if every candidate is wanted.
     ceiling: Option<Ceiling>,
     terms: Vec<Term>,
     /// The term and the list whose bound in the window is next, until all are known.
@@ -76,7 +76,7 @@ struct Term {
 struct List {
     cursor: Cursor,
     weight: f64,
-    /// `None` if the list has no document in the window.
+    /// The list's bound in the window, or `None` if it has no document there.
     bound: Option<Bound>,
 }
 
@@ -91,7 +91,7 @@ struct Bound {
 struct Mask([u64; WINDOW_IDS_MAX / 64]);
 
 impl Ranking {
-    /// `None` if the words are unknown, or if reading the records of the candidates is less work.
+    /// Returns `None` if the patterns are not expanded, or if reading the candidates' records is cheaper.
     pub(super) fn new(
         candidates: &Ids,
         expansion: &Expansion,
@@ -155,7 +155,7 @@ impl Ranking {
         self.cursor_bytes + size_of_val(&self.terms[..]) + numbers * size_of::<f64>()
     }
 
-    /// The next candidate whose score may reach `cutoff`. It is pending if the budget ends first.
+    /// Returns the next candidate whose score may reach `cutoff`, or `Pending` if the budget is spent first.
     pub(super) fn next(
         &mut self,
         cutoff: Option<f64>,
@@ -210,7 +210,7 @@ impl Ranking {
         }
     }
 
-    /// Finds the bounds of the lists from this one on. Returns where to go on if the budget ends first.
+    /// Finds the bounds of the lists from this one on. Returns where to resume if the budget is spent first.
     fn find_bounds(
         &mut self,
         (first_term, mut first_list): (usize, usize),
@@ -417,7 +417,7 @@ impl Mask {
         self.0[offset as usize % WINDOW_IDS_MAX / 64] >> (offset % 64) & 1 != 0
     }
 
-    /// May be wrongly true for an offset near the range.
+    /// Whether the set has an offset in the range. An offset near the range may cause a false positive.
     fn has_any(&self, offsets: Range<u32>) -> bool {
         let words = offsets.start as usize / 64..(offsets.end as usize).div_ceil(64);
         self.0[words].iter().any(|word| *word != 0)

@@ -26,12 +26,12 @@ use crate::plan::Branch;
 use crate::query::{Ceiling, Matcher, Query, Scorer, Vectors};
 use crate::value::Row;
 
-/// The work of passing a key in the dictionary.
+/// The work of visiting a key in the dictionary.
 const KEY_UNITS: u64 = 40;
 /// Checking the records of this many candidates is about as fast as finding the words of a pattern.
 const FEW_CANDIDATES: u64 = 100;
 
-/// What all branches of a search read.
+/// The index snapshot, the loader and the keys, which all branches of a search read.
 pub(super) struct Sources<'a, 'v> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) loader: &'a Loader,
@@ -76,7 +76,7 @@ enum State {
 struct Collector {
     scorer: Option<Scorer>,
     stage: Stage,
-    /// One row serves all documents, since the stage keeps few of them.
+    /// A buffer that is reused for each document's row, since the stage keeps few rows.
     row: Row,
 }
 
@@ -165,7 +165,7 @@ impl Selection {
             document.is_some_and(|document| {
                 let matcher =
                     Matcher::new(&self.query, document, Vectors::Indexed(&self.stores, id));
-                // Beyond its limit the matcher has spent so much that the graph's answer is dropped.
+                // A matcher that exceeds its limit has spent so much that the graph's result is discarded.
                 let is_match = matcher.is_match() == Ok(true);
                 check_units.update(|units| units + CANDIDATE_UNITS + matcher.spent_units());
                 is_match
@@ -325,7 +325,7 @@ impl Selection {
         }
     }
 
-    /// Chooses the way through the candidates that reads the fewest records.
+    /// Chooses the strategy for visiting the candidates that reads the fewest records.
     fn begin_visit(
         &mut self,
         mut ids: Ids,
@@ -335,7 +335,7 @@ impl Selection {
         budget: &mut Budget,
     ) -> State {
         let (snapshot, columns) = (sources.snapshot, sources.loader.columns());
-        // All other ways count every match, which would pass `count_max`.
+        // All other strategies count every match, which would exceed `count_max`.
         if self.count_max < u64::MAX {
             let ids = Box::new((&*ids - excluded).into_iter());
             return State::Visiting { ids, are_exact };
@@ -350,7 +350,7 @@ impl Selection {
             *Arc::make_mut(&mut ids) -= excluded;
         }
         let Collector { scorer, stage, .. } = &self.collector;
-        // A match that is not offered is still counted, so only exact candidates may be passed over.
+        // A match that is not offered is still counted, so only exact candidates may be skipped.
         let order = (stage.leading_key())
             .filter(|(_, wanted)| are_exact && (1..ids.len()).contains(&(*wanted as u64)));
         let total = Some(stage.count() + ids.len());

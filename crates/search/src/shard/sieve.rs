@@ -17,14 +17,14 @@ pub(super) struct Sieve {
     wanted: usize,
     /// The ranks up to `cutoff` so far, less some that tie with it.
     best: Vec<u64>,
-    /// The wanted rows have no higher rank.
+    /// The highest rank that a wanted row can have.
     cutoff: u64,
     /// The matches of the window that have yet to be offered, with their ranks.
     passed: Vec<(u64, u32)>,
 }
 
 impl Sieve {
-    /// `None` unless a column has the order of the key, whose values come from `source`.
+    /// Returns `None` unless a column has the order of the sort key, whose values come from `source`.
     pub(super) fn new(
         matches: &Ids,
         source: &Source,
@@ -57,7 +57,7 @@ impl Sieve {
         size_of_val(&self.best[..]) + size_of_val(&self.passed[..])
     }
 
-    /// The next match to offer. It is pending if the budget ends first.
+    /// Returns the next match to offer to the stage, or `Pending` if the budget is spent first.
     pub(super) fn next(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Poll<Option<u32>> {
         loop {
             if let Some((_, id)) = self.passed.pop() {

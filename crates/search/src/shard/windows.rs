@@ -1,4 +1,4 @@
-//! Passes over candidates in *windows* of ids, so that inner loops are long and a slice is still short.
+//! Visits candidates in *windows* of ids, so that inner loops are long and a slice is still short.
 
 use std::ops::Range;
 
@@ -7,7 +7,7 @@ use crate::index::Ids;
 pub(super) struct Windows {
     ids: Ids,
     width: u32,
-    /// It begins with a candidate, and is empty before the first [`Self::advance`].
+    /// The ids of the current window, from a candidate on. Empty before the first [`Self::advance`].
     current: Range<u32>,
 }
 

@@ -7,9 +7,9 @@
 //! verdict   | 'P' | partial result |    or    | 'C' | catalog |    or    | 'B' |
 //! ```
 //!
-//! Either side may have an old catalog: a front end hears of changes late, and one that dies during a change
-//! leaves shards behind. So a shard answers only if the name means the same row to both. A question without a
-//! request asks only for a newer catalog.
+//! Either side may have a stale catalog: a front end learns of changes late, and one that dies during a
+//! change leaves some shards without it. So a shard answers only if the name resolves to the same row for
+//! both. A question without a request only checks for a newer catalog.
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{Malformed, Reader};
@@ -32,14 +32,14 @@ pub struct Question<'a> {
 pub enum Verdict<'a> {
     /// The result for its slots.
     Partial(&'a [u8]),
-    /// The front end must take this newer catalog, and begin again.
+    /// The front end must adopt this newer catalog, and restart the search.
     Catalog(&'a [u8]),
     /// The shard needs the front end's catalog first.
     Behind,
 }
 
 impl<'a> Question<'a> {
-    /// A [request](kvorum_search::Coordinator::request) on the index that a name means in this catalog.
+    /// Wraps a [request](kvorum_search::Coordinator::request) on the index or alias `name` of `catalog`.
     #[must_use]
     pub fn new(catalog: &Catalog, name: &'a [u8], request: &'a [u8], verifies: bool) -> Self {
         Self {
@@ -51,7 +51,7 @@ impl<'a> Question<'a> {
         }
     }
 
-    /// The words of KVORUM.SEARCH before its slots.
+    /// Returns the arguments of KVORUM.SEARCH before its slots.
     #[must_use]
     pub fn words(&self) -> [Vec<u8>; 2] {
         let mut out = Vec::new();
@@ -74,7 +74,7 @@ impl<'a> Question<'a> {
         })
     }
 
-    /// The verdict of a shard with this catalog, unless it is to search.
+    /// Returns the reply of a shard with this catalog, or `None` if the shard must run the search.
     pub(super) fn early_verdict<'c>(&self, catalog: &'c Catalog) -> Option<Verdict<'c>> {
         match self.request {
             [_, ..] if self.row_hash == row_hash(catalog, self.name) => None,
@@ -98,7 +98,7 @@ impl<'a> Verdict<'a> {
         }
     }
 
-    /// `None` if the bytes are malformed.
+    /// Decodes a shard's answer, or returns `None` if the bytes are malformed.
     #[must_use]
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         match bytes {

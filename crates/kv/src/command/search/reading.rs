@@ -1,7 +1,7 @@
 //! One phase of a search at one shard, as a [long read](crate::work).
 //!
-//! It takes the keys, the index and the list of dirty keys at one moment. The index answers for what it is
-//! right about, and the other keys are evaluated one by one.
+//! It captures the keys, the index and the list of dirty (not yet indexed) keys at one moment. The index
+//! answers for the keys that it is up to date on, and the other keys are evaluated one by one.
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ struct Reading {
 #[derive(Debug)]
 struct Pass {
     search: ShardSearch,
-    /// The keys that are still to be evaluated: these, and those of the slots from the position on.
+    /// The keys that remain to be evaluated: `dirty`, and those of the `unindexed` slots from `position` on.
     dirty: Vec<Name>,
     unindexed: SlotSet,
     position: Option<Position>,
@@ -144,7 +144,7 @@ impl Pass {
         })
     }
 
-    /// Returns whether the pass is finished.
+    /// Works for about `units`, and returns whether the pass is finished.
     fn step(&mut self, keys: &KeysAt, units: u64) -> bool {
         self.position = self.position.filter(|_| self.search.wants_keys());
         let units = self
@@ -201,7 +201,7 @@ impl Work for Reading {
         }
     }
 
-    /// Most searches are short, and none knows that in advance.
+    /// Returns a fixed estimate: most searches are short, and their length is unknown in advance.
     fn units(&self) -> u64 {
         BEGIN_UNITS
     }
