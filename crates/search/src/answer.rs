@@ -148,7 +148,7 @@ impl Answer {
             Format::Aggregate(_) => self.layout.reply_rows(&self.rows, None, replies),
             Format::Hybrid(_) => self.reply_hybrid(replies),
             Format::Info | Format::Spelling => {
-                self.report.iter().for_each(|report| report.reply(replies))
+                self.report.iter().for_each(|report| report.reply(replies));
             }
             Format::TagValues => {
                 replies.set(self.rows.len());

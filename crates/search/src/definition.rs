@@ -7,6 +7,7 @@ mod field;
 mod import;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kvorum_json::Path;
 use kvorum_keyspace::collection::Kind;
@@ -50,7 +51,7 @@ pub struct Definition {
     hints: BTreeSet<String>,
     fields: Vec<Field>,
     /// The groups of FT.SYNUPDATE. They affect only queries, and are not among `words`.
-    synonyms: Synonyms,
+    synonyms: Arc<Synonyms>,
 }
 
 impl Definition {
@@ -69,7 +70,7 @@ impl Definition {
             stopwords: None,
             hints: BTreeSet::new(),
             fields: Vec::new(),
-            synonyms: Synonyms::default(),
+            synonyms: Arc::default(),
         };
         let mut words = Words::new(words);
         words.value_of("FT.CREATE")?;
@@ -99,13 +100,19 @@ impl Definition {
             return Err(bad_arguments("ADD"));
         }
         let altered = Self::parse(&[&slices(&self.words), words.rest()].concat())?;
-        Ok(altered.with_synonyms(self.synonyms.clone()))
+        Ok(Self {
+            synonyms: Arc::clone(&self.synonyms),
+            ..altered
+        })
     }
 
     /// Replaces the synonyms. An existing [`Index`](crate::Index) stays valid.
     #[must_use]
     pub fn with_synonyms(self, synonyms: Synonyms) -> Self {
-        Self { synonyms, ..self }
+        Self {
+            synonyms: synonyms.into(),
+            ..self
+        }
     }
 
     /// The synonym groups, which expand the words of queries.

@@ -161,9 +161,8 @@ impl Plan {
             Command::Aggregate => return aggregate::plan(words, definition),
             Command::Hybrid => return hybrid::plan(words, definition),
             Command::Spellcheck => return spelling::plan(words, definition),
-            Command::Get | Command::GetMany => {
-                return Self::of_keys(words.rest(), command == Command::GetMany, definition);
-            }
+            Command::Get => return Self::of_keys(&[words.value_of("FT.GET")?], false, definition),
+            Command::GetMany => return Self::of_keys(words.rest(), true, definition),
             Command::TagValues => {
                 group_by_tag(words.value_of("FT.TAGVALS")?, definition, &mut builder)?;
                 Format::TagValues

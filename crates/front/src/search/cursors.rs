@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::Prng;
-use kvorum_kv::search::{Cursor, Definition, rows};
+use kvorum_kv::search::{Cursor, Definition, Synonyms};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::number::parse_integer;
 
@@ -31,6 +31,7 @@ pub(super) struct Cursors {
 #[derive(Debug)]
 struct Open {
     cursor: Cursor,
+    /// The definition without its synonyms, whose memory no limit of cursors counts.
     index: Arc<Definition>,
     end_tick: u64,
     /// The search that opened it, which each batch repeats.
@@ -96,7 +97,7 @@ impl Cursors {
         if open.reads != refill.read {
             return Err(BUSY.into());
         }
-        if rows::of_definition(&open.index) != rows::of_definition(index) {
+        if *open.index != *index {
             return Err(CHANGED.into());
         }
         open.cursor.refill(batch);
@@ -117,7 +118,12 @@ impl Cursors {
         let open = Open {
             end_tick: end_tick(cx, &cursor),
             cursor,
-            index: Arc::clone(index),
+            index: match index.synonyms().encoded() {
+                [] => Arc::clone(index),
+                _ => Definition::clone(index)
+                    .with_synonyms(Synonyms::default())
+                    .into(),
+            },
             request: order.args.clone(),
             reads: 0,
         };

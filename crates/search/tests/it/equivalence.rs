@@ -1,10 +1,11 @@
 //! Random commands on lagging indexes at several shards must give the reply of one scan.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kvorum_base::slot::slot_of_key;
 use kvorum_base::{Prng, SlotSet, UnixMillis};
-use kvorum_search::{Error, Index, ShardSearch};
+use kvorum_search::{Error, Index, ShardSearch, Synonyms};
 
 use crate::support::{Store, coordinate, define, show};
 
@@ -54,7 +55,7 @@ const GRAMMAR: &[(&str, &str)] = &[
         "<q>;;<q>;;<q>;;(<q>)=>[KNN <k> @v $x];;<range> <q>;;<range>|<q>",
     ),
     ("field", "t;;g;;n;;u"),
-    ("scorer", "BM25STD;;TFIDF;;DISMAX;;BM25"),
+    ("scorer", "BM25STD;;TFIDF;;DISMAX;;BM25;;BM25STD.NORM"),
     (
         "option",
         "WITHSCORES;;SCORER <scorer>;;SORTBY <field> DESC;;LIMIT <k> 3;;LIMIT 0 <k>;;RETURN 1 <field>",
@@ -87,10 +88,13 @@ const GRAMMAR: &[(&str, &str)] = &[
         "hybrid",
         "HYBRID SEARCH `<q>` VSIM @v $x <method> FILTER `<q>` COMBINE <fusion> <step> <end>",
     ),
-    ("other", "INFO;;KEYS;;TAGVALS g"),
+    (
+        "other",
+        "INFO;;KEYS;;TAGVALS g;;MGET k<k> k1<k> other1;;SPELLCHECK `rin @t:dg <w>` DISTANCE 2",
+    ),
     (
         "command",
-        "<search>;;<search>;;<search>;;<aggregate>;;<aggregate>;;<hybrid>;;<other>",
+        "<search>;;<search>;;<search>;;<aggregate>;;<aggregate>;;<hybrid>;;<other>;;<other>",
     ),
 ];
 
@@ -209,6 +213,8 @@ fn run(seed: u64, is_json: bool) {
         .map(|(name, options)| format!("{root}{name} AS {name} {options}"))
         .join(" ");
     let definition = define(&format!("ON {kind} PREFIX 1 k SCHEMA {fields}")).unwrap();
+    let synonyms = Synonyms::default().with_words(b"pet", &[b"dog", b"cat"]);
+    let definition = Arc::new(Arc::unwrap_or_clone(definition).with_synonyms(synonyms.unwrap()));
     let shard = |_| Shard {
         index: Index::new(definition.clone(), seed),
         dirty: BTreeSet::new(),

@@ -19,8 +19,8 @@ pub use crate::state::indexes::{DATABASE, Memory, Upkeep, do_upkeep, has_indexes
 pub use crate::state::rows;
 pub use kvorum_search::limits::KEYS_MAX;
 pub use kvorum_search::{
-    Answer, Command, Coordinator, Cursor, Definition, Error, Next, blocks_in, edit_dictionary,
-    explain, script_of_add,
+    Answer, Command, Coordinator, Cursor, Definition, Error, Next, Synonyms, blocks_in,
+    edit_dictionary, explain, script_of_add,
 };
 
 const SEARCH: u16 = 380;
