@@ -5,11 +5,13 @@
 //! The file gets its name only when it is complete and on the disk, so an earlier export stays until then.
 
 use std::fs::{self, File};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use kvorum_base::name::DATABASES;
 use kvorum_client::Runtime;
+use kvorum_kv::catalog::Catalog;
 use kvorum_rdb::{Dialect, Version};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
@@ -18,6 +20,7 @@ use crate::Connector;
 pub use crate::dump::Server;
 use crate::dump::{Dump, temporary, unwritten};
 use crate::error::{Error, Result};
+use crate::indexes;
 use crate::libraries::Libraries;
 use crate::modules::Modules;
 use crate::moment::nodes::Nodes;
@@ -61,6 +64,8 @@ pub struct Report {
     pub simplified: Named,
     /// Keys that need a module which the server is not known to have, whether written or skipped.
     pub module_keys: Named,
+    /// The further file with the commands that create the search indexes, if the cluster has any.
+    pub search_file: Option<PathBuf>,
 }
 
 /// Writes the file. SIGINT and SIGTERM remove the unfinished file, and end the process.
@@ -139,6 +144,13 @@ fn write(
             nodes.let_go(&views);
             match written {
                 Err(why @ Error::ViewLost) => why,
+                Ok(report) if options.pattern.is_none() => {
+                    let search_file = write_search(&nodes.put_rows(&[])?, &options.to)?;
+                    return Ok(Report {
+                        search_file,
+                        ..report
+                    });
+                }
                 written => return written,
             }
         }
@@ -195,6 +207,7 @@ fn write_from(
         keys: dump.progress.keys,
         libraries: libraries.sources().count(),
         no_moment: None,
+        search_file: None,
         changed: std::mem::take(&mut dump.changed),
         unportable: std::mem::take(&mut dump.unportable),
         endless: std::mem::take(&mut dump.endless),
@@ -203,6 +216,24 @@ fn write_from(
         bytes: dump.finish()?,
         seconds: began.elapsed().as_secs_f64(),
     })
+}
+
+/// Writes the search indexes as commands beside the RDB file, since their form in an RDB file changes with
+/// each release of Redis. Returns the path, unless there are none.
+fn write_search(catalog: &Catalog, rdb: &Path) -> Result<Option<PathBuf>> {
+    let commands = indexes::commands_of(catalog);
+    if commands.is_empty() {
+        return Ok(None);
+    }
+    let path = rdb.with_added_extension("search");
+    let (mut file, unfinished) = temporary(&path)?;
+    let written = file
+        .write_all(&commands)
+        .and_then(|()| publish(&file, &unfinished, &path));
+    written
+        .inspect_err(|_| drop(fs::remove_file(&unfinished)))
+        .map_err(unwritten(&path))?;
+    Ok(Some(path))
 }
 
 fn publish(file: &File, unfinished: &Path, path: &Path) -> std::io::Result<()> {

@@ -1,4 +1,4 @@
-//! The definitions of search indexes, and how they are copied into the cluster.
+//! The definitions of search indexes, and how they are copied into and out of the cluster.
 //!
 //! Their format in Redis's files changes with each release, so they are read from a running server, by
 //! FT.INFO. A backup has them as rows of the catalog.
@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::thread::sleep;
 
 use kvorum_client::reply_text;
-use kvorum_kv::catalog::{DICTIONARY_ROW, INDEX_ROW, rows_of};
+use kvorum_kv::catalog::{Catalog, DICTIONARY_ROW, INDEX_ROW, rows_of};
 use kvorum_kv::limits::{DICTIONARIES_MAX, INDEXES_MAX};
-use kvorum_kv::search::{DATABASE, Definition, rows};
+use kvorum_kv::search::{DATABASE, Definition, blocks_in, rows};
+use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
 
 use crate::backup::restore::{Options, SPREAD};
@@ -230,6 +231,43 @@ pub(crate) fn restore_missing(
         sleep(SPREAD);
     }
     Ok(added.iter().map(|(name, _)| name_of(&name[1..])).collect())
+}
+
+/// Returns the commands that create a catalog's indexes, synonyms, aliases and dictionaries, in RESP.
+pub(crate) fn commands_of(catalog: &Catalog) -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut replies = Replies::stored(&mut out);
+    let mut put =
+        |head: &[&[u8]], rest: Vec<&[u8]>| replies.bulk_array([head, &rest].concat().iter());
+    for (name, row) in rows::all(catalog) {
+        let Some(definition) = rows::definition_in(row) else {
+            continue;
+        };
+        put(
+            &[b"FT.CREATE"],
+            definition.words().iter().map(Vec::as_slice).collect(),
+        );
+        let blocks = Vec::from_iter(blocks_in(definition.synonyms().encoded()));
+        for group in blocks
+            .as_chunks()
+            .0
+            .chunk_by(|[one, _], [next, _]| one == next)
+        {
+            put(
+                &[b"FT.SYNUPDATE", name, group[0][0]],
+                group.iter().map(|[_, word]| *word).collect(),
+            );
+        }
+    }
+    for (alias, row) in rows::all(catalog) {
+        if let Some(index) = rows::alias_in(row) {
+            put(&[b"FT.ALIASADD", alias], vec![index]);
+        }
+    }
+    for (name, row) in rows_of(catalog.rows(), DICTIONARY_ROW) {
+        put(&[b"FT.DICTADD", name], blocks_in(row).collect());
+    }
+    out
 }
 
 /// Formats an index's name for a report's list of keys.

@@ -170,6 +170,9 @@ fn write(
             counted(report.libraries, "libraries")
         );
     }
+    if let Some(path) = report.search_file.as_deref().map(Path::display) {
+        println!("wrote the search indexes to {path}: pass that file to `redis-cli --pipe`");
+    }
     let unportable = match order.server.dialect {
         Dialect::Padded => {
             "streams need --for if Redis 8.8, Valkey 9.1 or a later server loads the file"

@@ -1,4 +1,8 @@
-//! FT.ADD, synonyms and dictionaries on three shards, and through backups, the journal and a standby.
+//! FT.ADD, synonyms and dictionaries on three shards, and through backups, exports, the journal and a
+//! standby.
+
+use std::fs::File;
+use std::process::Command;
 
 use super::{back_up, one_node, restore};
 use crate::import::journal::{next_mark, source};
@@ -78,6 +82,30 @@ fn synonyms_and_dictionaries_serve_all_shards_and_come_back_from_a_backup() {
         FT.ADD i d9 1 REPLACE FIELDS t boy -> Invalid Redis key
         HGET d2 __payload -> p";
     run(nodes, wrong_type);
+}
+
+#[test]
+#[ignore = "needs redis-cli"]
+fn an_export_has_indexes_synonyms_aliases_and_dictionaries_as_commands() {
+    let [dir, other] = [(); 2].map(|()| TempDir::new());
+    let (nodes, target) = (&one_node(&dir, 3), &one_node(&other, 1));
+    [nodes, target]
+        .iter()
+        .for_each(|nodes| wait_for_newest_level(nodes));
+    run(nodes, WRITES);
+    run(nodes, "FT.ALIASADD a i -> OK");
+    let path = dir.path().join("dump.rdb").display().to_string();
+    let said = orders(nodes, &["export", "--to", &path]);
+    assert!(said.contains("dump.rdb.search"), "{said}");
+    orders(target, &["import", "--from", &path]);
+    let piped = Command::new("redis-cli")
+        .args(["-p", &target[0].redis_port().to_string(), "--pipe"])
+        .stdin(File::open(format!("{path}.search")).unwrap())
+        .output()
+        .unwrap();
+    assert!(piped.status.success(), "{piped:?}");
+    run(target, READS);
+    run(target, "FT.GET a d1 -> [t boy]");
 }
 
 #[test]
