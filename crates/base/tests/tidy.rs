@@ -408,7 +408,10 @@ fn functions(text: &str) -> Vec<(usize, usize, String)> {
             || code.starts_with("pub async fn ")
             || code.starts_with("pub(crate) async fn ");
         // A trait's declaration has no body.
-        if !is_function || code.ends_with(';') {
+        let mut ends = lines[start..]
+            .iter()
+            .filter(|line| line.ends_with(['{', ';']));
+        if !is_function || ends.next().is_some_and(|end| end.ends_with(';')) {
             continue;
         }
         let close = format!("{}}}", &line[..line.len() - code.len()]);

@@ -404,7 +404,7 @@ impl<'a> Board<'a> {
     }
 
     /// Returns whether a replica can move to `to` without sharing a zone or host with more of its group.
-    fn may_move(&self, (group, replica): (GroupId, ReplicaId), from: NodeId, to: NodeId) -> bool {
+    fn may_move(&self, group: GroupId, replica: ReplicaId, from: NodeId, to: NodeId) -> bool {
         let crowding = |node| self.crowding(node, group, Some(replica));
         self.may_host(to, group) && crowding(to) <= crowding(from)
     }
@@ -428,7 +428,7 @@ impl<'a> Board<'a> {
                     })?;
                     let targets = self.load.keys().filter(|to| {
                         !self.reported.silent.contains(to)
-                            && self.may_move((group, replica), from, **to)
+                            && self.may_move(group, replica, from, **to)
                     });
                     let (after, to) = targets
                         .map(|to| (self.percent_with(*to, group), *to))
@@ -476,7 +476,7 @@ impl<'a> Board<'a> {
                 let movable = movable.filter_map(|(group, shard)| {
                     let replica = shard.replica_on(*full)?;
                     let may = !self.state.balancing().has_placed(*group, replica)
-                        && self.may_move((*group, replica), *full, *empty)
+                        && self.may_move(*group, replica, *full, *empty)
                         && self.percent_with(*empty, *group) + RELIEF_PERCENT_MIN
                             < NEARLY_FULL_PERCENT;
                     may.then_some((*group, *shard, replica, *empty))

@@ -160,7 +160,7 @@ fn moves(state: &State, reported: &ReportedState) -> Vec<Command> {
         };
         let slots = waiting.get_mut(&(from, to)).expect("it was found there");
         let taken = match from {
-            Some(from) => take((from, to), slots, reported, &mut room),
+            Some(from) => take(from, to, slots, reported, &mut room),
             None => SlotRuns::of_slots(slots.drain(..).rev()),
         };
         if slots.is_empty() {
@@ -208,7 +208,8 @@ fn misplaced(state: &State) -> Waiting {
 
 /// Pops the slots for one move off the end of `slots`. Discards slots that the target has no room for.
 fn take(
-    (from, to): (GroupId, GroupId),
+    from: GroupId,
+    to: GroupId,
     slots: &mut Vec<Slot>,
     reported: &ReportedState,
     room: &mut Room<'_>,

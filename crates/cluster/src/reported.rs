@@ -111,7 +111,7 @@ impl ReportedState {
     }
 
     /// Records one node's report that two slots are used together. The rates of different nodes add up.
-    pub fn hear_meeting(&mut self, (one, other): (Slot, Slot), said: Reason) {
+    pub fn hear_meeting(&mut self, one: Slot, other: Slot, said: Reason) {
         let known = self.meetings.entry((one.min(other), one.max(other)));
         known
             .and_modify(|known| match (known, said) {

@@ -84,7 +84,7 @@ impl Together {
 
     /// Returns whether two slots are in the same bundle, and so kept on one shard.
     #[must_use]
-    pub fn unites(&self, (one, other): (Slot, Slot)) -> bool {
+    pub fn unites(&self, one: Slot, other: Slot) -> bool {
         let mut bundles = self.bundles.iter();
         bundles.any(|bundle| bundle.slots.contains(one) && bundle.slots.contains(other))
     }

@@ -157,7 +157,7 @@ impl Context {
 pub(crate) fn own_call(asked: Asked, words: &ArgsBuf, deadline_tick: u64) -> Call<'_> {
     let args = words.as_args();
     let spec = kvorum_kv::find(args).expect("a command of the table");
-    Call::new(asked, PortMode::Redis, (spec, args), deadline_tick)
+    Call::new(asked, PortMode::Redis, spec, args, deadline_tick)
 }
 
 /// Looks up the spec of a command that the front end has generated or already validated.

@@ -137,7 +137,7 @@ impl LocalReads {
             kvorum_kv::command::read_contained(spec, args, keyspace, replies);
         });
         let units = keyspace.spent() - spent;
-        groups.count_read((spec, args), reader.is_routed, units);
+        groups.count_read(spec, args, reader.is_routed, units);
         self.has_answered = true;
         true
     }

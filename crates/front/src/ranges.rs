@@ -212,7 +212,7 @@ pub fn not_for_cluster_clients(database: u8, port: u16) -> String {
 mod tests {
     use super::*;
 
-    fn tell(table: &mut RangeTable, (from, to): (&str, &str), slot: u16, clock: u64) {
+    fn tell(table: &mut RangeTable, from: &str, to: &str, slot: u16, clock: u64) {
         let note = RangeNote {
             bounds: Bounds::new(0, from.as_bytes(), to.as_bytes()).expect("keys"),
             slot: Slot(slot),
@@ -237,24 +237,24 @@ mod tests {
     #[test]
     fn a_later_report_replaces_what_it_overlaps_and_no_more() {
         let mut table = RangeTable::default();
-        tell(&mut table, ("", ""), 1, 10);
-        tell(&mut table, ("f", "m"), 2, 11);
+        tell(&mut table, "", "", 1, 10);
+        tell(&mut table, "f", "m", 2, 11);
         assert_eq!(slots(&table), [1, 2, 1, 1]);
-        tell(&mut table, ("", ""), 1, 10);
+        tell(&mut table, "", "", 1, 10);
         assert_eq!(slots(&table), [1, 2, 1, 1], "an old report");
-        tell(&mut table, ("g", ""), 3, 12);
+        tell(&mut table, "g", "", 3, 12);
         assert_eq!(slots(&table), [1, 2, 3, 3]);
         assert_eq!(table.slot_at(Place::below(0, b"g")), Some(Slot(2)));
         assert_eq!(table.slot_at(Place::below(0, b"")), Some(Slot(3)));
-        tell(&mut table, ("", ""), 4, 12);
+        tell(&mut table, "", "", 4, 12);
         assert_eq!(table.notes().count(), 1);
     }
 
     #[test]
     fn a_repeated_report_is_no_change() {
         let mut table = RangeTable::default();
-        tell(&mut table, ("a", "i"), 1, 10);
-        tell(&mut table, ("a", "i"), 1, 11);
+        tell(&mut table, "a", "i", 1, 10);
+        tell(&mut table, "a", "i", 1, 11);
         assert_eq!(table.changes, 1);
         assert_eq!(table.slot_at(Place::at(0, b"i")), None);
     }

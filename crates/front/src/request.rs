@@ -69,7 +69,8 @@ impl<'a> Call<'a> {
     pub(crate) fn new(
         asked: Asked,
         mode: PortMode,
-        (spec, args): (&'static Spec, Args<'a>),
+        spec: &'static Spec,
+        args: Args<'a>,
         deadline_tick: u64,
     ) -> Self {
         Self {

@@ -316,11 +316,11 @@ mod tests {
     #[test]
     fn a_late_frame_does_not_count_and_a_clock_that_is_set_back_soon_does() {
         let clocks = &mut clocks();
-        tick(clocks, (0, 0), &[200_000; 3], 0);
+        tick(clocks, 0, 0, &[200_000; 3], 0);
         let behind_ms = Vec::from_iter((1..=4).map(|halves| {
             let now = 200_000 + 500 * halves;
             let walls = [now, now - 300, now - 300];
-            now - tick(clocks, (50 * halves, 500_000 * halves), &walls, 0).1
+            now - tick(clocks, 50 * halves, 500_000 * halves, &walls, 0).1
         }));
         assert_eq!(behind_ms, [0, 0, 0, 300]);
     }
@@ -328,16 +328,16 @@ mod tests {
     #[test]
     fn the_correction_of_a_clock_that_is_far_ahead_counts_at_once() {
         let clocks = &mut clocks();
-        tick(clocks, (0, 0), &[200_000, 900_000, 200_000], 0);
+        tick(clocks, 0, 0, &[200_000, 900_000, 200_000], 0);
         let walls = [200_010, 200_010, 900_010];
-        assert_eq!(tick(clocks, (1, 10_000), &walls, 0), (None, 200_010));
+        assert_eq!(tick(clocks, 1, 10_000, &walls, 0), (None, 200_010));
     }
 
     #[test]
     fn only_a_clock_within_the_rounding_overrules_its_peers() {
         for (own, median) in [(200_002, 200_002), (200_003, 200_000)] {
             let walls = [own, 200_000, 200_000];
-            assert_eq!(tick(&mut clocks(), (0, 0), &walls, 0), (None, median));
+            assert_eq!(tick(&mut clocks(), 0, 0, &walls, 0), (None, median));
         }
     }
 
@@ -354,7 +354,8 @@ mod tests {
     /// Runs one tick with these wall clocks. Returns the distance of clocks in doubt, and the median.
     fn tick(
         clocks: &mut Clocks,
-        (tick, us): (u64, u64),
+        tick: u64,
+        us: u64,
         walls: &[u64],
         logged: u64,
     ) -> (Option<u64>, u64) {
@@ -374,11 +375,11 @@ mod tests {
         for wrong in [110_000, 199_920, 200_080, 290_000, 900_000_000] {
             let clocks = &mut clocks();
             assert_eq!(
-                tick(clocks, (0, 0), &[wrong, 200_000, 200_000], 0),
+                tick(clocks, 0, 0, &[wrong, 200_000, 200_000], 0),
                 (None, 200_000)
             );
             // The process is stopped for a minute, and the third node is gone.
-            let later = tick(clocks, (401, 60_000_000), &[wrong + 60_000, 260_000], 0);
+            let later = tick(clocks, 401, 60_000_000, &[wrong + 60_000, 260_000], 0);
             assert_eq!(later, (None, 260_000), "{wrong}");
             assert_eq!(clocks.skew_ms(nodes(), 401), Some(wrong.abs_diff(200_000)));
         }
@@ -386,7 +387,7 @@ mod tests {
 
     #[test]
     fn after_a_restart_only_the_log_tells_two_clocks_apart() {
-        let after_restart = |logged| tick(&mut clocks(), (0, 0), &[110_000, 200_000], logged);
+        let after_restart = |logged| tick(&mut clocks(), 0, 0, &[110_000, 200_000], logged);
         assert_eq!(after_restart(190_000), (None, 200_000));
         assert_eq!(after_restart(110_500), (Some(90_000), 110_000));
         assert_eq!(after_restart(50_000), (Some(90_000), 110_000));
@@ -398,7 +399,7 @@ mod tests {
             let clocks = &mut clocks();
             clocks.disown(NodeId(wrong));
             assert_eq!(
-                tick(clocks, (0, 0), &[110_000, 200_000], 110_500),
+                tick(clocks, 0, 0, &[110_000, 200_000], 110_500),
                 (None, right)
             );
         }
@@ -407,17 +408,17 @@ mod tests {
     #[test]
     fn readings_from_before_a_pause_do_not_move_the_trusted_time() {
         let (clocks, mut median) = (&mut clocks(), 0);
-        tick(clocks, (0, 0), &[110_000, 200_000, 200_000], 0);
+        tick(clocks, 0, 0, &[110_000, 200_000, 200_000], 0);
         for at in 1..=300 {
             let walls = [170_000 + 10 * at, 260_000 + 10 * at];
-            median = tick(clocks, (at, 60_000_000 + at * 10_000), &walls, 0).1;
+            median = tick(clocks, at, 60_000_000 + at * 10_000, &walls, 0).1;
         }
         assert_eq!(median, 263_000);
     }
 
     #[test]
     fn a_late_frame_does_not_prove_a_clock_that_is_far_ahead() {
-        let doubt = tick(&mut clocks(), (0, 0), &[195_000, 900_195_000], 200_000);
+        let doubt = tick(&mut clocks(), 0, 0, &[195_000, 900_195_000], 200_000);
         assert_eq!(doubt, (Some(900_000_000), 195_000));
     }
 
@@ -426,7 +427,7 @@ mod tests {
         let (clocks, mut median) = (&mut clocks(), 0);
         for at in 0..=1_000 {
             let walls = [200_000 + 9 * at, 200_000 + 10 * at];
-            median = tick(clocks, (at, at * 10_000), &walls, median).1;
+            median = tick(clocks, at, at * 10_000, &walls, median).1;
         }
         assert_eq!(median, 210_000);
     }
@@ -434,9 +435,9 @@ mod tests {
     #[test]
     fn the_log_corrects_a_machine_that_was_suspended() {
         let clocks = &mut clocks();
-        tick(clocks, (0, 0), &[200_000, 200_000], 0);
+        tick(clocks, 0, 0, &[200_000, 200_000], 0);
         assert_eq!(
-            tick(clocks, (1, 10_000), &[200_010, 3_800_000], 3_799_000),
+            tick(clocks, 1, 10_000, &[200_010, 3_800_000], 3_799_000),
             (None, 3_800_000)
         );
     }

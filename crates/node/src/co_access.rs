@@ -168,7 +168,7 @@ impl CoAccess {
                 .get(pair)
                 .is_none_or(|tick| *tick < sizes_tick)
             {
-                reported.hear_meeting(*pair, *reason);
+                reported.hear_meeting(pair.0, pair.1, *reason);
             }
         }
     }
@@ -190,7 +190,7 @@ impl CoAccess {
         }
         let found = self.end_window(config.meetings_min, config.meeting_ticks * config.tick_ms);
         self.hauls
-            .retain(|pair, _| !cluster.together().unites(*pair));
+            .retain(|(one, other), _| !cluster.together().unites(*one, *other));
         let news = news_of(found, cluster);
         match peers.primary_of(MANAGER) {
             _ if news.is_empty() => {}

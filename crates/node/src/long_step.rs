@@ -75,12 +75,12 @@ impl ShardStep {
             };
             results.read = Some((
                 job.request,
-                look(keyspace, (job.spec, job.args.as_args()), terms, None),
+                look(keyspace, job.spec, job.args.as_args(), terms, None),
             ));
             self.read_units = keyspace.spent() - spent;
         }
-        if let Some(lock) = self.parcel {
-            results.parcel = pack(keyspace, lock).map(|bytes| (lock, bytes));
+        if let Some((id, since)) = self.parcel {
+            results.parcel = pack(keyspace, id, since).map(|bytes| ((id, since), bytes));
         }
         results.apply = self.apply.take().map(|job| job.run(&mut self.shard));
     }

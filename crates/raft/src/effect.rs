@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use kvorum_base::{Index, ReplicaId, Term};
 
-use crate::message::{Message, SnapshotId};
+use crate::message::{Chunk, Message, SnapshotId};
 use crate::types::{Entry, HardState, Membership};
 
 /// The sequence number of a disk write, from 1 after every restart. The caller reports with
@@ -86,16 +85,7 @@ pub enum Effect {
     /// Stage this received snapshot chunk, leaving the current state intact. Chunk 0 drops all earlier staged
     /// chunks. After the last chunk, verify the snapshot, make it durable, and call `Raft::install`. If any
     /// chunk cannot be stored, call `Raft::install_failed`.
-    StageChunk {
-        snapshot: SnapshotId,
-        /// The membership as of the snapshot's index.
-        membership: Arc<Membership>,
-        /// The chunk number, from 0.
-        seq: u64,
-        /// True for the snapshot's last chunk.
-        last: bool,
-        data: Bytes,
-    },
+    StageChunk(Chunk),
 }
 
 /// A record that the caller must write to disk.

@@ -375,14 +375,8 @@ impl Raft {
         if chunk.seq == incoming.next {
             incoming.next += 1;
             incoming.complete = chunk.last;
-            self.out.emit(Effect::StageChunk {
-                snapshot: id,
-                membership: chunk.membership,
-                seq: chunk.seq,
-                last: chunk.last,
-                data: chunk.data,
-            });
-            if chunk.last {
+            self.out.emit(Effect::StageChunk(chunk));
+            if incoming.complete {
                 // `install` sends the reply to the last chunk.
                 return;
             }

@@ -98,12 +98,7 @@ impl Runner<'_> {
         if terms.reach.is_none() && terms.pace.is_none() {
             return Executed::Plain;
         }
-        match run_as_step(
-            keyspace,
-            (logged.bytes, command),
-            terms,
-            logged.id.is_some(),
-        ) {
+        match run_as_step(keyspace, logged.bytes, command, terms, logged.id.is_some()) {
             ran if ran.is_long() => Executed::Long,
             ran => Executed::Ran(ran),
         }
@@ -132,7 +127,7 @@ impl Runner<'_> {
         let has_id = logged.id.is_some();
         match (self.execute(keyspace, logged, is_awaited), &logged.command) {
             (Executed::Plain, Some(command)) => {
-                Executed::Ran(run_for_draft(keyspace, (command, &[]), is_awaited, has_id))
+                Executed::Ran(run_for_draft(keyspace, command, &[], is_awaited, has_id))
             }
             (executed, _) => executed,
         }

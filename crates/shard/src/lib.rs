@@ -36,7 +36,7 @@ pub use executed::{Executed, NotServed, Ran};
 pub use execution::{Logged, Runner, each_logged};
 pub use orders::{Taken, members_of};
 pub use rope::Rope;
-pub use shard::apply::{CommandState, Decision, Host};
+pub use shard::apply::{Decision, Host};
 pub use shard::offload::{Applied, ApplyJob, CommandResult};
 pub use shard::{Shard, Whole};
 pub use steps::{look, may_seal, pack, step_of};

@@ -89,7 +89,8 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
 /// Runs a logged command as a step that can be rolled back. With a receipt id, every replica keeps its reply.
 pub(crate) fn run_as_step(
     keyspace: &mut Keyspace,
-    (logged, command): (&[u8], &Command<'_>),
+    logged: &[u8],
+    command: &Command<'_>,
     terms: Terms,
     has_id: bool,
 ) -> Ran {
@@ -100,7 +101,7 @@ pub(crate) fn run_as_step(
     let mut ran = Ran::Unseen;
     if let Some(fixed) = fixed.filter(|_| keyspace.loans().has_remote_results(&trials)) {
         let counts = keyspace.step_with_remote(terms, (fixed, &trials), |keyspace| {
-            ran = run_for_draft(keyspace, (command, &[]), terms.is_awaited, has_id);
+            ran = run_for_draft(keyspace, command, &[], terms.is_awaited, has_id);
         });
         return counts.map_or_else(Ran::TakenBack, |()| ran);
     }
@@ -119,7 +120,7 @@ pub(crate) fn run_as_step(
         });
     };
     let counts = keyspace.step(terms, fixed, |keyspace| {
-        ran = run_for_draft(keyspace, (command, &tried), terms.is_awaited, has_id);
+        ran = run_for_draft(keyspace, command, &tried, terms.is_awaited, has_id);
     });
     if let Err(why) = counts {
         return Ran::TakenBack(why);
@@ -132,7 +133,8 @@ pub(crate) fn run_as_step(
 /// other shards have computed for it.
 pub(crate) fn run_for_draft(
     keyspace: &mut Keyspace,
-    (command, tried): (&Command<'_>, &[Vec<u8>]),
+    command: &Command<'_>,
+    tried: &[Vec<u8>],
     is_awaited: bool,
     has_id: bool,
 ) -> Ran {
@@ -160,7 +162,8 @@ pub(crate) fn run_for_draft(
 /// Runs a read as a step, which stops at a lock or a limit. A reply of more than `bytes_max` is truncated.
 pub fn look(
     keyspace: &Keyspace,
-    (spec, args): (&Spec, Args<'_>),
+    spec: &Spec,
+    args: Args<'_>,
     terms: Terms,
     bytes_max: Option<usize>,
 ) -> Ran {
@@ -183,7 +186,7 @@ pub fn look(
 }
 
 /// Serializes the keys that this shard sends for a loan, as lender or on return; `None` if the loan is gone.
-pub fn pack(keyspace: &Keyspace, (id, since): (LoanId, LockedAt)) -> Option<Bytes> {
+pub fn pack(keyspace: &Keyspace, id: LoanId, since: LockedAt) -> Option<Bytes> {
     let (locks, borrowed) = (keyspace.loans().locks(), keyspace.loans().borrowed());
     if let Some(lock) = locks.get(&id).filter(|lock| lock.since == since) {
         let answer = |question: &[u8]| answer_question(keyspace, &lock.wants, question);

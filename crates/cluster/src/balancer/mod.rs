@@ -158,7 +158,7 @@ impl Balancer {
             _ => (watched.action.clone(), watched.cause),
         };
         if is_split(&step.0) && !is_split(&watched.action) {
-            self.watched = Some(Watched::new(node, step, now_ms));
+            self.watched = Some(Watched::new(node, step.0, step.1, now_ms));
             return None;
         }
         self.taken.push((now_ms, node));
@@ -186,7 +186,7 @@ impl Balancer {
 }
 
 impl Watched {
-    fn new(node: NodeId, (action, cause): (Action, Cause), since_ms: u64) -> Self {
+    fn new(node: NodeId, action: Action, cause: Cause, since_ms: u64) -> Self {
         Self {
             node,
             action,
@@ -200,8 +200,8 @@ impl Watched {
     fn find(model: &Model<'_>, since_ms: u64) -> Option<Self> {
         let busy = model.busy_nodes().into_iter().take(BUSY_NODES_TRIED_MAX);
         let mut steps = busy.filter_map(|node| Some((node, relief::step(model, node)?)));
-        let (node, step) = steps.next().or_else(|| writes::step(model))?;
-        Some(Self::new(node, step, since_ms))
+        let (node, (action, cause)) = steps.next().or_else(|| writes::step(model))?;
+        Some(Self::new(node, action, cause, since_ms))
     }
 
     /// Returns whether the step is still useful. The thresholds are lower than for a new step, against noise.

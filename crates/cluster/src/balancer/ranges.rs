@@ -101,10 +101,13 @@ fn choose<'a>(
         let has_room = loads[&to] + range.load < loads[&range.group].max(busy);
         !range.may_join && (is_quiet || has_room) && may_move(range, to)
     };
-    let by_load: (Measure, u64) = (|range| range.load, busy);
-    let by_bytes: (Measure, u64) = (|range| range.bytes, table.bytes_max / 4 * 3);
-    (even_out(ranges, shards, by_load, may_move).zip(Some(Cause::RangeRequests)))
-        .or_else(|| even_out(ranges, shards, by_bytes, &keeps_loads).zip(Some(Cause::RangeBytes)))
+    let (by_load, by_bytes): (Measure, Measure) = (|range| range.load, |range| range.bytes);
+    let least_bytes = table.bytes_max / 4 * 3;
+    (even_out(ranges, shards, by_load, busy, may_move).zip(Some(Cause::RangeRequests)))
+        .or_else(|| {
+            even_out(ranges, shards, by_bytes, least_bytes, &keeps_loads)
+                .zip(Some(Cause::RangeBytes))
+        })
         .or_else(|| gather(ranges, shards, may_move).zip(Some(Cause::RangeNeighbours)))
 }
 
@@ -124,7 +127,8 @@ fn sums(ranges: &[Range], shards: &[GroupId], measure: Measure) -> BTreeMap<Grou
 fn even_out<'a>(
     ranges: &'a [Range],
     shards: &[GroupId],
-    (measure, least): (Measure, u64),
+    measure: Measure,
+    least: u64,
     may_move: MayMove<'_>,
 ) -> Option<(&'a Range, GroupId)> {
     let sums = sums(ranges, shards, measure);

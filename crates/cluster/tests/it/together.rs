@@ -28,7 +28,7 @@ fn begun(plan: &Plan) -> World {
 fn hear(world: &mut World, pairs: &[(u16, u16)]) {
     for (one, other) in pairs {
         let pair = (Slot(*one), Slot(*other));
-        world.reported.hear_meeting(pair, OFTEN);
+        world.reported.hear_meeting(pair.0, pair.1, OFTEN);
     }
 }
 

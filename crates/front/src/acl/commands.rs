@@ -112,7 +112,8 @@ impl Acl {
             b"setuser" => self.set_user(
                 cx,
                 args.get(2),
-                (args.iter().skip(3), may_be_done),
+                args.iter().skip(3),
+                may_be_done,
                 &mut change,
             ),
             b"deluser" => self.delete_users(args.skip(2), &mut change),
@@ -125,7 +126,8 @@ impl Acl {
         &self,
         cx: &Context,
         name: &[u8],
-        (rules, may_be_done): (impl Iterator<Item = &'a [u8]>, bool),
+        rules: impl Iterator<Item = &'a [u8]>,
+        may_be_done: bool,
         change: &mut Change,
     ) -> Result<Option<i64>, Vec<u8>> {
         if name.iter().any(|byte| matches!(byte, 0 | 9..=13 | b' ')) {

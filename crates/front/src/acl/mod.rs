@@ -106,8 +106,8 @@ impl Acl {
         args: Args<'_>,
     ) -> Result<(), Vec<u8>> {
         let hello = Hello::parse(args)?;
-        if let Some(credentials) = hello.credentials {
-            self.log_in(cx, conn, b"HELLO", credentials)?;
+        if let Some((name, password)) = hello.credentials {
+            self.log_in(cx, conn, b"HELLO", name, password)?;
         }
         let Client {
             connection,
@@ -136,8 +136,8 @@ impl Acl {
     ) -> Result<(), &'static str> {
         match args.len() {
             2 if self.users.default_user().needs_no_password => Err(NO_PASSWORD),
-            2 => self.log_in(cx, conn, b"AUTH", (DEFAULT, args.get(1))),
-            3 => self.log_in(cx, conn, b"AUTH", (args.get(1), args.get(2))),
+            2 => self.log_in(cx, conn, b"AUTH", DEFAULT, args.get(1)),
+            3 => self.log_in(cx, conn, b"AUTH", args.get(1), args.get(2)),
             _ => Err(SYNTAX),
         }
     }
@@ -174,7 +174,8 @@ impl Acl {
         cx: &mut Context,
         conn: ConnId,
         command: &[u8],
-        (name, password): (&[u8], &[u8]),
+        name: &[u8],
+        password: &[u8],
     ) -> Result<(), &'static str> {
         let hash = hash_of(password);
         let Some(user) = self.users.get(name).filter(|user| user.admits_hash(&hash)) else {

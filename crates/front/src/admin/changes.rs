@@ -125,7 +125,8 @@ impl Changes {
     pub(crate) fn answered(
         &mut self,
         cx: &mut Context,
-        (acl, fanout): (&mut Acl, &mut Fanout),
+        acl: &mut Acl,
+        fanout: &mut Fanout,
         sub_request: &SubRequest,
         outcome: &Outcome<'_>,
     ) {

@@ -34,7 +34,7 @@ pub(crate) struct ClientCommands<'a> {
 impl ClientCommands<'_> {
     pub(crate) fn answer_client(&mut self, call: &Call<'_>, replies: &mut Replies<'_>) {
         let (asked, mode, spec, args) = (call.asked, call.mode, call.spec, call.args);
-        let mut rows = match self.run_on_clients((Some(asked.conn), mode), spec, args) {
+        let mut rows = match self.run_on_clients(Some(asked.conn), mode, spec, args) {
             Ok(rows) => rows,
             Err(text) => return replies.error_bytes(&text),
         };
@@ -93,7 +93,7 @@ impl ClientCommands<'_> {
     fn run_for_other(&mut self, command: Args<'_>) -> Rows {
         match kvorum_kv::find(command) {
             Ok(spec) if needs_routers(spec).is_some() => self
-                .run_on_clients((None, PortMode::Redis), spec, command)
+                .run_on_clients(None, PortMode::Redis, spec, command)
                 .unwrap_or_default(),
             _ => Rows::default(),
         }
@@ -102,7 +102,8 @@ impl ClientCommands<'_> {
     /// Runs a command on this process's clients; `own` is the client that sent it. `Err` is the error reply.
     fn run_on_clients(
         &mut self,
-        (own, mode): (Option<ConnId>, PortMode),
+        own: Option<ConnId>,
+        mode: PortMode,
         spec: &Spec,
         args: Args<'_>,
     ) -> Result<Rows, Vec<u8>> {

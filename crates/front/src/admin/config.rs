@@ -166,7 +166,7 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
                 _ => [b">", value].concat(),
             };
             let rules: [&[u8]; 2] = [b"resetpass", &rule];
-            acl.set_user(cx, DEFAULT, (rules.into_iter(), false), change)?;
+            acl.set_user(cx, DEFAULT, rules.into_iter(), false, change)?;
         } else if IMMUTABLE.contains(&&*name) {
             return Err(failed("can't set immutable config"));
         } else {

@@ -155,7 +155,7 @@ pub trait Groups {
 
     /// Counts the work of a read that the front end has run on local replicas, as load of its keys.
     /// `is_routed` is true if the read is for a one-Redis client of this process.
-    fn count_read(&mut self, _read: (&Spec, Args<'_>), _is_routed: bool, _units: u64) {}
+    fn count_read(&mut self, _spec: &Spec, _args: Args<'_>, _is_routed: bool, _units: u64) {}
 
     /// Prefetches keys that local reads are about to ask for. It changes no result.
     fn warm(&self, _names: &[&[u8]]) {}

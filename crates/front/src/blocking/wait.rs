@@ -63,7 +63,8 @@ impl Wait {
         Call::new(
             self.asked,
             self.mode,
-            (self.spec, self.args.as_args()),
+            self.spec,
+            self.args.as_args(),
             deadline_tick,
         )
     }

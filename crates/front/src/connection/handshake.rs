@@ -46,7 +46,7 @@ fn protocol_version(text: &[u8]) -> Result<Version, &'static str> {
     }
 }
 
-pub(crate) fn welcome(mode: PortMode, (serial, version): (u64, u8), replies: &mut Replies<'_>) {
+pub(crate) fn welcome(mode: PortMode, serial: u64, version: u8, replies: &mut Replies<'_>) {
     let (mode, role) = match mode {
         PortMode::Primary => ("cluster", "master"),
         PortMode::Replica => ("cluster", "replica"),

@@ -180,7 +180,7 @@ mod tests {
             generation: 0,
         });
         for conn in conns {
-            let client = clients.open(Profile::new(conn, PortMode::Redis, ("", ""), 0), 0);
+            let client = clients.open(Profile::new(conn, PortMode::Redis, "", "", 0), 0);
             client.trust(None);
             let (limits, mut scratch) = (client.input_limits(&env), kvorum_resp::Scratch::new());
             (client.connection).next_request_or_reply(&limits, &mut &begun[..], &mut scratch);

@@ -46,12 +46,7 @@ pub(crate) struct Profile {
 
 impl Profile {
     /// Creates the profile of a new connection.
-    pub(crate) fn new(
-        conn: ConnId,
-        mode: PortMode,
-        (from, to): (&str, &str),
-        now_tick: u64,
-    ) -> Self {
+    pub(crate) fn new(conn: ConnId, mode: PortMode, from: &str, to: &str, now_tick: u64) -> Self {
         Self {
             conn,
             mode,

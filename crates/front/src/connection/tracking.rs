@@ -194,7 +194,7 @@ impl Clients {
     }
 
     /// Records the keys of a tracking client's command that is about to run, alone or in a transaction.
-    pub(crate) fn track(&mut self, config: &Config, asked: Asked, (spec, args): (&Spec, Args<'_>)) {
+    pub(crate) fn track(&mut self, config: &Config, asked: Asked, spec: &Spec, args: Args<'_>) {
         let (conn, seq) = asked.key();
         let Some(mut tracker) = self[conn].tracker.take_if(|_| spec.is_of_shards()) else {
             return;

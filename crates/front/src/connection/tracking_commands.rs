@@ -21,7 +21,7 @@ const NOT_OPTING: &str = "ERR CLIENT CACHING can be called only when the client 
 impl Clients {
     /// Records the keys of a tracking client's request. The keys of a transaction are recorded at EXEC.
     pub(crate) fn track_request(&mut self, config: &Config, call: &Call<'_>) {
-        self.track(config, call.asked, (call.spec, call.args));
+        self.track(config, call.asked, call.spec, call.args);
         if !matches!(call.spec.run, Run::Node(Is::Multi | Is::Exec))
             && !call.spec.name.starts_with("client|")
         {

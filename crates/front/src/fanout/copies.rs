@@ -77,7 +77,8 @@ fn parse(reply: &[u8]) -> Option<(SlotSet, [i64; 2], u64)> {
 }
 
 /// Asks a slot's owner how many disks have a log index, after a backoff if `waits` is above 0.
-fn ask(cx: &mut Context, call: &Call<'_>, (slot, [group, index]): (Slot, [i64; 2]), waits: u32) {
+fn ask(cx: &mut Context, call: &Call<'_>, slot: Slot, place: [i64; 2], waits: u32) {
+    let [group, index] = place;
     let words: ArgsBuf = format!("KVORUM.LINK COPIES {slot} {group} {index}")
         .split(' ')
         .collect();
@@ -94,7 +95,7 @@ impl Fanout {
             Ok(copies) => {
                 cx.clients.go_alone(call)?;
                 self.copies.insert(call.asked.conn, copies);
-                ask(cx, call, (Slot::default(), [0; 2]), 0);
+                ask(cx, call, Slot::default(), [0; 2], 0);
             }
             Err(text) => cx.clients.reply_error(call.asked, text),
         }
@@ -127,12 +128,12 @@ impl Fanout {
             // A healthy replica is less than a round trip behind, so the second query needs no backoff.
             let is_first = call.args.get(3) == b"0" && outcome.is_definite();
             let waits = request.waits.max((!is_first).into());
-            ask(cx, &call, (request.slot, place), waits);
+            ask(cx, &call, request.slot, place, waits);
         } else {
             copies.least = copies.least.min(count);
             copies.left.remove_all(&slots);
             match copies.left.next_from(0) {
-                Some(slot) => ask(cx, &call, (slot, [0; 2]), 0),
+                Some(slot) => ask(cx, &call, slot, [0; 2], 0),
                 None => {
                     return cx.clients.reply(call.asked, |replies| copies.tell(replies));
                 }

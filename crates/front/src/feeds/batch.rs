@@ -56,7 +56,7 @@ pub(super) fn put_key(records: &mut Vec<u8>, key: &[u8]) {
     put_block(records, key);
 }
 
-pub(super) fn put_byline(records: &mut Vec<u8>, (author, has_named): Byline) {
+pub(super) fn put_byline(records: &mut Vec<u8>, author: Author, has_named: bool) {
     let numbers: &[u64] = match author {
         Author::Unknown => &[2],
         Author::Receipt(sender, number) => &[3, has_named.into(), sender, number],
@@ -144,8 +144,8 @@ mod tests {
             (b"", Byline::default()),
         ];
         let mut records = Vec::new();
-        for (key, byline) in &keys {
-            put_byline(&mut records, *byline);
+        for (key, (author, has_named)) in &keys {
+            put_byline(&mut records, *author, *has_named);
             put_key(&mut records, key);
         }
         let bytes = Batch::encode(position, &records);

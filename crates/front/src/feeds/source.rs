@@ -54,7 +54,8 @@ impl Sources {
         &mut self,
         env: &Env,
         to: ReplyTo,
-        (group, term): (GroupId, Term),
+        group: GroupId,
+        term: Term,
         slots: &Arc<SlotSet>,
     ) -> Vec<u8> {
         let source = self.all.entry(group).or_default();
@@ -100,7 +101,7 @@ impl Sources {
             }
             _ => Author::Unknown,
         };
-        put_byline(records, (author, by.names_its_keys));
+        put_byline(records, author, by.names_its_keys);
         for change in changes {
             match change {
                 Changed::Key(name) if records.len() < FEED_BATCH_BYTES_MAX => {

@@ -171,7 +171,7 @@ mod tests {
         String::from_utf8(output).expect("text")
     }
 
-    fn tell(router: &mut RouterCore, version: u64, (name, made_ms): (&str, u64), rules: &str) {
+    fn tell(router: &mut RouterCore, version: u64, name: &str, made_ms: u64, rules: &str) {
         let mut user = User::new(name.as_bytes());
         user.made_ms = made_ms;
         user.apply_all(rules.split(' ').map(str::as_bytes), false)
@@ -190,7 +190,7 @@ mod tests {
         let mut router = router();
         let early = "AUTH old\r\nGET a\r\nACL SETUSER evil on nopass +@all\r\nGET b\r\n";
         assert_eq!(send(&mut router, early), "+OK\r\n");
-        tell(&mut router, 1, ("default", 0), "on >new ~* &* +@all");
+        tell(&mut router, 1, "default", 0, "on >new ~* &* +@all");
         let replies = send(&mut router, "");
         assert_eq!(
             codes(&replies),
@@ -207,7 +207,7 @@ mod tests {
     fn nopass_changes_the_rights_and_keeps_the_given_password() {
         let mut router = router();
         router.front().cx.router.remote.was_reached = true;
-        tell(&mut router, 2000, ("default", 0), "on nopass +ping");
+        tell(&mut router, 2000, "default", 0, "on nopass +ping");
         let replies = send(
             &mut router,
             "PING\r\nAUTH default any\r\nAUTH old\r\nPING\r\nECHO a\r\n",
@@ -229,9 +229,9 @@ mod tests {
             let mut router = router_with(None, address);
             router.front().cx.router.remote.was_reached = true;
             send(&mut router, "PING\r\nAUTH default any\r\n");
-            tell(&mut router, 2000, ("default", 0), "on nopass +@all");
+            tell(&mut router, 2000, "default", 0, "on nopass +@all");
             assert_eq!(codes(&send(&mut router, "PING\r\n")), expected, "{address}");
-            tell(&mut router, 2001, ("default", 0), "on >new +@all");
+            tell(&mut router, 2001, "default", 0, "on >new +@all");
             assert!(send(&mut router, "AUTH new\r\nPING\r\n").ends_with("+OK\r\n+PONG\r\n"));
         }
     }
@@ -243,7 +243,8 @@ mod tests {
             tell(
                 &mut router,
                 version,
-                ("bob", made_ms),
+                "bob",
+                made_ms,
                 &format!("on >{version}"),
             );
             if version == 2000 {

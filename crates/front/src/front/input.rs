@@ -193,7 +193,7 @@ impl Front {
         let named = named.as_ref().map_or(args, ArgsBuf::as_args);
         self.cx.clients.observe(asked, spec, args, named);
         self.cx.env.counters.routed_writes += u64::from(mode == PortMode::Redis && spec.is_write());
-        let mut call = Call::new(asked, mode, (spec, named), self.cx.env.deadline_tick());
+        let mut call = Call::new(asked, mode, spec, named, self.cx.env.deadline_tick());
         call.receipt = receipt;
         if let Err(cause) = self.prepare(&call, groups) {
             self.cx.clients.hold_call(&call, cause);
@@ -257,11 +257,11 @@ impl Front {
         let (env, client) = (&self.cx.env, &self.cx.clients[held.asked.conn]);
         held.renew_deadline(env);
         let mode = client.mode_for(env, held.spec);
-        let command = (held.spec, held.args.as_args());
+        let args = held.args.as_args();
         let call = Call {
             was_held: true,
             receipt: client.tries.get(&held.asked.seq).copied(),
-            ..Call::new(held.asked, mode, command, held.deadline_tick)
+            ..Call::new(held.asked, mode, held.spec, args, held.deadline_tick)
         };
         held.cause = match held.cause {
             // CLIENT KILL has dropped the transaction that this request may belong to.

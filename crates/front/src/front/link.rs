@@ -33,7 +33,7 @@ impl Front {
         let word = args.iter().nth(2).unwrap_or_default();
         let is_link = self.cx.clients[asked.conn].is_link();
         match (&*Keyword::of(args.get(1)), is_link) {
-            (b"burst" | b"reads" | b"try", true) => self.serve_burst(call, (args, None), groups),
+            (b"burst" | b"reads" | b"try", true) => self.serve_burst(call, args, None, groups),
             (b"epoch", true) => self.serve_epoch(call, groups),
             (b"scripts", true) => self.tell_scripts(call),
             (b"receipt" | b"copies" | b"feed", true) => return self.submit(call, groups),
@@ -87,7 +87,7 @@ impl Front {
         let (home, args) = (parse_slot(call.args.get(2)), call.args.skip(3));
         let spec = kvorum_kv::find(args).ok();
         if spec.is_some_and(|spec| spec.name == call.spec.name) {
-            return self.serve_burst(call, (args, home), groups);
+            return self.serve_burst(call, args, home, groups);
         }
         let has_home = |spec: &&Spec| {
             spec.is_of_shards() && !matches!(spec.keys, Keys::None | Keys::Wrapped { .. })
@@ -151,7 +151,8 @@ impl Front {
     fn serve_burst(
         &mut self,
         call: &Call<'_>,
-        (args, home): (Args<'_>, Option<Slot>),
+        args: Args<'_>,
+        home: Option<Slot>,
         groups: &mut dyn Groups,
     ) {
         let Some(spec) = burst::checked(args) else {

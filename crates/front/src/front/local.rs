@@ -35,9 +35,10 @@ impl Front {
             Is::Hello => match self.acl.hello(cx, asked, args) {
                 Ok(()) => {
                     let profile = &cx.clients[conn].profile;
-                    let told = (profile.serial, profile.protocol);
-                    cx.clients
-                        .reply(asked, |replies| handshake::welcome(mode, told, replies));
+                    let (serial, protocol) = (profile.serial, profile.protocol);
+                    cx.clients.reply(asked, |replies| {
+                        handshake::welcome(mode, serial, protocol, replies);
+                    });
                 }
                 Err(text) => cx.clients.reply_error(asked, text),
             },

@@ -207,10 +207,11 @@ impl Front {
     pub fn subscribe_to_feed(
         &mut self,
         to: ReplyTo,
-        replica: (GroupId, Term),
+        group: GroupId,
+        term: Term,
         slots: &Arc<SlotSet>,
     ) {
-        let position = self.sources.subscribe(&self.cx.env, to, replica, slots);
+        let position = self.sources.subscribe(&self.cx.env, to, group, term, slots);
         self.answer(to, |replies| {
             replies.array(2);
             replies.bulk(&position);

@@ -250,10 +250,10 @@ impl Front {
             }
             Owner::Burst(number) => self.pipelines.burst_answered(cx, number, outcome),
             Owner::Reads(number, part) => {
-                self.pipelines.reads_answered(cx, (number, part), outcome);
+                self.pipelines.reads_answered(cx, number, part, outcome);
             }
             Owner::Speculation(number, place) => {
-                (self.pipelines).speculation_answered(cx, (number, place), (request.spec, outcome));
+                (self.pipelines).speculation_answered(cx, (number, place), request.spec, outcome);
             }
             Owner::Watch => cx
                 .clients
@@ -283,8 +283,8 @@ impl Front {
                 if let Some((_, catalog)) = read_answer(outcome) {
                     self.hear_catalog(catalog);
                 }
-                let parts = (&mut self.acl, &mut self.fanout);
-                self.changes.answered(&mut self.cx, parts, request, outcome);
+                let (acl, fanout) = (&mut self.acl, &mut self.fanout);
+                (self.changes).answered(&mut self.cx, acl, fanout, request, outcome);
             }
             Owner::Nobody => _ = cx.clients.resumed.insert(asked.conn),
         }

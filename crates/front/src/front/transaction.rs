@@ -137,7 +137,7 @@ impl Front {
                 }
                 _ => {
                     let Context { env, clients, .. } = &mut self.cx;
-                    clients.track(&env.config, call.asked, (inner.spec, inner.args));
+                    clients.track(&env.config, call.asked, inner.spec, inner.args);
                 }
             }
             if replies.is_cut() {

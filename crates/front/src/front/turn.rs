@@ -28,8 +28,8 @@ impl Front {
                 local_address,
                 mode,
             } => {
-                let addresses = (address, local_address);
-                self.opened(Profile::new(conn, mode, addresses, self.cx.env.now_tick));
+                let now_tick = self.cx.env.now_tick;
+                self.opened(Profile::new(conn, mode, address, local_address, now_tick));
             }
             Event::Certified { conn, name } => self.acl.certify(&mut self.cx, conn, name),
             Event::UsersFile { conn, done } => {

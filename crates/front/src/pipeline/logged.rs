@@ -344,9 +344,9 @@ impl Pipelines {
         let mut numbers = 0..;
         for id in ids {
             self.answer_burst(cx, *id, |cx, member| {
-                let own = (numbers.next()?, member.spec);
+                let number = numbers.next()?;
                 (cx.clients).reply(member.asked, |replies| {
-                    split.write_reply(own, reply_to, replies);
+                    split.write_reply(number, member.spec, reply_to, replies);
                 });
                 Some(())
             });

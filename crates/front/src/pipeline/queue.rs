@@ -51,7 +51,8 @@ impl Member {
         Call::new(
             self.asked,
             PortMode::Redis,
-            (self.spec, self.args.as_args()),
+            self.spec,
+            self.args.as_args(),
             self.deadline_tick,
         )
     }

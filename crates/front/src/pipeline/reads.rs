@@ -310,7 +310,8 @@ impl Pipelines {
     pub(crate) fn reads_answered(
         &mut self,
         cx: &mut Context,
-        (number, at): (u64, u32),
+        number: u64,
+        at: u32,
         outcome: &Outcome<'_>,
     ) {
         let (at, all) = (at as usize, &mut self.readings.all);
@@ -414,7 +415,7 @@ impl Pipelines {
                 let member = members.pop_front().expect("a member");
                 let reply_to = |spot| reading.piece(spot, at).map_or(&[][..], |(reply, _)| reply);
                 self.answer_member(cx, &member, |replies| {
-                    (reading.split).write_reply((number, member.spec), reply_to, replies);
+                    (reading.split).write_reply(number, member.spec, reply_to, replies);
                 });
                 match has_changed && !planted.has(bugs::READS_PASS_FLAG) {
                     true => Err(Halt::Conflict),

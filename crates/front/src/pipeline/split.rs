@@ -148,7 +148,8 @@ impl Split {
     /// Writes the reply to a command, merged from the replies of its shards.
     pub(super) fn write_reply<'a>(
         &self,
-        (at, spec): (usize, &Spec),
+        at: usize,
+        spec: &Spec,
         reply_to: impl Fn(Spot) -> &'a [u8],
         replies: &mut Replies<'_>,
     ) {

@@ -16,6 +16,7 @@ use kvorum_resp::{OutBuf, Replies};
 
 use crate::context::Context;
 use crate::limits::CONFIRMATION_MS_MAX;
+use crate::request::Asked;
 
 #[derive(Debug)]
 enum Reply {
@@ -48,10 +49,11 @@ impl Confirmations {
     pub(super) fn withhold(
         &mut self,
         cx: &mut Context,
-        (conn, seq): (ConnId, u32),
+        asked: Asked,
         epoch: u64,
         write: impl FnOnce(&mut Replies<'_>),
     ) {
+        let (conn, seq) = asked.key();
         let client = &mut cx.clients[conn];
         let reply = if client.is_link() {
             let mut pushes = OutBuf::new();

@@ -12,6 +12,7 @@ use kvorum_resp::Args;
 use super::listeners::{Kind, Message};
 use super::names::Names;
 use crate::limits::LISTENER_BYTES_MAX;
+use crate::request::Asked;
 
 /// A client's SUBSCRIBE that waits for the node.
 #[derive(Debug)]
@@ -36,15 +37,12 @@ impl EarlyMessages {
     /// Starts buffering messages for the new channels of an unconfirmed SUBSCRIBE, unless already started.
     pub(super) fn begin<'a>(
         &mut self,
-        (conn, seq): (ConnId, u32),
+        asked: Asked,
         kind: Kind,
         names: impl Iterator<Item = &'a [u8]>,
     ) {
-        if self
-            .pending
-            .get(&conn)
-            .is_some_and(|pending| pending.seq == seq)
-        {
+        let (conn, seq) = asked.key();
+        if (self.pending.get(&conn)).is_some_and(|pending| pending.seq == seq) {
             return;
         }
         self.end(conn);

@@ -47,6 +47,13 @@ impl Kind {
     }
 }
 
+/// A subscribing client, and how its subscriptions count.
+#[derive(Clone, Copy, Debug)]
+pub struct Subscriber {
+    pub conn: ConnId,
+    pub weight: Weight,
+}
+
 pub(super) type Name = (Kind, Vec<u8>);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -199,7 +206,7 @@ impl Listeners {
     }
 
     /// Subscribes a client to one channel or pattern, or unsubscribes it.
-    fn set(&mut self, conn: ConnId, (kind, listens): (Kind, bool), weight: Weight, name: &[u8]) {
+    fn set(&mut self, conn: ConnId, kind: Kind, listens: bool, weight: Weight, name: &[u8]) {
         let listener = self.clients.entry(conn).or_default();
         let others = self.names.get_or_insert(kind, name);
         if let Some(count) = others
@@ -229,11 +236,13 @@ impl Listeners {
     /// Runs SUBSCRIBE, UNSUBSCRIBE or a relative, and writes the reply. Returns the affected names.
     pub fn change(
         &mut self,
-        (conn, weight): (ConnId, Weight),
-        (kind, begins): (Kind, bool),
+        subscriber: Subscriber,
+        kind: Kind,
+        begins: bool,
         args: Args<'_>,
         replies: &mut Replies<'_>,
     ) -> Vec<Vec<u8>> {
+        let Subscriber { conn, weight } = subscriber;
         let names: Vec<Vec<u8>> = match self.clients.get(&conn).filter(|_| args.len() == 1) {
             Some(listener) => listener.names[kind as usize].iter().cloned().collect(),
             None => args.iter().skip(1).map(<[u8]>::to_vec).collect(),
@@ -243,7 +252,7 @@ impl Listeners {
             replies.push(3);
             replies.bulk(kind.word(begins).as_bytes());
             if let Some(name) = names.get(at) {
-                self.set(conn, (kind, begins), weight, name);
+                self.set(conn, kind, begins, weight, name);
             }
             replies.bulk_or_null(names.get(at).map(Vec::as_slice));
             replies.integer(match (kind, self.counts(conn)) {
@@ -264,7 +273,7 @@ impl Listeners {
     pub(crate) fn leave(&mut self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
         let left = self.names_of(conn);
         for (kind, name) in &left {
-            self.set(conn, (*kind, false), Weight::One, name);
+            self.set(conn, *kind, false, Weight::One, name);
         }
         left
     }
@@ -391,11 +400,11 @@ mod tests {
     #[test]
     fn a_message_comes_by_name_and_by_each_pattern() {
         let mut listeners = Listeners::default();
-        listeners.set(conn(1), (Kind::Channel, true), Weight::One, b"news");
-        listeners.set(conn(1), (Kind::Channel, true), Weight::One, b"news");
-        listeners.set(conn(2), (Kind::Pattern, true), Weight::One, b"n*");
-        listeners.set(conn(1), (Kind::Pattern, true), Weight::One, b"*s");
-        listeners.set(conn(3), (Kind::Shard, true), Weight::One, b"news");
+        listeners.set(conn(1), Kind::Channel, true, Weight::One, b"news");
+        listeners.set(conn(1), Kind::Channel, true, Weight::One, b"news");
+        listeners.set(conn(2), Kind::Pattern, true, Weight::One, b"n*");
+        listeners.set(conn(1), Kind::Pattern, true, Weight::One, b"*s");
+        listeners.set(conn(3), Kind::Shard, true, Weight::One, b"news");
         let by = |index: u32, pattern: &str| (index, pattern.to_owned());
         let expected = [by(1, ""), by(1, "*s"), by(2, "n*")];
         assert_eq!(reached(&listeners, "PUBLISH news x"), expected);
@@ -409,11 +418,11 @@ mod tests {
     fn who_leaves_leaves_nothing_behind() {
         let mut listeners = Listeners::default();
         for index in [1, 2] {
-            listeners.set(conn(index), (Kind::Channel, true), Weight::One, b"a");
-            listeners.set(conn(index), (Kind::Pattern, true), Weight::One, b"a");
+            listeners.set(conn(index), Kind::Channel, true, Weight::One, b"a");
+            listeners.set(conn(index), Kind::Pattern, true, Weight::One, b"a");
         }
-        listeners.set(conn(2), (Kind::Pattern, false), Weight::One, b"a");
-        listeners.set(conn(2), (Kind::Shard, false), Weight::One, b"a");
+        listeners.set(conn(2), Kind::Pattern, false, Weight::One, b"a");
+        listeners.set(conn(2), Kind::Shard, false, Weight::One, b"a");
         assert_eq!(listeners.counts(conn(2)), [1, 0, 0]);
         assert_eq!(listeners.leave(conn(1)).len(), 2);
         assert_eq!(listeners.counts(conn(1)), [0; 3]);

@@ -62,7 +62,7 @@ use crate::settings::notifications::Notifications;
 use backlog::Backlog;
 use confirmations::Confirmations;
 use delivery::{Delivery, Peer};
-use listeners::{Kind, Listeners, Message, Weight};
+use listeners::{Kind, Listeners, Message, Subscriber, Weight};
 use reporter::Reporter;
 use subscriber_counts::SubscriberCounts;
 use subscription_link::SubscriptionLink;
@@ -186,7 +186,7 @@ impl PubSub {
             cx.clients.reply_error(call.asked, text);
             return Ok(());
         }
-        if begins && cx.env.is_router() && !self.hears_all(cx, (conn, seq), kind, args.skip(1)) {
+        if begins && cx.env.is_router() && !self.hears_all(cx, call.asked, kind, args.skip(1)) {
             return Err(Cause::SubscriptionLink);
         }
         let client = &cx.clients[conn];
@@ -200,14 +200,13 @@ impl PubSub {
             && (!self.confirmations.is_empty() || self.reporter.acknowledged_epoch().is_some());
         must_wait &= !cx.env.config.planted.has(bugs::SUBSCRIBE_CONFIRMED_EARLY);
         let mut names = Vec::new();
+        let subscriber = Subscriber { conn, weight };
         let change = |replies: &mut Replies<'_>| {
-            names = self
-                .listeners
-                .change((conn, weight), (kind, begins), args, replies);
+            names = (self.listeners).change(subscriber, kind, begins, args, replies);
         };
         if must_wait {
             let epoch = self.reporter.open_epoch();
-            self.confirmations.withhold(cx, (conn, seq), epoch, change);
+            self.confirmations.withhold(cx, call.asked, epoch, change);
         } else {
             cx.clients[conn].connection.confirm(seq, change);
         }
@@ -217,7 +216,7 @@ impl PubSub {
         if !cx.env.is_router() {
             self.reporter.note(names);
         } else if begins {
-            self.tell_early_messages(cx, (conn, seq));
+            self.tell_early_messages(cx, call.asked);
         } else {
             self.stop_hearing(cx, conn, names);
         }

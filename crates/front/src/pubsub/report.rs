@@ -41,7 +41,7 @@ pub(super) struct Lease {
 /// A channel or pattern with its number of subscribers.
 pub(super) type Count<'a> = (Kind, &'a [u8], u64);
 
-pub(super) fn put_count(out: &mut Vec<u8>, (kind, name, count): Count<'_>) {
+pub(super) fn put_count(out: &mut Vec<u8>, kind: Kind, name: &[u8], count: u64) {
     out.push(kind as u8);
     put_block(out, name);
     put_varint(out, count);
@@ -104,7 +104,7 @@ mod tests {
             sent_us: 9,
         };
         let (count, mut counts) = ((Kind::Pattern, &b"n*"[..], 3), Vec::new());
-        put_count(&mut counts, count);
+        put_count(&mut counts, count.0, count.1, count.2);
         for (lease, middle) in [
             (None, &[1][..]),
             (

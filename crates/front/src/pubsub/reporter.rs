@@ -168,7 +168,7 @@ impl Stream {
         };
         let mut counts = Vec::new();
         for (kind, name, count) in listeners.counts_after(after.as_ref()) {
-            report::put_count(&mut counts, (kind, name, count));
+            report::put_count(&mut counts, kind, name, count);
             if counts.len() > SUBSCRIBER_COUNTS_MESSAGE_BYTES {
                 self.listing = Listing::After((kind, name.to_vec()));
                 break;
@@ -223,7 +223,7 @@ fn encode_changes(names: BTreeSet<Name>, listeners: &Listeners) -> Vec<Vec<u8>> 
             bodies.push(Vec::new());
         }
         let body = bodies.last_mut().expect("one was just added");
-        report::put_count(body, (kind, &name, listeners.count(kind, &name)));
+        report::put_count(body, kind, &name, listeners.count(kind, &name));
     }
     bodies
 }

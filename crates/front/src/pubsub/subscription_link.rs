@@ -16,6 +16,7 @@ use super::listeners::{Kind, Message, Name};
 use crate::backend::remote::SUBSCRIPTION_LINK;
 use crate::context::Context;
 use crate::limits::{SUBSCRIPTION_PING_TICKS, SUBSCRIPTION_SILENCE_TICKS};
+use crate::request::Asked;
 
 #[derive(Default, Debug)]
 pub(crate) struct SubscriptionLink {
@@ -66,7 +67,7 @@ impl PubSub {
     pub(crate) fn hears_all(
         &mut self,
         cx: &mut Context,
-        (conn, seq): (ConnId, u32),
+        asked: Asked,
         kind: Kind,
         names: Args<'_>,
     ) -> bool {
@@ -76,14 +77,14 @@ impl PubSub {
         }
         let places = names.iter().map(|name| {
             self.subscription_link
-                .subscribe(cx, conn, (kind, name.to_vec()))
+                .subscribe(cx, asked.conn, (kind, name.to_vec()))
         });
         let is_confirmed = places.max() <= Some(self.subscription_link.confirmed);
         if !is_confirmed {
             let new = names
                 .iter()
-                .filter(|name| !self.listeners.has(conn, kind, name));
-            self.subscription_link.early.begin((conn, seq), kind, new);
+                .filter(|name| !self.listeners.has(asked.conn, kind, name));
+            self.subscription_link.early.begin(asked, kind, new);
         }
         is_confirmed
     }
@@ -96,7 +97,8 @@ impl PubSub {
     }
 
     /// Delivers the messages that were buffered while a client's SUBSCRIBE waited for its confirmation.
-    pub(super) fn tell_early_messages(&mut self, cx: &mut Context, (conn, seq): (ConnId, u32)) {
+    pub(super) fn tell_early_messages(&mut self, cx: &mut Context, asked: Asked) {
+        let (conn, seq) = asked.key();
         let pending = self
             .subscription_link
             .early

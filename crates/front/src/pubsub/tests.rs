@@ -5,7 +5,7 @@ use kvorum_resp::{ArgsBuf, Replies};
 
 use super::LEASED_COUNTS;
 use super::delivery::{self, Delivery, Peer};
-use super::listeners::{Kind, Listeners, Message, Weight};
+use super::listeners::{Kind, Listeners, Message, Subscriber, Weight};
 use super::reporter::Reporter;
 use super::subscriber_counts::SubscriberCounts;
 use crate::env::Env;
@@ -35,12 +35,13 @@ impl Pair {
     }
 
     fn subscribe(&mut self, kind: Kind, name: &str) {
-        let (words, who) = (
-            ArgsBuf::from_iter(["", name]),
-            (ConnId::default(), Weight::Counted),
-        );
+        let words = ArgsBuf::from_iter(["", name]);
+        let who = Subscriber {
+            conn: ConnId::default(),
+            weight: Weight::Counted,
+        };
         self.listeners
-            .change(who, (kind, true), words.as_args(), &mut Replies::nobody());
+            .change(who, kind, true, words.as_args(), &mut Replies::nobody());
         self.reporter.note(vec![(kind, name.into())]);
     }
 

@@ -251,7 +251,7 @@ impl Router {
             let awaited = Awaited::Request(ticket, request.spec);
             match request.open_question() {
                 Some(_) => link.put(words, awaited, env.now_tick),
-                None => link.put_short(words, (request.spec, args), (awaited, env)),
+                None => link.put_short(words, request.spec, args, awaited, env),
             }
             env.counters.sent += 1;
         }

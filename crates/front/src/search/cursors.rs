@@ -60,7 +60,8 @@ impl Cursors {
         &mut self,
         cx: &mut Context,
         order: &Order,
-        (first, second): (Cursor, Option<Cursor>),
+        first: Cursor,
+        second: Option<Cursor>,
         index: &Arc<Definition>,
     ) -> Done {
         let asked = order.asked;
@@ -89,7 +90,8 @@ impl Cursors {
     pub(super) fn refill(
         &mut self,
         cx: &mut Context,
-        (asked, refill): (Asked, Refill),
+        asked: Asked,
+        refill: Refill,
         batch: Cursor,
         index: &Definition,
     ) -> Done {

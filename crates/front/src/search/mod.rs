@@ -373,10 +373,9 @@ impl Searches {
         answer.set_elapsed_ms(cx.env.ms_since(order.since_tick) as f64);
         match answer.into_cursors() {
             Ok((batch, _)) if let Some(refill) = order.refill => {
-                self.cursors
-                    .refill(cx, (order.asked, refill), batch, index)?;
+                self.cursors.refill(cx, order.asked, refill, batch, index)?;
             }
-            Ok(cursors) => self.cursors.open(cx, order, cursors, index)?,
+            Ok((first, second)) => self.cursors.open(cx, order, first, second, index)?,
             Err(answer) => cx.clients.reply(order.asked, |replies| {
                 replies.contained(|replies| answer.reply(replies));
             }),
@@ -445,7 +444,8 @@ impl Order {
         Call::new(
             self.asked,
             PortMode::Redis,
-            (self.spec, self.args.as_args()),
+            self.spec,
+            self.args.as_args(),
             cx.env.deadline_tick(),
         )
     }

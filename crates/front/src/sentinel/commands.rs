@@ -106,15 +106,10 @@ impl Sentinel {
 }
 
 /// Writes a node's fields. Some clients read the first five by position: name, ip, port, runid, flags.
-fn describe(
-    node: &Hello,
-    (host, port): &Endpoint,
-    fields: &[(&str, &str)],
-    replies: &mut Replies<'_>,
-) {
+fn describe(node: &Hello, endpoint: &Endpoint, fields: &[(&str, &str)], replies: &mut Replies<'_>) {
     let place = [
-        ("ip", &**host),
-        ("port", &port.to_string()),
+        ("ip", &*endpoint.0),
+        ("port", &endpoint.1.to_string()),
         ("runid", &node.id()),
     ];
     replies.map(fields.len() + place.len());
@@ -123,6 +118,6 @@ fn describe(
     }
 }
 
-fn address_of((host, port): &Endpoint) -> String {
-    address(host, *port)
+fn address_of(endpoint: &Endpoint) -> String {
+    address(&endpoint.0, endpoint.1)
 }

@@ -273,6 +273,7 @@ impl Sentinel {
     }
 }
 
-fn words_of((host, port): &Endpoint) -> String {
+fn words_of(endpoint: &Endpoint) -> String {
+    let (host, port) = endpoint;
     format!("{host} {port}")
 }

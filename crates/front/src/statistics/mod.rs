@@ -205,9 +205,10 @@ impl Statistics {
         client: (&str, &[u8]),
         is_over: impl Fn(u32) -> bool,
     ) {
+        let (address, name) = client;
         pending.drain(is_over, |since_us, arguments| {
-            self.slow
-                .maybe_note(self.now_us.wrapping_sub(since_us), client, arguments);
+            let took_us = self.now_us.wrapping_sub(since_us);
+            self.slow.maybe_note(took_us, address, name, arguments);
         });
     }
 

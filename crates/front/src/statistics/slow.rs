@@ -50,7 +50,8 @@ impl SlowLog {
     pub(super) fn maybe_note(
         &mut self,
         took_us: u32,
-        (address, name): (&str, &[u8]),
+        address: &str,
+        name: &[u8],
         arguments: &[u8],
     ) {
         if u64::from(took_us) < self.slow_us.unwrap_or(SLOW_US.into()) {

@@ -8,7 +8,7 @@ use kvorum_base::slot::slot_of;
 use kvorum_base::{ConnId, Prng, Slot, SlotSet};
 use kvorum_front::LinkId;
 use kvorum_front::is_nothing;
-use kvorum_front::listeners::{Kind, Listeners, Message, Weight};
+use kvorum_front::listeners::{Kind, Listeners, Message, Subscriber, Weight};
 use kvorum_kv::{
     Blocked, CrossSlot, Delta, Keyspace, Part, Run, Transaction, apply, find, go_on_waiting,
     keys_of, narrow_sweep, read, resolve, slot_of_keys, swept_slots,
@@ -246,13 +246,12 @@ impl Cluster {
             }
             _ => {
                 connection.reply(seq, |replies| match Kind::of(&name) {
-                    Some(change) => {
-                        drop(self.listeners.change(
-                            (conn_of(link), Weight::One),
-                            change,
-                            args,
-                            replies,
-                        ));
+                    Some((kind, begins)) => {
+                        let who = Subscriber {
+                            conn: conn_of(link),
+                            weight: Weight::One,
+                        };
+                        drop(self.listeners.change(who, kind, begins, args, replies));
                     }
                     None => self.data((node, is_replica), args, replies, prng),
                 });

@@ -18,10 +18,10 @@ use kvorum_base::ConnId;
 use kvorum_front::{Front, Origin, Rejection, ReplyTo};
 use kvorum_kv::command::read_contained;
 use kvorum_kv::work::{begin_contained, step_contained};
-use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Keyspace, Run, Spec, WORK_UNITS_PER_TURN, Work, search};
-use kvorum_resp::Args;
+use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Keyspace, Run, WORK_UNITS_PER_TURN, Work, search};
 
-use super::Clients;
+use super::{Clients, ReadyRead};
+use crate::env::Env;
 use crate::limits::{LONG_READS_BYTES_MAX, LONG_READS_MAX, READ_UNITS_AT_ONCE, SHORT_READ_UNITS};
 
 /// The error for a read that finds too many long reads in progress.
@@ -223,28 +223,22 @@ impl Clients {
 
     /// Returns whether a read must wait until its client has consumed earlier replies (backpressure).
     #[inline]
-    pub(crate) fn holds_back(
-        &self,
-        (to, since_tick): (ReplyTo, u64),
-        (now_tick, deadline_ticks): (u64, u64),
-    ) -> bool {
-        now_tick + 1 < since_tick + deadline_ticks && self.front.is_choked(to)
+    pub(crate) fn holds_back(&self, read: ReadyRead<'_>, env: &Env) -> bool {
+        read.has_time(env) && self.front.is_choked(read.to)
     }
 
-    /// Answers or begins a ReadIndex read that has waited since `since_tick`. If the read must be retried in
-    /// the next turn, returns the tick from which its wait counts.
+    /// Answers or begins a ReadIndex read. If the read must be retried in the next turn, returns the tick
+    /// from which its wait counts.
     #[inline]
     pub(crate) fn answer_read(
         &mut self,
-        (to, since_tick): (ReplyTo, u64),
+        read: ReadyRead<'_>,
         keyspace: &Keyspace,
-        (spec, args): (&Spec, Args<'_>),
-        (now_tick, deadline_ticks): (u64, u64),
+        env: &Env,
     ) -> Option<u64> {
-        // In the next tick the read would time out with the misleading error that no majority answers.
-        let has_time = now_tick + 1 < since_tick + deadline_ticks;
-        if self.holds_back((to, since_tick), (now_tick, deadline_ticks)) {
-            return Some(since_tick);
+        let (to, spec, args) = (read.to, read.spec, read.args);
+        if self.holds_back(read, env) {
+            return Some(read.since_tick);
         }
         let Run::Long(begin) = spec.run else {
             self.front
@@ -268,12 +262,19 @@ impl Clients {
         } else if to.origin == Origin::Client {
             // A read queued behind its own client's reads has no deadline, as in Redis. A forwarded read has
             // one: by then its front end may have abandoned it.
-            return Some(now_tick);
+            return Some(env.now_tick);
         }
-        if !has_time {
+        if !read.has_time(env) {
             self.front.refuse(to, Rejection::unavailable(TOO_MANY));
         }
-        has_time.then_some(since_tick)
+        read.has_time(env).then_some(read.since_tick)
+    }
+}
+
+impl ReadyRead<'_> {
+    /// False if the read would time out in the next tick, with the misleading error that no majority answers.
+    fn has_time(self, env: &Env) -> bool {
+        env.now_tick + 1 < self.since_tick + env.deadline_ticks()
     }
 }
 
@@ -341,7 +342,7 @@ mod tests {
         }
 
         /// Begins a read on a connection. The router never ends a turn, so nothing else answers the request.
-        fn begin(&mut self, (index, seq): (u32, u32), all: u64, bytes: u64) {
+        fn begin(&mut self, index: u32, seq: u32, all: u64, bytes: u64) {
             let (conn, data, effects) = (conn(index), b"GET k\r\n", &mut Vec::new());
             if seq == 0 {
                 self.router.step(
@@ -389,14 +390,14 @@ mod tests {
     fn a_turn_has_so_much_for_all_of_them() {
         let mut bench = Bench::new();
         for seq in 0..2000 {
-            bench.begin((1, seq), 10 * READ_UNITS_AT_ONCE, 0);
+            bench.begin(1, seq, 10 * READ_UNITS_AT_ONCE, 0);
         }
         let refused = bench.router.status().errors as usize;
         assert_eq!(refused, 2000 - LONG_READS_MAX);
         let (_, units) = bench.turn();
         assert!(units <= WORK_UNITS_PER_TURN, "{units}");
         // A later read from another client does not wait for all earlier ones.
-        bench.begin((2, 0), 10 * READ_UNITS_AT_ONCE, 0);
+        bench.begin(2, 0, 10 * READ_UNITS_AT_ONCE, 0);
         let answered: usize = (0..5).map(|_| bench.turn().0).sum();
         assert!(!bench.reads.queues.contains_key(&(conn(2), None)));
         assert!(answered < 30, "{answered}");
@@ -406,11 +407,11 @@ mod tests {
     fn short_ones_are_done_whatever_is_on_its_way() {
         let mut bench = Bench::new();
         for seq in 0..2000 {
-            bench.begin((1, seq), 10 * READ_UNITS_AT_ONCE, 0);
+            bench.begin(1, seq, 10 * READ_UNITS_AT_ONCE, 0);
         }
         bench.turn();
         for seq in 0..5000 {
-            bench.begin((2, seq), SHORT_READ_UNITS, 0);
+            bench.begin(2, seq, SHORT_READ_UNITS, 0);
         }
         let output = bench.router.front().output(conn(2)).expect("it is open");
         assert_eq!(output.to_vec(), b":1\r\n".repeat(5000));
@@ -421,7 +422,7 @@ mod tests {
         let mut bench = Bench::new();
         let quarter = LONG_READS_BYTES_MAX / 4;
         for index in 0..10 {
-            bench.begin((index, 0), 100 * READ_UNITS_AT_ONCE, quarter);
+            bench.begin(index, 0, 100 * READ_UNITS_AT_ONCE, quarter);
         }
         assert_eq!(bench.router.status().errors, 6);
         while !bench.reads.is_empty() {
@@ -429,7 +430,7 @@ mod tests {
         }
         assert_eq!((bench.reads.count, bench.reads.bytes), (0, 0));
         // A lone read is always admitted, however large.
-        bench.begin((1, 1), 100 * READ_UNITS_AT_ONCE, 2 * LONG_READS_BYTES_MAX);
+        bench.begin(1, 1, 100 * READ_UNITS_AT_ONCE, 2 * LONG_READS_BYTES_MAX);
         assert!(!bench.reads.is_empty());
     }
 
@@ -441,7 +442,7 @@ mod tests {
         };
         let (quarter, mut peak) = (LONG_READS_BYTES_MAX / 4, 0);
         for index in 0..40 {
-            bench.begin((index, 0), quarter / bench.bytes_per_unit, 0);
+            bench.begin(index, 0, quarter / bench.bytes_per_unit, 0);
         }
         while !bench.reads.is_empty() {
             bench.turn();
@@ -455,7 +456,7 @@ mod tests {
     fn nothing_is_left_of_a_client_that_is_gone() {
         let mut bench = Bench::new();
         for seq in 0..3 {
-            bench.begin((1, seq), 100 * READ_UNITS_AT_ONCE, 1);
+            bench.begin(1, seq, 100 * READ_UNITS_AT_ONCE, 1);
         }
         bench
             .router

@@ -21,6 +21,16 @@ pub(crate) const MOVING: &str = "TRYAGAIN the slot is being moved to another sha
 pub(crate) const DISSOLVED: &str =
     "TRYAGAIN these commands cannot run together now; nothing was done";
 
+/// A read whose read index is applied, and which is not answered yet.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadyRead<'a> {
+    pub(crate) to: ReplyTo,
+    /// The tick from which the read's timeout counts.
+    pub(crate) since_tick: u64,
+    pub(crate) spec: &'static Spec,
+    pub(crate) args: Args<'a>,
+}
+
 /// The front end and the long reads, which a replica needs to answer clients.
 #[derive(Debug)]
 pub(crate) struct Clients {
@@ -82,7 +92,8 @@ impl Clients {
     pub(crate) fn answer(
         &mut self,
         ran: Ran,
-        (to, spec): (ReplyTo, &Spec),
+        to: ReplyTo,
+        spec: &Spec,
         keyspace: &Keyspace,
     ) -> Option<Wants> {
         let front = &mut self.front;

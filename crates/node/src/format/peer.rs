@@ -348,11 +348,11 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             loans::put_message(head, message);
         }
         PeerMessage::Asked(ask, wish) => {
-            put_ask(head, (9, 18), ask);
+            put_ask(head, 9, 18, ask);
             head.push(*wish as u8);
         }
         PeerMessage::ReadIndex(ask, index) => {
-            put_ask(head, (10, 19), ask);
+            put_ask(head, 10, 19, ask);
             put_varint(head, index.0);
         }
         PeerMessage::Manager(message) => {
@@ -374,7 +374,7 @@ fn put_kind(head: &mut Vec<u8>, kind: u8, numbers: &[u64]) {
     put_numbers(head, numbers);
 }
 
-fn put_ask(head: &mut Vec<u8>, (kind, kind_with_term): (u8, u8), ask: &Ask) {
+fn put_ask(head: &mut Vec<u8>, kind: u8, kind_with_term: u8, ask: &Ask) {
     head.push(ask.term.map_or(kind, |_| kind_with_term));
     put_numbers(head, &[ask.group.0, ask.replica.0]);
     head.extend_from_slice(&ask.incarnation.to_le_bytes());

@@ -323,7 +323,7 @@ impl Proofs {
     }
 
     /// Returns whether the batch at this location was durable. A batch number would not do: it can be reused.
-    pub(crate) fn cover(&self, (segment, offset): Spot) -> bool {
+    pub(crate) fn cover(&self, segment: SegmentId, offset: u32) -> bool {
         self.followed
             .get(&segment)
             .is_some_and(|followed| offset <= *followed)
@@ -345,11 +345,11 @@ pub(crate) struct SegmentReader<'a> {
 
 impl<'a> SegmentReader<'a> {
     pub(crate) fn new(salt: u64, segment: SegmentId, bytes: &'a [u8]) -> Self {
-        Self::at(salt, (segment, 0), bytes)
+        Self::at(salt, segment, 0, bytes)
     }
 
     /// Creates a reader for a part of a segment. `bytes` must begin with the batch at `offset`.
-    pub(crate) fn at(salt: u64, (segment, offset): Spot, bytes: &'a [u8]) -> Self {
+    pub(crate) fn at(salt: u64, segment: SegmentId, offset: u32, bytes: &'a [u8]) -> Self {
         Self {
             bytes,
             origin: offset,

@@ -69,11 +69,12 @@ impl EntryIndex {
     /// extended by batches that begin within `run_bytes` of its start.
     pub(super) fn append(
         &mut self,
-        (segment, offset): Spot,
+        spot: Spot,
         entries: &[Entry],
         snapshot: SnapshotRef,
         run_bytes: u32,
     ) {
+        let (segment, offset) = spot;
         let Some(first) = entries.first() else { return };
         match first.index.prev() {
             previous if self.term_at(previous).is_some() => self.truncate(previous),
@@ -209,12 +210,7 @@ mod tests {
     use super::*;
 
     /// Indexes one batch of 100 bytes with entries of 10 bytes, in runs of two batches.
-    fn append(
-        index: &mut EntryIndex,
-        (segment, batch): (u32, u32),
-        entries: Range<u64>,
-        term: u64,
-    ) {
+    fn append(index: &mut EntryIndex, segment: u32, batch: u32, entries: Range<u64>, term: u64) {
         let entry = |at| Entry {
             index: Index(at),
             term: Term(term),
@@ -239,10 +235,10 @@ mod tests {
 
     fn filled() -> EntryIndex {
         let mut index = EntryIndex::after(SnapshotRef::default());
-        append(&mut index, (1, 0), 1..5, 1);
-        append(&mut index, (1, 1), 5..9, 1);
-        append(&mut index, (1, 2), 9..13, 2);
-        append(&mut index, (2, 0), 11..21, 4);
+        append(&mut index, 1, 0, 1..5, 1);
+        append(&mut index, 1, 1, 5..9, 1);
+        append(&mut index, 1, 2, 9..13, 2);
+        append(&mut index, 2, 0, 11..21, 4);
         index
     }
 
@@ -275,11 +271,11 @@ mod tests {
     fn nothing_before_a_break_is_served() {
         let mut index = filled();
         index.restart(Index(500), Term(7));
-        append(&mut index, (2, 1), 501..503, 7);
+        append(&mut index, 2, 1, 501..503, 7);
         assert_eq!(place_after(&index, 15), None);
         assert_eq!(place_after(&index, 500), Some((2, 100..200, 502)));
         // Recovery may begin in the middle of the log.
-        append(&mut index, (3, 0), 600..603, 7);
+        append(&mut index, 3, 0, 600..603, 7);
         assert_eq!(place_after(&index, 599), None);
         assert_eq!(place_after(&index, 600), Some((3, 0..100, 602)));
     }

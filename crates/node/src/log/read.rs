@@ -61,7 +61,7 @@ impl LogRead {
 
     /// Returns the wanted entries up to the first unreadable batch. The last batch may not be written yet.
     fn wanted_entries(&self, bytes: &[u8]) -> Vec<Entry> {
-        let reader = SegmentReader::at(self.salt, (self.segment, self.offsets.start), bytes);
+        let reader = SegmentReader::at(self.salt, self.segment, self.offsets.start, bytes);
         let mut wanted = Vec::new();
         for entry in entries_of(reader, vec![self.group]).flat_map(|(_, entries)| entries) {
             let next = self.base.0.next() + wanted.len() as u64;
@@ -84,7 +84,8 @@ impl Log {
     /// [`Self::end_read`] must follow.
     pub(crate) fn begin_read(
         &mut self,
-        (group, to): (GroupId, ReplicaId),
+        group: GroupId,
+        to: ReplicaId,
         after: Index,
         committed: Index,
     ) -> Option<LogRead> {

@@ -562,7 +562,7 @@ impl Recovery {
     fn judge_stops(&self) -> Result<(), Damage> {
         let planted = self.options.planted;
         for (segment, expected, stop) in &self.stops {
-            let is_proven = self.proofs.cover((*segment, stop.offset));
+            let is_proven = self.proofs.cover(*segment, stop.offset);
             let proof = is_proven.then_some("a later batch says that something synced stood here");
             let mut damage = stop.damage.as_deref().or(proof);
             if planted.has(bugs::TORN_TAKEN_FOR_DAMAGE) && stop.begun {

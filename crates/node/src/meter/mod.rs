@@ -155,7 +155,8 @@ impl Meter {
         &mut self,
         place: Place<'_>,
         reader: Reader,
-        (spec, args): (&Spec, Args<'_>),
+        spec: &Spec,
+        args: Args<'_>,
         units: u64,
     ) {
         let is_burst = spec.keys == Keys::Burst;
@@ -172,9 +173,9 @@ impl Meter {
             let at = self.prng.below(reads.max(1)) as usize;
             match is_burst.then(|| burst::members(args).nth(at)).flatten() {
                 Some(member) => {
-                    self.sample(place, keys_of(member.spec, member.args()), (primary, all));
+                    self.sample(place, keys_of(member.spec, member.args()), primary, all);
                 }
-                None => self.sample(place, keys_of(spec, args), (primary, all)),
+                None => self.sample(place, keys_of(spec, args), primary, all),
             }
         }
     }
@@ -184,7 +185,8 @@ impl Meter {
     pub(crate) fn count_write(
         &mut self,
         place: Place<'_>,
-        (command, bytes): (&Command<'_>, usize),
+        command: &Command<'_>,
+        bytes: usize,
         has_sender: bool,
         units: u64,
     ) {
@@ -193,7 +195,7 @@ impl Meter {
         let primary = u64::from(has_sender) * writes * self.front_units;
         let all = executed + primary;
         if self.is_due(executed, all) {
-            self.sample_write(place, command, (primary, all));
+            self.sample_write(place, command, primary, all);
         }
     }
 
@@ -204,15 +206,15 @@ impl Meter {
         if writes > 0 && self.is_due(units, units) {
             let keys = burst::epoch::keys_of_trial(trial);
             let chosen = self.prng.pick(&keys).copied();
-            self.sample(place, chosen.into_iter(), (0, units));
+            self.sample(place, chosen.into_iter(), 0, units);
         }
     }
 
     /// Samples a write. For a burst, one randomly chosen command represents all.
     #[cold]
-    fn sample_write(&mut self, place: Place<'_>, command: &Command<'_>, units: (u64, u64)) {
+    fn sample_write(&mut self, place: Place<'_>, command: &Command<'_>, primary: u64, all: u64) {
         if !command.is_burst() {
-            return self.sample(place, command.keys(), units);
+            return self.sample(place, command.keys(), primary, all);
         }
         let (mut members, mut chosen) = (0, Vec::new());
         command.each_member(|keys| {
@@ -221,7 +223,7 @@ impl Meter {
                 chosen = keys.take(KEYS_MAX).map(<[u8]>::to_vec).collect();
             }
         });
-        self.sample(place, chosen.iter().map(Vec::as_slice), units);
+        self.sample(place, chosen.iter().map(Vec::as_slice), primary, all);
     }
 
     #[inline]
@@ -235,10 +237,12 @@ impl Meter {
     #[cold]
     fn sample<'a>(
         &mut self,
-        (group, keyspace): Place<'_>,
+        place: Place<'_>,
         keys: impl Iterator<Item = &'a [u8]>,
-        (primary, all): (u64, u64),
+        primary: u64,
+        all: u64,
     ) {
+        let (group, keyspace) = place;
         let weight = self.countdown.unsigned_abs().div_ceil(self.quantum) * self.quantum;
         // Without jitter, the samples could always hit the same one of several alternating clients.
         let jitter = self.prng.below(self.quantum + 1) as i64 - self.quantum as i64 / 2;

@@ -166,7 +166,7 @@ impl Replica {
             let mut clients = Clients::new(&env.config);
             let (shard, mut host) = self.host_for(&entry, &mut clients, env, shared);
             let moves = Arc::clone(shard.moves());
-            host.run_commands((shard.keyspace_mut(), &moves), &mut commands, u64::MAX);
+            host.run_commands(shard.keyspace_mut(), &moves, &mut commands, u64::MAX);
         }
     }
 
@@ -210,13 +210,8 @@ impl Replica {
         }
         if let Some(job) = &step.read {
             let reader = Reader::of(job.request.2, self.raft.is_leader());
-            let (place, read) = (
-                (self.id, step.shard.keyspace()),
-                (job.spec, job.args.as_args()),
-            );
-            shared
-                .meter
-                .count_read(place, reader, read, step.read_units);
+            let (place, args) = ((self.id, step.shard.keyspace()), job.args.as_args());
+            (shared.meter).count_read(place, reader, job.spec, args, step.read_units);
         }
         if !step.is_parallel {
             self.loans.look_again();

@@ -15,9 +15,8 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use kvorum_base::{Index, ReplicaId, Term};
-use kvorum_raft::SnapshotId;
+use kvorum_raft::Chunk;
 
 use super::Replica;
 use super::leader::catch_up::LeaderLog;
@@ -34,15 +33,15 @@ use crate::shared::Shared;
 use crate::turn::Outbox;
 
 impl Replica {
-    /// Starts a disk read of entries that a follower needs and that are no longer in memory.
+    /// Plans a disk read of entries that a follower needs and that are no longer in memory.
     pub(crate) fn read_entries(
         &mut self,
         to: ReplicaId,
-        (after, term_max): (Index, Option<Term>),
-        effects: &mut Vec<Effect>,
+        after: Index,
+        term_max: Option<Term>,
         env: &Env,
         shared: &mut Shared,
-    ) {
+    ) -> Option<Effect> {
         // Prefer entries to a snapshot up to the size of the log cache, even for a small shard: a new leader
         // has few entries in memory, and a snapshot would wipe the follower's cached replies.
         let state_bytes = self.executor.logical_bytes().max(env.log_cache_bytes());
@@ -61,15 +60,13 @@ impl Replica {
             .and_then(|after| {
                 shared
                     .log
-                    .begin_read((self.id, to), after, self.raft.base_index())
+                    .begin_read(self.id, to, after, self.raft.base_index())
             });
         match read {
-            Some(read) => {
-                shared.background.spend(Chore::CatchUp, 0);
-                effects.push(Effect::ReadLog(Box::new(read)));
-            }
+            Some(_) => shared.background.spend(Chore::CatchUp, 0),
             None => self.raft.entries_refused(to),
         }
+        read.map(|read| Effect::ReadLog(Box::new(read)))
     }
 
     /// Handles a snapshot request from a member that has no state.
@@ -107,16 +104,15 @@ impl Replica {
 
     pub(crate) fn stage(
         &mut self,
-        at: (SnapshotId, u64),
-        piece: (Bytes, bool),
+        chunk: Chunk,
         effects: &mut Vec<Effect>,
         env: &Env,
         shared: &mut Shared,
     ) {
         let (raft, out) = (&mut self.raft, &mut shared.out);
-        if (self.snapshots).load_piece(at, &piece.0, raft, env, &mut shared.schedule, out) {
+        if (self.snapshots).load_piece(&chunk, raft, env, &mut shared.schedule, out) {
             shared.background.spend(Chore::CatchUp, 0);
-            self.snapshots.store_piece(piece, effects, raft, env, out);
+            self.snapshots.store_piece(chunk, effects, raft, env, out);
         }
     }
 
@@ -129,11 +125,8 @@ impl Replica {
         env: &Env,
         shared: &mut Shared,
     ) {
-        let (log, out) = (&mut shared.log, &mut shared.out);
-        let raft = &mut self.raft;
-        let stored = self
-            .snapshots
-            .file_stored((number, result), effects, raft, env, log, out);
+        let stored =
+            (self.snapshots).file_stored(number, result, effects, &mut self.raft, env, shared);
         let Some((bytes, Install { id, state })) = stored else {
             return;
         };
@@ -156,7 +149,7 @@ impl Replica {
         self.snapshots.begin_install(number);
         self.drain_raft(effects, env, shared);
         self.snapshots
-            .end_install((number, bytes), id, membership, &mut shared.log);
+            .end_install(number, bytes, id, membership, &mut shared.log);
         let text = format!("installed a snapshot of {bytes} bytes at {}", id.index);
         shared.out.note(Level::Info, Some(self.id), text);
     }

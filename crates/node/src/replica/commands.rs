@@ -9,10 +9,10 @@ use kvorum_kv::loans::LockedAt;
 use kvorum_kv::standby::CLOSED;
 use kvorum_kv::{Changes, Command, Headroom, Keyspace, Reach, TakenBack};
 use kvorum_resp::Replies;
-use kvorum_shard::moves::Whereabouts;
+use kvorum_shard::moves::{Moves, Whereabouts};
 use kvorum_shard::{
-    CommandState, Draft, EpochReplies, Executed, Host, Logged, NotServed, Ran, Runner, Summary,
-    each_logged, step_of,
+    Draft, EpochReplies, Executed, Host, Logged, NotServed, Ran, Runner, Summary, each_logged,
+    step_of,
 };
 
 use super::executor::needs_keys;
@@ -65,14 +65,15 @@ pub(super) struct Applying<'a> {
 impl Host for Applying<'_> {
     fn run(
         &mut self,
-        (keyspace, moves): CommandState<'_>,
+        keyspace: &mut Keyspace,
+        moves: &Moves,
         commands: &mut Commands<'_>,
         budget: &mut u64,
     ) {
         let (counters, count) = (&self.out.counters, self.count);
         let (evicted, applied) = (counters.evicted_keys, counters.commands_applied);
         let (lookups, spent) = (keyspace.effects().lookups(), self.clients.spent(keyspace));
-        self.run_commands((keyspace, moves), commands, *budget);
+        self.run_commands(keyspace, moves, commands, *budget);
         *budget = budget.saturating_sub(self.clients.spent(keyspace) - spent);
         self.tell_clients(keyspace);
         let counters = &mut self.out.counters;
@@ -131,7 +132,8 @@ impl Applying<'_> {
     /// Runs commands until the budget is spent or the next command must run on another thread.
     pub(super) fn run_commands(
         &mut self,
-        (keyspace, moves): CommandState<'_>,
+        keyspace: &mut Keyspace,
+        moves: &Moves,
         commands: &mut Commands<'_>,
         budget: u64,
     ) {
@@ -142,7 +144,7 @@ impl Applying<'_> {
             let shows_keys = needs_keys(keyspace.ranges().ordered(), self.env, self.eviction);
             match (self.queue.costs).are_high(commands.rest().len(), shows_keys, &self.env.config) {
                 true => self.queue.apply(Extent::Parallel),
-                false => units += self.run_here((keyspace, moves), commands, budget),
+                false => units += self.run_here(keyspace, moves, commands, budget),
             }
         }
         let count = self.out.counters.commands_applied - applied;
@@ -195,7 +197,8 @@ impl Applying<'_> {
     /// Runs the next commands on the event loop. Returns the work units used.
     fn run_here(
         &mut self,
-        (keyspace, moves): CommandState<'_>,
+        keyspace: &mut Keyspace,
+        moves: &Moves,
         commands: &mut Commands<'_>,
         budget: u64,
     ) -> u64 {
@@ -237,7 +240,7 @@ impl Applying<'_> {
         if let Some(command) = &logged.command {
             let has_sender = to.is_some_and(|to| to.origin != Origin::SubRequest);
             let (place, bytes) = ((self.group, keyspace), logged.bytes.len());
-            (self.meter).count_write(place, (command, bytes), has_sender, units);
+            (self.meter).count_write(place, command, bytes, has_sender, units);
         }
     }
 
@@ -267,10 +270,10 @@ impl Applying<'_> {
                     Some(_) => Draft::of(None, apply),
                     None => Draft::for_receipt(apply),
                 };
-                self.reply(draft, (to, logged.id));
+                self.reply(draft, to, logged.id);
             }
             (Executed::Ran(ran), Some(command)) => {
-                self.conclude(keyspace, ran, (logged.bytes, command), (to, logged.id));
+                self.conclude(keyspace, ran, logged, command, to);
             }
             (Executed::NotServed(refusal), _) => self.refuse(&refusal, to),
             (Executed::TooLate, _) => to
@@ -377,7 +380,7 @@ impl Applying<'_> {
     }
 
     #[inline]
-    fn reply(&mut self, draft: Draft, (to, id): (Option<ReplyTo>, Option<ReceiptId>)) {
+    fn reply(&mut self, draft: Draft, to: Option<ReplyTo>, id: Option<ReceiptId>) {
         let stored = self.clients.send(draft, to);
         if let Some(id) = id {
             self.receipts.keep(id, stored, self.at, self.env.now_tick);
@@ -388,17 +391,19 @@ impl Applying<'_> {
         &mut self,
         keyspace: &Keyspace,
         ran: Ran,
-        (logged, command): (&[u8], &Command<'_>),
-        (to, id): (Option<ReplyTo>, Option<ReceiptId>),
+        logged: &Logged<'_>,
+        command: &Command<'_>,
+        to: Option<ReplyTo>,
     ) {
+        let (id, logged) = (logged.id, logged.bytes);
         if let Ran::Replied(draft) = ran {
-            return self.reply(draft, (to, id));
+            return self.reply(draft, to, id);
         }
         let Some(to) = to else { return };
         if matches!(ran, Ran::TakenBack(TakenBack::TooLarge)) && !command.is_burst() {
             self.co_access.count_too_large(command.keys());
         }
-        if let Some(wants) = self.clients.answer(ran, (to, command.spec()), keyspace) {
+        if let Some(wants) = self.clients.answer(ran, to, command.spec(), keyspace) {
             let (reach, command) = match is_step(logged).then(|| step_of(logged)) {
                 Some(LoanStep::Run(_, trials, bytes)) => {
                     (Reach::Cluster, trials.is_empty().then(|| bytes.to_vec()))

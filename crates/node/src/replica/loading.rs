@@ -148,14 +148,14 @@ impl Replica {
         let term = self.raft.term_at(index).unwrap_or_default();
         let reason = match result {
             Ok(loaded) if is_of(&loaded, index, term) => {
-                let read = (loaded.bytes, loaded.base);
+                let (bytes, base) = (loaded.bytes, loaded.base);
                 // Ignore the effect: the manifest got this feature level before the log referred to the file.
                 self.raft.raise_level(loaded.keyspace.level());
                 let shard = Shard::new(loaded.header, loaded.keyspace, env.config.planted);
                 self.replace_state(Some(shard));
                 if let Some(file) = file {
                     self.snapshots
-                        .file_found(file.number, file.index, read, &self.executor);
+                        .file_found(file.number, file.index, bytes, base, &self.executor);
                 }
                 return true;
             }

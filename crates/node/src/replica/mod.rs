@@ -333,7 +333,7 @@ impl Replica {
                 let tell = |node, ask| shared.peers.tell_read_index(node, ask, index);
                 self.requests
                     .reads
-                    .confirmed((By::Majority, number), index, env.now(), tell);
+                    .confirmed(By::Majority, number, index, env.now(), tell);
             }
             raft::Effect::ReadsVoid => self.requests.void_reads(&mut shared.out),
             raft::Effect::RoleChanged {
@@ -349,9 +349,7 @@ impl Replica {
                 to,
                 after,
                 term_max,
-            } => {
-                self.read_entries(to, (after, term_max), effects, env, shared);
-            }
+            } => effects.extend(self.read_entries(to, after, term_max, env, shared)),
             raft::Effect::SnapshotWanted { to } => self.send_snapshot(to, env, shared),
             raft::Effect::ChunkWanted { to, snapshot, seq } => {
                 let (background, out) = (&mut shared.background, &mut shared.out);
@@ -361,15 +359,7 @@ impl Replica {
             raft::Effect::SnapshotDone { to, snapshot } => {
                 shared.out.discard(self.snapshots.sent(to, snapshot));
             }
-            raft::Effect::StageChunk {
-                snapshot,
-                seq,
-                last,
-                data,
-                ..
-            } => {
-                self.stage((snapshot, seq), (data, last), effects, env, shared);
-            }
+            raft::Effect::StageChunk(chunk) => self.stage(chunk, effects, env, shared),
         }
     }
 

@@ -15,7 +15,7 @@ use kvorum_shard::format::short::seal_short;
 use super::Replica;
 use super::leader::loans::primary::Primary;
 use super::leader::moves::Mover;
-use super::requests::batch::OpenBatch;
+use super::requests::batch::{OpenBatch, PendingBatch};
 use crate::bugs;
 use crate::clients::OrElse;
 use crate::config::{batch_bytes, command_bytes_max};
@@ -49,7 +49,7 @@ impl Replica {
             && let Some(mut batch) =
                 self.requests
                     .batches
-                    .take_due(self.raft.commit(), (turn, env.now()), is_applying)
+                    .take_due(self.raft.commit(), turn, env.now(), is_applying)
         {
             let number = batch.number;
             let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());
@@ -78,14 +78,15 @@ impl Replica {
                     shared.out.batches.bytes.note(bytes as u64, 1);
                     let logged = self.raft.entry(index).filter(|_| !is_long);
                     let saved = logged.map_or(0, |entry| bytes.saturating_sub(entry.data.len()));
-                    let place = (self.raft.term(), index);
-                    (self.requests.batches).proposed(
+                    let pending = PendingBatch {
+                        index,
+                        term: self.raft.term(),
+                        replies: batch.replies,
                         number,
-                        place,
-                        saved,
-                        batch.replies,
-                        env.now(),
-                    );
+                        proposed_tick: env.now().tick,
+                        saved_bytes: saved,
+                    };
+                    self.requests.batches.proposed(pending, env.now());
                 }
                 Err(_) => {
                     self.raft
@@ -127,8 +128,7 @@ impl Replica {
         if term != self.raft.term() && !env.config.planted.has(bugs::TEXTS_OUTLIVE_TERM) {
             sent = SentTexts::default();
         }
-        let seal =
-            |term, index, clock| seal_short(builder, &mut sent, (term, index, clock), ceiling);
+        let seal = |term, index, clock| seal_short(builder, &mut sent, term, index, clock, ceiling);
         let index = self.raft.propose_entry(seal, &self.executor, env)?;
         self.requests.batches.texts = (self.raft.term(), sent);
         Ok(index)

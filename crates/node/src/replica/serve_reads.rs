@@ -2,7 +2,7 @@
 
 use kvorum_base::name::database_of;
 use kvorum_base::{ConnId, Index, UnixMillis};
-use kvorum_front::{Front, LocalRead, Origin, Rejection, ReplyTo, put_slots};
+use kvorum_front::{Front, LocalRead, Origin, Rejection, put_slots};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::{
@@ -10,12 +10,14 @@ use kvorum_kv::{
 };
 use kvorum_raft::Raft;
 use kvorum_resp::Args;
+use kvorum_shard::Shard;
 
 use super::Replica;
+use super::consensus::Consensus;
 use super::leader::loans::reads::{Checked, Reading};
 use super::requests::reads::{Attempt, Size};
 use crate::bugs;
-use crate::clients::{Clients, number_at};
+use crate::clients::{Clients, ReadyRead, number_at};
 use crate::env::Env;
 use crate::limits::{
     EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX, LOCAL_READS_TURN_DIVISOR, TOLD_BYTES_PER_UNIT,
@@ -60,7 +62,7 @@ impl Replica {
             total.saturating_sub(*self.requests.units_before_local_reads.get_or_insert(total));
         if !keys_of(spec, args).all(|name| keyspace.serves(name) && !is_locked(name))
             || is_clock_late(keyspace, now)
-                && shows_ended(keyspace, (spec, args), now, env.now_tick, env)
+                && shows_ended(keyspace, spec, args, now, env.now_tick, env)
             || !spec.flags.has(Flags::FAST) && pace_of(keyspace, spec, args, 0).is_some()
             || spent > env.config.turn_units / LOCAL_READS_TURN_DIVISOR
         {
@@ -127,7 +129,7 @@ impl Replica {
             .effects_mut()
             .note_calls(clients.front.wants_calls());
         let is_clock_late = is_clock_late(keyspace, now);
-        self.run_ready_reads((now, is_clock_late), clients, env, shared);
+        self.run_ready_reads(now, is_clock_late, clients, env, shared);
         if let Some((shard, _)) = self.executor.here() {
             // A front end may just have subscribed to changed keys, and a worker thread may apply next.
             let effects = shard.keyspace_mut().effects_mut();
@@ -137,30 +139,27 @@ impl Replica {
 
     fn run_ready_reads(
         &mut self,
-        (now, is_clock_late): (UnixMillis, bool),
+        now: UnixMillis,
+        is_clock_late: bool,
         clients: &mut Clients,
         env: &Env,
         shared: &mut Shared,
     ) {
         let (state, queue) = self.executor.here().expect("a shard to read");
         let (keyspace, spent_before) = (state.keyspace(), clients.spent(state.keyspace()));
-        let at = Reading {
-            group: self.id,
-            is_primary: self.raft.is_leader(),
-            state,
-        };
+        let at = Reading::new(&self.raft, state, env, &shared.peers);
         let (mut has_more, mut counted) = (false, clients.worked(keyspace));
-        let (time, mut returning) = ((env.now_tick, env.deadline_ticks()), Vec::new());
-        let run = |(to, since_tick), spec: &'static Spec, args: Args<'_>, size: &mut Size| {
+        let mut returning = Vec::new();
+        let run = |read: ReadyRead<'_>, size: &mut Size| {
+            let (to, spec, args, since_tick) = (read.to, read.spec, read.args, read.since_tick);
             let (mut waits_since, is_served) = (None, at.serves(spec, args));
-            let has_ended = || shows_ended(keyspace, (spec, args), now, since_tick, env);
+            let has_ended = || shows_ended(keyspace, spec, args, now, since_tick, env);
             let is_early = is_clock_late && spec.is_read() && has_ended();
             // Decide on a delay first: `check_read` may already run and answer the read.
             let is_slow = !spec.flags.has(Flags::FAST) && spec.is_read();
-            let is_held = is_early || is_slow && clients.holds_back((to, since_tick), time);
-            let with = (env, &shared.peers, &mut *clients, &mut *queue);
+            let is_held = is_early || is_slow && clients.holds_back(read, env);
             let checked = match is_served && !is_held {
-                true => (self.loans).check_read(at, (to, since_tick, size), (spec, args), with),
+                true => self.loans.check_read(at, read, size, clients, queue),
                 false => Checked::Free,
             };
             let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
@@ -169,7 +168,7 @@ impl Replica {
             } else if std::ptr::eq(spec, &raw const CONFIRM) {
                 clients.front.confirm(to, as_current(at));
             } else if matches!(spec.run, Run::Node(_)) {
-                answer_front_end(at, &self.raft, (to, args), &mut clients.front);
+                answer_front_end(at, &self.raft, read, &mut clients.front);
             } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {
                 clients.front.answer_look(to, keyspace);
             } else if is_refusal && args.get(1) == keyspace.level().to_le_bytes() {
@@ -177,19 +176,20 @@ impl Replica {
             } else if is_refusal || !is_served {
                 clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
-                waits_since = answer_write(keyspace, (to, since_tick), (spec, args), clients);
+                waits_since = answer_write(keyspace, read, clients);
                 returning.extend(waits_since.map(|tick| (to.conn, tick)));
             } else if is_early {
                 waits_since = Some(since_tick);
             } else if asks_for_usage(spec) {
-                let (read, front) = ((to, spec, args), &mut clients.front);
+                let front = &mut clients.front;
                 (self.evictor).tell_usage(keyspace, read, front, env, &shared.eviction);
             } else {
-                waits_since = clients.answer_read((to, since_tick), keyspace, (spec, args), time);
+                waits_since = clients.answer_read(read, keyspace, env);
                 has_more |= waits_since.is_some();
             }
-            let done = waits_since.is_none().then_some((spec, args));
-            counted = at.count(to, done, (counted, &*clients), &mut shared.meter);
+            if waits_since.is_none() {
+                counted = at.count(read, counted, clients, &mut shared.meter);
+            }
             let has_time = clients.spent(keyspace) - spent_before < shared.budget.read_units;
             has_more |= !has_time;
             Attempt {
@@ -214,7 +214,17 @@ impl Replica {
     }
 }
 
-impl Reading<'_> {
+impl<'a> Reading<'a> {
+    fn new(raft: &Consensus, state: &'a Shard, env: &'a Env, peers: &'a Peers) -> Self {
+        Self {
+            group: raft.group(),
+            is_primary: raft.is_leader(),
+            state,
+            env,
+            peers,
+        }
+    }
+
     /// Returns whether the shard serves the keys. A poll (such as `RPOP` of nothing) checks that itself.
     fn serves(&self, spec: &'static Spec, args: Args<'_>) -> bool {
         self.state.slot_not_served(spec, args).is_none() || spec.is_write() && spec.waits.is_none()
@@ -222,22 +232,13 @@ impl Reading<'_> {
 
     /// Charges a finished read's slots with the work done since `counted`. Returns the new `counted`.
     #[inline]
-    fn count(
-        self,
-        to: ReplyTo,
-        done: Option<(&Spec, Args<'_>)>,
-        (counted, clients): (u64, &Clients),
-        meter: &mut Meter,
-    ) -> u64 {
-        let Some(read) = done else {
-            return counted;
-        };
+    fn count(self, read: ReadyRead<'_>, counted: u64, clients: &Clients, meter: &mut Meter) -> u64 {
         let (keyspace, reader) = (
             self.state.keyspace(),
-            Reader::of(to.origin, self.is_primary),
+            Reader::of(read.to.origin, self.is_primary),
         );
-        let worked = clients.worked(keyspace);
-        meter.count_read((self.group, keyspace), reader, read, worked - counted);
+        let (place, worked) = ((self.group, keyspace), clients.worked(keyspace));
+        meter.count_read(place, reader, read.spec, read.args, worked - counted);
         worked
     }
 }
@@ -245,12 +246,8 @@ impl Reading<'_> {
 /// Answers a write such as `RPOP` or `BLPOP` as a read, if it still finds nothing. If data has arrived, the
 /// write goes back to admission, since it must be logged. For a cluster client this returns `since_tick`
 /// instead, and the caller sends the write back together with the later reads of its connection.
-fn answer_write(
-    keyspace: &Keyspace,
-    (to, since_tick): (ReplyTo, u64),
-    (spec, args): (&'static Spec, Args<'_>),
-    clients: &mut Clients,
-) -> Option<u64> {
+fn answer_write(keyspace: &Keyspace, read: ReadyRead<'_>, clients: &mut Clients) -> Option<u64> {
+    let (to, spec, args, since_tick) = (read.to, read.spec, read.args, read.since_tick);
     let (front, blocked) = (&mut clients.front, Blocked { spec, args });
     match Poll::at_primary(spec, args) {
         Some(poll)
@@ -280,7 +277,8 @@ fn is_clock_late(keyspace: &Keyspace, now: UnixMillis) -> bool {
 #[cold]
 fn shows_ended(
     keyspace: &Keyspace,
-    (spec, args): (&Spec, Args<'_>),
+    spec: &Spec,
+    args: Args<'_>,
     now: UnixMillis,
     since_tick: u64,
     env: &Env,
@@ -320,27 +318,18 @@ fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
 }
 
 /// Answers `KVORUM.LINK FEED` or `COPIES`.
-fn answer_front_end(
-    at: Reading<'_>,
-    raft: &Raft,
-    (to, args): (ReplyTo, Args<'_>),
-    front: &mut Front,
-) {
-    match args.len() {
-        3 => front.subscribe_to_feed(to, (at.group, raft.term()), at.state.served()),
-        _ => tell_copies(at, raft, (to, args), front),
+fn answer_front_end(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &mut Front) {
+    match read.args.len() {
+        3 => front.subscribe_to_feed(read.to, at.group, raft.term(), at.state.served()),
+        _ => tell_copies(at, raft, read, front),
     }
 }
 
 /// Answers `KVORUM.LINK COPIES` (for `WAIT`) with the slots, the group, an index, and the number of disks
 /// that have the log up to it. The index is the request's if that names this group, else the commit index.
-fn tell_copies(
-    Reading { group, state, .. }: Reading<'_>,
-    raft: &Raft,
-    (to, args): (ReplyTo, Args<'_>),
-    front: &mut Front,
-) {
-    let asked = number_at(args, 4).filter(|_| number_at(args, 3) == Some(group.0));
+fn tell_copies(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &mut Front) {
+    let (group, state) = (at.group, at.state);
+    let asked = number_at(read.args, 4).filter(|_| number_at(read.args, 3) == Some(group.0));
     let index = asked.map_or(raft.commit(), Index);
     let peers = raft.status().peers;
     let ends = peers
@@ -348,7 +337,7 @@ fn tell_copies(
         .filter(|peer| peer.id != raft.id())
         .map(|peer| peer.matched)
         .chain([raft.persisted_index()]);
-    front.answer(to, |replies| {
+    front.answer(read.to, |replies| {
         replies.array(4);
         put_slots(state.served(), replies);
         for number in [

@@ -90,8 +90,8 @@ pub(crate) fn start_group(
     let restored = recovered.map_or_else(fresh, |found| restored_of(found, snapshot.as_ref()));
     let alone = membership.voters.len() == 1;
 
-    let life = (&env.config, shared.log.incarnation());
-    let raft = raft_of(id, replica, restored, life, seed);
+    let incarnation = shared.log.incarnation();
+    let raft = raft_of(id, replica, restored, &env.config, incarnation, seed);
     let batch_bytes = batch_bytes(&env.config);
 
     let file = recovered
@@ -113,7 +113,7 @@ pub(crate) fn start_group(
     if let Some(file) = file {
         group
             .snapshots
-            .file_found(file.number, file.index, (0, None), &group.executor);
+            .file_found(file.number, file.index, 0, None, &group.executor);
     }
     if let Some(read) = read.filter(|_| late_bytes.is_none()) {
         group.adopt(file, read, env, shared);
@@ -140,7 +140,8 @@ fn raft_of(
     group: GroupId,
     replica: ReplicaId,
     restored: Restored,
-    (config, incarnation): (&Config, u64),
+    config: &Config,
+    incarnation: u64,
     seed: u64,
 ) -> Raft {
     let prng = chances(config, group, incarnation, seed);

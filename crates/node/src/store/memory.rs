@@ -17,7 +17,7 @@ use crate::limits::{LOWERED_LIMIT_TICKS, LOWERING_TICKS, WEIGHING_TICKS};
 use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::replica::leader::eviction::pressure::Load;
-use crate::replica::leader::eviction::victims::Plan;
+use crate::replica::leader::eviction::victims::{Candidates, Plan};
 use crate::shared::Shared;
 
 #[derive(Default, Debug)]
@@ -195,13 +195,16 @@ impl Memory {
             };
             let shards = (groups.shards().filter(shares))
                 .filter_map(|group| Some((group.summary()?, group.id == own.id)));
-            let (shards, own) = (Vec::from_iter(shards), (own_bytes, is_alone));
-            Plan::new(&shards, load, own, eviction, (self.seed, now_tick))
+            let candidates = Candidates {
+                shards: shards.collect(),
+                own_bytes,
+                is_alone,
+            };
+            Plan::new(&candidates, load, eviction, self.seed, now_tick)
         });
         let group = &mut groups[at];
-        let (eviction, out) = (&shared.eviction, &mut shared.out);
         let (executor, batches) = (&mut group.executor, &mut group.requests.batches);
-        (group.evictor).evict((plan, load), executor, batches, env, eviction, out);
+        (group.evictor).evict(plan, load, executor, batches, env, shared);
     }
 }
 

@@ -231,7 +231,9 @@ fn a_short_entry_has_these_bytes_and_the_outline_of_its_commands() {
         seal_short(
             builder,
             &mut sent,
-            (Term(1), Index(index), UnixMillis(3)),
+            Term(1),
+            Index(index),
+            UnixMillis(3),
             Some(8192),
         )
     });

@@ -269,7 +269,8 @@ fn patch_of(
         header(),
         keyspace.view(),
         40 + prng.index(5000),
-        (7, versions),
+        7,
+        versions,
     );
     let (mut patch, mut parts) = (Vec::new(), base.chunks(1 + prng.index(50_000)));
     loop {

@@ -264,13 +264,13 @@ impl Host {
                     self.views.remove(&to);
                 }
             }
-            Effect::StageChunk {
-                snapshot,
-                membership,
-                seq,
-                last,
-                data,
-            } => self.stage(snapshot, membership, seq, last, data),
+            Effect::StageChunk(chunk) => self.stage(
+                chunk.snapshot,
+                chunk.membership,
+                chunk.seq,
+                chunk.last,
+                chunk.data,
+            ),
             other => return Some(other),
         }
         None

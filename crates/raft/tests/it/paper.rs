@@ -399,7 +399,7 @@ fn section_7_a_snapshot_of_what_is_held_changes_nothing() {
     };
     raft.step(B, message(2, Body::Chunk(chunk)));
     let effects = effects(&mut raft);
-    let staged = |effect: &Effect| matches!(effect, Effect::StageChunk { .. });
+    let staged = |effect: &Effect| matches!(effect, Effect::StageChunk(_));
     assert!(!effects.iter().any(staged), "{effects:?}");
     assert_eq!((terms(&raft), raft.commit()), (vec![1, 1, 2], Index(2)));
 }

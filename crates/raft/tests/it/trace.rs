@@ -137,7 +137,7 @@ pub(crate) fn line(happened: &Happened, quiet: bool) -> Option<String> {
     };
     let line = match effect {
         Effect::Persist { .. } | Effect::Send { .. } if quiet => return None,
-        Effect::StageChunk { .. } | Effect::ChunkWanted { .. } if quiet => return None,
+        Effect::StageChunk(_) | Effect::ChunkWanted { .. } if quiet => return None,
         Effect::Persist { seq, what } => match what {
             Persist::HardState(state) => {
                 let vote = state
@@ -171,7 +171,8 @@ pub(crate) fn line(happened: &Happened, quiet: bool) -> Option<String> {
         Effect::SnapshotWanted { to } => format!("{id}: wants a snapshot for {to}"),
         Effect::ChunkWanted { to, seq, .. } => format!("{id}: wants piece {seq} for {to}"),
         Effect::SnapshotDone { to, .. } => format!("{id}: is done with the snapshot for {to}"),
-        Effect::StageChunk { seq, snapshot, .. } => {
+        Effect::StageChunk(chunk) => {
+            let (seq, snapshot) = (chunk.seq, chunk.snapshot);
             format!(
                 "{id}: stages piece {seq} of the snapshot by {}",
                 snapshot.sender

@@ -135,7 +135,8 @@ fn read_id(reader: &mut Reader<'_>) -> Result<LoanId, Malformed> {
     })
 }
 
-fn put_piece(out: &mut Vec<u8>, (term, index): LockedAt, piece: &ParcelPiece) {
+fn put_piece(out: &mut Vec<u8>, since: LockedAt, piece: &ParcelPiece) {
+    let (term, index) = since;
     put_numbers(out, &[term.0, index.0, piece.stream.0, piece.offset]);
     out.push(piece.is_last.into());
     put_block(out, &piece.bytes);

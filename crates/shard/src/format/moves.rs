@@ -126,7 +126,7 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
             put_slots(out, slots);
         }
         MoveEntry::Stage(piece) => {
-            put_kind_and_level(out, (2, 10), piece.level);
+            put_kind_and_level(out, 2, 10, piece.level);
             put_piece(out, piece);
         }
         MoveEntry::Sealed { id, attempt } => put_numbers(out, &[3, id.0, u64::from(*attempt)]),
@@ -144,7 +144,7 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
 
 /// Appends a chunk's kind and its source's level (feature version). The first level has a kind of its own,
 /// without a level field.
-fn put_kind_and_level(out: &mut Vec<u8>, (first, later): (u8, u8), level: u32) {
+fn put_kind_and_level(out: &mut Vec<u8>, first: u8, later: u8, level: u32) {
     match level {
         LEVEL_FIRST => out.push(first),
         _ => put_numbers(out, &[later.into(), level.into()]),
@@ -333,7 +333,7 @@ pub fn put_message(out: &mut Vec<u8>, message: &MoveMessage) {
     put_numbers(out, &[message.from.0, message.to.0]);
     match &message.note {
         MoveNote::Piece { level, room, bytes } => {
-            put_kind_and_level(out, (1, 5), *level);
+            put_kind_and_level(out, 1, 5, *level);
             put_varint(out, *room);
             put_block(out, bytes);
         }

@@ -63,7 +63,8 @@ impl PatchWriter {
         header: SnapshotHeader,
         view: View,
         piece_bytes: usize,
-        (base_number, versions): (u64, Versions),
+        base_number: u64,
+        versions: Versions,
     ) -> Self {
         let mut pieces = PieceWriter::new(view.meta().level, piece_bytes);
         pieces.push(&item_of(BASE, &[base_number]));

@@ -28,7 +28,9 @@ use super::loans::command_in;
 pub fn seal_short(
     builder: EntryBuilder,
     sent: &mut SentTexts,
-    (term, index, clock): (Term, Index, UnixMillis),
+    term: Term,
+    index: Index,
+    clock: UnixMillis,
     ceiling: Option<u64>,
 ) -> Bytes {
     let (bytes, kind) = builder.finish(ceiling);

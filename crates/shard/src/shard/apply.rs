@@ -40,13 +40,16 @@ use crate::precautions::{CarefulEntry, Precautions};
 use crate::rope::Rope;
 use crate::summary::Summary;
 
-/// The part of a shard that commands run on.
-pub type CommandState<'a> = (&'a mut Keyspace, &'a Moves);
-
 /// Receives the results of apply as they arise, so that a reply goes straight into its client's output.
 pub trait Host {
     /// Runs some commands with a [`Runner`], takes them out of `commands`, and charges the budget.
-    fn run(&mut self, state: CommandState<'_>, commands: &mut Commands<'_>, budget: &mut u64);
+    fn run(
+        &mut self,
+        keyspace: &mut Keyspace,
+        moves: &Moves,
+        commands: &mut Commands<'_>,
+        budget: &mut u64,
+    );
 
     /// Collects the events and changes that removing `keys` expired keys has recorded.
     fn expired(&mut self, keyspace: &mut Keyspace, keys: u64);
@@ -124,7 +127,7 @@ impl Shard {
             state.keyspace.set_logged_headroom(commands.headroom());
             commands.skip_to(self.begun);
             match &careful {
-                None => host.run((&mut state.keyspace, &state.header.moves), commands, budget),
+                None => host.run(&mut state.keyspace, &state.header.moves, commands, budget),
                 Some(careful) => self.run_singly(careful, commands, budget, host),
             }
             self.begun = commands.place();
@@ -194,7 +197,7 @@ impl Shard {
         while let Some((logged, mut one)) = commands.only_next() {
             if !careful.skips(one.place()) {
                 careful.begin(one.place(), logged);
-                host.run((&mut state.keyspace, &state.header.moves), &mut one, budget);
+                host.run(&mut state.keyspace, &state.header.moves, &mut one, budget);
                 if !one.rest().is_empty() {
                     return;
                 }
@@ -296,7 +299,8 @@ impl Shard {
 impl Host for Unobserved {
     fn run(
         &mut self,
-        (keyspace, moves): CommandState<'_>,
+        keyspace: &mut Keyspace,
+        moves: &Moves,
         commands: &mut Commands<'_>,
         _: &mut u64,
     ) {

@@ -79,7 +79,8 @@ impl Loans {
     pub fn observe(
         &mut self,
         id: GroupId,
-        (term, applied): (Term, Index),
+        term: Term,
+        applied: Index,
         keyspace: &Keyspace,
     ) -> Result<(), String> {
         let group = self.groups.entry(id).or_default();
@@ -93,7 +94,7 @@ impl Loans {
         self.look_at_returns(&mut group, keyspace)?;
         look_at_locks(&mut group, term, keyspace)?;
         group.note_closed(keyspace);
-        self.look_at_borrowed(&group, (term, applied), keyspace)?;
+        self.look_at_borrowed(&group, term, applied, keyspace)?;
         (group.applied, group.clock) = (applied, keyspace.clock());
         self.groups.insert(id, group);
         Ok(())
@@ -123,7 +124,8 @@ impl Loans {
     fn look_at_borrowed(
         &mut self,
         group: &Group,
-        (term, applied): (Term, Index),
+        term: Term,
+        applied: Index,
         keyspace: &Keyspace,
     ) -> Result<(), String> {
         for (id, loan) in keyspace.loans().borrowed() {
@@ -238,10 +240,10 @@ mod tests {
             group.unfinished_after = Index(newest);
             group.open_while_unfinished.extend(is_open.then_some(id));
             assert_eq!(
-                loans.observe(GroupId(1), (Term(1), Index(2)), &unlocked),
+                loans.observe(GroupId(1), Term(1), Index(2), &unlocked),
                 Ok(())
             );
-            let verdict = loans.observe(id.home, (Term(1), Index(5)), &home);
+            let verdict = loans.observe(id.home, Term(1), Index(5), &home);
             assert_eq!(verdict.is_ok(), is_right, "{newest} {is_open}: {verdict:?}");
         }
     }

@@ -22,7 +22,7 @@ pub struct Counters {
 
 impl Counters {
     /// Notes the reply to an increment.
-    pub fn acknowledge(&mut self, (counter, front): (usize, usize), value: i64, now: Time) {
+    pub fn acknowledge(&mut self, counter: usize, front: usize, value: i64, now: Time) {
         let values = self.acknowledged.entry(counter).or_default();
         values.extend((values.last().is_none_or(|last| last.1 < value)).then_some((now, value)));
         self.tell((counter, front), value);
@@ -36,12 +36,7 @@ impl Counters {
 
     /// The least that a read may show which is sent now. Without a bound it is strict.
     #[must_use]
-    pub fn floor(
-        &self,
-        (counter, front): (usize, usize),
-        bound: Option<Duration>,
-        now: Time,
-    ) -> i64 {
+    pub fn floor(&self, counter: usize, front: usize, bound: Option<Duration>, now: Time) -> i64 {
         let Some(bound) = bound else {
             let everywhere = self.told.range((counter, 0)..(counter + 1, 0));
             return everywhere.map(|(_, value)| *value).max().unwrap_or(0);
@@ -62,10 +57,10 @@ mod tests {
     #[test]
     fn only_recent_writes_of_other_front_ends_may_be_missed() {
         let (mut counters, at) = (Counters::default(), |time| Time(0) + ms(time));
-        counters.acknowledge((0, 1), 1, at(0));
-        counters.acknowledge((0, 1), 2, at(50));
+        counters.acknowledge(0, 1, 1, at(0));
+        counters.acknowledge(0, 1, 2, at(50));
         counters.tell((0, 2), 3);
-        let floor = |front, bound| counters.floor((0, front), bound, at(120));
+        let floor = |front, bound| counters.floor(0, front, bound, at(120));
         assert_eq!(
             [0, 1, 2].map(|front| floor(front, Some(ms(100)))),
             [1, 2, 3]

@@ -413,7 +413,7 @@ impl Client {
     }
 
     /// Whether the process at this place promises now that all commands of a connection keep their order.
-    pub(super) fn is_ordered_at(&self, (target, mode): (usize, PortMode)) -> bool {
+    pub(super) fn is_ordered_at(&self, target: usize, mode: PortMode) -> bool {
         let cluster = &self.cluster;
         !cluster.options.orders_by_key
             && match target.checked_sub(cluster.options.machines()) {

@@ -351,7 +351,7 @@ impl Judge {
 
             self.owners.observe(id, state).map_err(named("one-owner"))?;
             self.loans
-                .observe(id, (replica.raft.term(), applied), keyspace)
+                .observe(id, replica.raft.term(), applied, keyspace)
                 .map_err(named("loans"))?;
         }
         (self.lead.check(node_id(index), state.clock(), self.now)).map_err(named("time"))

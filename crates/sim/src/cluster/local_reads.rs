@@ -139,7 +139,7 @@ impl Reader {
         }
         for (counter, reply) in raised {
             let (value, now) = (number_in(&reply)?, self.client.cluster.world.now());
-            (self.counters.borrow_mut()).acknowledge((counter, self.front), value, now);
+            (self.counters.borrow_mut()).acknowledge(counter, self.front, value, now);
             if kind == 0 {
                 let text = format!("{counter} {value}");
                 self.ask(&[request(&["PUBLISH", CHANNEL, &text])]).await?;
@@ -151,9 +151,10 @@ impl Reader {
     /// Behind PTTL, the primary answers the GET.
     async fn read(&mut self, counter: usize, is_at_primary: bool) -> Option<()> {
         let (cluster, name) = (Rc::clone(&self.client.cluster), name_of(counter));
-        let (at, now) = ((counter, self.front), cluster.world.now());
+        let (front, now) = (self.front, cluster.world.now());
         let bound = ms(cluster.options.staleness_ms);
-        let floors = [Some(bound), None].map(|bound| self.counters.borrow().floor(at, bound, now));
+        let floors = [Some(bound), None]
+            .map(|bound| self.counters.borrow().floor(counter, front, bound, now));
         let requests = [request(&["PTTL", &name]), request(&["GET", &name])];
         let value = number_in(&self.ask(&requests[usize::from(!is_at_primary)..]).await?)?;
         let is_tracking = (self.connection.as_ref()).is_some_and(|(_, is_tracking)| *is_tracking);
@@ -167,7 +168,7 @@ impl Reader {
         } else if value < floors[1] {
             cluster.hit(Mark::StaleReads);
         }
-        self.counters.borrow_mut().tell(at, value);
+        self.counters.borrow_mut().tell((counter, front), value);
         Some(())
     }
 

@@ -27,11 +27,30 @@ const TRAVEL_MS_MAX: u64 = 100;
 /// After a fault, the nodes have heard each other's reports in this time.
 const RECOVERY_MS: u64 = CONFIRMATION_MS_MAX;
 
-/// Commands that subscribe, with the end of the name, and those that publish to them.
-const KINDS: [(&str, &str, &str); 3] = [
-    ("SUBSCRIBE", "", "PUBLISH"),
-    ("PSUBSCRIBE", "*", "PUBLISH"),
-    ("SSUBSCRIBE", "", "SPUBLISH"),
+/// A command that subscribes, and the command that publishes to it.
+struct Kind {
+    subscribe: &'static str,
+    /// What follows the channel's name in the subscription.
+    suffix: &'static str,
+    publish: &'static str,
+}
+
+const KINDS: [Kind; 3] = [
+    Kind {
+        subscribe: "SUBSCRIBE",
+        suffix: "",
+        publish: "PUBLISH",
+    },
+    Kind {
+        subscribe: "PSUBSCRIBE",
+        suffix: "*",
+        publish: "PUBLISH",
+    },
+    Kind {
+        subscribe: "SSUBSCRIBE",
+        suffix: "",
+        publish: "SPUBLISH",
+    },
 ];
 
 pub(super) async fn judge(cluster: &Rc<Cluster>) {
@@ -47,19 +66,29 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
         let mut pairs = hosts
             .iter()
             .flat_map(|one| hosts.iter().map(move |other| (one, other)));
-        let Some(pair) = pairs.find(|(one, other)| are_connected(cluster, one, other)) else {
+        let Some((first, second)) = pairs.find(|(one, other)| are_connected(cluster, one, other))
+        else {
             return;
         };
-        let kind = KINDS[prng.index(KINDS.len())];
-        match race(cluster, pair, kind, &format!("race.{number}"), cut_ms).await {
+        let kind = &KINDS[prng.index(KINDS.len())];
+        match race(
+            cluster,
+            first,
+            second,
+            kind,
+            &format!("race.{number}"),
+            cut_ms,
+        )
+        .await
+        {
             Ok(()) => cluster.hit(Mark::MessagesBehindSubscriptions),
             // A node may still be ending, or be removed meanwhile.
-            Err(_) if cut_ms == 0 && !are_connected(cluster, pair.0, pair.1) => return,
+            Err(_) if cut_ms == 0 && !are_connected(cluster, first, second) => return,
             Err(text) => {
-                let (subscriber, publisher) = (node_id(pair.0.index()), node_id(pair.1.index()));
+                let (subscriber, publisher) = (node_id(first.index()), node_id(second.index()));
                 let text = format!(
                     "{} at node {subscriber}, {} at node {publisher}: {text}",
-                    kind.0, kind.2
+                    kind.subscribe, kind.publish
                 );
                 return cluster.fail(CHECKER, text);
             }
@@ -89,8 +118,9 @@ fn are_connected(cluster: &Cluster, one: &Host, other: &Host) -> bool {
 /// Subscribes at the first node and publishes at the second, which does not hear the first for `cut_ms`.
 async fn race(
     cluster: &Rc<Cluster>,
-    (first, second): (&Rc<Host>, &Rc<Host>),
-    (subscribe, suffix, publish): (&str, &str, &str),
+    first: &Rc<Host>,
+    second: &Rc<Host>,
+    kind: &Kind,
     channel: &str,
     cut_ms: u64,
 ) -> Result<(), String> {
@@ -106,7 +136,10 @@ async fn race(
             .world
             .after(ms(cut_ms), move || healer.enable(from, to, true));
     }
-    let subscription = [request(&[subscribe, &format!("{channel}{suffix}")])];
+    let subscription = [request(&[
+        kind.subscribe,
+        &format!("{channel}{}", kind.suffix),
+    ])];
     let confirmed = subscriber
         .exchange(&subscription, ms(CONFIRMATION_MS_MAX + TRAVEL_MS_MAX))
         .await;
@@ -117,7 +150,10 @@ async fn race(
         .world
         .spawn(async move { subscriber.exchange(&[], ms(TRAVEL_MS_MAX)).await });
     let counted = publisher
-        .exchange(&[request(&[publish, channel, "text"])], ms(TRAVEL_MS_MAX))
+        .exchange(
+            &[request(&[kind.publish, channel, "text"])],
+            ms(TRAVEL_MS_MAX),
+        )
         .await;
     if hearing.await.is_none_or(|heard| heard.is_empty()) {
         return Err(format!(

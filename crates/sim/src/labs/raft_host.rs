@@ -367,14 +367,9 @@ impl Host {
                 self.views
                     .retain(|view| view.to != to || view.id != snapshot);
             }
-            Effect::StageChunk {
-                snapshot,
-                membership,
-                seq,
-                last,
-                data,
-            } => {
-                self.stage(snapshot, membership, seq, data);
+            Effect::StageChunk(chunk) => {
+                let (snapshot, last) = (chunk.snapshot, chunk.last);
+                self.stage(snapshot, chunk.membership, chunk.seq, chunk.data);
                 if last {
                     self.install();
                 }

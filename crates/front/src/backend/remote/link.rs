@@ -185,18 +185,20 @@ impl Link {
     pub(crate) fn put_short<'a>(
         &mut self,
         words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
-        request: (&Spec, Args<'_>),
-        (awaited, env): (Awaited, &Env),
+        spec: &Spec,
+        request: Args<'_>,
+        awaited: Awaited,
+        env: &Env,
     ) {
         let level = if env.is_router() {
             self.level
         } else {
             env.level
         };
-        let table = (&mut self.texts, self.sent.len);
+
         let short = Rule::TextsOnce
             .holds_at(level)
-            .then(|| shorten(words.clone(), request, table));
+            .then(|| shorten(words.clone(), spec, request, &mut self.texts, self.sent.len));
         match short.flatten() {
             Some(short) => self.put([SHORT, &short].into_iter(), awaited, env.now_tick),
             None => self.put(words, awaited, env.now_tick),

@@ -45,8 +45,11 @@ use time::TimeBounds;
 /// The index of the link on which a router subscribes. After it, each node has a link per `Way` and protocol.
 pub(crate) const SUBSCRIPTION_LINK: u32 = 0;
 const LINKS_PER_NODE: u32 = 6;
+
+/// A node has one link for each way and protocol version.
+pub(crate) type LinkKind = (Way, Version);
 /// The kind of link that is always kept open to each node, and that carries only quick requests.
-const MAIN: (Way, Version) = (Way::Quick, Version::Resp2);
+const MAIN: LinkKind = (Way::Quick, Version::Resp2);
 
 #[derive(Debug)]
 struct Node {
@@ -106,7 +109,8 @@ pub(crate) struct Remote {
     replica_turn: usize,
 }
 
-fn index_of(node: NodeAt, (way, version): (Way, Version)) -> u32 {
+fn index_of(node: NodeAt, kind: LinkKind) -> u32 {
+    let (way, version) = kind;
     1 + u32::from(node.0) * LINKS_PER_NODE + 2 * way as u32 + u32::from(version == Version::Resp3)
 }
 
@@ -264,7 +268,7 @@ impl Remote {
     pub(crate) fn link_to(
         &mut self,
         node: NodeAt,
-        kind: (Way, Version),
+        kind: LinkKind,
         now_tick: u64,
     ) -> Result<LinkId, String> {
         let index = index_of(node, kind);
@@ -281,7 +285,7 @@ impl Remote {
     pub(crate) fn replica_link(
         &mut self,
         slot: Slot,
-        kind: (Way, Version),
+        kind: LinkKind,
 
         now_tick: u64,
     ) -> Option<LinkId> {
@@ -362,7 +366,8 @@ impl Remote {
         let (before, mut replicas) = (self.map.changes, Vec::new());
         for range in ranges {
             let node = self.node_at(&range.primary, false);
-            self.map.told(range.run, node, self.map_asked_tick);
+            self.map
+                .told(range.run.0, range.run.1, node, self.map_asked_tick);
             let nodes = range.replicas.iter().map(|at| self.node_at(at, true));
             replicas.push((range.run, nodes.collect()));
         }

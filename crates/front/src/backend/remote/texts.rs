@@ -40,8 +40,10 @@ impl Words {
 /// stay in, and the socket applies backpressure.
 pub(crate) fn shorten<'a>(
     words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
-    (spec, request): (&Spec, Args<'_>),
-    (sent, unanswered): (&mut SentTexts, usize),
+    spec: &Spec,
+    request: Args<'_>,
+    sent: &mut SentTexts,
+    unanswered: usize,
 ) -> Option<Vec<u8>> {
     let mut text_bytes = 0;
     texts_of_request(spec, request, &mut |text| text_bytes += text.len());

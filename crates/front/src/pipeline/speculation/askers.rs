@@ -157,8 +157,9 @@ impl Pipelines {
             seed: self.speculations.next_seed(cx),
             ..Requests::default()
         };
-        let flight = (queue.members[0].asked, self.flight_deadline(cx, id));
-        self.speculations.begin(Asker::Queue(id), flight, requests);
+        let (asked, deadline_tick) = (queue.members[0].asked, self.flight_deadline(cx, id));
+        self.speculations
+            .begin(Asker::Queue(id), asked, deadline_tick, requests);
         self.queues[id].flight = Flight::Burst(count);
         true
     }
@@ -178,9 +179,9 @@ impl Pipelines {
             seed: self.speculations.next_seed(cx),
             ..Requests::default()
         };
-        let flight = (call.asked, call.deadline_tick);
+        let (asked, deadline_tick) = (call.asked, call.deadline_tick);
         self.speculations
-            .begin(Asker::Link(stamps), flight, requests);
+            .begin(Asker::Link(stamps), asked, deadline_tick, requests);
     }
 
     /// Runs a cluster client's script or transaction speculatively, if that is promising. Returns true if so.
@@ -212,8 +213,8 @@ impl Pipelines {
             seed: self.speculations.next_seed(cx),
             ..Requests::default()
         };
-        let flight = (call.asked, call.deadline_tick);
-        (self.speculations).begin(Asker::ClusterClient(script), flight, requests);
+        let (asked, deadline_tick) = (call.asked, call.deadline_tick);
+        (self.speculations).begin(Asker::ClusterClient(script), asked, deadline_tick, requests);
         true
     }
 
@@ -249,7 +250,8 @@ impl Pipelines {
         &mut self,
         cx: &mut Context,
         owner: (u64, u32),
-        (spec, outcome): (&Spec, &Outcome<'_>),
+        spec: &Spec,
+        outcome: &Outcome<'_>,
     ) {
         if std::ptr::eq(spec, &raw const CONFIRM) {
             for waiter in self.speculations.shared.take(owner) {
@@ -313,8 +315,8 @@ impl Pipelines {
                         writers.note_strike(script);
                     }
                     let (spec, args) = &one.requests.all[0];
-                    let command = (*spec, args.as_args());
-                    let call = Call::new(asked, PortMode::Primary, command, one.deadline_tick);
+                    let args = args.as_args();
+                    let call = Call::new(asked, PortMode::Primary, spec, args, one.deadline_tick);
                     cx.run_again(&call);
                 }
             }

@@ -124,7 +124,7 @@ impl Speculations {
             }) = groups.readable_replica(slot)
             {
                 views.before.entry(group).or_insert_with(|| {
-                    one.ask_for_round(cx, (number, 0), slot);
+                    one.ask_for_round(cx, number, 0, slot);
                     keyspace.for_summary(true)
                 });
                 slot = keyspace.served().end_of_run(slot);
@@ -166,7 +166,7 @@ impl Speculations {
         one.count_work(&run, groups);
         one.fetched = job.fetched;
         if run.stop.is_some() || run.reads.misses > 0 {
-            return self.judge(cx, number, (run, false), groups);
+            return self.judge(cx, number, run, false, groups);
         }
         if !holds {
             return self.meet_conflict(cx, number, &run);
@@ -177,7 +177,7 @@ impl Speculations {
                 reads.count_lookups(replica.keyspace);
             }
         }
-        self.judge(cx, number, (run, is_confirmed), groups);
+        self.judge(cx, number, run, is_confirmed, groups);
     }
 
     pub(super) fn free_thread(&mut self, number: u64) {

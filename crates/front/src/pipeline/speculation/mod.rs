@@ -148,7 +148,7 @@ impl Replicas for Live<'_> {
 }
 
 impl Speculations {
-    fn begin(&mut self, asker: Asker, (asked, deadline_tick): (Asked, u64), requests: Requests) {
+    fn begin(&mut self, asker: Asker, asked: Asked, deadline_tick: u64, requests: Requests) {
         self.last_number += 1;
         let speculation = Speculation {
             asker,
@@ -216,7 +216,7 @@ impl Speculations {
                 self.units += run.units;
                 one.count_work(&run, groups);
                 let is_read = one.is_ordinary_read(cx, &run, groups);
-                self.judge(cx, number, (run, is_read), groups);
+                self.judge(cx, number, run, is_read, groups);
             }
         }
         self.shared.close();
@@ -227,7 +227,8 @@ impl Speculations {
         &mut self,
         cx: &mut Context,
         number: u64,
-        (run, is_confirmed): (Run, bool),
+        run: Run,
+        is_confirmed: bool,
         groups: &dyn Groups,
     ) {
         let one = self.all.get_mut(&number).expect("a speculation that ran");
@@ -247,7 +248,7 @@ impl Speculations {
                         one.round.awaited += 1;
                         continue;
                     }
-                    one.ask_for_round(cx, (number, place), reads.slot);
+                    one.ask_for_round(cx, number, place, reads.slot);
                     // Share only a live client's request: the router drops a closed client's reads.
                     if cx.clients.get(one.asked.conn).is_some() {
                         self.shared.open(reads.group, waiter);
@@ -268,7 +269,8 @@ impl Speculations {
     }
 
     /// Checks a run's reads against a local replica that a ReadIndex round has just proved current (step 2).
-    fn confirm(&mut self, cx: &mut Context, (number, place): Waiter, replica: Replica<'_>) {
+    fn confirm(&mut self, cx: &mut Context, waiter: Waiter, replica: Replica<'_>) {
+        let (number, place) = waiter;
         let Some(one) = self.all.get_mut(&number) else {
             return;
         };
@@ -287,13 +289,8 @@ impl Speculations {
         self.count_answer(cx, number);
     }
 
-    fn answered(
-        &mut self,
-        cx: &mut Context,
-        (number, place): Waiter,
-        spec: &Spec,
-        outcome: &Outcome<'_>,
-    ) {
+    fn answered(&mut self, cx: &mut Context, waiter: Waiter, spec: &Spec, outcome: &Outcome<'_>) {
+        let (number, place) = waiter;
         let Some(one) = self.all.get_mut(&number) else {
             return;
         };
@@ -382,7 +379,7 @@ impl Speculation {
     fn count_work(&self, run: &Run, groups: &mut dyn Groups) {
         let (spec, args) = &self.requests.all[0];
         let is_routed = matches!(self.asker, Asker::Queue(_));
-        groups.count_read((spec, args.as_args()), is_routed, run.units);
+        groups.count_read(spec, args.as_args(), is_routed, run.units);
     }
 
     /// Returns true if a run needs no confirmation: it read one shard, in a state no older than the requests.
@@ -429,8 +426,7 @@ impl Speculation {
             self.round.fetches[*place].push(fetch.clone());
         }
         for (place, (builder, version, slot, _)) in bursts.into_iter().enumerate() {
-            let mut request =
-                self.sub_request((number, place), (&READS, builder.into_fetch()), slot);
+            let mut request = self.sub_request(number, place, &READS, builder.into_fetch(), slot);
             request.version = version;
             cx.send_request(request);
         }
@@ -443,7 +439,7 @@ impl Speculation {
         for (spec, args) in &self.requests.all {
             builder.push(spec, args.as_args());
         }
-        let mut request = self.sub_request((number, 0), (&TRIED, builder.into_logged()), slot);
+        let mut request = self.sub_request(number, 0, &TRIED, builder.into_logged(), slot);
         if (cx.clients.get(self.asked.conn)).is_some_and(|client| client.is_readonly) {
             request.replica = table::Replica::Follower;
         }
@@ -451,8 +447,8 @@ impl Speculation {
     }
 
     /// Requests a ReadIndex round at the local replica that serves `slot`.
-    fn ask_for_round(&mut self, cx: &mut Context, owner: (u64, usize), slot: Slot) {
-        let mut request = self.sub_request(owner, (&CONFIRM, ArgsBuf::new()), slot);
+    fn ask_for_round(&mut self, cx: &mut Context, number: u64, place: usize, slot: Slot) {
+        let mut request = self.sub_request(number, place, &CONFIRM, ArgsBuf::new(), slot);
         request.home = Some(slot);
         cx.send_request(request);
     }
@@ -460,14 +456,16 @@ impl Speculation {
     /// Builds a sub-request, and counts it among the answers that the current round awaits.
     fn sub_request(
         &mut self,
-        (number, place): (u64, usize),
-        (spec, words): (&'static Spec, ArgsBuf),
+        number: u64,
+        place: usize,
+        spec: &'static Spec,
+        words: ArgsBuf,
         slot: Slot,
     ) -> SubRequest {
         self.round.awaited += 1;
         let none = ArgsBuf::new();
-        let command = (spec, none.as_args());
-        let call = Call::new(self.asked, PortMode::Redis, command, self.deadline_tick);
+        let args = none.as_args();
+        let call = Call::new(self.asked, PortMode::Redis, spec, args, self.deadline_tick);
         let owner = Owner::Speculation(number, place as u32);
         let mut request = SubRequest::new(&call, words, slot, owner);
         request.version = self.requests.version;

@@ -86,7 +86,7 @@ impl Load {
 
 impl RangeDriver {
     /// Counts `weight` requests for the range in `slot`, and occasionally samples the key.
-    fn count(&mut self, (slot, name): (Slot, &[u8]), weight: u64, limits: &RangeLimits) {
+    fn count(&mut self, slot: Slot, name: &[u8], weight: u64, limits: &RangeLimits) {
         let load = self.loads.entry(slot).or_default();
         load.count += weight;
         if load.count % limits.requests_per_sample() < weight {
@@ -116,7 +116,8 @@ impl RangeDriver {
     fn split_of<'a>(
         &'a self,
         keyspace: &'a Keyspace,
-        (slot, range): (Slot, &Range),
+        slot: Slot,
+        range: &Range,
         limits: &RangeLimits,
     ) -> Option<&'a [u8]> {
         let key = match self.loads.get(&slot) {
@@ -134,7 +135,8 @@ impl RangeDriver {
     fn next_step(
         &self,
         keyspace: &Keyspace,
-        (leaving, is_due): (&SlotSet, bool),
+        leaving: &SlotSet,
+        is_due: bool,
         limits: &RangeLimits,
     ) -> Option<(Slot, Vec<u8>)> {
         let command = |slot: Slot, step: Step, range: &Range, key: &[u8]| {
@@ -161,7 +163,7 @@ impl RangeDriver {
         }
         let still = || staying().filter(|(_, range)| is_due && range.goal.is_none());
         let split = still().find_map(|(slot, range)| {
-            let key = self.split_of(keyspace, (slot, range), limits)?;
+            let key = self.split_of(keyspace, slot, range, limits)?;
             Some(command(slot, Step::Split, range, key))
         });
         split.or_else(|| {
@@ -210,7 +212,7 @@ impl RangeDriver {
     ) {
         if let Some(state) = executor.summary().filter(|state| state.serves(name)) {
             let slot = state.slot_of(name);
-            self.count((slot, name), requests, limits);
+            self.count(slot, name, requests, limits);
         }
     }
 
@@ -242,7 +244,7 @@ impl RangeDriver {
         let mut step = None;
         if self.proposed <= batches.resolved() && log.writable() && !raft.transferring() {
             let is_due = std::mem::take(&mut self.is_due) || is_second;
-            step = self.next_step(keyspace, (&state.moves().leaving(), is_due), limits);
+            step = self.next_step(keyspace, &state.moves().leaving(), is_due, limits);
             self.keys_at_step = step.is_some().then(|| keyspace.table().stored_len());
         }
         if let Some((slot, command)) = step {
@@ -289,7 +291,7 @@ mod tests {
     fn middle(key_of: impl Fn(u64) -> u64) -> Option<u64> {
         let (mut driver, limits) = (RangeDriver::default(), RangeLimits::default());
         for request in 0..2 * limits.busy_per_second {
-            driver.count((Slot(1), &key_of(request).to_be_bytes()), 1, &limits);
+            driver.count(Slot(1), &key_of(request).to_be_bytes(), 1, &limits);
         }
         Some(u64::from_be_bytes(
             driver.loads[&Slot(1)].middle()?.try_into().ok()?,

@@ -49,10 +49,10 @@ pub(crate) struct PendingBatch {
     pub(crate) term: Term,
     /// The clients that still await a reply. Emptied when they get a timeout error.
     pub(crate) replies: Vec<ReplyTo>,
-    number: BatchNumber,
-    proposed_tick: u64,
+    pub(crate) number: BatchNumber,
+    pub(crate) proposed_tick: u64,
     /// The bytes saved by replacing repeated script texts in the entry with references.
-    saved_bytes: usize,
+    pub(crate) saved_bytes: usize,
 }
 
 impl PendingBatch {
@@ -246,7 +246,8 @@ impl Batches {
     pub(crate) fn take_due(
         &mut self,
         commit: Index,
-        (turn, now): (u64, Now),
+        turn: u64,
+        now: Now,
         is_applying: bool,
     ) -> Option<OpenBatch> {
         self.pacer.answered(..=commit.get(), now.us);
@@ -285,26 +286,13 @@ impl Batches {
     }
 
     /// Records that the batch from [`Self::take_due`] is in the log.
-    pub(crate) fn proposed(
-        &mut self,
-        number: BatchNumber,
-        (term, index): (Term, Index),
-        saved_bytes: usize,
-        replies: Vec<ReplyTo>,
-        now: Now,
-    ) {
+    pub(crate) fn proposed(&mut self, batch: PendingBatch, now: Now) {
+        let index = batch.index;
         if let Some(last) = self.pending.back() {
             assert!(last.index < index, "proposed {index} after {}", last.index);
         }
         self.pacer.sent(index.get(), now.us);
-        self.pending.push_back(PendingBatch {
-            index,
-            term,
-            replies,
-            number,
-            proposed_tick: now.tick,
-            saved_bytes,
-        });
+        self.pending.push_back(batch);
     }
 
     /// Moves the pending batches of earlier terms to `orphans` when this replica is elected again.

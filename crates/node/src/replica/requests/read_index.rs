@@ -77,7 +77,7 @@ impl Requests {
         };
         let is_running = |to: ReplyTo| executor.has_read(to.key());
         self.reads
-            .take_lagging((applied, env.now()), is_running, |to, spec, args| {
+            .take_lagging(applied, env.now(), is_running, |to, spec, args| {
                 self.read_index.lags_until_tick = env.now_tick + LAGGING_PAUSE_TICKS;
                 out.give_back(to, spec, args, env.now_tick);
             });
@@ -107,7 +107,7 @@ impl Requests {
         self.reads.asked(By::Primary, number, env.now());
         if env.config.planted.has(bugs::FOLLOWER_READS_UNASKED) {
             let nobody = |_, _| {};
-            return (self.reads).confirmed((By::Primary, number), Index::ZERO, env.now(), nobody);
+            return (self.reads).confirmed(By::Primary, number, Index::ZERO, env.now(), nobody);
         }
         self.ask(Wish::ReadIndex, raft, executor, env, peers);
     }
@@ -161,7 +161,7 @@ impl Requests {
         let is_own = ask.replica == raft.id() && ask.incarnation == peers.incarnation();
         if is_own {
             let nobody = |_, _| {};
-            (self.reads).confirmed((By::Primary, ask.number), index, env.now(), nobody);
+            (self.reads).confirmed(By::Primary, ask.number, index, env.now(), nobody);
             self.commit_told(raft);
             self.read_index.told = ask.term.map(|term| (index, term));
         }

@@ -22,6 +22,7 @@ use kvorum_resp::Args;
 
 use super::gathering::Gathering;
 use super::recent::RecentRounds;
+use crate::clients::ReadyRead;
 use crate::clients::long::Pipeline;
 use crate::format::peer::Ask;
 use crate::limits::{FAR_READ_US, LAGGING_TICKS, READS_BYTES_MAX};
@@ -131,7 +132,7 @@ impl Round {
         &mut self,
         keyspace: &Keyspace,
         behind: &mut BTreeMap<Pipeline, u64>,
-        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>, &mut Size) -> Attempt,
+        mut run: impl FnMut(ReadyRead<'_>, &mut Size) -> Attempt,
     ) -> bool {
         let (mut left, mut done, mut has_time) = (Vec::new(), 0, true);
         'reads: for group in self.reads.chunks(WARM_KEYS_MAX) {
@@ -148,12 +149,13 @@ impl Round {
                 let waits_since = if let Some(first) = behind.get(&pipeline) {
                     Some(since_tick.max(*first))
                 } else {
-                    let ran = run(
-                        (read.reply_to, since_tick),
-                        read.spec,
-                        self.args(read),
-                        &mut size,
-                    );
+                    let ready = ReadyRead {
+                        to: read.reply_to,
+                        since_tick,
+                        spec: read.spec,
+                        args: self.args(read),
+                    };
+                    let ran = run(ready, &mut size);
                     has_time = ran.has_time;
                     ran.waits_since
                 };
@@ -208,7 +210,8 @@ impl Reads {
         reply_to: ReplyTo,
         spec: &'static Spec,
         args: Args<'_>,
-        (since_tick, now_tick): (u64, u64),
+        since_tick: u64,
+        now_tick: u64,
     ) {
         if self.open.is_empty() {
             self.open.begin(now_tick);
@@ -274,7 +277,8 @@ impl Reads {
     /// Confirms the rounds up to `number`. Calls `tell` for each follower that waits for the index.
     pub(crate) fn confirmed(
         &mut self,
-        (by, number): (By, u64),
+        by: By,
+        number: u64,
         index: Index,
         now: Now,
         mut tell: impl FnMut(NodeId, Ask),
@@ -303,7 +307,7 @@ impl Reads {
         &mut self,
         applied: Index,
         keyspace: &Keyspace,
-        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>, &mut Size) -> Attempt,
+        mut run: impl FnMut(ReadyRead<'_>, &mut Size) -> Attempt,
     ) -> bool {
         let is_ready =
             |front: Option<&(Index, Round)>| front.is_some_and(|(index, _)| *index <= applied);
@@ -360,7 +364,8 @@ impl Reads {
     /// been above `applied` for too long. Reads that a worker thread runs stay.
     pub(crate) fn take_lagging(
         &mut self,
-        (applied, now): (Index, Now),
+        applied: Index,
+        now: Now,
         is_running: impl Fn(ReplyTo) -> bool,
         mut take: impl FnMut(ReplyTo, &'static Spec, Args<'_>),
     ) {
@@ -469,7 +474,7 @@ mod tests {
     };
 
     /// Adds a client's read that arrives in tick 5.
-    fn push(reads: &mut Reads, (index, seq): (u32, u32), text: &str) {
+    fn push(reads: &mut Reads, index: u32, seq: u32, text: &str) {
         let reply_to = ReplyTo {
             conn: ConnId {
                 index,
@@ -480,35 +485,35 @@ mod tests {
         };
         let request: ArgsBuf = text.split(' ').collect();
         let spec = kvorum_kv::find(request.as_args()).expect("a command");
-        reads.push(reply_to, spec, request.as_args(), (5, 5));
+        reads.push(reply_to, spec, request.as_args(), 5, 5);
     }
 
     #[test]
     fn a_round_waits_one_turn_for_clients_that_are_being_answered() {
         let mut reads = Reads::default();
-        push(&mut reads, (1, 0), "GET k");
+        push(&mut reads, 1, 0, "GET k");
         assert!(!reads.round_waits(1), "nobody is being answered");
         reads.asked(By::Majority, 1, NOW);
-        push(&mut reads, (2, 0), "GET k");
-        push(&mut reads, (3, 0), "GET k");
-        reads.confirmed((By::Majority, 1), Index(1), NOW, |_, _| {});
+        push(&mut reads, 2, 0, "GET k");
+        push(&mut reads, 3, 0, "GET k");
+        reads.confirmed(By::Majority, 1, Index(1), NOW, |_, _| {});
         assert!(reads.round_due(NOW) && reads.round_waits(2));
         // A client's write moves its earlier read into the log, so the round is smaller after the wait.
         let conn = reads.open.reads[0].reply_to.conn;
         reads.take_of(conn, |_, _, _| {});
         assert!(reads.round_due(NOW) && !reads.round_waits(3));
         reads.asked(By::Majority, 2, NOW);
-        push(&mut reads, (4, 0), "GET k");
+        push(&mut reads, 4, 0, "GET k");
         assert!(!reads.round_waits(4), "the last wait has brought nothing");
     }
 
     #[test]
     fn reads_that_are_taken_out_leave_no_bytes() {
         let mut reads = Reads::default();
-        push(&mut reads, (0, 0), "GET k");
+        push(&mut reads, 0, 0, "GET k");
         reads.take_of(ConnId::default(), |_, _, _| {});
         assert_eq!(reads.bytes, 0);
-        push(&mut reads, (0, 1), "GET k");
+        push(&mut reads, 0, 1, "GET k");
         assert_eq!((reads.take_overdue(5).len(), reads.bytes), (1, 0));
     }
 
@@ -519,16 +524,16 @@ mod tests {
     fn what_stands_behind_a_read_that_waits_waits_too() {
         let (mut reads, keyspace) = (Reads::default(), Keyspace::new([7; 16]));
         for (index, seq, text) in [(1, 0, "BITCOUNT k"), (1, 1, "GET k"), (2, 0, "GET k")] {
-            push(&mut reads, (index, seq), text);
+            push(&mut reads, index, seq, text);
         }
         reads.asked(By::Majority, 1, NOW);
-        reads.confirmed((By::Majority, 1), Index(1), NOW, |_, _| {});
+        reads.confirmed(By::Majority, 1, Index(1), NOW, |_, _| {});
         let mut run = |waits: Option<u64>| {
             let mut ran = Vec::new();
-            reads.run_ready(Index(1), &keyspace, |(to, since_tick), spec, _, _| {
-                ran.push((to.conn.index, spec.name, since_tick));
+            reads.run_ready(Index(1), &keyspace, |read, _| {
+                ran.push((read.to.conn.index, read.spec.name, read.since_tick));
                 Attempt {
-                    waits_since: waits.filter(|_| spec.name == "bitcount"),
+                    waits_since: waits.filter(|_| read.spec.name == "bitcount"),
                     has_time: true,
                 }
             });

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use kvorum_base::{Index, UnixMillis};
+use kvorum_base::Index;
 use kvorum_front::LocalRead;
 
 use crate::bugs;
@@ -25,12 +25,13 @@ pub(crate) struct RecentRounds {
 
 /// Returns a round's age as the maximum of three clocks: ticks, monotonic time and wall time. A stopped
 /// process misses its ticks, and a suspended machine its monotonic time.
-fn age_us(began: Now, (us, wall): (u64, UnixMillis), env: &Env) -> u64 {
+fn age_us(began: Now, read: &LocalRead<'_>, env: &Env) -> u64 {
     // The first tick may have come a moment after the round began.
     let by_ticks = (env.now_tick - began.tick).saturating_sub(1) * env.config.tick_ms * 1000;
     if env.config.planted.has(bugs::ROUND_AGES_BY_TICKS) {
         return by_ticks;
     }
+    let (us, wall) = read.now;
     let by_wall = (wall - began.wall).saturating_mul(1000);
     by_ticks.max(us.saturating_sub(began.us)).max(by_wall)
 }
@@ -54,14 +55,13 @@ impl RecentRounds {
             self.applied = Some(began);
         }
         self.applied.is_some_and(|began| {
-            began.us > read.stamp_us
-                && age_us(began, read.now, env) < u64::from(read.age_ms_max) * 1000
+            began.us > read.stamp_us && age_us(began, read, env) < u64::from(read.age_ms_max) * 1000
         })
     }
 
     /// Returns whether to start a ReadIndex round early, before the last one is too old for local reads.
     #[inline]
     pub(crate) fn need_renewal(&self, read: &LocalRead<'_>, env: &Env) -> bool {
-        age_us(self.newest, read.now, env) * RENEWAL_DIVISOR >= u64::from(read.age_ms_max) * 1000
+        age_us(self.newest, read, env) * RENEWAL_DIVISOR >= u64::from(read.age_ms_max) * 1000
     }
 }

@@ -76,8 +76,9 @@ impl Files {
         let base = self.base.as_ref();
         match base.filter(|base| keyspace.level() > LEVEL_FIRST && pays(base)) {
             Some(base) => {
-                let over = (base.number, base.content.versions.clone());
-                let writer = PatchWriter::new(header, keyspace.view(), SNAPSHOT_PIECE_BYTES, over);
+                let (view, versions) = (keyspace.view(), base.content.versions.clone());
+                let writer =
+                    PatchWriter::new(header, view, SNAPSHOT_PIECE_BYTES, base.number, versions);
                 let form = Form::Patch(base.number, base.bytes);
                 (form, SnapshotWriter::Patch(writer))
             }

@@ -37,6 +37,7 @@ use crate::limits::SNAPSHOT_RETRY_TICKS;
 use crate::log::Log;
 use crate::replica::snapshots::receiver::Receiver;
 use crate::shared::Schedule;
+use crate::shared::Shared;
 use crate::turn::Outbox;
 use files::{Files, Form};
 use receiving::Install;
@@ -108,7 +109,8 @@ impl Snapshots {
         &mut self,
         number: u64,
         index: Index,
-        (bytes, base): (u64, Option<u64>),
+        bytes: u64,
+        base: Option<u64>,
         executor: &Executor,
     ) {
         self.files.found(number, base);
@@ -202,13 +204,14 @@ impl Snapshots {
     /// Handles the result of writing a snapshot file. For one from the leader, returns the state to install.
     pub(crate) fn file_stored(
         &mut self,
-        (number, result): (u64, Result<u64, String>),
+        number: u64,
+        result: Result<u64, String>,
         effects: &mut Vec<Effect>,
         raft: &mut Consensus,
         env: &Env,
-        log: &mut Log,
-        out: &mut Outbox,
+        shared: &mut Shared,
     ) -> Option<(u64, Install)> {
+        let (log, out) = (&mut shared.log, &mut shared.out);
         if let Err(reason) = &result {
             self.received_file_failed(number, reason, raft, out);
         }

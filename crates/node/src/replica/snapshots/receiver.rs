@@ -7,7 +7,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use kvorum_base::GroupId;
-use kvorum_raft::SnapshotId;
+use kvorum_raft::{Chunk, SnapshotId};
 
 use crate::effect::Effect;
 use crate::format::chunk::{ChunkReader, Loaded};
@@ -51,7 +51,8 @@ pub(crate) struct Receiver {
 impl Receiver {
     pub(crate) fn new(
         id: SnapshotId,
-        (group, file_number): (GroupId, u64),
+        group: GroupId,
+        file_number: u64,
         hash_key: [u8; 16],
     ) -> Self {
         Self {
@@ -65,17 +66,12 @@ impl Receiver {
         }
     }
 
-    /// Decodes chunk number `seq` of a snapshot into the new state.
-    pub(crate) fn load(
-        &mut self,
-        (id, seq): (SnapshotId, u64),
-        piece: &[u8],
-        now_tick: u64,
-    ) -> Result<(), Unreadable> {
-        if (id, seq) != (self.id, self.pieces) {
+    /// Decodes the next chunk of a snapshot into the new state.
+    pub(crate) fn load(&mut self, chunk: &Chunk, now_tick: u64) -> Result<(), Unreadable> {
+        if (chunk.snapshot, chunk.seq) != (self.id, self.pieces) {
             return Err(Unreadable::Mixed);
         }
-        self.reader.feed(piece).map_err(Unreadable::Damaged)?;
+        self.reader.feed(&chunk.data).map_err(Unreadable::Damaged)?;
         self.pieces += 1;
         self.progress_tick = now_tick;
         Ok(())

@@ -9,8 +9,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use kvorum_raft::{Membership, SnapshotId};
+use kvorum_raft::{Chunk, Membership, SnapshotId};
 use kvorum_shard::Shard;
 
 use super::files::Form;
@@ -103,24 +102,24 @@ impl Snapshots {
     /// Decodes a snapshot chunk into the new state. Returns whether the chunk should be written to the file.
     pub(crate) fn load_piece(
         &mut self,
-        (id, seq): (SnapshotId, u64),
-        piece: &[u8],
+        chunk: &Chunk,
         raft: &mut Consensus,
         env: &Env,
         schedule: &mut Schedule,
         out: &mut Outbox,
     ) -> bool {
+        let (id, seq) = (chunk.snapshot, chunk.seq);
         if seq == 0 {
             self.discard_receiver(out);
-            let file = (self.group, schedule.new_number());
-            self.receiver = Some(Receiver::new(id, file, env.config.hash_key));
+            let number = schedule.new_number();
+            self.receiver = Some(Receiver::new(id, self.group, number, env.config.hash_key));
         }
         let Some(receiver) = &mut self.receiver else {
             // The snapshot was abandoned in this turn, after Raft had accepted the chunk.
             raft.install_failed(id);
             return false;
         };
-        if let Err(reason) = receiver.load((id, seq), piece, env.now_tick) {
+        if let Err(reason) = receiver.load(chunk, env.now_tick) {
             self.refuse_received(id, &reason, raft, out);
             return false;
         }
@@ -131,15 +130,15 @@ impl Snapshots {
     /// Appends a decoded chunk to the file. After the last one, the install waits for the file's fsync.
     pub(crate) fn store_piece(
         &mut self,
-        (piece, is_last): (Bytes, bool),
+        chunk: Chunk,
         effects: &mut Vec<Effect>,
         raft: &mut Consensus,
         env: &Env,
         out: &mut Outbox,
     ) {
         let receiver = self.receiver.as_ref().expect("a loaded piece");
-        let id = receiver.id();
-        let (store, number) = (receiver.store(piece, is_last), receiver.file_number());
+        let (id, is_last) = (receiver.id(), chunk.last);
+        let (store, number) = (receiver.store(chunk.data, is_last), receiver.file_number());
         if let Some(receiver) = self.receiver.take_if(|_| is_last) {
             let abandon = receiver.abandon();
             match receiver.finish(env.config.level_max) {
@@ -259,7 +258,8 @@ impl Snapshots {
 
     pub(crate) fn end_install(
         &mut self,
-        (number, bytes): (u64, u64),
+        number: u64,
+        bytes: u64,
         id: SnapshotId,
         membership: Arc<Membership>,
         log: &mut Log,

@@ -33,6 +33,17 @@ pub(super) const NO_PRIMARY_YET: Admission = Admission::Later(
     0,
 );
 
+/// Where an admitted request goes, and how.
+#[derive(Clone, Copy)]
+struct Route {
+    /// The position of the group among this node's replicas.
+    at: usize,
+    slot: Slot,
+    way: Way,
+    /// True if an earlier write of the request's connection is still pending in that group.
+    is_behind_write: bool,
+}
+
 /// Returns the number of the last batch of `group` that a connection wrote to; 0 for none.
 pub(super) fn last_write(order: Option<&Order>, group: GroupId) -> BatchNumber {
     let found = order.and_then(|order| order.writes.iter().find(|(to, _)| *to == group));
@@ -73,11 +84,11 @@ impl Store {
         if request.operation.is_burst() {
             let of_home = || self.slot_of_key(burst::home_of(request.operation.args));
             let slot = request.home.unwrap_or_else(of_home);
-            return self.admit_to_slot(request, order, (slot, true));
+            return self.admit_to_slot(request, order, slot, true);
         }
         if epoch::is_epoch(request.operation.spec) {
             let slot = epoch::home_of(request.operation.args);
-            return self.admit_to_slot(request, order, (slot, true));
+            return self.admit_to_slot(request, order, slot, true);
         }
         let mut slots = request.operation.names().map(|name| self.slot_of_key(name));
         let first = slots.next();
@@ -95,7 +106,7 @@ impl Store {
             }
             (None, Some(slot)) => (slot, has_many_slots),
         };
-        self.admit_to_slot(request, order, (slot, has_many_slots))
+        self.admit_to_slot(request, order, slot, has_many_slots)
     }
 
     /// Admits `KVORUM.LINK RECEIPT`, `COPIES` and `FEED`. The last two go through ReadIndex, so that no
@@ -114,7 +125,7 @@ impl Store {
             3 | 5
                 if let Some(slot) = number_at(args, 2).filter(|slot| *slot < SLOT_COUNT.into()) =>
             {
-                self.admit_to_slot(request, None, (Slot(slot as u16), false))
+                self.admit_to_slot(request, None, Slot(slot as u16), false)
             }
             _ => Admission::error("ERR this is no valid question"),
         }
@@ -130,7 +141,7 @@ impl Store {
         let Operation { spec, args, .. } = *request.operation;
         let since_tick = (request.deadline_tick).saturating_sub(env.config.deadline_ticks);
         let to = ReplyTo { slot, ..request.to };
-        (self.groups[at].requests.reads).push(to, spec, args, (since_tick, env.now_tick));
+        (self.groups[at].requests.reads).push(to, spec, args, since_tick, env.now_tick);
         Admission::Taken
     }
 
@@ -138,10 +149,11 @@ impl Store {
         &mut self,
         request: &Request<'_>,
         order: Option<&mut Order>,
-        (slot, has_many_slots): (Slot, bool),
+        slot: Slot,
+        has_many_slots: bool,
     ) -> Admission {
         if let Some(at) = self.groups.position_of(slot) {
-            return self.admit_to_group(request, order, at, (slot, has_many_slots));
+            return self.admit_to_group(request, order, at, slot, has_many_slots);
         }
         match self.groups.elsewhere(slot, &self.env, &self.shared.peers) {
             Elsewhere::At(node) => Admission::Refused(self.redirect(slot, node)),
@@ -157,13 +169,13 @@ impl Store {
         request: &Request<'_>,
         order: Option<&mut Order>,
         at: usize,
-        (slot, has_many_slots): (Slot, bool),
+        slot: Slot,
+        has_many_slots: bool,
     ) -> Admission {
-        let (group, own) = (&self.groups[at], self.env.config.node);
-        let is_write = request.operation.is_write();
+        let (group, env, peers) = (&self.groups[at], &self.env, &self.shared.peers);
+        let (own, is_write) = (env.config.node, request.operation.is_write());
         let is_behind_write = !request.is_alone
             && last_write(order.as_deref(), group.id) > group.requests.batches.resolved();
-        let (env, peers) = (&self.env, &self.shared.peers);
         let way = way_of(group, request, has_many_slots, env, peers);
         let is_logged = is_write || matches!(way, Ok(Way::Gathering));
         let is_wrong_port = is_logged && request.mode == PortMode::Replica;
@@ -208,15 +220,19 @@ impl Store {
             return self.take_for_epoch(request, at, slot);
         }
         let group = &self.groups[at];
-        let has_reads = order
-            .as_ref()
-            .is_some_and(|order| order.reads.contains(&group.id));
+        let has_reads = (order.as_ref()).is_some_and(|order| order.reads.contains(&group.id));
         if (is_write || is_behind_write || asks_for_usage(request.operation.spec))
             && must_go_alone(group, request, has_reads)
         {
             return Admission::Alone;
         }
-        self.take(request, order, (at, slot), (way, is_behind_write))
+        let route = Route {
+            at,
+            slot,
+            way,
+            is_behind_write,
+        };
+        self.take(request, order, route)
     }
 
     /// Counts a request for the range of its first key, or delays it if the group lacks that range.
@@ -275,9 +291,9 @@ impl Store {
         &mut self,
         request: &Request<'_>,
         order: Option<&mut Order>,
-        (at, slot): (usize, Slot),
-        (way, is_behind_write): (Way, bool),
+        route: Route,
     ) -> Admission {
+        let Route { at, slot, way, .. } = route;
         let is_write = request.operation.is_write();
         let Operation { spec, args, .. } = *request.operation;
         // A cluster client's request on all keys was counted once, before it was split by shard.
@@ -322,10 +338,10 @@ impl Store {
             return Admission::Taken;
         }
         // A read behind a pending write of its connection goes through the log, to keep their order.
-        let mut follows_write = is_behind_write;
+        let mut follows_write = route.is_behind_write;
         follows_write &= !self.env.config.planted.has(bugs::READ_OVERTAKES_WRITE);
         if is_write && !only_looks || follows_write {
-            return self.log((request, way), to, order, at);
+            return self.log(request, way, to, order, at);
         }
         if let Some(order) = order.filter(|order| !order.reads.contains(&group.id)) {
             order.reads.push(group.id);
@@ -333,7 +349,7 @@ impl Store {
         let since_tick = request
             .deadline_tick
             .saturating_sub(self.env.config.deadline_ticks);
-        (self.groups[at].requests.reads).push(to, spec, args, (since_tick, self.env.now_tick));
+        (self.groups[at].requests.reads).push(to, spec, args, since_tick, self.env.now_tick);
         Admission::Taken
     }
 
@@ -341,7 +357,8 @@ impl Store {
     /// effect, so they are moved into the log before it.
     fn log(
         &mut self,
-        (request, way): (&Request<'_>, Way),
+        request: &Request<'_>,
+        way: Way,
         to: ReplyTo,
         mut order: Option<&mut Order>,
         at: usize,

@@ -52,13 +52,13 @@ impl Store {
             return self.admit_to_manager(request, order);
         }
         if let Some(slot) = place_of(spec, args).and_then(|place| self.slot_at(place)) {
-            return self.admit_to_slot(request, order, (slot, false));
+            return self.admit_to_slot(request, order, slot, false);
         }
         if let Some(view) = kvorum_kv::named_view(spec, args) {
             let Some((at, state)) = self.groups.holder_of(view) else {
                 return Admission::error(NO_VIEW);
             };
-            return self.admit_to_group(request, order, at, (first_slot(state.served()), false));
+            return self.admit_to_group(request, order, at, first_slot(state.served()), false);
         }
         let groups = covered(&self.groups, request.mode);
         let (slot, words) = match (
@@ -108,7 +108,7 @@ impl Store {
         };
         match mark::wish_of(spec, args) {
             Some(wish) => self.admit_for_mark(request, order, slot, wish),
-            None => self.admit_to_slot(request, order, (slot, false)),
+            None => self.admit_to_slot(request, order, slot, false),
         }
     }
 
@@ -124,7 +124,7 @@ impl Store {
         let (now_tick, tick_ms) = (self.env.now_tick, self.env.config.tick_ms);
         let serving = self.groups.position_of(slot);
         let Some(at) = serving.filter(|at| self.groups[*at].leading()) else {
-            return self.admit_to_slot(request, order, (slot, false));
+            return self.admit_to_slot(request, order, slot, false);
         };
         let group = &mut self.groups[at];
         let served = Arc::clone(group.served());
@@ -142,7 +142,7 @@ impl Store {
                 group.requests.batches.release();
             }
         }
-        let admission = self.admit_to_slot(request, order, (slot, false));
+        let admission = self.admit_to_slot(request, order, slot, false);
         if let (Admission::Taken, Wish::NoWrites { ms }) = (&admission, wish) {
             (self.groups[at].requests.batches).hold_until(now_tick + ms.div_ceil(tick_ms));
         }
@@ -153,7 +153,7 @@ impl Store {
     fn admit_to_manager(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
         let (slot, shared) = (Slot::default(), &self.shared);
         if let Some(at) = self.groups.iter().position(|group| group.id == MANAGER) {
-            return self.admit_to_group(request, order, at, (slot, false));
+            return self.admit_to_group(request, order, at, slot, false);
         }
         match shared.peers.primary_of(MANAGER) {
             Some(node) if node != self.env.config.node => {

@@ -107,7 +107,7 @@ impl Groups for Store {
         Some(keyspace)
     }
 
-    fn count_read(&mut self, (spec, args): (&Spec, Args<'_>), is_routed: bool, units: u64) {
+    fn count_read(&mut self, spec: &Spec, args: Args<'_>, is_routed: bool, units: u64) {
         if let Some(first) = keys_of(spec, args).next()
             && let Some(group) = self.groups.by_slot(self.slot_of_key(first))
             && let Some(state) = group.summary()
@@ -117,7 +117,7 @@ impl Groups for Store {
                 is_at_primary: group.raft.is_leader(),
             };
             let place = (group.id, state.outline());
-            (self.shared.meter).count_read(place, reader, (spec, args), units);
+            (self.shared.meter).count_read(place, reader, spec, args, units);
         }
     }
 

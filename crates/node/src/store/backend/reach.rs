@@ -182,7 +182,7 @@ pub(super) fn refuse_for_level(
     let level = group.summary().map_or(0, Summary::level).to_le_bytes();
     let words: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();
     if !env.config.planted.has(bugs::LEVEL_REFUSAL_UNCONFIRMED) {
-        (group.requests.reads).push(to, &REFUSAL, words.as_args(), (env.now_tick, env.now_tick));
+        (group.requests.reads).push(to, &REFUSAL, words.as_args(), env.now_tick, env.now_tick);
         return Admission::Taken;
     }
     Admission::Refused(rejection.clone())

@@ -149,7 +149,7 @@ impl Manager {
             ManagerMessage::Catalog(encoded) => self.catalogs.receive(&encoded),
             ManagerMessage::Ranges(report) => Arc::make_mut(&mut env.ranges).learn(&report),
             ManagerMessage::StateChanges { old, new, changes } => {
-                hear_state_changes(from, (old, new), &changes, env, shared);
+                hear_state_changes(from, old, new, &changes, env, shared);
             }
             ManagerMessage::WantsState => self.watchers.forget(from),
             ManagerMessage::State(bytes) => {

@@ -104,7 +104,8 @@ impl Watchers {
 /// Applies a delta to the local copy of the manager's state. If that fails, requests the full state.
 pub(super) fn hear_state_changes(
     from: NodeId,
-    (old, new): (Index, Index),
+    old: Index,
+    new: Index,
     changes: &[u8],
     env: &mut Env,
     shared: &mut Shared,

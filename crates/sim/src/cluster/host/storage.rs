@@ -38,7 +38,8 @@ impl Host {
         self: &Rc<Self>,
         state: &mut State,
         upto: BatchSeq,
-        (segment, offset): (SegmentId, usize),
+        segment: SegmentId,
+        offset: usize,
         frame: &[u8],
     ) {
         state.disk.write_segment(segment.0, offset, frame);
@@ -177,7 +178,7 @@ impl Host {
                     return;
                 }
             }
-            host.finish_file(life, (group, number), bytes, prng).await;
+            host.finish_file(life, group, number, bytes, prng).await;
         }));
     }
 
@@ -215,14 +216,16 @@ impl Host {
         let prng = state.prng.fork();
         drop(cluster.world.spawn(async move {
             world.sleep(delay).await;
-            host.finish_file(life, file, arriving.bytes, prng).await;
+            host.finish_file(life, file.0, file.1, arriving.bytes, prng)
+                .await;
         }));
     }
 
     async fn finish_file(
         self: Rc<Self>,
         life: u64,
-        (group, number): (GroupId, u64),
+        group: GroupId,
+        number: u64,
         bytes: Vec<u8>,
         mut prng: Prng,
     ) {
@@ -241,7 +244,10 @@ impl Host {
             if !self.is_in_life(life) {
                 return;
             }
-            if self.snapshot_step(step, &names, &bytes).is_err() {
+            if self
+                .snapshot_step(step, &names.0, &names.1, &bytes)
+                .is_err()
+            {
                 self.cluster().hit(Mark::FullDisks);
                 let full = Err("no room".to_owned());
                 return self.deliver(life, Incoming::SnapshotStored(group, number, full));
@@ -313,7 +319,8 @@ impl Host {
     fn snapshot_step(
         &self,
         step: u32,
-        (draft, name): &(FileName, FileName),
+        draft: &FileName,
+        name: &FileName,
         bytes: &[u8],
     ) -> Result<(), ()> {
         let disk = &mut self.state.borrow_mut().disk;

@@ -167,7 +167,7 @@ impl Host {
                     offset,
                     upto,
                     frame,
-                } => self.append(state, upto, (segment, offset as usize), &frame),
+                } => self.append(state, upto, segment, offset as usize, &frame),
                 Effect::KeepEvidence(bytes) => {
                     state.evidence = Evidence::decode(&bytes).expect("a node's own file");
                 }

@@ -261,11 +261,11 @@ impl Manager {
             return self.cluster.fail("evidence", text);
         }
         let now = Arc::clone(&self.state.borrow());
-        self.order_closed((&before, &now), order, outcome);
+        self.order_closed(&before, &now, order, outcome);
     }
 
     /// An order was closed between these two states: tells the judge what that means.
-    fn order_closed(&self, (before, now): (&State, &State), order: &Order, outcome: &Outcome) {
+    fn order_closed(&self, before: &State, now: &State, order: &Order, outcome: &Outcome) {
         match (&order.task, outcome) {
             (Task::Promote { removing, .. }, Outcome::Members(_)) => {
                 let is_replaced = removing.is_some();

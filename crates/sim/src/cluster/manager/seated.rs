@@ -183,7 +183,6 @@ impl Manager {
             }
             *self.state.borrow_mut() = Arc::clone(&entry.after);
             self.note_orders();
-            let states = (&*entry.before, &*entry.after);
             match &entry.request.command {
                 Command::CloseMove { evidence, .. } if entry.reply == Reply::Done => {
                     self.move_closed(*evidence);
@@ -200,7 +199,7 @@ impl Manager {
                     if order.group == MANAGER && is_promotion {
                         self.cluster.hit(Mark::ManagersReplaced);
                     }
-                    self.order_closed(states, order, outcome);
+                    self.order_closed(&entry.before, &entry.after, order, outcome);
                 }
                 _ => {}
             }

@@ -288,11 +288,11 @@ impl Spanner {
 
     /// Sends steps together, and records what became of them.
     pub(super) async fn pipeline(&self, client: &Client, steps: &[Step]) -> Vec<Transaction> {
-        let (called, place) = (self.cluster.world.now(), client.place());
-        let was_ordered = client.is_ordered_at(place);
+        let (called, (target, mode)) = (self.cluster.world.now(), client.place());
+        let was_ordered = client.is_ordered_at(target, mode);
         let fates = self.ask(client, steps).await;
         let number = self.cluster.spans.borrow().transactions.len();
-        let pipeline = (was_ordered && client.is_ordered_at(place)).then_some(number);
+        let pipeline = (was_ordered && client.is_ordered_at(target, mode)).then_some(number);
         let transaction = |(step, fate)| Transaction {
             pipeline,
             ..self.transaction(step, fate, called)

@@ -68,7 +68,9 @@ impl Spanner {
     fn publishing(&self, channel: &str, key: &str) -> Vec<Request> {
         let (client, publish) = (self.routed(), request(&["PUBLISH", channel, ""]));
         match self.below(3) {
-            _ if !client.is_ordered_at(client.place()) || self.cluster.options.upgrades => {
+            _ if !client.is_ordered_at(client.place().0, client.place().1)
+                || self.cluster.options.upgrades =>
+            {
                 vec![publish]
             }
             0 => vec![

@@ -19,12 +19,12 @@ pub(crate) mod victims;
 use std::collections::VecDeque;
 
 use kvorum_base::{Prng, Term};
-use kvorum_front::{Front, ReplyTo};
-use kvorum_kv::{KeyHash, Keyspace, NO_LFU, Position, Spec};
+use kvorum_front::Front;
+use kvorum_kv::{KeyHash, Keyspace, NO_LFU, Position};
 use kvorum_raft::Raft;
-use kvorum_resp::Args;
 use kvorum_shard::Summary;
 
+use crate::clients::ReadyRead;
 use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::format::eviction::Hint;
@@ -65,18 +65,18 @@ impl Evictor {
     pub(crate) fn tell_usage(
         &self,
         keyspace: &Keyspace,
-        (to, spec, args): (ReplyTo, &Spec, Args<'_>),
+        read: ReadyRead<'_>,
         front: &mut Front,
         env: &Env,
         eviction: &Eviction,
     ) {
-        let name = args.get(2);
+        let name = read.args.get(2);
         let at = keyspace.locate(name);
         let is_lfu = eviction.is_lfu(name);
         let known = (eviction.usage())
             .map(|usage| usage.of(at.position().key_hash()).unwrap_or(usage.unused()));
-        front.answer(to, |replies| {
-            match (known, kvorum_kv::asks_for_frequency(spec)) {
+        front.answer(read.to, |replies| {
+            match (known, kvorum_kv::asks_for_frequency(read.spec)) {
                 _ if keyspace.found(at).is_none() => replies.null(),
                 (Some(known), true) if is_lfu => {
                     replies.integer(known.count.saturating_add(FREQUENCY_OFFSET).into());

@@ -25,7 +25,7 @@ use crate::limits::{
 };
 use crate::replica::executor::Executor;
 use crate::replica::requests::batch::Batches;
-use crate::turn::Outbox;
+use crate::shared::Shared;
 
 const RANKINGS: usize = Ranking::Ttl as usize + 1;
 
@@ -40,26 +40,36 @@ pub(crate) struct Plan {
     per_mille: u64,
 }
 
+/// The shards on a full node, among which a primary looks for the coldest keys.
+pub(crate) struct Candidates<'a> {
+    /// The flag marks this primary's own shard.
+    pub(crate) shards: Vec<(&'a Summary, bool)>,
+    /// The evictable bytes of this primary's own shard.
+    pub(crate) own_bytes: u64,
+    /// True if eviction has stalled, so this primary does not rely on the others.
+    pub(crate) is_alone: bool,
+}
+
 impl Plan {
-    /// Builds a plan by sampling the shards on a full node. The flag in `shards` marks this primary's own.
+    /// Builds a plan by sampling the candidates.
     pub(crate) fn new(
-        shards: &[(&Summary, bool)],
+        candidates: &Candidates<'_>,
         load: Load,
-        (own_bytes, is_alone): (u64, bool),
         eviction: &Eviction,
-        (seed, now_tick): (u64, u64),
+        seed: u64,
+        now_tick: u64,
     ) -> Self {
         let mut plan = Self {
             made_tick: now_tick,
             until_tick: now_tick + EVICTION_PLAN_TICKS,
             ..Plan::default()
         };
-        let keys = (shards.iter())
+        let keys = (candidates.shards.iter())
             .map(|(state, _)| eviction.evictable_keys(state).max(state.stored_len() / 8));
         let spacing = (keys.sum::<u64>() / EVICTION_SAMPLES).max(1);
         let (mut prng, mut samples) =
             (Prng::new(seed ^ now_tick), [const { Vec::new() }; RANKINGS]);
-        for (state, is_own) in shards {
+        for (state, is_own) in &candidates.shards {
             for key in state.sample_visible(spacing, &mut prng) {
                 if let Some((ranking, coldness)) = plan.coldness(key, eviction, now_tick) {
                     samples[ranking as usize].push((coldness, *is_own));
@@ -78,8 +88,8 @@ impl Plan {
         }
         let own_bytes = (load.evictable_here * own_cold)
             .checked_div(cold)
-            .filter(|_| !is_alone)
-            .unwrap_or(own_bytes);
+            .filter(|_| !candidates.is_alone)
+            .unwrap_or(candidates.own_bytes);
         plan.per_mille = (1000 * own_bytes).div_ceil(load.evictable);
         plan
     }
@@ -121,8 +131,10 @@ impl Evictor {
     fn choose<'a>(
         &mut self,
         keyspace: &'a Keyspace,
-        (eviction, now_tick): (&Eviction, u64),
-        (wanted, names_max): (u64, usize),
+        eviction: &Eviction,
+        now_tick: u64,
+        wanted: u64,
+        names_max: usize,
     ) -> (Victims<'a>, u64) {
         /// Encoded size of a name's length and a version.
         const NUMBERS_BYTES: usize = 13;
@@ -179,14 +191,14 @@ impl Evictor {
     /// Chooses this primary's share of the keys to evict for a full node, and adds them to the open batch.
     pub(crate) fn evict(
         &mut self,
-        (plan, load): (Option<Plan>, Load),
+        plan: Option<Plan>,
+        load: Load,
         executor: &mut Executor,
         batches: &mut Batches,
         env: &Env,
-        eviction: &Eviction,
-        out: &mut Outbox,
+        shared: &mut Shared,
     ) {
-        let now_tick = env.now_tick;
+        let (now_tick, eviction, out) = (env.now_tick, &shared.eviction, &mut shared.out);
         self.plan = plan.unwrap_or(self.plan);
         let Some((shard, _)) = executor.here() else {
             return;
@@ -202,12 +214,10 @@ impl Evictor {
         if share <= chosen + chosen / 4 {
             return;
         }
-        let bounds = (
-            share - chosen,
-            VICTIMS_BYTES_MAX.min(command_bytes_max(&env.config) / 2),
-        );
-        let (victims, bytes) = self.choose(shard.keyspace(), (eviction, now_tick), bounds);
-        out.more_to_do |= bytes < bounds.0 && self.plan.per_mille > 0 && self.stall.is_some();
+        let wanted = share - chosen;
+        let names_max = VICTIMS_BYTES_MAX.min(command_bytes_max(&env.config) / 2);
+        let (victims, bytes) = self.choose(shard.keyspace(), eviction, now_tick, wanted, names_max);
+        out.more_to_do |= bytes < wanted && self.plan.per_mille > 0 && self.stall.is_some();
         if bytes > 0 {
             let batch = batches.push(ReplyTo::nobody(), now_tick, |entry| victims.put(entry));
             self.chosen.push_back((batch, bytes));

@@ -311,7 +311,7 @@ impl Primary<'_> {
             if known.is_some_and(|loan| loan.stage == Stage::TooLarge) {
                 return Err(Rejection::TOO_LARGE);
             } else if known.is_none() {
-                let id = self.new_loan(*lender, Arc::clone(wants), (epoch.age, true));
+                let id = self.new_loan(*lender, Arc::clone(wants), epoch.age, true);
                 match epoch.loans.get_mut(at) {
                     Some(recalled) => *recalled = id,
                     None => epoch.loans.push(id),

@@ -212,7 +212,8 @@ impl Primary<'_> {
         &mut self,
         lender: GroupId,
         wants: Arc<Wants>,
-        (age, knows_sizes): (Age, bool),
+        age: Age,
+        knows_sizes: bool,
     ) -> LoanId {
         let home = &mut self.work.home;
         home.last_number += 1;
@@ -249,7 +250,7 @@ impl Primary<'_> {
             loan.is_some_and(|loan| loan.lender == lender && *loan.wants == wants)
         };
         let known = request.loans.iter().copied().find(is_same);
-        known.unwrap_or_else(|| self.new_loan(lender, wants.into(), (age, true)))
+        known.unwrap_or_else(|| self.new_loan(lender, wants.into(), age, true))
     }
 
     /// Requests the loans that the last scan of the queue found needed, and closes the others.
@@ -287,7 +288,7 @@ impl Primary<'_> {
         for (id, stage, lender, offer) in ended {
             self.work.home.remove(id);
             if let Some((since, piece)) = offer {
-                self.offered(id, (lender, since), piece);
+                self.offered(id, lender, since, piece);
             } else if matches!(stage, Stage::Arriving | Stage::AwaitsMore | Stage::Held) {
                 self.close(id);
             }
@@ -298,7 +299,8 @@ impl Primary<'_> {
     pub(super) fn offered(
         &mut self,
         id: LoanId,
-        (lender, since): (GroupId, LockedAt),
+        lender: GroupId,
+        since: LockedAt,
         piece: ParcelPiece,
     ) {
         if id.term > self.work.term || self.work.home.closing.contains(&id) {
@@ -416,7 +418,7 @@ impl Primary<'_> {
 
     fn maybe_return(&mut self, id: LoanId) {
         if let Some(loan) = self.borrowed(id).filter(|loan| loan.phase == Phase::Closed) {
-            self.send_parcel(id, (loan.lender, loan.since));
+            self.send_parcel(id, loan.lender, loan.since);
         }
     }
 

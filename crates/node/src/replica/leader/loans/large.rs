@@ -132,7 +132,7 @@ impl Primary<'_> {
             ..Wants::default()
         };
         wants.add(name, false);
-        Some(self.new_loan(self.owner_of(name)?, wants.into(), (age, true)))
+        Some(self.new_loan(self.owner_of(name)?, wants.into(), age, true))
     }
 
     /// Returns the request's loans that run transaction commands at a lender, except remote-key round trips.

@@ -109,7 +109,7 @@ impl Primary<'_> {
         if let Some(mut met) = ask.met.take().filter(|_| ask.wants.keys.len() > FEW_KEYS) {
             met.retain(|lock| self.is_standing(*lock));
             if self.work.sealing.is_empty() && (!met.is_empty() || reserved.meets(&ask.wants)) {
-                return self.keep_waiting((id, ask), met, reserved);
+                return self.keep_waiting(id, ask, met, reserved);
             }
         }
         if ask.wants.keys.len() <= MANY_KEYS && !self.keyspace.table().can_lend(&ask.wants)
@@ -133,7 +133,7 @@ impl Primary<'_> {
             || reserved.meets(&ask.wants)
             || self.yields(&mut ask, reads_wait)
         {
-            self.keep_waiting((id, ask), locks, reserved);
+            self.keep_waiting(id, ask, locks, reserved);
         } else if bytes > self.loan_bytes_max(id.home) || ask.wants.bytes() > self.step_bytes_max()
         {
             self.tell(id.home, id, LoanNote::TooLarge);
@@ -166,7 +166,8 @@ impl Primary<'_> {
     /// Requeues a loan request that must wait for these locks or for older requests, and recalls the locks.
     fn keep_waiting(
         &mut self,
-        (id, mut ask): (LoanId, Ask),
+        id: LoanId,
+        mut ask: Ask,
         locks: BTreeSet<LoanId>,
         reserved: &mut Reserved,
     ) {
@@ -271,7 +272,7 @@ impl Primary<'_> {
     }
 
     fn offer(&mut self, id: LoanId) {
-        self.send_parcel(id, (id.home, self.keyspace.loans().locks()[&id].since));
+        self.send_parcel(id, id.home, self.keyspace.loans().locks()[&id].since);
     }
 
     /// Handles a chunk of the changes that a borrower sends back at the end of a loan.

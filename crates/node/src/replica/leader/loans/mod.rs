@@ -198,12 +198,10 @@ impl LoanDriver {
         raft: &Consensus,
     ) {
         let age = self.next_age(raft.group());
-        self.requests.add(
-            age,
-            (to, request.receipt),
-            (command, kvorum_kv::Reach::Cluster),
-            (request.deadline_tick, request.home.is_some()),
-        );
+        let (id, reach) = (request.receipt, kvorum_kv::Reach::Cluster);
+        let mut waiting = requests::Request::new(to, id, command, reach, request.deadline_tick);
+        waiting.has_moved = request.home.is_some();
+        self.requests.add(age, waiting);
         self.needs_pass = true;
     }
 

@@ -138,7 +138,7 @@ impl<'a> Primary<'a> {
             LoanNote::Large(keys) => self.work.home.found_large(id, keys),
             LoanNote::NotHere => self.work.home.refused(id, home::Stage::NotHere),
             LoanNote::TooLarge => self.work.home.refused(id, home::Stage::TooLarge),
-            LoanNote::Offer(since, piece) => self.offered(id, (from, since), piece),
+            LoanNote::Offer(since, piece) => self.offered(id, from, since, piece),
             LoanNote::Recall(age) => self.work.home.recalled(id, age),
             LoanNote::Return(since, piece) => self.comes_back(id, since, piece),
             LoanNote::Returned(since) => self.returned(id, since),
@@ -180,7 +180,7 @@ impl<'a> Primary<'a> {
     }
 
     /// Serializes a loan's keys and starts sending them, or resends the current chunk after a timeout.
-    pub(super) fn send_parcel(&mut self, id: LoanId, (to, since): (GroupId, LockedAt)) {
+    pub(super) fn send_parcel(&mut self, id: LoanId, to: GroupId, since: LockedAt) {
         match self
             .work
             .outgoing
@@ -200,7 +200,7 @@ impl<'a> Primary<'a> {
                     || values.map(|(_, bytes)| bytes).sum::<u64>() > patience;
                 let packed = match is_long {
                     true => self.queue.parcel((id, since)),
-                    false => pack(self.keyspace, (id, since)),
+                    false => pack(self.keyspace, id, since),
                 };
                 let Some(bytes) = packed else { return };
                 self.out.counters.loan_bytes += bytes.len() as u64;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use kvorum_base::{Bug, GroupId, Index};
 use kvorum_front::limits::{SMALL_READ_BYTES, UNREAD_REPLIES};
-use kvorum_front::{Origin, Rejection, ReplyTo, RequestKey};
+use kvorum_front::{Origin, Rejection, RequestKey};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::{
@@ -24,7 +24,7 @@ use super::LoanDriver;
 use super::primary::Primary;
 use super::requests::{Obstacle, Unfinished};
 use crate::bugs;
-use crate::clients::{Clients, DISSOLVED, OrElse, encode};
+use crate::clients::{Clients, DISSOLVED, OrElse, ReadyRead, encode};
 use crate::config::command_bytes_max;
 use crate::env::Env;
 use crate::format::loans::Age;
@@ -60,11 +60,14 @@ pub(crate) enum Checked {
     Gone,
 }
 
+/// The replica on which reads run, and its node's view of the cluster.
 #[derive(Clone, Copy)]
 pub(crate) struct Reading<'a> {
     pub(crate) group: GroupId,
     pub(crate) is_primary: bool,
     pub(crate) state: &'a Shard,
+    pub(crate) env: &'a Env,
+    pub(crate) peers: &'a Peers,
 }
 
 impl LockedReads {
@@ -144,25 +147,27 @@ impl LoanDriver {
     pub(crate) fn check_read(
         &mut self,
         at: Reading<'_>,
-        asked: (ReplyTo, u64, &mut Size),
-        (spec, args): (&'static Spec, Args<'_>),
-        (env, peers, clients, queue): (&Env, &Peers, &mut Clients, &mut Queue),
+        request: ReadyRead<'_>,
+        size: &mut Size,
+        clients: &mut Clients,
+        queue: &mut Queue,
     ) -> Checked {
+        let (spec, args) = (request.spec, request.args);
         let (keyspace, loans) = (at.state.keyspace(), at.state.keyspace().loans());
         if burst::is_shared(spec, args) {
             // A read shared by several clients reports locked keys itself. Split it up if it is slow.
-            if !is_step(keyspace, (spec, args), clients) {
+            if !is_step(keyspace, spec, args, clients) {
                 return Checked::Free;
             }
-            (clients.front).refuse(asked.0, Rejection::unavailable(DISSOLVED));
+            (clients.front).refuse(request.to, Rejection::unavailable(DISSOLVED));
             return Checked::Gone;
         }
         let mut is_locked = !loans.locks().is_empty()
             && (meets_all_locks(spec)
                 || keys_of(spec, args).any(|name| loans.lock_on(name).is_some()));
         is_locked = is_locked && !keyspace.has_planted(bug_of(spec, at));
-        match is_step(keyspace, (spec, args), clients) || is_locked {
-            true => self.try_read(at, asked, (spec, args), (env, peers, clients, queue)),
+        match is_step(keyspace, spec, args, clients) || is_locked {
+            true => self.try_read(at, request, size, clients, queue),
             false => Checked::Free,
         }
     }
@@ -170,16 +175,15 @@ impl LoanDriver {
     #[inline(never)]
     fn send_through_log(
         &mut self,
-        to: ReplyTo,
-        (spec, args): (&'static Spec, Args<'_>),
+        read: ReadyRead<'_>,
         wants: Wants,
         env: &Env,
     ) -> Result<(), Rejection> {
         let mut command = Vec::new();
-        let operation = kvorum_kv::Operation::plain(spec, args);
+        let operation = kvorum_kv::Operation::plain(read.spec, read.args);
         encode(&operation, &mut command, command_bytes_max(&env.config))?;
         self.requests.unfinished.push(Unfinished {
-            to,
+            to: read.to,
             id: None,
             command: Some(command),
             reach: Reach::Cluster,
@@ -191,10 +195,12 @@ impl LoanDriver {
     fn try_read(
         &mut self,
         at: Reading<'_>,
-        (to, since_tick, size): (ReplyTo, u64, &mut Size),
-        (spec, args): (&'static Spec, Args<'_>),
-        (env, peers, clients, queue): (&Env, &Peers, &mut Clients, &mut Queue),
+        request: ReadyRead<'_>,
+        size: &mut Size,
+        clients: &mut Clients,
+        queue: &mut Queue,
     ) -> Checked {
+        let (to, spec, args, env) = (request.to, request.spec, request.args, at.env);
         let (keyspace, known) = (at.state.keyspace(), self.reads.before.remove(&to.key()));
         let needed_pass = std::mem::replace(&mut self.needs_pass, true);
         let mut is_news = known.is_none();
@@ -203,17 +209,17 @@ impl LoanDriver {
         });
         let mut needs_others = false;
         if read.locks(keyspace).next().is_none() {
-            if !is_step(keyspace, (spec, args), clients) {
+            if !is_step(keyspace, spec, args, clients) {
                 return Checked::Free;
             }
             let lacks_room = clients.front.lacks_room_for_replies();
-            let asked = (to, &mut *size, lacks_room);
-            let ran = run_as_step(keyspace, asked, (spec, args), (env, queue));
+            let ran = run_as_step(keyspace, request, size, lacks_room, env, queue);
             read.lacks_room = lacks_room && ran.is_none();
             let Some(ran) = ran else {
                 // Time out a tick early, so that later reads of the pipeline still run. The error is not
                 // retryable: a retry would have no time left, and wrongly report that no majority answers.
-                if read.lacks_room && env.now_tick + 1 >= since_tick + env.deadline_ticks() {
+                if read.lacks_room && env.now_tick + 1 >= request.since_tick + env.deadline_ticks()
+                {
                     clients.front.refuse(to, Rejection::error(UNREAD_REPLIES));
                     return Checked::Gone;
                 }
@@ -222,7 +228,7 @@ impl LoanDriver {
                 return Checked::Waits;
             };
             *size = Size::Unknown;
-            let Some(wants) = clients.answer(ran, (to, spec), keyspace) else {
+            let Some(wants) = clients.answer(ran, to, spec, keyspace) else {
                 clients.show_calls(Some(to), keyspace);
                 return Checked::Gone;
             };
@@ -230,21 +236,20 @@ impl LoanDriver {
                 !wants.questions.is_empty() || !wants.keys.keys().all(|name| keyspace.serves(name));
             is_news |= Arc::make_mut(&mut read.wants).merge(wants);
         }
-        let waited_ticks = env.now_tick - since_tick;
+        let waited_ticks = env.now_tick - request.since_tick;
         let has_waited =
             to.origin == Origin::SubRequest || waited_ticks >= LOCKED_AT_FOLLOWER_TICKS;
         if !at.is_primary && (needs_others || has_waited && read.upto.is_none()) {
-            let primary = peers.primary_of(at.group);
+            let primary = at.peers.primary_of(at.group);
             clients
                 .front
                 .refuse(to, OrElse::ComeBack.redirect(&env.config, to, primary));
         } else if needs_others {
-            if let Err(rejection) =
-                self.send_through_log(to, (spec, args), Arc::unwrap_or_clone(read.wants), env)
-            {
+            let wants = Arc::unwrap_or_clone(read.wants);
+            if let Err(rejection) = self.send_through_log(request, wants, env) {
                 clients.front.refuse(to, rejection);
             }
-        } else if waited_ticks + 1 >= read.patience_ticks(spec, keyspace, env, peers) {
+        } else if waited_ticks + 1 >= read.patience_ticks(spec, keyspace, env, at.peers) {
             let obstacle = read
                 .locks(keyspace)
                 .next()
@@ -272,10 +277,13 @@ fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
 /// Runs a read that can be aborted. Returns `None` while it waits for a worker thread or for reply memory.
 fn run_as_step(
     keyspace: &Keyspace,
-    (to, size, lacks_room): (ReplyTo, &mut Size, bool),
-    (spec, args): (&'static Spec, Args<'_>),
-    (env, queue): (&Env, &mut Queue),
+    read: ReadyRead<'_>,
+    size: &mut Size,
+    lacks_room: bool,
+    env: &Env,
+    queue: &mut Queue,
 ) -> Option<Ran> {
+    let (to, spec, args) = (read.to, read.spec, read.args);
     if let Some(ran) = queue.take_read(to.key()) {
         return Some(ran);
     }
@@ -293,7 +301,7 @@ fn run_as_step(
     };
     if *size != Size::Long {
         let bytes_max = lacks_room.then_some(SMALL_READ_BYTES);
-        match look(keyspace, (spec, args), terms, bytes_max) {
+        match look(keyspace, spec, args, terms, bytes_max) {
             ran if ran.is_long() => *size = Size::Long,
             Ran::Replied(draft) if lacks_room && draft.is_cut => *size = Size::Large,
             ran => return Some(ran),
@@ -312,7 +320,7 @@ fn run_as_step(
 
 /// Returns whether a read may need aborting: it has undeclared keys, may be slow, or may lack memory.
 #[inline]
-fn is_step(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), clients: &Clients) -> bool {
+fn is_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, clients: &Clients) -> bool {
     !spec.flags.has(Flags::FAST)
         && spec.is_read()
         && (finds_keys(spec) && keyspace.follows(Rule::Loans)

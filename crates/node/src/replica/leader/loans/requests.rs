@@ -132,6 +132,39 @@ struct Guarded {
 }
 
 impl Request {
+    pub(super) fn new(
+        to: ReplyTo,
+        id: Option<ReceiptId>,
+        command: Vec<u8>,
+        reach: Reach,
+        deadline_tick: u64,
+    ) -> Self {
+        let decoded = Command::decode(&command);
+        let is_read = decoded.spec().is_read();
+        Self {
+            wants: Arc::new(decoded.wants()),
+            finds_keys: decoded.finds_keys(),
+            is_burst: decoded.is_burst(),
+            planned: None,
+            id,
+            to: ReplyTo { is_read, ..to },
+            command,
+            reach,
+            deadline_tick,
+            large: LargeKeys::new(),
+            travelling_bytes: 0,
+            trips: RoundTrips::default(),
+            hauled: None,
+            has_moved: false,
+            findings: 0,
+            fixed: None,
+            loans: Vec::new(),
+            batch: None,
+            not_before_tick: 0,
+            obstacle: Obstacle::Others,
+        }
+    }
+
     /// Returns whether the request has timed out. A burst gets no extension for a busy shard it may not need.
     fn is_overdue(&self, env: &Env) -> bool {
         self.deadline_tick + if self.is_burst { 0 } else { env.paused_ticks } <= env.now_tick
@@ -172,38 +205,8 @@ impl WaitingRequests {
         !guarded.is_empty() && wants.keys.keys().any(|name| guarded.contains(name))
     }
 
-    pub(super) fn add(
-        &mut self,
-        age: Age,
-        (to, id): (ReplyTo, Option<ReceiptId>),
-        (command, reach): (Vec<u8>, Reach),
-        (deadline_tick, has_moved): (u64, bool),
-    ) {
-        let decoded = Command::decode(&command);
-        let is_read = decoded.spec().is_read();
-        self.bytes += command.len();
-        let request = Request {
-            wants: Arc::new(decoded.wants()),
-            finds_keys: decoded.finds_keys(),
-            is_burst: decoded.is_burst(),
-            planned: None,
-            id,
-            to: ReplyTo { is_read, ..to },
-            command,
-            reach,
-            deadline_tick,
-            large: LargeKeys::new(),
-            travelling_bytes: 0,
-            trips: RoundTrips::default(),
-            hauled: None,
-            has_moved,
-            findings: 0,
-            fixed: None,
-            loans: Vec::new(),
-            batch: None,
-            not_before_tick: 0,
-            obstacle: Obstacle::Others,
-        };
+    pub(super) fn add(&mut self, age: Age, request: Request) {
+        self.bytes += request.command.len();
         self.all.insert(age, request);
     }
 
@@ -310,7 +313,7 @@ impl Primary<'_> {
                         false => self.env.config.deadline_ticks,
                     };
                     let (age, deadline_tick) = (self.work.next_age(self.group), now_tick + ticks);
-                    requests.add(age, (to, id), (command, reach), (deadline_tick, false));
+                    requests.add(age, Request::new(to, id, command, reach, deadline_tick));
                     age
                 }
                 (None, _) => {
@@ -528,7 +531,7 @@ impl Primary<'_> {
             .large
             .keys()
             .any(|name| wants.keys.contains_key(name));
-        let id = self.new_loan(lender, wants.into(), (age, knows_sizes));
+        let id = self.new_loan(lender, wants.into(), age, knows_sizes);
         if is_too_large {
             self.work.home.refused(id, Stage::TooLarge);
         }

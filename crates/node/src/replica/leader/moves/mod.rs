@@ -211,7 +211,7 @@ impl Mover<'_> {
         }
         match &message.note {
             MoveNote::Piece { level, room, bytes } => {
-                self.piece_arrived(from, message.from, (*level, *room, bytes));
+                self.piece_arrived(from, message.from, *level, *room, bytes);
             }
             MoveNote::Finish(whole) => self.finish_arrived(from, message.from, *whole),
             MoveNote::Ask { id, refuse } => {

@@ -325,7 +325,7 @@ impl Mover<'_> {
                 source.sealed_tick.get_or_insert(now_tick);
                 self.end_without_target(id, &out);
                 if let Some(node) = target {
-                    self.finish(id, (&out, sealed), &source, node);
+                    self.finish(id, &out, sealed, &source, node);
                 }
             }
         }
@@ -418,7 +418,8 @@ impl Mover<'_> {
     pub(crate) fn finish(
         &mut self,
         id: MoveId,
-        (out, sealed): (&Outgoing, &Sealed),
+        out: &Outgoing,
+        sealed: &Sealed,
         source: &OutgoingStream,
         node: NodeId,
     ) {

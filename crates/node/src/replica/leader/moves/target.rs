@@ -30,7 +30,9 @@ impl Mover<'_> {
         &mut self,
         node: NodeId,
         source: GroupId,
-        (level, room, bytes): (u32, u64, &Bytes),
+        level: u32,
+        room: u64,
+        bytes: &Bytes,
     ) {
         let Ok(piece) = read_piece(&mut Reader::new(bytes), level) else {
             self.out.counters.frames_malformed += 1;
