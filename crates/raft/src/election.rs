@@ -128,7 +128,10 @@ impl Raft {
 
     /// Becomes a follower of `leader` in `term`, or waits for a leader. Drops all state of the earlier role.
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<ReplicaId>) {
-        if term > self.hard_state.term {
+        let (id, current) = (self.config.id, self.hard_state.term);
+        assert!(term >= current, "the term falls from {current} to {term}");
+        assert_ne!(leader, Some(id), "a replica follows itself in term {term}");
+        if term > current {
             self.set_hard_state(term, None);
         }
         if let Role::Leader(old) = std::mem::replace(&mut self.role, Role::Follower) {
@@ -147,6 +150,7 @@ impl Raft {
     }
 
     fn pre_campaign(&mut self) {
+        assert!(!self.is_leader(), "the leader of {} campaigns", self.term());
         self.role = Role::PreCandidate(Candidacy {
             votes: [(self.config.id, true)].into(),
             transfer: false,
@@ -166,6 +170,9 @@ impl Raft {
 
     /// Becomes a candidate in `term`, which must be newer than the current term.
     pub(crate) fn stand_in(&mut self, term: Term, transfer: bool) {
+        let current = self.hard_state.term;
+        assert!(term > current, "a campaign for term {term} in {current}");
+        assert!(!self.is_leader(), "the leader of {current} campaigns");
         self.role = Role::Candidate(Candidacy {
             votes: BTreeMap::new(),
             transfer,
@@ -237,6 +244,9 @@ impl Raft {
     }
 
     fn become_leader(&mut self) {
+        let (term, vote, logged) = (self.term(), self.hard_state.vote, self.log.last_term());
+        assert_eq!(vote, Some(self.config.id), "the vote of {term}'s leader");
+        assert!(logged <= term, "leads {term} with an entry of {logged}");
         let next = self.next_index();
         let peers = self.history.newest().replicas();
         let peers = peers
@@ -343,6 +353,7 @@ impl Raft {
             // A term has only one leader, so this message is bogus.
             return false;
         }
+        assert!(!self.is_leader(), "the leader follows {from} in its term");
         self.become_follower(self.hard_state.term, Some(from));
         true
     }
@@ -396,6 +407,7 @@ impl Raft {
         };
         let granted = free && self.can_vote && self.log.is_up_to_date(last_index, last_term);
         if granted {
+            assert!(!self.is_leader(), "the leader votes for {from} in its term");
             if self.hard_state.vote.is_none() {
                 self.set_hard_state(self.hard_state.term, Some(from));
             }

@@ -59,6 +59,7 @@ impl Raft {
             let upto = prev_index.min(self.log.last_index());
             let place = self.log.last_not_newer(upto, prev_term);
             let place = place.unwrap_or(self.log.commit()).max(self.log.commit());
+            assert!(place <= prev_index, "hint {place} is beyond {prev_index}");
             let term = self.log.term_at(place).unwrap_or(Term::ZERO);
             let outcome = AppendOutcome::Conflict { index: place, term };
             self.send_in_term(

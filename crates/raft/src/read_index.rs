@@ -83,11 +83,11 @@ impl Raft {
         let asks_all = is_first_of_tick
             || !leader.reads.is_empty()
             || self.log.commit() < self.log.last_index();
-        leader.reads.rounds.push_back(Round {
-            number: self.read_number,
-            index,
-        });
         let number = self.read_number;
+        if let Some(last) = leader.reads.rounds.back().filter(|_| !reused) {
+            assert!(last.number < number, "round {number} after {last:?}");
+        }
+        leader.reads.rounds.push_back(Round { number, index });
         let mut voters: Vec<_> = leader
             .peers
             .keys()
@@ -173,6 +173,8 @@ impl Raft {
                 }
             })
         };
+        let (newest, commit) = (self.read_number, self.log.commit());
+        assert!(answered <= newest, "round {answered} of {newest} answered");
         let mut confirmed = None;
         while let Some(round) = leader.reads.rounds.front() {
             match round.index {
@@ -182,6 +184,7 @@ impl Raft {
             leader.reads.rounds.pop_front();
         }
         if let Some((number, index)) = confirmed {
+            assert!(index <= commit, "read index {index} beyond commit {commit}");
             let quick = leader.peers.iter().filter(|(_, peer)| peer.read >= number);
             leader.reads.quick.clear();
             leader.reads.quick.extend(quick.map(|(id, _)| *id));

@@ -81,7 +81,9 @@ impl Raft {
         let Some(peer) = leader.peers.get_mut(&to) else {
             return;
         };
-        let commit = self.log.commit().min(peer.matched);
+        let (matched, last) = (peer.matched, self.log.last_index());
+        assert!(matched <= last, "{to} matches {matched}, beyond {last}");
+        let commit = self.log.commit().min(matched);
         peer.commit_sent = peer.commit_sent.max(commit);
         let body = Body::Heartbeat {
             commit,
@@ -111,6 +113,7 @@ impl Raft {
         let Some(peer) = leader.peers.get_mut(&to) else {
             return false;
         };
+        assert!(peer.matched < peer.next, "follower {to}: {peer:?}");
         if peer.next > last {
             return false;
         }
@@ -142,13 +145,15 @@ impl Raft {
             false => take_within(peer.backlog.starting_at(peer.next), bytes_max),
         };
         let upto = prev_index + entries.len() as u64;
+        assert!(upto > prev_index, "no entry for {to} after {prev_index}");
+        assert!(upto <= last, "sends {to} entry {upto}, beyond {last}");
         match &mut peer.flow {
             Flow::Probe { sent_at } => *sent_at = Some(now),
             Flow::Replicate(window) => {
                 window.sent(upto, bytes, now);
                 peer.next = upto.next();
             }
-            Flow::Snapshot => {}
+            Flow::Snapshot => unreachable!("entries for {to}, which awaits a snapshot"),
         }
         self.send_append(to, prev_index, entries);
         true
@@ -197,7 +202,8 @@ impl Raft {
     }
 
     pub(crate) fn on_matched(&mut self, from: ReplicaId, prev_index: Index, index: Index) {
-        let base = self.log.base_index();
+        let (base, last) = (self.log.base_index(), self.log.last_index());
+        assert!(index <= last, "{from} matches {index}, beyond {last}");
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -261,6 +267,7 @@ impl Raft {
             }
         };
         peer.next = next.max(peer.matched.next());
+        assert!(peer.next <= prev_index, "{prev_index} refused: {peer:?}");
         peer.flow = Flow::Probe { sent_at: None };
         self.send_appends(from);
     }
