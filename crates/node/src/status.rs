@@ -1,8 +1,10 @@
 //! A node's status as plain data, for INFO, the HTTP interface and the simulator.
+//!
+//! The structs that derive `Serialize` are part of the JSON of `/api/v1/status`, so their field names are
+//! released.
 
-use std::collections::BTreeMap;
-
-use kvorum_base::{GroupId, MoveId, NodeId, ReplicaId};
+use kvorum_base::NodeId;
+use serde::{Deserialize, Serialize};
 
 pub use kvorum_front::RangeNote;
 pub use kvorum_front::status::{Class, CommandStatus, Powers};
@@ -82,14 +84,16 @@ pub struct Sickness {
 }
 
 /// The last known status of another node.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
 pub struct PeerStatus {
-    pub node: NodeId,
-    /// Ticks since the peer's last frame, or since it became known if it has sent none.
-    pub silent_ticks: u64,
+    pub node: u64,
+    /// Milliseconds since the peer's last message or, without one, since this node learned of the peer.
+    pub silent_ms: u64,
     /// The highest level that the peer can apply; `None` if it has sent no frame.
-    pub level_max: Option<u16>,
+    pub level_max: Option<u32>,
     /// The highest start count that the peer has reported.
+    #[serde(default)]
     pub incarnation: u64,
 }
 
@@ -205,18 +209,19 @@ impl Counters {
 }
 
 /// The progress of a slot move, as the source's primary sees it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
 pub struct MoveStatus {
-    pub id: MoveId,
+    pub id: u64,
     /// The group that has the slots.
-    pub from: GroupId,
+    pub from: u64,
     /// The group that gets the slots.
-    pub to: GroupId,
+    pub to: u64,
     pub slots: u32,
     /// The number of the current stream of the slots' data; each new primary begins one.
     pub attempt: u32,
-    /// True if the source has stopped serving the slots for the last pass.
-    pub is_sealed: bool,
+    /// `sending` or `sealed`.
+    pub phase: String,
     /// Bytes sent in this stream.
     pub sent_bytes: u64,
     /// Logical bytes of the slots as they are now.
@@ -225,23 +230,44 @@ pub struct MoveStatus {
     pub since_ms: u64,
 }
 
+impl MoveStatus {
+    /// Returns the mean bytes per second since the stream began.
+    #[must_use]
+    pub fn rate(&self) -> u64 {
+        self.sent_bytes * 1000 / self.since_ms.max(1)
+    }
+
+    /// Seconds until all data is sent once at the mean rate; `None` while that rate is 0.
+    #[must_use]
+    pub fn left_s(&self) -> Option<u64> {
+        let left = self.bytes.saturating_sub(self.sent_bytes);
+        left.checked_div(self.rate())
+    }
+}
+
 /// The status of one replica.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GroupStatus {
-    pub group: GroupId,
-    pub replica: ReplicaId,
+    pub group: u64,
+    pub replica: u64,
     /// The Raft role: leader, follower, candidate, learner, or waiting for a snapshot.
-    pub role: &'static str,
-    /// True while the replica loads its state from its own disk.
-    pub is_loading: bool,
-    /// The index of the entry before which apply is paused, if it is.
-    pub paused_at: Option<u64>,
+    pub role: String,
+    /// True if the replica acts as the primary. Not in the JSON, so always false in a parsed status.
+    #[serde(skip)]
     pub leading: bool,
+    /// Whether the node still loads this replica's state from its disk.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub loading: bool,
+    /// The index of the entry before which apply is paused, if it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_at: Option<u64>,
     /// The node of the leader, as far as known.
-    pub primary: Option<NodeId>,
+    pub primary: Option<u64>,
     /// The slots that the group serves, as the first and last slot of each range.
     pub slots: Vec<(u16, u16)>,
     /// The group's level: the version of the rules by which it applies entries.
+    #[serde(default = "level_first")]
     pub level: u32,
     pub term: u64,
     pub commit: u64,
@@ -251,21 +277,17 @@ pub struct GroupStatus {
     /// The term of the last entry of the log.
     pub last_term: u64,
     /// The nodes of the group's voters, according to this replica's log.
-    pub voters: Vec<NodeId>,
-    /// True if the group was ever forced to continue with one replica, after losing its quorum.
-    pub is_recovered: bool,
+    pub voters: Vec<u64>,
+    /// Whether the group was ever recovered from one replica after losing its majority.
+    pub recovered: bool,
     /// The number of keys, including expired keys that are not removed yet.
     pub keys: u64,
-    /// The number of keys in each non-empty database other than 0.
-    pub other_databases: Vec<(u8, u64)>,
     /// Keys with a time to live.
     pub expiring_keys: u64,
     /// Bytes of keys and values.
     pub logical_bytes: u64,
-    /// The bytes that the replica's data counts against the memory limit.
-    pub memory_bytes: u64,
-    /// The key lookups of reads: hits and misses.
-    pub lookups: (u64, u64),
+    /// The bytes that count against the memory limit. Nodes before 0.4.0 count `logical_bytes`.
+    pub memory_bytes: Option<u64>,
     /// Sessions that have a record here.
     pub sessions: u64,
     /// Reads that wait for their ReadIndex round, or for entries to be applied.
@@ -273,43 +295,58 @@ pub struct GroupStatus {
     /// Requests that wait for the keys of other shards, or for lent ones.
     pub waiting_requests: u64,
     /// For each borrowing shard, the number of open loans of this shard's keys.
-    pub lent: BTreeMap<GroupId, u64>,
+    pub lent: Vec<(u64, u64)>,
     /// The borrowing shards in `lent` that have no reachable primary, so the lent keys stay locked.
-    pub stuck_at: Vec<GroupId>,
+    pub stuck_at: Vec<u64>,
     /// For each lending shard, the number of loans from it whose return it has not yet confirmed.
-    pub borrowed: BTreeMap<GroupId, u64>,
+    pub borrowed: Vec<(u64, u64)>,
     /// Bytes of writes that are not in the log yet.
     pub unproposed_bytes: u64,
     /// At a leader, the bytes of uncommitted entries.
     pub uncommitted_bytes: u64,
     /// Bytes of log that were written since the last snapshot: what a restart reads.
     pub log_bytes: u64,
-    /// The hash of the whole state; 0 while an entry is applied in parts.
-    pub state_hash: u64,
-    /// The logged clock, in Unix milliseconds.
-    pub clock_ms: u64,
     pub snapshot_running: bool,
+    /// The hash of the whole state, in hexadecimal digits.
+    pub state_hash: String,
     /// The last entry that the newest durable snapshot covers.
     pub snapshot_index: u64,
     /// At a leader, the progress of each follower.
     pub followers: Vec<FollowerStatus>,
 }
 
+impl GroupStatus {
+    /// Returns the bytes that count against the node's memory limit.
+    #[must_use]
+    pub fn counted_bytes(&self) -> u64 {
+        self.memory_bytes.unwrap_or(self.logical_bytes)
+    }
+
+    /// Returns the progress of this primary's follower on `node`.
+    #[must_use]
+    pub fn follower(&self, node: u64) -> Option<&FollowerStatus> {
+        self.followers.iter().find(|follower| follower.node == node)
+    }
+}
+
 /// What a leader knows of a follower.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
 pub struct FollowerStatus {
-    pub replica: ReplicaId,
-    pub node: NodeId,
+    pub replica: u64,
+    pub node: u64,
     /// The last entry known to be on the follower's disk: Raft's match index.
     pub matched: u64,
-    /// Ticks since the follower's last message.
-    pub silent_ticks: u64,
+    /// Milliseconds since the primary last received a message from this follower.
+    pub silent_ms: u64,
     /// Set while the follower lacks its state, or entries that were committed over a second ago.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<CatchUpStatus>,
 }
 
 /// The progress of a follower that is behind, as its leader sees it.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
 pub struct CatchUpStatus {
     /// Whether the follower needs a copy of the whole shard, and not only entries.
     pub needs_snapshot: bool,
@@ -325,4 +362,9 @@ pub struct CatchUpStatus {
     pub left_ms: Option<u64>,
     /// Whether the shard's writers are slowed so that this follower gains on them.
     pub slows_writers: bool,
+}
+
+/// The level of a replica whose binary is too old to report one.
+fn level_first() -> u32 {
+    kvorum_kv::LEVEL_FIRST
 }

@@ -3,7 +3,7 @@
 use kvorum_base::words::counted;
 use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::health::SILENT_MS;
-use kvorum_server::control::status::catch_up::progress;
+use kvorum_server::control::status::catch_up::{describe, progress};
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
 pub(super) use kvorum_transfer::units::{amount, time};
 
@@ -48,7 +48,8 @@ fn transfers(survey: &Survey, primary: &GroupStatus) -> impl Iterator<Item = Str
     let catch_ups = running.filter_map(|follower| {
         Some(format!(
             "the replica on node {} {}",
-            follower.node, follower.catch_up?
+            follower.node,
+            describe(follower.catch_up?)
         ))
     });
     let moves = survey

@@ -394,11 +394,11 @@ impl Peers {
     }
 
     /// Returns the last known status of each peer.
-    pub(crate) fn status(&self, now_tick: u64) -> Vec<PeerStatus> {
+    pub(crate) fn status(&self, now_tick: u64, tick_ms: u64) -> Vec<PeerStatus> {
         let peers = self.peers.iter().map(|(node, peer)| PeerStatus {
-            node: *node,
-            silent_ticks: self.silent_ticks(*node, now_tick),
-            level_max: peer.level,
+            node: node.get(),
+            silent_ms: self.silent_ticks(*node, now_tick) * tick_ms,
+            level_max: peer.level.map(u32::from),
             incarnation: peer.incarnation,
         });
         peers.collect()

@@ -1,6 +1,6 @@
 //! Reports the condition of this node: its status to the operator, and its health to the front end.
 
-use kvorum_base::NodeId;
+use kvorum_base::{GroupId, NodeId};
 use kvorum_cluster::MANAGER;
 use kvorum_front::{Front, Health, Observation, address};
 
@@ -26,9 +26,9 @@ impl Store {
         counters.heartbeats_sent = peers.heartbeats_sent;
         let log = &self.shared.log;
         let status_of = |group: &Replica| {
-            let status = group.status();
-            let homes = status.lent.keys().copied();
-            let stuck = homes.filter(|home| !self.env.hears_primary_of(*home, peers));
+            let status = group.status(config.tick_ms);
+            let homes = status.lent.iter().map(|(home, _)| *home);
+            let stuck = homes.filter(|home| !self.env.hears_primary_of(GroupId(*home), peers));
             GroupStatus {
                 log_bytes: log.bytes_since_snapshot(group.id),
                 stuck_at: stuck.collect(),
@@ -62,7 +62,7 @@ impl Store {
             level_max: config.level_max,
             holds_upgrade: peers.holds_upgrade(),
             load: self.load.clone(),
-            peers: peers.status(self.env.now_tick),
+            peers: peers.status(self.env.now_tick, config.tick_ms),
             counters,
             moves: (self.groups.leaders())
                 .flat_map(|group| group.moves.status(&group.executor, &self.env))

@@ -8,6 +8,9 @@ use crate::host::{Bench, GROUP};
 
 pub(crate) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
+/// The hash of a state while an entry is applied in parts.
+pub(crate) const NO_HASH: &str = "0000000000000000";
+
 pub(crate) fn group(bench: &Bench, id: NodeId) -> GroupStatus {
     bench.node(id).status().groups.remove(0)
 }
@@ -48,9 +51,9 @@ fn come_together(bench: &mut Bench) {
         bench.tick(1);
         let groups = NODES.map(|id| group(bench, id));
         if groups.iter().all(|group| group.applied == groups[0].last) {
-            assert!(groups[0].state_hash != 0);
+            assert!(groups[0].state_hash != NO_HASH);
             let hashes = groups.map(|group| group.state_hash);
-            assert_eq!(hashes, [hashes[0]; 3]);
+            assert_eq!(hashes.each_ref(), [&hashes[0]; 3]);
             return;
         }
     }
@@ -115,7 +118,9 @@ fn an_entry_is_applied_in_parts() {
     bench.tick(15);
     let is_between = |bench: &Bench, id: NodeId| {
         let group = group(bench, id);
-        group.applied < group.commit && group.state_hash == 0 && bench.node(id).is_within_entry()
+        group.applied < group.commit
+            && group.state_hash == NO_HASH
+            && bench.node(id).is_within_entry()
     };
     assert!(is_between(&bench, primary) && is_between(&bench, follower));
     for id in [primary, follower] {

@@ -1,6 +1,7 @@
 //! A node's Prometheus metrics: the same facts as `/api/v1/status`, with Prometheus's units and naming.
 
-use crate::control::status::catch_up::CatchUp;
+use kvorum_node::status::CatchUpStatus;
+
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
 use crate::metrics::{Figure, Kind, Page};
 
@@ -306,7 +307,7 @@ const OF_MOVES: &[Figure<MoveStatus>] = &[
 struct Replica {
     lag_entries: u64,
     silent_ms: u64,
-    catch_up: Option<CatchUp>,
+    catch_up: Option<CatchUpStatus>,
 }
 
 const OF_REPLICAS: &[Figure<Replica>] = &[
@@ -322,7 +323,7 @@ const OF_REPLICAS: &[Figure<Replica>] = &[
     ),
 ];
 
-const OF_CATCH_UPS: &[Figure<CatchUp>] = &[
+const OF_CATCH_UPS: &[Figure<CatchUpStatus>] = &[
     (
         "kvorum_catch_up_seconds",
         "For how long a replica has been behind.",

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_node::status::CatchUpStatus;
+
 use super::*;
 use crate::control::standby::Role;
-use crate::control::status::catch_up::CatchUp;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
 use crate::router::http::Shared;
 
@@ -74,10 +75,10 @@ fn node() -> NodeStatus {
                 node: 2,
                 matched: 7,
                 silent_ms: 30,
-                catch_up: Some(CatchUp {
+                catch_up: Some(CatchUpStatus {
                     done_bytes: 800,
                     left_ms: Some(1500),
-                    ..CatchUp::default()
+                    ..CatchUpStatus::default()
                 }),
                 ..FollowerStatus::default()
             }],

@@ -66,8 +66,7 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
         let mut pairs = hosts
             .iter()
             .flat_map(|one| hosts.iter().map(move |other| (one, other)));
-        let Some((first, second)) = pairs.find(|(one, other)| are_connected(cluster, one, other))
-        else {
+        let Some((first, second)) = pairs.find(|(one, other)| are_connected(one, other)) else {
             return;
         };
         let kind = &KINDS[prng.index(KINDS.len())];
@@ -83,7 +82,7 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
         {
             Ok(()) => cluster.hit(Mark::MessagesBehindSubscriptions),
             // A node may still be ending, or be removed meanwhile.
-            Err(_) if cut_ms == 0 && !are_connected(cluster, first, second) => return,
+            Err(_) if cut_ms == 0 && !are_connected(first, second) => return,
             Err(text) => {
                 let (subscriber, publisher) = (node_id(first.index()), node_id(second.index()));
                 let text = format!(
@@ -97,18 +96,17 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
 }
 
 /// Whether two nodes are in service, and hear each other.
-fn are_connected(cluster: &Cluster, one: &Host, other: &Host) -> bool {
+fn are_connected(one: &Host, other: &Host) -> bool {
     let hears = |host: &Host, peer: &Host| {
         let is_heard = |node: &Node| {
             let status = node.status();
             let known = status
                 .peers
                 .iter()
-                .find(|known| known.node == node_id(peer.index()));
-            let silent_ms = known.map(|known| known.silent_ticks * cluster.options.tick_ms);
+                .find(|known| known.node == node_id(peer.index()).get());
             status.lost.is_none()
                 && !status.stopping
-                && silent_ms.is_some_and(|silent_ms| silent_ms < 600)
+                && known.is_some_and(|known| known.silent_ms < 600)
         };
         host.with_node(is_heard) == Some(true)
     };

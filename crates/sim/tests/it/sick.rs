@@ -234,7 +234,7 @@ fn a_full_disk_holds_moves_up_only_until_its_node_is_dead() {
         let keys_at_target = || {
             let status = ring.host(1).with_node(|node| node.status());
             let mut groups = status.expect("it runs").groups.into_iter();
-            groups.find(|group| group.group == GroupId(2)).unwrap().keys
+            groups.find(|group| group.group == 2).unwrap().keys
         };
         assert_eq!(ring.connect(1).say("SET b 1").await, "OK");
         ring.host(3).set_disk_full(true);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_base::NodeId;
 use kvorum_front::{PortMode, Process, human, info_lines};
 use kvorum_resp::Replies;
 
@@ -22,7 +23,11 @@ impl Store {
     ) {
         let (config, counters) = (&self.env.config, &self.shared.out.counters);
         let snapshot = &self.last_snapshot;
-        let groups = || self.groups.shards().map(Replica::status);
+        let groups = || {
+            self.groups
+                .shards()
+                .map(|group| group.status(config.tick_ms))
+        };
         let lookups = || self.groups.summaries().map(|state| state.lookups());
         let (dataset, resident) = (self.groups.memory_bytes(config), process.memory_bytes);
         match section {
@@ -61,10 +66,7 @@ impl Store {
                 "keyspace_misses": lookups().map(|(_, misses)| misses).sum::<u64>(),
             ),
             "Replication" => replication(&self.groups, mode, config, text),
-            "Keyspace" => keyspace(
-                &groups().filter(|group| group.leading).collect::<Vec<_>>(),
-                text,
-            ),
+            "Keyspace" => keyspace(&self.groups, text),
             "Raft" => {
                 info_lines!(text, "node_id": config.node, "groups": self.groups.shards().count());
                 for (id, line) in groups().map(|group| (group.group, group_line(&group))) {
@@ -93,9 +95,12 @@ fn led<'a>(
     groups: &Replicas,
     config: &'a Config,
 ) -> Option<(u64, Vec<(&'a Member, FollowerStatus)>)> {
-    let group = groups.shards().find(|group| group.leading())?.status();
+    let group = groups
+        .shards()
+        .find(|group| group.leading())?
+        .status(config.tick_ms);
     let with_member =
-        |follower: FollowerStatus| Some((config.members.get(&follower.node)?, follower));
+        |follower: FollowerStatus| Some((config.members.get(&NodeId(follower.node))?, follower));
     let followers = group.followers.into_iter().filter_map(with_member);
     Some((group.applied, followers.collect()))
 }
@@ -117,16 +122,17 @@ fn replication(groups: &Replicas, mode: PortMode, config: &Config, text: &mut St
         );
     }
     let (_, followers) = led(groups, config).unwrap_or_default();
+    let applied = (groups.shards()).map(|group| group.status(config.tick_ms).applied);
     info_lines!(text,
         "role": "master",
         "connected_slaves": followers.len(),
         "repl_backlog_active": u8::from(groups.shards().any(Replica::leading)),
         "repl_backlog_size": LOG_CACHE_BYTES,
-        "master_repl_offset": groups.shards().map(|group| group.status().applied).fold(0, u64::max),
+        "master_repl_offset": applied.fold(0, u64::max),
     );
     for (number, (Member { host, port, .. }, follower)) in followers.iter().enumerate() {
         let offset = follower.matched;
-        let lag = follower.silent_ticks * config.tick_ms / 1000;
+        let lag = follower.silent_ms / 1000;
         let line = format!("ip={host},port={port},state=online,offset={offset},lag={lag}");
         info_lines!(text, "slave{number}": line);
     }
@@ -155,17 +161,19 @@ pub(super) fn role(groups: &Replicas, mode: PortMode, config: &Config, replies: 
     }
 }
 
-fn keyspace(led: &[GroupStatus], text: &mut String) {
+fn keyspace(groups: &Replicas, text: &mut String) {
+    let led = groups.shards().filter(|group| group.leading());
+    let led = Vec::from_iter(led.filter_map(Replica::summary));
     let mut databases = BTreeMap::<u8, u64>::new();
-    for (database, keys) in led.iter().flat_map(|group| &group.other_databases) {
-        *databases.entry(*database).or_default() += keys;
+    for (database, keys) in led.iter().flat_map(|state| state.other_databases()) {
+        *databases.entry(database).or_default() += keys;
     }
-    let all: u64 = led.iter().map(|group| group.keys).sum();
+    let all: u64 = led.iter().map(|state| state.len()).sum();
     databases.insert(0, all.saturating_sub(databases.values().sum()));
     for (database, keys) in databases.into_iter().filter(|(_, keys)| *keys > 0) {
         // Keys with a TTL are not counted per database, so all are reported under db0.
         let counted = led.iter().filter(|_| database == 0);
-        let expires: u64 = counted.map(|group| group.expiring_keys).sum();
+        let expires: u64 = counted.map(|state| state.expiring_len()).sum();
         info_lines!(text, "db{database}": format!("keys={keys},expires={expires},avg_ttl=0"));
     }
 }

@@ -77,14 +77,16 @@ impl Bench {
     fn catch_up_of(&self, id: NodeId) -> Option<CatchUpStatus> {
         let status = self.status_of(self.leader());
         let mut followers = status.groups[0].followers.iter();
-        followers.find(|follower| follower.node == id)?.catch_up
+        followers
+            .find(|follower| follower.node == id.get())?
+            .catch_up
     }
 
     /// Waits until all states are equal, and returns how many snapshots a node has installed.
     fn installs_until_equal(&mut self, id: NodeId) -> u64 {
         self.tick(400);
-        let hashes = NODES.map(|id| self.status_of(id).groups[0].state_hash);
-        assert_eq!(hashes, [hashes[0]; 3], "{}", self.trace);
+        let hashes = NODES.map(|id| self.status_of(id).groups.remove(0).state_hash);
+        assert_eq!(hashes.each_ref(), [&hashes[0]; 3], "{}", self.trace);
         assert_eq!(self.catch_up_of(id), None);
         self.status_of(id).counters.snapshots_installed
     }
@@ -199,10 +201,10 @@ fn a_state_that_made_room_for_a_snapshot_is_loaded_again_when_that_breaks_off() 
     others.clone().for_each(|id| bench.stop(id, true));
     bench.tick(2);
     let group = &bench.status_of(receiver).groups[0];
-    assert_eq!((group.is_loading, group.keys), (true, 0));
+    assert_eq!((group.loading, group.keys), (true, 0));
     bench.tick(600);
     let group = &bench.status_of(receiver).groups[0];
-    assert_eq!((group.is_loading, group.keys), (false, before));
+    assert_eq!((group.loading, group.keys), (false, before));
     assert!(bench.hosts[&receiver].disk.arriving.is_empty());
     others.for_each(|id| bench.start(id));
     assert_eq!(bench.installs_until_equal(receiver), 1);

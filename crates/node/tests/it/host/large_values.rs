@@ -64,8 +64,8 @@ fn begin_write(bench: &mut Bench, parts: u64) {
 fn assert_one_state_with_the_value(bench: &mut Bench) {
     bench.tick(300);
     assert!(ask(bench, &["HGET", "h", "f"]) == format!("${VALUE_BYTES} {}", value()));
-    let hashes = NODES.map(|id| bench.node(id).status().groups[0].state_hash);
-    assert_eq!(hashes, [hashes[0]; 3]);
+    let hashes = NODES.map(|id| bench.node(id).status().groups.remove(0).state_hash);
+    assert_eq!(hashes.each_ref(), [&hashes[0]; 3]);
 }
 
 #[test]

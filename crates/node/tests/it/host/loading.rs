@@ -7,6 +7,7 @@ use kvorum_node::status::GroupStatus;
 use kvorum_node::{Control, Event};
 
 use super::{Bench, GROUP, config, read_snapshots};
+use crate::budget::NO_HASH;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const PREFERRED: NodeId = NODES[0];
@@ -64,8 +65,8 @@ fn finish_loading(bench: &mut Bench, id: NodeId) {
 
 fn assert_one_state(bench: &Bench) {
     let hashes = NODES.map(|id| group(bench, id).state_hash);
-    assert_ne!(hashes[0], 0);
-    assert_eq!(hashes, [hashes[0]; 3]);
+    assert_ne!(hashes[0], NO_HASH);
+    assert_eq!(hashes.each_ref(), [&hashes[0]; 3]);
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn the_preferred_replica_serves_while_the_others_load() {
     // Sooner than any election timeout.
     bench.tick(20);
     assert_eq!(
-        NODES.map(|id| group(bench, id).is_loading),
+        NODES.map(|id| group(bench, id).loading),
         [false, true, true]
     );
     assert_eq!(ask(bench, PREFERRED, "APPEND large w"), ":4001");
@@ -100,7 +101,7 @@ fn a_loading_replica_passes_on_the_log_that_the_preferred_one_lacks() {
     restart(bench, &NODES);
     bench.tick(130);
     assert_eq!(
-        NODES.map(|id| group(bench, id).is_loading),
+        NODES.map(|id| group(bench, id).loading),
         [false, true, true]
     );
     assert_eq!(ask(bench, PREFERRED, "GET missed"), "$1 1");

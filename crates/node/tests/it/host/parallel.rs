@@ -1,7 +1,7 @@
 //! Commands that other threads apply, and what clients can do meanwhile.
 
 use super::*;
-use crate::budget::{NODES, group, primary};
+use crate::budget::{NO_HASH, NODES, group, primary};
 
 impl Bench {
     /// Three nodes at the newest level, and their primary. Any command is worth a parallel step.
@@ -69,7 +69,7 @@ fn a_pipeline_shares_one_entry_and_one_step_while_the_state_is_away() {
         bench.end_steps();
     }
     let hashes = NODES.map(|id| group(&bench, id).state_hash);
-    assert!(hashes[0] != 0 && hashes == [hashes[0]; 3]);
+    assert!(hashes[0] != NO_HASH && hashes.each_ref() == [&hashes[0]; 3]);
 }
 
 #[test]

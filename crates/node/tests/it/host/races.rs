@@ -227,7 +227,11 @@ fn primaries_that_disagree_on_the_coldest_keys_still_evict() {
         bench.exchange("c", NODES[0], "SETRANGE {a}large 17000 x");
         read_for_two_seconds(&mut bench);
         let groups = bench.status_of(NODES[0]).groups;
-        groups.iter().map(|group| group.memory_bytes).sum::<u64>() <= 100_000
+        groups
+            .iter()
+            .filter_map(|group| group.memory_bytes)
+            .sum::<u64>()
+            <= 100_000
     });
     assert_eq!(keeps_limit, [true, false]);
 }

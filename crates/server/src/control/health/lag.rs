@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use kvorum_base::words::counted;
+use kvorum_node::status::CatchUpStatus;
 
 use super::service::leader;
 use super::{Facts, Fault, Kind, group_name};
-use crate::control::status::catch_up::CatchUp;
+use crate::control::status::catch_up::describe;
 use crate::control::status::{GroupStatus, NodeStatus};
 
 /// A voter is behind if it needs longer than this to reach the applied index of its primary (a milestone).
@@ -88,7 +89,7 @@ impl Facts<'_> {
         let cases = self.followers().filter_map(|(node, replica, primary)| {
             let sync = Duration::from_millis(self.status(node)?.sync_outstanding_ms);
             let how = match overdue_catch_up(primary, node) {
-                Some(catch_up) => catch_up.to_string(),
+                Some(catch_up) => describe(catch_up),
                 // A follower may apply entries before its own disk has them.
                 None if sync >= LAG_MAX && primary.follower(node)?.matched < primary.commit => {
                     format!("has waited {} s for its disk", sync.as_secs())
@@ -135,7 +136,7 @@ impl Facts<'_> {
 }
 
 /// Returns the catch-up of the replica on a node, if it amounts to a fault.
-fn overdue_catch_up(primary: &GroupStatus, node: u64) -> Option<CatchUp> {
+fn overdue_catch_up(primary: &GroupStatus, node: u64) -> Option<CatchUpStatus> {
     primary
         .follower(node)?
         .catch_up

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use kvorum_node::status::CatchUpStatus;
 use serde_json::json;
 
 use super::tests::process;
 use super::*;
 use crate::control::cluster::{NodeInfo, ShardInfo};
-use crate::control::status::catch_up::CatchUp;
 use crate::control::status::{FollowerStatus, GroupStatus};
 
 /// A cluster in which node 1 leads the shard manager and the only shard.
@@ -129,7 +129,7 @@ fn a_catch_up_is_a_fault_if_it_lasts_or_a_voter_lacks_its_state() {
             .shard(1)
             .voters
             .retain(|node| is_voter || *node != 3);
-        cluster.third().catch_up = Some(CatchUp {
+        cluster.third().catch_up = Some(CatchUpStatus {
             needs_snapshot,
             behind_ms,
             left_ms,
@@ -184,7 +184,7 @@ fn a_node_can_stop_only_if_a_majority_of_every_group_stays_up_to_date() {
     check("3 entries behind", |now| now.third().matched = 97);
     check("not heard", |now| now.third().silent_ms = 1000);
     check("catches up", |now| {
-        now.third().catch_up = Some(CatchUp::default());
+        now.third().catch_up = Some(CatchUpStatus::default());
     });
 }
 

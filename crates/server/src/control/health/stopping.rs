@@ -8,6 +8,7 @@ use kvorum_base::words::counted;
 use super::service::leader;
 use super::{Facts, SILENT_MS, group_name, named};
 use crate::control::status::GroupStatus;
+use crate::control::status::catch_up::describe;
 
 impl Facts<'_> {
     /// Returns a reason for each group that forbids stopping `nodes`. `earlier` holds the previous poll's
@@ -85,7 +86,7 @@ impl Facts<'_> {
             return Err(flaw.to_owned());
         }
         if let Some(catch_up) = follower.and_then(|follower| follower.catch_up) {
-            return Err(catch_up.to_string());
+            return Err(describe(catch_up));
         }
         // A primary commits without its own disk, so no index shows that this disk hangs.
         if status.sync_outstanding_ms >= SILENT_MS {

@@ -10,13 +10,13 @@ use kvorum_cluster::{
     Action, Cause, Command, HotSlot, NodeLoad, Reason, ReportedState, ShardLoad, ShardRef,
     SlotRuns, State, Step, Verdict, Work, next_commands,
 };
+use kvorum_node::status::CatchUpStatus;
 use serde::Serialize;
 
 use super::benchmarks;
 use crate::config::Advertised;
 use crate::control::data::balance::Balance;
 use crate::control::overview::{Heard, Sources, traffic};
-use crate::control::status::catch_up::CatchUp;
 use crate::control::status::load::LoadStatus;
 use crate::control::status::routing::Routing;
 use crate::control::status::statistics::Statistics;
@@ -96,7 +96,7 @@ fn replica(group: u64, node: u64) -> GroupStatus {
         node,
         matched: if node == 3 { 4100 } else { 5230 },
         silent_ms: if node == 3 { 2300 } else { 40 },
-        catch_up: (group == 3 && node == 2).then_some(CatchUp {
+        catch_up: (group == 3 && node == 2).then_some(CatchUpStatus {
             needs_snapshot: false,
             behind_ms: 1500,
             done_bytes: 20_000_000,

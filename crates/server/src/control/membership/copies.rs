@@ -140,9 +140,8 @@ pub(crate) fn check_not_stale(
     let groups = others().flat_map(|other| other.groups.iter().chain(&other.manager));
     let lacks_entries = groups.flat_map(|group| &group.followers).any(|follower| {
         let mut replicas = own.groups.iter().chain(&own.manager);
-        replicas.any(|replica| {
-            replica.replica.get() == follower.replica && replica.last < follower.matched
-        })
+        replicas
+            .any(|replica| replica.replica == follower.replica && replica.last < follower.matched)
     });
     let has_log = own.lost.is_none() || own.manager.is_some() || !own.groups.is_empty();
     match has_log && (lacks_start || lacks_entries) {

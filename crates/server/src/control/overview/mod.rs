@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::GroupId;
 use kvorum_cluster::{self as cluster, MANAGER, MoveId, State};
+use kvorum_node::status::CatchUpStatus;
 use kvorum_resp::Reason;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +23,6 @@ use super::status::{GroupStatus, MoveStatus, NodeStatus, ProcessStatus, last_hea
 use crate::control::cluster::together::TogetherInfo;
 use crate::control::journal::Journal;
 use crate::control::standby::Standby;
-use crate::control::status::catch_up::CatchUp;
 use crate::control::status::ranges::RangeInfo;
 use crate::router::http::RouterReport;
 
@@ -185,7 +185,7 @@ pub struct ReplicaView {
     pub silent_ms: Option<u64>,
     /// Its progress, while it is behind and its node answers.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub catch_up: Option<CatchUp>,
+    pub catch_up: Option<CatchUpStatus>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -20,12 +20,13 @@ use crate::control::journal::Journal;
 use crate::control::standby::Standby;
 use crate::identity::level_first;
 use crate::sockets::TICK;
-use catch_up::CatchUp;
 use load::LoadStatus;
 use ranges::RangeInfo;
 use recent::RecentLoad;
 use routing::Routing;
 use statistics::{Spread, Statistics};
+
+pub use kvorum_node::status::{FollowerStatus, GroupStatus, MoveStatus, PeerStatus};
 
 /// Why a node without a replica of any shard is not ready. It is no fault.
 const HOLDS_NO_DATA: &str = "this node holds no data: it is drained or has just joined";
@@ -140,20 +141,6 @@ pub struct NodeStatus {
     pub counters: BTreeMap<String, u64>,
 }
 
-/// One node's view of another.
-#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PeerStatus {
-    pub node: u64,
-    /// Milliseconds since the peer's last message or, without one, since this node learned of the peer.
-    pub silent_ms: u64,
-    /// The highest level (feature version) of the peer's binary; `None` if it has sent nothing yet.
-    pub level_max: Option<u32>,
-    /// The number of times that the peer has started, as far as this node knows.
-    #[serde(default)]
-    pub incarnation: u64,
-}
-
 /// Returns the most recent contact that any of `processes` had with `node`.
 ///
 /// A process that started after the node fell silent knows only a part of the silence. So it counts only if
@@ -215,153 +202,9 @@ pub struct ProcessUsage {
     pub cores: u64,
 }
 
-/// A move of slots, as the sending node sees it.
-#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default)]
-pub struct MoveStatus {
-    pub id: u64,
-    /// The source shard.
-    pub from: u64,
-    /// The target shard.
-    pub to: u64,
-    /// The number of slots.
-    pub slots: u32,
-    /// The number of the attempt: each new primary restarts the stream.
-    pub attempt: u32,
-    /// `sending` or `sealed`.
-    pub phase: String,
-    /// Bytes sent in this stream.
-    pub sent_bytes: u64,
-    /// The current size of the slots' data.
-    pub bytes: u64,
-    /// How long this stream has been sending, in milliseconds.
-    pub since_ms: u64,
-}
-
-impl From<&kvorum_node::status::MoveStatus> for MoveStatus {
-    fn from(moving: &kvorum_node::status::MoveStatus) -> Self {
-        Self {
-            id: moving.id.get(),
-            from: moving.from.get(),
-            to: moving.to.get(),
-            slots: moving.slots,
-            attempt: moving.attempt,
-            phase: if moving.is_sealed {
-                "sealed"
-            } else {
-                "sending"
-            }
-            .to_owned(),
-            sent_bytes: moving.sent_bytes,
-            bytes: moving.bytes,
-            since_ms: moving.since_ms,
-        }
-    }
-}
-
-impl MoveStatus {
-    /// Returns the mean bytes per second since the stream began.
-    #[must_use]
-    pub fn rate(&self) -> u64 {
-        self.sent_bytes * 1000 / self.since_ms.max(1)
-    }
-
-    /// Seconds until all data is sent once at the mean rate; `None` while that rate is 0.
-    #[must_use]
-    pub fn left_s(&self) -> Option<u64> {
-        let left = self.bytes.saturating_sub(self.sent_bytes);
-        left.checked_div(self.rate())
-    }
-}
-
-#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default)]
-pub struct GroupStatus {
-    pub group: u64,
-    pub replica: u64,
-    pub role: String,
-    /// Whether the node still loads this replica's state from its disk.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub loading: bool,
-    /// The index of the entry before which the replica is paused, since a command in it crashes nodes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub paused_at: Option<u64>,
-    /// The node of the primary, as far as known here.
-    pub primary: Option<u64>,
-    /// The slots that it serves: first and last of each run.
-    pub slots: Vec<(u16, u16)>,
-    /// The level (feature version) by which the replica applies entries.
-    #[serde(default = "level_first")]
-    pub level: u32,
-    pub term: u64,
-    pub commit: u64,
-    pub applied: u64,
-    /// The last index of the log.
-    pub last: u64,
-    pub last_term: u64,
-    /// The nodes of its voters, as its log has them.
-    pub voters: Vec<u64>,
-    /// Whether the group was ever recovered from one replica after losing its majority.
-    pub recovered: bool,
-    pub keys: u64,
-    /// Keys with a time to live.
-    pub expiring_keys: u64,
-    /// Bytes of keys and values.
-    pub logical_bytes: u64,
-    /// The bytes that count against the memory limit. Nodes before 0.4.0 count `logical_bytes`.
-    pub memory_bytes: Option<u64>,
-    /// Sessions that have a record here.
-    pub sessions: u64,
-    /// Reads that wait for a majority.
-    pub waiting_reads: u64,
-    /// Requests that wait for the keys of other shards, or for lent ones.
-    pub waiting_requests: u64,
-    /// The shards that have borrowed keys from this shard, each with the number of loans.
-    pub lent: Vec<(u64, u64)>,
-    /// The shards in `lent` whose primary is silent, so that the lent keys stay locked.
-    pub stuck_at: Vec<u64>,
-    /// The shards from which this shard has borrowed keys, each with the number of loans.
-    pub borrowed: Vec<(u64, u64)>,
-    /// Bytes of writes that are not in the log yet.
-    pub unproposed_bytes: u64,
-    /// Bytes of entries that are not committed, if it leads.
-    pub uncommitted_bytes: u64,
-    /// Bytes of log since the last snapshot.
-    pub log_bytes: u64,
-    /// Whether a snapshot is being written.
-    pub snapshot_running: bool,
-    /// The hash of the whole state, in hexadecimal digits.
-    pub state_hash: String,
-    /// The last entry that the newest durable snapshot covers.
-    pub snapshot_index: u64,
-    /// The other replicas, if this one leads.
-    pub followers: Vec<FollowerStatus>,
-}
-
-/// A follower's progress, as its primary sees it.
-#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default)]
-pub struct FollowerStatus {
-    pub replica: u64,
-    pub node: u64,
-    /// The last entry known to be on its disk.
-    pub matched: u64,
-    /// Milliseconds since the primary last received a message from this follower.
-    pub silent_ms: u64,
-    /// Its progress, while it is behind.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub catch_up: Option<CatchUp>,
-}
-
 impl From<&Status> for NodeStatus {
     fn from(status: &Status) -> Self {
         let tick_ms = TICK.as_millis() as u64;
-        let peers = status.peers.iter().map(|peer| PeerStatus {
-            node: peer.node.get(),
-            silent_ms: peer.silent_ticks * tick_ms,
-            level_max: peer.level_max.map(u32::from),
-            incarnation: peer.incarnation,
-        });
         Self {
             node: status.node.get(),
             incarnation: status.incarnation,
@@ -407,10 +250,10 @@ impl From<&Status> for NodeStatus {
             last_snapshot_ms: status.last_snapshot_ms,
             level_max: status.level_max.into(),
             holds_upgrade: status.holds_upgrade,
-            peers: peers.collect(),
-            moves: status.moves.iter().map(MoveStatus::from).collect(),
-            manager: status.manager.as_ref().map(GroupStatus::from),
-            groups: status.groups.iter().map(GroupStatus::from).collect(),
+            peers: status.peers.clone(),
+            moves: status.moves.clone(),
+            manager: status.manager.clone(),
+            groups: status.groups.clone(),
             ranges: status.ranges.iter().map(RangeInfo::from).collect(),
             counters: counters(&status.counters),
             // `Vitals::add_to` fills in the other fields.
@@ -473,67 +316,6 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
     .into_iter()
     .map(|(name, value)| (name.to_owned(), value))
     .collect()
-}
-
-impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
-    fn from(group: &kvorum_node::status::GroupStatus) -> Self {
-        let loans = |(other, count): (&kvorum_base::GroupId, &u64)| (other.get(), *count);
-        let follower = |follower: &kvorum_node::status::FollowerStatus| FollowerStatus {
-            replica: follower.replica.get(),
-            node: follower.node.get(),
-            matched: follower.matched,
-            silent_ms: follower.silent_ticks * TICK.as_millis() as u64,
-            catch_up: follower.catch_up.map(CatchUp::from),
-        };
-        Self {
-            group: group.group.get(),
-            replica: group.replica.get(),
-            role: group.role.to_owned(),
-            loading: group.is_loading,
-            paused_at: group.paused_at,
-            primary: group.primary.map(kvorum_base::NodeId::get),
-            slots: group.slots.clone(),
-            level: group.level,
-            term: group.term,
-            commit: group.commit,
-            applied: group.applied,
-            last: group.last,
-            last_term: group.last_term,
-            voters: group.voters.iter().map(|node| node.get()).collect(),
-            recovered: group.is_recovered,
-            keys: group.keys,
-            expiring_keys: group.expiring_keys,
-            logical_bytes: group.logical_bytes,
-            memory_bytes: Some(group.memory_bytes),
-            sessions: group.sessions,
-            waiting_reads: group.waiting_reads,
-            waiting_requests: group.waiting_requests,
-            lent: group.lent.iter().map(loans).collect(),
-            stuck_at: group.stuck_at.iter().map(|home| home.get()).collect(),
-            borrowed: group.borrowed.iter().map(loans).collect(),
-            unproposed_bytes: group.unproposed_bytes,
-            uncommitted_bytes: group.uncommitted_bytes,
-            log_bytes: group.log_bytes,
-            snapshot_running: group.snapshot_running,
-            state_hash: format!("{:016x}", group.state_hash),
-            snapshot_index: group.snapshot_index,
-            followers: group.followers.iter().map(follower).collect(),
-        }
-    }
-}
-
-impl GroupStatus {
-    /// Returns the bytes that count against the node's memory limit.
-    #[must_use]
-    pub fn counted_bytes(&self) -> u64 {
-        self.memory_bytes.unwrap_or(self.logical_bytes)
-    }
-
-    /// Returns the progress of this primary's follower on `node`.
-    #[must_use]
-    pub fn follower(&self, node: u64) -> Option<&FollowerStatus> {
-        self.followers.iter().find(|follower| follower.node == node)
-    }
 }
 
 impl NodeStatus {

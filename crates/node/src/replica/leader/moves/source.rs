@@ -270,13 +270,14 @@ impl MoveDriver {
         let status = |(id, out): (&MoveId, &Outgoing)| {
             let source = self.sources.get(id);
             let since = source.map_or(now_tick, |source| source.since_tick);
+            let phase = out.sealed.as_ref().map_or("sending", |_| "sealed");
             MoveStatus {
-                id: *id,
-                from: state.header().group,
-                to: out.to,
+                id: id.get(),
+                from: state.header().group.get(),
+                to: out.to.get(),
                 slots: out.slots.len(),
                 attempt: out.attempt,
-                is_sealed: out.sealed.is_some(),
+                phase: phase.to_owned(),
                 sent_bytes: source.map_or(0, |source| source.sent_bytes),
                 bytes: state.slots_bytes(&out.slots),
                 since_ms: (now_tick - since) * tick_ms,
