@@ -40,6 +40,15 @@ commands with Redis 8 and Valkey 9.
   that came after Redis 7.2.
 ";
 
+/// The `KVORUM.*` commands that the manual tells users to send. Only kvorum's own processes and tools send
+/// the others, so the page leaves them out.
+const FOR_USERS: [&str; 6] = ["hotkeys", "once", "order", "range", "session", "verify"];
+
+fn is_internal(name: &str) -> bool {
+    name.strip_prefix("kvorum.")
+        .is_some_and(|name| !FOR_USERS.contains(&name))
+}
+
 /// One line of the page.
 struct Row {
     is_there: bool,
@@ -63,7 +72,7 @@ fn page() -> String {
         }
     }
     for spec in table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands)) {
-        if !spec.subcommands.is_empty() && spec.name != "command" {
+        if is_internal(spec.name) || !spec.subcommands.is_empty() && spec.name != "command" {
             continue;
         }
         let text = match (difference(spec.name), spec.group.name()) {
