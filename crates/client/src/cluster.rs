@@ -240,7 +240,7 @@ impl Cluster {
                 tokio::time::sleep(PAUSE).await;
             }
             for (server, indexes) in open {
-                self.try_at(server, (requests, &indexes), &mut attempt)
+                self.try_at(server, requests, &indexes, &mut attempt)
                     .await?;
             }
         }
@@ -251,7 +251,8 @@ impl Cluster {
     async fn try_at(
         &mut self,
         server: u16,
-        (requests, indexes): (&[Request], &[usize]),
+        requests: &[Request],
+        indexes: &[usize],
         attempt: &mut Attempt,
     ) -> Result<()> {
         let address = self.places.address(server).to_owned();

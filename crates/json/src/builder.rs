@@ -96,7 +96,7 @@ impl<'t> Builder<'t> {
                 put(out, &id.header(), &header.encode(&[]));
                 let numbered = || (0..).zip(runs.bodies.iter().map(Vec::as_slice));
                 numbered().for_each(|(number, run)| put(out, &id.object_run(number), run));
-                put_buckets((id, header), numbered(), locator, out);
+                put_buckets(id, header, numbered(), locator, out);
             }
         }
         units
@@ -105,7 +105,8 @@ impl<'t> Builder<'t> {
 
 /// Appends the index of an object with these numbered runs.
 pub(crate) fn put_buckets<'a>(
-    (id, header): (Id, Header),
+    id: Id,
+    header: Header,
     runs: impl Iterator<Item = (u64, &'a [u8])>,
     locator: &Locator,
     out: &mut Vec<u8>,
@@ -114,7 +115,7 @@ pub(crate) fn put_buckets<'a>(
     for (number, run) in runs {
         for member in children(run) {
             let (bucket, fingerprint) = header.hash(locator, member.name);
-            put_bucket_entry(&mut buckets[bucket as usize], (fingerprint, number));
+            put_bucket_entry(&mut buckets[bucket as usize], fingerprint, number);
         }
     }
     for (number, bucket) in (0..).zip(&buckets) {

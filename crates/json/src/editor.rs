@@ -271,27 +271,27 @@ impl Editor<'_, '_> {
             self.0
                 .put_block(place, 1, &id.header(), &header.encode(&[]));
             match header.bucket_bits == old.bucket_bits {
-                true => self.index_member(id, (name, number), item.is_some()),
+                true => self.index_member(id, name, number, item.is_some()),
                 false => self.rebuild_index(id, 1 << old.bucket_bits),
             }
         }
         Some(())
     }
 
-    fn index_member(&mut self, id: Id, (name, run): (&[u8], u64), is_added: bool) {
+    fn index_member(&mut self, id: Id, name: &[u8], run: u64, is_added: bool) {
         let document = self.document();
         let node = document.node(id);
         let (number, fingerprint) = node.header.hash(self.0.locator(), name);
         let ((place, old), mut bucket) = (node.bucket(number), Vec::new());
         if is_added {
             bucket.extend_from_slice(old);
-            put_bucket_entry(&mut bucket, (fingerprint, run));
+            put_bucket_entry(&mut bucket, fingerprint, run);
         } else {
             // Two members may have equal bucket entries, so remove only one.
             let mut gone = Some((fingerprint, run));
             let kept =
                 bucket_entries(old).filter(|entry| gone.take_if(|gone| gone == entry).is_none());
-            kept.for_each(|entry| put_bucket_entry(&mut bucket, entry));
+            kept.for_each(|(fingerprint, run)| put_bucket_entry(&mut bucket, fingerprint, run));
         }
         self.0.put_block(place, 1, &id.bucket(number), &bucket);
     }
@@ -300,7 +300,7 @@ impl Editor<'_, '_> {
         let (document, mut blocks) = (self.document(), Vec::new());
         let node = document.node(id);
         let runs = node.runs(0).map(|(block, run)| (id.run_number(block), run));
-        put_buckets((id, node.header), runs, self.0.locator(), &mut blocks);
+        put_buckets(id, node.header, runs, self.0.locator(), &mut blocks);
         let place = node.place + 1 + node.header.runs;
         self.0.splice(place, old_buckets, &blocks);
     }

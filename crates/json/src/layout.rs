@@ -190,7 +190,7 @@ impl Header {
     }
 }
 
-pub(crate) fn put_bucket_entry(bucket: &mut Vec<u8>, (fingerprint, run): (u8, u64)) {
+pub(crate) fn put_bucket_entry(bucket: &mut Vec<u8>, fingerprint: u8, run: u64) {
     bucket.push(fingerprint);
     put_varint(bucket, run);
 }

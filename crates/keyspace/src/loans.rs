@@ -36,7 +36,7 @@ pub(crate) use borrows::{Borrows, Overdraft, Overgrown};
 pub use locks::Lock;
 pub(crate) use locks::Locks;
 pub use parcel::ParcelPiece;
-pub(crate) use parcel::{LentKey, Parcel, REPLIES};
+pub(crate) use parcel::{LentKey, Parcel, ParcelTools, REPLIES};
 pub use remote::{Fixed, RemoteTrial};
 pub(crate) use remote::{RESULTS, Results, TriedCommand};
 pub(crate) use stored::StoredLoan;

@@ -38,6 +38,7 @@ use crate::position::{Located, Locator};
 use crate::storage::{Directory, Entry, Slots, VERSION_MAX};
 use sorted::Sorted;
 
+pub(crate) use boundary::SlotPair;
 pub use boundary::Unchanged;
 pub use bounds::{Bounds, Place};
 pub use founding::NotOrdered;

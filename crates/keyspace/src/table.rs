@@ -24,7 +24,7 @@ use crate::expiry::Deadlines;
 use crate::garbage::Garbage;
 use crate::indexing::Indexing;
 use crate::limits::BUCKET_COPY_UNITS;
-use crate::loans::Locks;
+use crate::loans::{Locks, ParcelTools};
 use crate::position::{Located, Locator, Position};
 use crate::ranges::Ranges;
 use crate::sessions::Sessions;
@@ -179,8 +179,9 @@ impl Table {
     }
 
     /// Borrows the parts needed to decode a loan's parcel, and to free a refused one.
-    pub(crate) fn parcel_tools(&mut self) -> ((&Locator, &Meter), &mut Garbage) {
-        ((&self.locator, &self.meter), &mut self.garbage)
+    pub(crate) fn parcel_tools(&mut self) -> (ParcelTools<'_>, &mut Garbage) {
+        let (locator, meter) = (&self.locator, &self.meter);
+        (ParcelTools { locator, meter }, &mut self.garbage)
     }
 
     #[inline]

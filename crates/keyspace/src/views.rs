@@ -112,7 +112,8 @@ impl<'a> PinnedKeys<'a> {
     pub fn changes(
         self,
         earlier: Option<Self>,
-        (from, last): (Position, Slot),
+        from: Position,
+        last: Slot,
         mut each: impl FnMut(Pair<StoredKey<'_>>) -> ControlFlow<()>,
     ) -> u64 {
         let (_, last) = Position::range_of(last);

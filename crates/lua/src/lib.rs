@@ -190,7 +190,7 @@ impl Machine {
             let list = self.heap.new_list(values.iter().cloned());
             self.heap.set_text(self.globals, name, list);
         }
-        let finished = self.execute((script, None), limits, host, finish);
+        let finished = self.execute(script, None, limits, host, finish);
         for (name, _) in lists {
             self.heap.set_text(self.globals, name, Value::Nil);
         }
@@ -201,19 +201,21 @@ impl Machine {
     /// Runs a script, and then a function that it has registered with the host. Both share the limits.
     pub fn run_and_call<T>(
         &mut self,
-        (script, call): (&Script, Call<'_>),
+        script: &Script,
+        call: Call<'_>,
         limits: Limits,
         host: &mut Host<'_>,
         finish: impl FnOnce(Ended<'_>) -> T,
     ) -> T {
-        let finished = self.execute((script, Some(call)), limits, host, finish);
+        let finished = self.execute(script, Some(call), limits, host, finish);
         self.heap.reset();
         finished
     }
 
     fn execute<T>(
         &mut self,
-        (script, call): (&Script, Option<Call<'_>>),
+        script: &Script,
+        call: Option<Call<'_>>,
         limits: Limits,
         host: &mut Host<'_>,
         finish: impl FnOnce(Ended<'_>) -> T,

@@ -94,7 +94,7 @@ pub fn payload_of_value(
         _ => Dialect::default(),
     };
     let mut out = Output::new(Cursor::new(Vec::new()), dialect);
-    let mut value = ValueWriter::new(&mut out, (kind, version), None);
+    let mut value = ValueWriter::new(&mut out, kind, version, None);
     fill(&mut value)?;
     value.finish()?;
     Ok(seal_payload(out.finish()?.into_inner(), version))

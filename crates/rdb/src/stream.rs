@@ -148,11 +148,11 @@ fn group<E: From<Error>>(
                 .map_or(Part::TooLarge, |name| Part::Consumer(name, seen_ms)),
         )?;
         let (name, count) = (name.unwrap_or_default(), input.number()?);
-        owned(input, (Some(&name), count), pending.as_deref(), visit)?;
+        owned(input, Some(&name), count, pending.as_deref(), visit)?;
     }
     if code >= code::STREAM_RELEASED {
         let count = input.number()?;
-        owned(input, (None, count), pending.as_deref(), visit)?;
+        owned(input, None, count, pending.as_deref(), visit)?;
     }
     Ok(())
 }
@@ -160,7 +160,8 @@ fn group<E: From<Error>>(
 /// Reads which of the `pending` entries a consumer has, or which are released.
 fn owned<E: From<Error>>(
     input: &mut Input<impl BufRead>,
-    (consumer, count): (Option<&[u8]>, u64),
+    consumer: Option<&[u8]>,
+    count: u64,
     pending: Option<&[(Id, i64, u64)]>,
     visit: Visit<'_, E>,
 ) -> Result<(), E> {

@@ -66,7 +66,8 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
     /// Begins a value: writes its type byte, and the key if given. A file has keys, a DUMP payload has none.
     pub(crate) fn new(
         out: &'a mut Output<W>,
-        (kind, version): (Kind, Version),
+        kind: Kind,
+        version: Version,
         key: Option<&[u8]>,
     ) -> Self {
         let is_extended = (kind, version) == (Kind::Stream, Version::Redis88);
@@ -167,7 +168,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
             (Part::Retention(..) | Part::Request(..), _) if self.producers.is_none() => {
                 self.is_simplified = true;
             }
-            (Part::Retention(seconds, requests), _) => self.begin_producers((seconds, requests))?,
+            (Part::Retention(seconds, requests), _) => self.begin_producers(seconds, requests)?,
             (Part::Request(producer, name, id), _) => self.request(producer, name, id)?,
             (Part::RequestCounters(added, duplicates), _) => {
                 if let Some(producers) = &mut self.producers {
@@ -194,7 +195,8 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         if self.is_of_module {
             self.out.number(module::END);
         }
-        self.begin_producers(code::RETENTION)?;
+        let (seconds, requests) = code::RETENTION;
+        self.begin_producers(seconds, requests)?;
         self.close_group();
         if let Some(Producers { last, counters, .. }) = self.producers.take() {
             last.map_or(Ok(()), |(_, room, count)| self.out.fill(room, count))?;
@@ -205,7 +207,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
     }
 
     /// Ends the groups of a Redis 8.8 stream and begins its XADD IDMP state, unless that is already done.
-    fn begin_producers(&mut self, (seconds, requests): (u64, u64)) -> io::Result<()> {
+    fn begin_producers(&mut self, seconds: u64, requests: u64) -> io::Result<()> {
         let Some(producers) = self.producers.as_mut().filter(|all| !all.has_begun) else {
             return Ok(());
         };
@@ -219,7 +221,8 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
     }
 
     fn request(&mut self, producer: &[u8], name: &[u8], id: Id) -> io::Result<()> {
-        self.begin_producers(code::RETENTION)?;
+        let (seconds, requests) = code::RETENTION;
+        self.begin_producers(seconds, requests)?;
         let Some(Producers { last, .. }) = &mut self.producers else {
             return Ok(());
         };

@@ -67,7 +67,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         kind: Kind,
     ) -> ValueWriter<'_, W> {
         self.begin_key(database, end);
-        ValueWriter::new(&mut self.out, (kind, Version::Common), Some(name))
+        ValueWriter::new(&mut self.out, kind, Version::Common, Some(name))
     }
 
     /// Like [`Self::key`], for a hash whose fields have expiry times, if the version supports those.
@@ -78,7 +78,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         end: Option<i64>,
     ) -> ValueWriter<'_, W> {
         self.begin_key(database, end);
-        ValueWriter::new(&mut self.out, (Kind::Hash, self.version), Some(name))
+        ValueWriter::new(&mut self.out, Kind::Hash, self.version, Some(name))
     }
 
     /// Like [`Self::key`], for a stream in the format of Redis 8.8. No earlier server loads the file then.
@@ -89,7 +89,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         end: Option<i64>,
     ) -> ValueWriter<'_, W> {
         self.begin_key(database, end);
-        ValueWriter::new(&mut self.out, (Kind::Stream, Version::Redis88), Some(name))
+        ValueWriter::new(&mut self.out, Kind::Stream, Version::Redis88, Some(name))
     }
 
     fn begin_key(&mut self, database: u64, end: Option<i64>) {

@@ -54,7 +54,7 @@ pub(crate) fn apply_step(
         }
         // Ignore a borrow of an earlier term: a later primary has told the lender that the loan is void.
         LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
-        LoanStep::Borrow(id, lock, piece) => keyspace.borrow(id, lock, &piece),
+        LoanStep::Borrow(id, (lender, since), piece) => keyspace.borrow(id, lender, since, &piece),
         LoanStep::Close(id) => keyspace.close_loan(id),
         LoanStep::Return(id, since, piece) => keyspace.take_back(id, since, &piece, run_trial),
         LoanStep::Forget(ids) => ids.into_iter().for_each(|id| keyspace.forget_loan(id)),
@@ -100,7 +100,7 @@ pub(crate) fn run_as_step(
     };
     let mut ran = Ran::Unseen;
     if let Some(fixed) = fixed.filter(|_| keyspace.loans().has_remote_results(&trials)) {
-        let counts = keyspace.step_with_remote(terms, (fixed, &trials), |keyspace| {
+        let counts = keyspace.step_with_remote(terms, fixed, &trials, |keyspace| {
             ran = run_for_draft(keyspace, command, &[], terms.is_awaited, has_id);
         });
         return counts.map_or_else(Ran::TakenBack, |()| ran);

@@ -48,8 +48,9 @@ pub(super) fn check_rights(
     prefixes: &[Vec<u8>],
     writes: bool,
 ) -> Done {
+    let (spec, args) = request;
     match &client.restricted {
-        Some(user) if !user.rights.covers(request, prefixes, writes) => Err(NO_RIGHTS.into()),
+        Some(user) if !user.rights.covers(spec, args, prefixes, writes) => Err(NO_RIGHTS.into()),
         _ => Ok(()),
     }
 }

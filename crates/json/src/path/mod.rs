@@ -202,8 +202,8 @@ impl<'a> Walk<'a, '_> {
             [Segment::Descendants, ..] if !is_container(value) => {}
             [Segment::Descendants, rest @ ..] => {
                 self.follow(value, rest)?;
-                for child in value.children() {
-                    self.enter(child, segments)?;
+                for (step, child) in value.children() {
+                    self.enter(step, child, segments)?;
                 }
             }
         }
@@ -213,7 +213,8 @@ impl<'a> Walk<'a, '_> {
 
     fn enter(
         &mut self,
-        (step, child): (Step<&'a [u8]>, Value<'a>),
+        step: Step<&'a [u8]>,
+        child: Value<'a>,
         rest: &'a [Segment],
     ) -> Result<(), Error> {
         self.location.push(step);
@@ -248,10 +249,10 @@ impl<'a> Walk<'a, '_> {
             }
             Selector::Wildcard | Selector::Filter(_) => (0, usize::MAX, 1),
         };
-        for child in value.children_from(first).take(count).step_by(stride) {
+        for (step, child) in value.children_from(first).take(count).step_by(stride) {
             match selector {
-                Selector::Filter(filter) if !filter.holds(self, child.1)? => {}
-                _ => self.enter(child, rest)?,
+                Selector::Filter(filter) if !filter.holds(self, child)? => {}
+                _ => self.enter(step, child, rest)?,
             }
         }
         Ok(())
@@ -265,7 +266,7 @@ impl<'a> Walk<'a, '_> {
     ) -> Result<(), Error> {
         value
             .child(step)
-            .map_or(Ok(()), |child| self.enter((step, child), rest))
+            .map_or(Ok(()), |child| self.enter(step, child, rest))
     }
 }
 

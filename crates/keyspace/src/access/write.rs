@@ -78,8 +78,10 @@ impl KeyAccess {
         change: impl FnOnce(&mut Edit<'_>) -> R,
     ) -> R {
         self.save(at);
-        let rules = (self.follows(Rule::MembersInOrder), self.expiry_clock());
-        let (result, edited) = self.table.edit_collection(at, kind, rules, change);
+        let (keeps_order, clock) = (self.follows(Rule::MembersInOrder), self.expiry_clock());
+        let (result, edited) = self
+            .table
+            .edit_collection(at, kind, keeps_order, clock, change);
         match edited {
             Edited::Unchanged => {}
             Edited::Changed => self.trace_write(at),

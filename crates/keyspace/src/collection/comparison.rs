@@ -66,7 +66,8 @@ impl<'a> Comparison<'a> {
     /// counts the processed elements of both ranges; after an error it points at the pair that failed.
     pub fn pairs<E>(
         &self,
-        (old, new): (Range<u64>, Range<u64>),
+        old: Range<u64>,
+        new: Range<u64>,
         done: &mut (u64, u64),
         mut each: impl FnMut(Pair<Element<'a>>) -> Result<(), E>,
     ) -> Result<(), E> {
@@ -93,7 +94,7 @@ impl<'a> Comparison<'a> {
             if self.skips_shared
                 && begin_leaves == (true, true)
                 && let left @ 1.. = (old.end - old_at).min(new.end - new_at)
-                && let len @ 1.. = shared_len((self.old, old_at), (self.new, new_at)).min(left)
+                && let len @ 1.. = shared_len(self.old, old_at, self.new, new_at).min(left)
             {
                 *done = (done.0 + len, done.1 + len);
                 ((olds, news), heads) = (rests(places(done)), (None, None));

@@ -148,9 +148,9 @@ impl<'a> Edit<'a> {
         bytes: u64,
     ) {
         if removed > 0 || !fresh.is_empty() {
-            let before = self.begin(removed);
+            let (len, is_index_new) = self.begin(removed);
             self.apply(place, removed, fresh);
-            self.end(before, removed, bytes);
+            self.end(len, is_index_new, removed, bytes);
         }
     }
 
@@ -161,7 +161,7 @@ impl<'a> Edit<'a> {
         mut fresh: impl Iterator<Item = Element<'e>>,
         bytes: u64,
     ) {
-        let before = self.begin(removed);
+        let (len, is_index_new) = self.begin(removed);
         let (mut some, mut at) = (Vec::with_capacity(SMALL_ELEMENTS_MAX as usize), place);
         loop {
             some.clear();
@@ -169,7 +169,7 @@ impl<'a> Edit<'a> {
             self.apply(at, if at == place { removed } else { 0 }, &some);
             at += some.len() as u64;
             if some.len() < ELEMENTS_AT_ONCE {
-                return self.end(before, removed, bytes);
+                return self.end(len, is_index_new, removed, bytes);
             }
         }
     }
@@ -221,7 +221,7 @@ impl<'a> Edit<'a> {
     }
 
     #[inline]
-    fn end(&mut self, (len, is_index_new): (u64, bool), removed: u64, bytes: u64) {
+    fn end(&mut self, len: u64, is_index_new: bool, removed: u64, bytes: u64) {
         self.spent += SPLICE_UNITS + bytes;
         if self.collection.kind != Kind::SortedSet {
             return;

@@ -59,11 +59,12 @@ impl<D> Keyspace<D> {
     /// Receives a chunk of a lender's parcel; the last opens the loan. Only in apply, in the loan's term.
     ///
     /// A shard without slots borrows nothing: it may be retired at any moment, and changes would be lost.
-    pub fn borrow(&mut self, id: LoanId, lock: (GroupId, LockedAt), piece: &ParcelPiece) {
+    pub fn borrow(&mut self, id: LoanId, lender: GroupId, since: LockedAt, piece: &ParcelPiece) {
         let is_serving = !self.served().is_empty();
         let (tools, garbage) = self.access.table.parcel_tools();
         if is_serving
-            && let Some(clock) = self.access.borrows.receive(id, lock, piece, tools, garbage)
+            && self.access.borrows.admit(id, lender, since)
+            && let Some(clock) = self.access.borrows.receive(id, piece, tools, garbage)
         {
             self.follow_clock(clock);
         }
@@ -118,8 +119,8 @@ impl<D> Keyspace<D> {
         }
         if let Some(confirmation) = confirmation {
             match RemoteTrial::of(&wants) {
-                Some(trial) => self.run_confirmed(&trial, (tried_at, &confirmation), run),
-                None => drop(self.run_trial((id, tried_at), &wants.trial, run)),
+                Some(trial) => self.run_confirmed(&trial, tried_at, &confirmation, run),
+                None => drop(self.run_trial(id, tried_at, &wants.trial, run)),
             }
             let names = wants.keys.into_keys();
             self.effects_mut().side_effects.touched.extend(names);
@@ -157,7 +158,8 @@ impl<D> Keyspace<D> {
 
     /// Loads the next loan of a snapshot, after all keys.
     pub(super) fn load_loan(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
-        let fits = match StoredLoan::read(reader, (self.locator(), self.meter()))? {
+        let (tools, _) = self.access.table.parcel_tools();
+        let fits = match StoredLoan::read(reader, tools)? {
             (id, StoredLoan::Lent(mut lock)) => {
                 let wants = std::mem::take(&mut lock.wants);
                 self.lend(id, lock.since, wants, |_, _| Vec::new());

@@ -62,7 +62,8 @@ impl<D> Keyspace<D> {
     pub fn step_with_remote(
         &mut self,
         terms: impl Into<Terms>,
-        (mut fixed, loans): (Fixed, &[LoanId]),
+        mut fixed: Fixed,
+        loans: &[LoanId],
         run: impl FnOnce(&mut Self),
     ) -> Result<(), TakenBack> {
         let (logged_clock, access) = (self.clock(), &mut self.access);

@@ -27,18 +27,20 @@ impl<D> Keyspace<D> {
     /// Runs a trial's commands at the given clock, with a random seed derived from the loan's id.
     pub(super) fn run_trial(
         &mut self,
-        (id, clock): (LoanId, UnixMillis),
+        id: LoanId,
+        clock: UnixMillis,
         trial: &[u8],
         run: RunTrial<D>,
     ) -> Vec<u8> {
         let seed = hash::numbers([id.home.get(), id.term.get(), id.number]);
-        self.run_as_of((clock, Fixed { clock, seed }), trial, run)
+        self.run_as_of(clock, Fixed { clock, seed }, trial, run)
     }
 
     /// Runs commands of a trial. Both runs must have the same result, so no memory limit applies.
     fn run_as_of(
         &mut self,
-        (clock, fixed): (UnixMillis, Fixed),
+        clock: UnixMillis,
+        fixed: Fixed,
         trial: &[u8],
         run: RunTrial<D>,
     ) -> Vec<u8> {
@@ -67,7 +69,7 @@ impl<D> Keyspace<D> {
         let pace = trial_of_burst(trial).map_or(Pace::Trial, |_| Pace::Brief);
         self.begin_undo();
         self.begin_guard(self.follows(Rule::WholeSteps).then_some(pace));
-        let replies = self.run_trial((id, self.clock()), trial, run);
+        let replies = self.run_trial(id, self.clock(), trial, run);
         let counts = self.end_guard().is_none() && self.logical_bytes() <= bytes_max;
         self.end_undo(true);
         if counts { replies } else { Vec::new() }
@@ -114,7 +116,7 @@ impl<D> Keyspace<D> {
             for (number, command) in commands.iter().enumerate() {
                 let (before, mut reply) = (self.logical_bytes(), Vec::new());
                 if goes_on && (out.len() as u64) < LOAN_BYTES_MAX / 2 {
-                    reply = self.run_remote(trial, (name, number), clock, run);
+                    reply = self.run_remote(trial, name, number, clock, run);
                 }
                 goes_on = !reply.is_empty() && !self.guard().is_stopped();
                 put_block(&mut out, command);
@@ -134,7 +136,8 @@ impl<D> Keyspace<D> {
     pub(super) fn run_confirmed(
         &mut self,
         trial: &RemoteTrial,
-        (clock, confirmation): (UnixMillis, &[u8]),
+        clock: UnixMillis,
+        confirmation: &[u8],
         run: RunTrial<D>,
     ) {
         let mut counts = Reader::new(confirmation);
@@ -145,7 +148,7 @@ impl<D> Keyspace<D> {
                 count = commands.len();
             }
             for number in 0..count.min(commands.len()) {
-                self.run_remote(trial, (name, number), clock, run);
+                self.run_remote(trial, name, number, clock, run);
             }
         }
     }
@@ -155,7 +158,8 @@ impl<D> Keyspace<D> {
     fn run_remote(
         &mut self,
         trial: &RemoteTrial,
-        (name, number): (&Name, usize),
+        name: &Name,
+        number: usize,
         clock: UnixMillis,
         run: RunTrial<D>,
     ) -> Vec<u8> {
@@ -166,6 +170,6 @@ impl<D> Keyspace<D> {
             seed,
             ..trial.fixed
         };
-        self.run_as_of((clock, fixed), &block, run)
+        self.run_as_of(clock, fixed, &block, run)
     }
 }

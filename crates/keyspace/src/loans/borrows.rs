@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, Term, UnixMillis};
 
-use super::{ByName, LentKey, LoanId, LockedAt, Parcel, ParcelPiece, shrink};
-use crate::budget::Meter;
+use super::{ByName, LentKey, LoanId, LockedAt, Parcel, ParcelPiece, ParcelTools, shrink};
 use crate::garbage::Garbage;
 use crate::limits::{BORROWED_BYTES_MAX, LOAN_BYTES_MAX, LOANS_AT_ONCE, overdraft_of};
-use crate::position::Locator;
 use crate::ranges::Founding;
 use crate::storage::Entry;
 
@@ -109,23 +107,27 @@ impl Borrows {
         Some(loan.parcel.answers.get(question).filter(|_| is_untouched)?)
     }
 
-    /// Adds a chunk of a lender's parcel. If that opens the loan, returns the lender's clock.
-    pub(crate) fn receive(
-        &mut self,
-        id: LoanId,
-        (lender, since): (GroupId, LockedAt),
-        piece: &ParcelPiece,
-        tools: (&Locator, &Meter),
-        garbage: &mut Garbage,
-    ) -> Option<UnixMillis> {
+    /// Records a loan if it is new. Returns whether it awaits chunks of the lock that was taken at `since`.
+    pub(crate) fn admit(&mut self, id: LoanId, lender: GroupId, since: LockedAt) -> bool {
         let loan = self.by_id.entry(id).or_insert_with(|| Borrowed {
             lender,
             since,
             phase: Phase::Arriving,
             parcel: Parcel::default(),
         });
-        let is_awaited = loan.phase == Phase::Arriving && loan.since == since;
-        if !is_awaited || !loan.parcel.receive(piece, tools, |_| None) {
+        loan.phase == Phase::Arriving && loan.since == since
+    }
+
+    /// Adds a chunk to the parcel of an admitted loan. If that opens the loan, returns the lender's clock.
+    pub(crate) fn receive(
+        &mut self,
+        id: LoanId,
+        piece: &ParcelPiece,
+        tools: ParcelTools<'_>,
+        garbage: &mut Garbage,
+    ) -> Option<UnixMillis> {
+        let loan = self.by_id.get_mut(&id)?;
+        if !loan.parcel.receive(piece, tools, |_| None) {
             return None;
         }
         // Only a lender that was recovered without its majority lends a key twice.

@@ -71,7 +71,7 @@ impl Lock {
         find: impl Fn(&[u8]) -> (Option<&'a Entry>, u64),
     ) -> Bytes {
         let mut out = Vec::new();
-        parcel::put_head(&mut out, clock, (self.room, 0), 0);
+        parcel::put_head(&mut out, clock, self.room, 0, 0);
         if self.wants.is_all() {
             parcel::put_slots(&mut out, served);
         }
@@ -102,7 +102,7 @@ impl Lock {
                 is_hollow,
                 ..LentKey::default()
             };
-            parcel::put_key(&mut out, (name, &key), None, locator);
+            parcel::put_key(&mut out, name, &key, None, locator);
         }
         out.into()
     }

@@ -53,6 +53,13 @@ const STRING: u8 = 0;
 const AS_LENT: u8 = 254;
 const ABSENT: u8 = 255;
 
+/// The parts of a table that decoding a parcel needs.
+#[derive(Clone, Copy)]
+pub(crate) struct ParcelTools<'a> {
+    pub(crate) locator: &'a Locator,
+    pub(crate) meter: &'a Meter,
+}
+
 /// One chunk of a parcel, which carries the keys of a loan.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ParcelPiece {
@@ -158,12 +165,7 @@ fn put_record(out: &mut Vec<u8>, kind: u8, fields: impl FnOnce(&mut Vec<u8>)) {
     out[at..at + 4].copy_from_slice(&len.to_le_bytes());
 }
 
-pub(super) fn put_head(
-    out: &mut Vec<u8>,
-    clock: UnixMillis,
-    (room, growth): (u64, u64),
-    flushed: u16,
-) {
+pub(super) fn put_head(out: &mut Vec<u8>, clock: UnixMillis, room: u64, growth: u64, flushed: u16) {
     out.reserve(128);
     put_record(out, HEAD, |out| {
         for number in [clock.get(), room, growth, flushed.into()] {
@@ -189,7 +191,8 @@ pub(super) fn put_answer(out: &mut Vec<u8>, question: &[u8], answer: &[u8]) {
 /// Appends a key's records. A collection is sent as a diff against `known`, which the receiver has.
 pub(super) fn put_key(
     out: &mut Vec<u8>,
-    (name, key): (&[u8], &LentKey),
+    name: &[u8],
+    key: &LentKey,
     known: Option<&Entry>,
     locator: &Locator,
 ) {
@@ -223,7 +226,7 @@ pub(super) fn put_key(
                 put_block(out, name);
                 put_varint(out, splice.place);
                 put_varint(out, splice.removed);
-                count = (collection.row()).encode_piece((splice.place, splice.added), locator, out);
+                count = (collection.row()).encode_piece(splice.place, splice.added, locator, out);
             });
             (splice.place, splice.removed, splice.added) =
                 (splice.place + count, 0, splice.added - count);
@@ -247,7 +250,7 @@ impl Parcel {
     pub(crate) fn receive(
         &mut self,
         piece: &ParcelPiece,
-        tools: (&Locator, &Meter),
+        tools: ParcelTools<'_>,
         as_lent: impl Fn(&[u8]) -> Option<Entry>,
     ) -> bool {
         if !piece.follows(self.received) {
@@ -275,7 +278,7 @@ impl Parcel {
     pub(super) fn unpack(
         &mut self,
         bytes: &[u8],
-        tools: (&Locator, &Meter),
+        tools: ParcelTools<'_>,
         as_lent: &dyn Fn(&[u8]) -> Option<Entry>,
     ) -> Result<(), Malformed> {
         let mut joined = std::mem::take(&mut self.partial);
@@ -299,7 +302,7 @@ impl Parcel {
     fn read_record(
         &mut self,
         reader: &mut Reader<'_>,
-        (locator, meter): (&Locator, &Meter),
+        tools: ParcelTools<'_>,
         as_lent: &dyn Fn(&[u8]) -> Option<Entry>,
     ) -> Result<(), Malformed> {
         match reader.u8("kind of record")? {
@@ -330,7 +333,7 @@ impl Parcel {
                 let name = reader.block("key")?;
                 self.keys
                     .insert(name.into(), read_key(name, reader, as_lent)?);
-                meter.on_places(1);
+                tools.meter.on_places(1);
             }
             SPLICE => {
                 let key = self.keys.get_mut::<[u8]>(reader.block("key")?);
@@ -338,11 +341,11 @@ impl Parcel {
                 let (place, removed) = (reader.varint("place")?, reader.varint("removed")?);
                 let fits = |entry: &&mut Entry| {
                     (entry.collection())
-                        .is_some_and(|held| held.fits(locator, place, removed, reader.rest()))
+                        .is_some_and(|held| held.fits(tools.locator, place, removed, reader.rest()))
                 };
                 let entry = entry.filter(fits).ok_or(reader.malformed("splice"))?;
-                let (_, units) = entry.splice(locator, place, removed, reader.rest());
-                meter.add(units);
+                let (_, units) = entry.splice(tools.locator, place, removed, reader.rest());
+                tools.meter.add(units);
             }
             _ => return Err(reader.malformed("kind of record")),
         }
@@ -377,7 +380,7 @@ impl Parcel {
             partial,
         } = self;
         let mut out = Vec::new();
-        put_head(&mut out, clock, (*room, *growth), *flushed);
+        put_head(&mut out, clock, *room, *growth, *flushed);
         if let Some(confirmation) = confirmation {
             put_record(&mut out, CONFIRMED, |out| out.extend(confirmation));
         }
@@ -389,7 +392,7 @@ impl Parcel {
             .iter()
             .for_each(|(question, answer)| put_answer(&mut out, question, answer));
         keys.iter()
-            .for_each(|(name, key)| put_key(&mut out, (name, key), known(key), locator));
+            .for_each(|(name, key)| put_key(&mut out, name, key, known(key), locator));
         out.extend_from_slice(partial);
         out
     }

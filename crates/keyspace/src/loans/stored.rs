@@ -8,8 +8,7 @@
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
 
-use super::{Borrowed, LoanId, Loans, Lock, LockedAt, Parcel, Phase, Wants};
-use crate::budget::Meter;
+use super::{Borrowed, LoanId, Loans, Lock, LockedAt, Parcel, ParcelTools, Phase, Wants};
 use crate::hash;
 use crate::position::Locator;
 
@@ -77,7 +76,7 @@ impl<'a> Loans<'a> {
 impl StoredLoan {
     pub(crate) fn read(
         reader: &mut Reader<'_>,
-        tools: (&Locator, &Meter),
+        tools: ParcelTools<'_>,
     ) -> Result<(LoanId, Self), Malformed> {
         let mut next = || reader.varint("loan");
         let id = LoanId {

@@ -44,7 +44,11 @@ pub enum Unchanged {
 }
 
 /// The slots of two adjacent ranges. A split or join moves keys from the first, lower one to the second.
-type Pair = (Slot, Slot);
+#[derive(Clone, Copy)]
+pub(crate) struct SlotPair {
+    pub(crate) lower: Slot,
+    pub(crate) upper: Slot,
+}
 
 impl Ranges {
     pub(crate) fn set_leaving(&mut self, slots: SlotSet) {
@@ -70,7 +74,7 @@ impl Ranges {
         all_locked: bool,
         keys: &Directory<Entry>,
         choose: impl FnOnce(&Self, Slot) -> Option<Slot>,
-    ) -> Result<Option<Pair>, Unchanged> {
+    ) -> Result<Option<SlotPair>, Unchanged> {
         let (_, lower) = self.at(at).ok_or(Unchanged::NotHere)?;
         let range = self.table.by_slot[&lower].clone();
         if *range.bounds.from == *at.key && (range.is_fixed || !is_fixed) {
@@ -86,11 +90,11 @@ impl Ranges {
         let upper = choose(self, self.served.stray).ok_or(Unchanged::NoSlot)?;
         self.insert(upper, Range { is_fixed, ..range }, keys);
         self.range_mut(lower).goal = Some(Bytes::copy_from_slice(at.key));
-        Ok(Some((lower, upper)))
+        Ok(Some(SlotPair { lower, upper }))
     }
 
     /// Begins to join the two ranges that meet at a key.
-    pub(crate) fn join(&mut self, at: Place<'_>, all_locked: bool) -> Result<Pair, Unchanged> {
+    pub(crate) fn join(&mut self, at: Place<'_>, all_locked: bool) -> Result<SlotPair, Unchanged> {
         let (bounds, upper) = self.at(at).ok_or(Unchanged::NotHere)?;
         if *bounds.from != *at.key || at.key.is_empty() {
             return Err(Unchanged::NoBoundary);
@@ -102,12 +106,12 @@ impl Ranges {
         }
         self.range_mut(lower).goal = Some(Bytes::new());
         self.range_mut(upper).is_fixed = self.table.by_slot[&lower].is_fixed;
-        Ok((lower, upper))
+        Ok(SlotPair { lower, upper })
     }
 
     /// Returns the slots for the next step of a split or join, if it can proceed now. Abandons it if the
     /// range above has left the shard.
-    pub(crate) fn resume(&mut self, lower: Slot, all_locked: bool) -> Option<Pair> {
+    pub(crate) fn resume(&mut self, lower: Slot, all_locked: bool) -> Option<SlotPair> {
         let walks = |range: &&Range| range.goal.is_some() && self.is_still(lower, all_locked);
         let bounds = &self.table.by_slot.get(&lower).filter(walks)?.bounds;
         let above = self.at(Place::at(bounds.database, &bounds.to));
@@ -115,7 +119,8 @@ impl Ranges {
             self.range_mut(lower).goal = None;
             return None;
         };
-        self.is_still(upper, all_locked).then_some((lower, upper))
+        self.is_still(upper, all_locked)
+            .then_some(SlotPair { lower, upper })
     }
 
     /// Returns the interval of keys that a split or join still has to move out of a range.
@@ -137,9 +142,9 @@ impl Ranges {
         (taken, boundary)
     }
 
-    pub(crate) fn carry_removals(&mut self, (lower, upper): Pair, planted: Planted) {
-        let theirs = Arc::clone(&self.table.by_slot[&lower].removals);
-        let ours = Arc::make_mut(&mut self.range_mut(upper).removals);
+    pub(crate) fn carry_removals(&mut self, slots: SlotPair, planted: Planted) {
+        let theirs = Arc::clone(&self.table.by_slot[&slots.lower].removals);
+        let ours = Arc::make_mut(&mut self.range_mut(slots.upper).removals);
         for (ours, theirs) in ours.iter_mut().zip(theirs.iter()) {
             *ours = *theirs.max(ours);
         }
@@ -151,11 +156,12 @@ impl Ranges {
     /// Sets the boundary once the keys of a step have moved.
     pub(crate) fn finish_step(
         &mut self,
-        (lower, upper): Pair,
+        slots: SlotPair,
         boundary: Bytes,
         served: &SlotSet,
         garbage: &mut Garbage,
     ) {
+        let SlotPair { lower, upper } = slots;
         let has_arrived = boundary == self.walking(lower).from;
         let is_emptied = boundary == self.table.by_slot[&lower].bounds.from;
         self.range_mut(upper).bounds.from = boundary.clone();

@@ -274,7 +274,7 @@ impl Delta {
         splice.removed -= removed;
         let most = if splice.removed > 0 { 0 } else { splice.added };
         self.encoded.clear();
-        let count = row.encode_piece((place, most), &self.new.locator, &mut self.encoded);
+        let count = row.encode_piece(place, most, &self.new.locator, &mut self.encoded);
         splice.place += count;
         splice.added -= count;
         if (splice.removed, splice.added) == (0, 0) {

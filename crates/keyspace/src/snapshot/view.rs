@@ -241,11 +241,8 @@ impl View {
             let collection = self.keys.current().and_then(Entry::collection);
             let collection = collection.expect("the last key has elements");
             self.encoded.clear();
-            self.elements.start += (collection.row()).encode_piece(
-                (place, u64::MAX),
-                &self.locator,
-                &mut self.encoded,
-            );
+            self.elements.start +=
+                (collection.row()).encode_piece(place, u64::MAX, &self.locator, &mut self.encoded);
             return Some(Item::Elements(&self.encoded));
         }
         if let Some(offset) = self.chunks.next() {

@@ -189,7 +189,7 @@ impl<T: Clone> Directory<T> {
         order: impl Fn(&T) -> Ordering,
     ) -> Option<&T> {
         let (bucket, depth) = self.bucket(at);
-        let place = bucket.place_of(depth, (at, guess), order)?;
+        let place = bucket.place_of(depth, at, guess, order)?;
         Some(&bucket.item(place).value)
     }
 
@@ -216,7 +216,7 @@ impl<T: Clone> Directory<T> {
                 Child::Node(next) => node = cow::own(next),
                 Child::Bucket(depth, bucket) => {
                     let bucket = own(bucket, &mut self.copies);
-                    let place = bucket.place_of(*depth, (at, guess), order)?;
+                    let place = bucket.place_of(*depth, at, guess, order)?;
                     return Some(bucket.value_mut(place));
                 }
             }
@@ -352,7 +352,7 @@ impl<T: Clone> Directory<T> {
         let mut taken = Vec::new();
         let shift = u64::BITS - NODE_BITS;
         let root = Arc::make_mut(&mut self.root);
-        let removed = root.take_range(0, shift, (first.0, last.0), &mut taken, &mut self.copies);
+        let removed = root.take_range(0, shift, &(first.0..=last.0), &mut taken, &mut self.copies);
         self.len -= removed;
         Walk {
             root: None,

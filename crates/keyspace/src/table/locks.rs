@@ -7,7 +7,9 @@ use kvorum_base::SlotSet;
 use super::Table;
 use crate::bugs;
 use crate::effects::Effects;
-use crate::loans::{LentKey, LoanId, Lock, LockedAt, ParcelPiece, Wants, trial_of_burst};
+use crate::loans::{
+    LentKey, LoanId, Lock, LockedAt, ParcelPiece, ParcelTools, Wants, trial_of_burst,
+};
 use crate::position::{Located, Name};
 use crate::storage::directory::WARM_KEYS_MAX;
 use crate::storage::{Due, Entry};
@@ -68,8 +70,9 @@ impl Table {
             let at = self.locator.locate(self.ranges.slot_of(name), name);
             self.keys.get(at).cloned()
         };
+        let (locator, meter) = (&self.locator, &self.meter);
         let lock = self.locks.take_back(id, since, |parcel| {
-            let is_complete = parcel.receive(piece, (&self.locator, &self.meter), as_lent);
+            let is_complete = parcel.receive(piece, ParcelTools { locator, meter }, as_lent);
             is_complete || self.planted.has(bugs::RETURN_SHOWN_EARLY)
         })?;
         if lock.has_deadlines {

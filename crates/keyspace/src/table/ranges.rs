@@ -8,7 +8,7 @@ use kvorum_base::{Slot, SlotSet, UnixMillis};
 use super::Table;
 use crate::bugs;
 use crate::indexing::find_stored;
-use crate::ranges::{Founding, Place, RANGES_EACH, Ranges, Unchanged};
+use crate::ranges::{Founding, Place, RANGES_EACH, Ranges, SlotPair, Unchanged};
 use crate::storage::StoredKey;
 
 impl Table {
@@ -73,11 +73,12 @@ impl Table {
         }
     }
 
-    fn step_down(&mut self, (lower, upper): (Slot, Slot), most: usize) {
+    fn step_down(&mut self, slots: SlotPair, most: usize) {
+        let SlotPair { lower, upper } = slots;
         let (taken, boundary) = self.ranges.plan_step(lower, most);
         let version = self.slot_version(lower).max(self.slot_version(upper));
         self.slots.get_mut(upper).version = version + 1;
-        self.ranges.carry_removals((lower, upper), self.planted);
+        self.ranges.carry_removals(slots, self.planted);
         if !self.planted.has(bugs::WALK_LEAVES_REPLIES) {
             self.meter.on_places(self.slots.get(lower).rows);
             self.sessions
@@ -92,7 +93,7 @@ impl Table {
             self.put_new(self.locator.locate(upper, &name), entry);
         }
         self.ranges
-            .finish_step((lower, upper), boundary, &self.served, &mut self.garbage);
+            .finish_step(slots, boundary, &self.served, &mut self.garbage);
     }
 
     /// Answers a request to order a database with this shard's keys, free slots and highest version.

@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::ops::RangeInclusive;
 
 use kvorum_base::name::{DATABASES, database_of, key_of, parts_of};
 use kvorum_base::{Prng, Slot, SlotSet, UnixMillis};
@@ -87,12 +88,13 @@ impl Table {
             .map(StoredKey)
     }
 
-    /// Returns the stored keys from one position to another, both included, whose names have a prefix.
+    /// Returns the stored keys in a range of positions whose names have a prefix.
     pub fn keys_with<'a>(
         &'a self,
         prefix: &[u8],
-        (from, to): (Position, Position),
+        range: RangeInclusive<Position>,
     ) -> impl Iterator<Item = StoredKey<'a>> {
+        let (from, to) = (*range.start(), *range.end());
         let buckets = std::iter::successors(Some(self.keys.bucket_at(from)), move |(_, next)| {
             Some(self.keys.bucket_at(next.filter(|next| *next <= to)?))
         });
@@ -104,7 +106,7 @@ impl Table {
             places.map(|place| bucket.item(place))
         });
         found
-            .filter(move |item| (from..=to).contains(&item.position))
+            .filter(move |item| range.contains(&item.position))
             .map(StoredKey)
     }
 

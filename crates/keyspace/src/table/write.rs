@@ -73,7 +73,8 @@ impl Table {
         &mut self,
         at: Located<'_>,
         kind: Kind,
-        (keeps_order, clock): (bool, UnixMillis),
+        keeps_order: bool,
+        clock: UnixMillis,
         change: impl FnOnce(&mut Edit<'_>) -> R,
     ) -> (R, Edited) {
         let slot = at.slot();

@@ -50,7 +50,7 @@ pub(crate) fn note_changes(keyspace: &mut Keyspace, spec: &Spec, args: Args<'_>,
     for (at, (name, before)) in keys {
         let after = look_at(keyspace, name);
         if *before != after && (spec.has(Traits::EVENT_PER_MENTION) || told.insert(name)) {
-            note_change(keyspace, spec, args, (at, name), after);
+            note_change(keyspace, spec, args, at, name, after);
         }
     }
     keyspace.effects_mut().end_command_events();
@@ -60,7 +60,8 @@ fn note_change(
     keyspace: &mut Keyspace,
     spec: &Spec,
     args: Args<'_>,
-    (at, name): (usize, &[u8]),
+    at: usize,
+    name: &[u8],
     after: Look,
 ) {
     let event = match (spec.event, after) {

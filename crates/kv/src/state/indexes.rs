@@ -464,7 +464,8 @@ impl Maintained {
                     let rest = visit_slot(
                         keyspace.table().keys_from(at),
                         at.slot(),
-                        (&mut spent, upkeep.units),
+                        &mut spent,
+                        upkeep.units,
                         |key| {
                             // In an ordered database, an expired key of the same name may lie in its hash
                             // slot.
@@ -494,7 +495,8 @@ impl Maintained {
 pub(crate) fn visit_slot<'a>(
     keys: impl Iterator<Item = StoredKey<'a>>,
     slot: Slot,
-    (spent, limit): (&mut u64, u64),
+    spent: &mut u64,
+    limit: u64,
     mut visit: impl FnMut(StoredKey<'a>) -> u64,
 ) -> Option<Position> {
     let mut last = None;

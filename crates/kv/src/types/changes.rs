@@ -37,7 +37,11 @@ pub(crate) enum Stop {
 pub(crate) type Flow = Result<(), Stop>;
 
 /// The old and the new version of a collection. The old one is empty for a new key.
-pub(crate) type Versions<'a> = (CollectionRef<'a>, CollectionRef<'a>);
+#[derive(Clone, Copy)]
+pub(crate) struct Versions<'a> {
+    pub(crate) old: CollectionRef<'a>,
+    pub(crate) new: CollectionRef<'a>,
+}
 
 /// The state of a key at the consumer of the changes, before they are applied.
 #[derive(Clone, Copy)]
@@ -95,13 +99,14 @@ impl Steps {
     /// Runs a step that calls `each` with the elements that may differ between two sorted versions.
     pub(crate) fn compare<'a>(
         &mut self,
-        (old, new): Versions<'a>,
+        versions: Versions<'a>,
         out: &mut Changes<'_>,
         each: impl Fn(Pair<Element<'a>>, &mut Changes<'_>),
     ) -> Flow {
+        let Versions { old, new } = versions;
         let comparison = Comparison::new(old.row(), new.row());
         self.run(|done| {
-            comparison.pairs((0..old.len(), 0..new.len()), done, |pair| {
+            comparison.pairs(0..old.len(), 0..new.len(), done, |pair| {
                 out.look().map(|()| each(pair, out))
             })
         })
@@ -181,21 +186,16 @@ impl<'a> Changes<'a> {
         let (old_value, old_deadline) =
             (old.map(StoredKey::value), old.and_then(StoredKey::deadline));
         let deadline = match (old_value, key.value()) {
-            (Some(ValueRef::String(old)), ValueRef::String(new)) => strings::changes(
-                Some((old, old_deadline)),
-                (new, key.deadline()),
-                steps,
-                self,
-            )?,
-            (_, ValueRef::String(new)) => {
-                strings::changes(None, (new, key.deadline()), steps, self)?
+            (Some(ValueRef::String(old)), ValueRef::String(new)) => {
+                strings::changes(Some((old, old_deadline)), new, key.deadline(), steps, self)?
             }
+            (_, ValueRef::String(new)) => strings::changes(None, new, key.deadline(), steps, self)?,
             (old, ValueRef::Collection(new)) => {
                 let old = match old {
                     Some(ValueRef::Collection(old)) => old,
                     _ => CollectionRef::empty(new.kind()),
                 };
-                (CollectionType::of(new).changes)((old, new), steps, self)?;
+                (CollectionType::of(new).changes)(Versions { old, new }, steps, self)?;
                 // A collection that was empty for a moment has lost its TTL.
                 old_deadline.filter(|_| key.deadline().is_none())
             }
@@ -273,7 +273,8 @@ pub(crate) fn digits(number: u64) -> Vec<u8> {
 
 /// Returns true if two versions of a hash or set are both small, and so unsorted. A small and a large version
 /// cannot be diffed, so that returns `Stop::Rewrite`.
-pub(crate) fn are_listed((old, new): Versions<'_>) -> Result<bool, Stop> {
+pub(crate) fn are_listed(versions: Versions<'_>) -> Result<bool, Stop> {
+    let Versions { old, new } = versions;
     match old.is_empty() || old.is_listed() == new.is_listed() {
         true => Ok(!old.is_empty() && old.is_listed()),
         false => Err(Stop::Rewrite),

@@ -76,7 +76,7 @@ fn run_over_shards(cluster: &mut Cluster, home: usize, burst: &[u8]) -> Option<V
         lender.lend(id(number), SINCE, wants.clone(), run_trial);
         let parcel = lender.pack_lent(&lender.loans().locks()[&id(number)], |_| Vec::new());
         cluster.carry(&parcel, home, |home, piece| {
-            home.borrow(id(number), (*group, SINCE), piece);
+            home.borrow(id(number), *group, SINCE, piece);
         });
     }
     let (keyspace, mut reply) = (&mut cluster.shards[home], Vec::new());

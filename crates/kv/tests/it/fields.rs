@@ -19,7 +19,7 @@ fn texts(reply: &str) -> Vec<&str> {
 }
 
 /// Changes the twin; gives the request that does the same, and its reply.
-fn change(twin: &mut Twin, prng: &mut Prng, (clock, fields): (u64, u64)) -> (String, String) {
+fn change(twin: &mut Twin, prng: &mut Prng, clock: u64, fields: u64) -> (String, String) {
     let field = format!("f{}", prng.below(fields));
     let (old, end) = (twin.get(&field).copied(), clock + 1 + prng.below(fields));
     let (value, old_end) = old.unwrap_or_default();
@@ -102,7 +102,7 @@ fn a_hash_is_its_twin_however_far_removal_is() {
             keyspace.advance_clock(UnixMillis(clock));
             twin.retain(|_, (_, end)| end.is_none_or(|end| end >= clock));
             keyspace.remove_expired(prng.index(8) / 6);
-            let (line, reply) = change(&mut twin, &mut prng, (clock, fields));
+            let (line, reply) = change(&mut twin, &mut prng, clock, fields);
             assert_eq!(
                 run(&mut keyspace, &line),
                 reply,

@@ -103,7 +103,7 @@ fn run(home: &mut Keyspace, id: LoanId, request: &Request) -> bool {
             let apply =
                 |home: &mut Keyspace| kvorum_kv::apply(home, &script, &mut Replies::nobody());
             home.loans().has_remote_results(&[id])
-                && (home.step_with_remote(Reach::Cluster, (Fixed::default(), &[id]), apply)).is_ok()
+                && (home.step_with_remote(Reach::Cluster, Fixed::default(), &[id], apply)).is_ok()
         }
     }
 }
@@ -178,7 +178,7 @@ impl World {
                 .get(&id)
                 .filter(|held| held.since == since)
             {
-                None if !loan.is_given_up => home.borrow(id, (GroupId(9), since), &whole(bytes)),
+                None if !loan.is_given_up => home.borrow(id, GroupId(9), since, &whole(bytes)),
                 Some(held) if held.phase != Phase::Closed && without != Without::Closing => {}
                 held => drop(loan.returns.insert((since, home.pack_returned(held)))),
             },

@@ -149,7 +149,7 @@ impl Cluster {
                     answer_question(lender, &lock.wants, question)
                 });
                 self.carry(&parcel, home, |home, piece| {
-                    home.borrow(id(at), (GroupId(at as u64), SINCE), piece);
+                    home.borrow(id(at), GroupId(at as u64), SINCE, piece);
                 });
             }
             self.runs += 1;
@@ -401,7 +401,7 @@ fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
         run(lender, "SET {a}neighbour 1");
         let parcel = lender.pack_lent(&lender.loans().locks()[&id], |_| Vec::new());
         cluster.carry(&parcel, 0, |home, piece| {
-            home.borrow(id, (GroupId(2), SINCE), piece);
+            home.borrow(id, GroupId(2), SINCE, piece);
         });
         let home = &mut cluster.shards[0];
         let replies = kvorum_base::Reader::new(home.loans().trial_replies(id).expect("replies"));

@@ -36,7 +36,7 @@ fn texts(elements: &mut Elements<'_>) -> Vec<String> {
 }
 
 /// Keys and values of a query, part after part.
-fn in_order(keyspace: &mut Keyspace, (from, to): (&str, &str), is_reversed: bool) -> Vec<String> {
+fn in_order(keyspace: &mut Keyspace, from: &str, to: &str, is_reversed: bool) -> Vec<String> {
     let (mut ends, mut found) = ([from.to_owned(), to.to_owned()], Vec::new());
     loop {
         let reversed = if is_reversed { " REV" } else { "" };
@@ -149,14 +149,11 @@ fn it_answers_as_a_sorted_map() {
                         .map(|(key, value)| [key.clone(), value.clone()])
                         .collect();
                     assert_eq!(
-                        in_order(&mut keyspace, (&one, &other), false),
+                        in_order(&mut keyspace, &one, &other, false),
                         wanted.concat()
                     );
                     wanted.reverse();
-                    assert_eq!(
-                        in_order(&mut keyspace, (&one, &other), true),
-                        wanted.concat()
-                    );
+                    assert_eq!(in_order(&mut keyspace, &one, &other, true), wanted.concat());
                 }
                 192..197 => {
                     let prefix = &one[..one.len().min(prng.index(2))];

@@ -77,7 +77,7 @@ impl Request {
             );
             let parcel = lender.pack_lent(&lender.loans().locks()[&id], |_| Vec::new());
             cluster.carry(&parcel, 0, |home, piece| {
-                home.borrow(id, (GroupId(at as u64), SINCE), piece);
+                home.borrow(id, GroupId(at as u64), SINCE, piece);
             });
         }
         pass(cluster, delay_ms);
@@ -87,7 +87,7 @@ impl Request {
             self.has_follower.then(|| view_and_load(&cluster.shards[0])),
         );
         let result =
-            cluster.shards[0].step_with_remote(TERMS, (self.trial.fixed, &ids[..2]), |home| {
+            cluster.shards[0].step_with_remote(TERMS, self.trial.fixed, &ids[..2], |home| {
                 kvorum_kv::apply(
                     home,
                     &self.command,
@@ -102,7 +102,7 @@ impl Request {
                 },
                 Command::decode(&self.command),
             );
-            let _ = follower.step_with_remote(terms, (self.trial.fixed, &ids[..2]), |follower| {
+            let _ = follower.step_with_remote(terms, self.trial.fixed, &ids[..2], |follower| {
                 if command.spec().is_write() {
                     command.apply(follower, &mut Replies::nobody());
                 }

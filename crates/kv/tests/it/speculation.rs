@@ -47,7 +47,7 @@ impl Shards {
             all: vec![(kvorum_kv::find(words.as_args()).unwrap(), words)],
             ..Requests::default()
         };
-        requests.run(&mut None, (self, &Fetched::default()), Pace::Long)
+        requests.run(&mut None, self, &Fetched::default(), Pace::Long)
     }
 
     fn confirm(&self, Run { reads, .. }: &Run) -> bool {

@@ -232,7 +232,7 @@ mod tests {
             is_last: true,
             bytes: lender.pack_lent(&lender.loans().locks()[&id], |_| Vec::new()),
         };
-        home.borrow(id, (GroupId(1), since), &piece);
+        home.borrow(id, GroupId(1), since, &piece);
 
         for (newest, is_open, is_right) in [(0, false, false), (9, true, false), (9, false, true)] {
             let mut loans = Loans::default();

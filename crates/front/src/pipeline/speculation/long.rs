@@ -90,7 +90,7 @@ impl LongSpeculation {
     /// Runs the requests, for as long as the limits allow, and frees the views. Call it off the event loop.
     pub fn run(&mut self) {
         let views = std::mem::take(&mut self.views);
-        let run = (self.requests).run(&mut None, (&views, &self.fetched), Pace::Long);
+        let run = (self.requests).run(&mut None, &views, &self.fetched, Pace::Long);
         let holds = |reads: &LocalReads| {
             let (after, before) = (&views.after[&reads.group].0, views.before.get(&reads.group));
             reads.has_rules_of(after)

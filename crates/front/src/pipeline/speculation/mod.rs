@@ -211,8 +211,8 @@ impl Speculations {
             } else if one.is_long {
                 self.freeze(cx, number, groups);
             } else {
-                let sources = (&Live(groups, cx) as &dyn Replicas, &one.fetched);
-                let run = (one.requests).run(&mut self.blank, sources, Pace::Inline(patience));
+                let (live, pace) = (Live(groups, cx), Pace::Inline(patience));
+                let run = (one.requests).run(&mut self.blank, &live, &one.fetched, pace);
                 self.units += run.units;
                 one.count_work(&run, groups);
                 let is_read = one.is_ordinary_read(cx, &run, groups);

@@ -66,8 +66,8 @@ pub fn splices_within(old: Row<'_>, new: Row<'_>, compared_max: usize) -> VecDeq
             // A shared range that is out of order is sent as a change.
             continue;
         }
-        let gap = (old_at..shared.old, new_at..shared.new);
-        splices.extend(trimmed((old, gap.0), (new, gap.1), compared_max));
+        let (old_gap, new_gap) = (old_at..shared.old, new_at..shared.new);
+        splices.extend(trimmed(old, old_gap, new, new_gap, compared_max));
         (old_at, new_at) = (shared.old + shared.len, shared.new + shared.len);
     }
     splices
@@ -120,7 +120,7 @@ fn shared(old: Row<'_>, new: Row<'_>) -> Vec<Shared> {
 }
 
 /// Returns how many elements from `old_at` and `new_at` on are in shared nodes under one parent.
-pub(crate) fn shared_len((old, old_at): (Row<'_>, u64), (new, new_at): (Row<'_>, u64)) -> u64 {
+pub(crate) fn shared_len(old: Row<'_>, old_at: u64, new: Row<'_>, new_at: u64) -> u64 {
     let run = |olds: &[Child], news: &[Child]| {
         let pairs = olds.iter().zip(news);
         let shared =
@@ -203,8 +203,10 @@ fn address(part: Part<'_>) -> usize {
 
 /// Returns the splice for a gap, without the common prefix and suffix; `None` if nothing differs.
 fn trimmed(
-    (old, old_gap): (Row<'_>, std::ops::Range<u64>),
-    (new, new_gap): (Row<'_>, std::ops::Range<u64>),
+    old: Row<'_>,
+    old_gap: std::ops::Range<u64>,
+    new: Row<'_>,
+    new_gap: std::ops::Range<u64>,
     compared_max: usize,
 ) -> Option<Splice> {
     let olds = old.range(old_gap.start, old_gap.end);

@@ -109,7 +109,8 @@ impl Form {
     pub(super) fn pack(
         self,
         element: &Element<'_>,
-        (shared, locator): (Shared<'_>, &Locator),
+        shared: Shared<'_>,
+        locator: &Locator,
         out: &mut Vec<u8>,
     ) {
         match (self, element.rank) {
@@ -190,7 +191,8 @@ impl Form {
     pub(crate) fn with_record<R>(
         self,
         element: &Element<'_>,
-        (locator, scratch): (&Locator, &mut Vec<u8>),
+        locator: &Locator,
+        scratch: &mut Vec<u8>,
         look: impl FnOnce(Record<'_>) -> R,
     ) -> R {
         scratch.clear();

@@ -176,7 +176,7 @@ impl<'a> Row<'a> {
     pub fn encode(self, from: u64, to: u64, locator: &Locator, out: &mut Vec<u8>) {
         let mut scratch = Vec::new();
         for element in self.range(from, to) {
-            (self.form).with_record(&element, (locator, &mut scratch), |record| record.put(out));
+            (self.form).with_record(&element, locator, &mut scratch, |record| record.put(out));
         }
     }
 
@@ -184,13 +184,14 @@ impl<'a> Row<'a> {
     /// their number. The chunk boundary depends only on the elements, not on the tree's shape.
     pub(crate) fn encode_piece(
         self,
-        (place, most): (u64, u64),
+        place: u64,
+        most: u64,
         locator: &Locator,
         out: &mut Vec<u8>,
     ) -> u64 {
         let (mut count, mut bytes, mut scratch) = (0, 0, Vec::with_capacity(128));
         for element in self.range(place, place + most.min(PIECE_ELEMENTS_MAX as u64)) {
-            let is_put = (self.form).with_record(&element, (locator, &mut scratch), |record| {
+            let is_put = (self.form).with_record(&element, locator, &mut scratch, |record| {
                 bytes += record.encoded_len();
                 (count == 0 || bytes <= PIECE_BYTES_MAX).then(|| record.put(out))
             });

@@ -63,8 +63,7 @@ impl<'a> Tools<'a> {
         self.scratch.reserve(BUFFER_BYTES);
         let mut sums = Sums::NONE;
         for element in elements {
-            let buffers = (self.locator, &mut self.scratch);
-            sums = sums.then(form.with_record(&element, buffers, Sums::of));
+            sums = sums.then(form.with_record(&element, self.locator, &mut self.scratch, Sums::of));
         }
         sums
     }
@@ -160,11 +159,11 @@ impl Splicing<'_, '_> {
         let is_underfull = new.count < old.count
             && (new.count == 0 || self.can_join(children, at) || self.can_join(children, at + 1));
         if !more.is_empty() || to > end || is_underfull {
-            let more = self.rearrange(children, (at, more), to.saturating_sub(end));
+            let more = self.rearrange(children, at, more, to.saturating_sub(end));
             child.recount();
             return more;
         }
-        child.sums = child.sums.replaced(before, (old, new), |side| match side {
+        child.sums = child.sums.replaced(before, old, new, |side| match side {
             _ if !self.form.is_summed() => Sums::NONE,
             Side::Before => sums_of(&children[..at]),
             Side::Behind => sums_of(&children[at + 1..]),
@@ -200,7 +199,7 @@ impl Splicing<'_, '_> {
         tools.packed.clear();
         tools.packed.reserve(BUFFER_BYTES * fresh.len().min(1));
         for element in fresh {
-            form.pack(element, (all.shared, tools.locator), &mut tools.packed);
+            form.pack(element, all.shared, tools.locator, &mut tools.packed);
         }
         let removed = match from == len {
             true => Elements::new(form, &[]),
@@ -214,7 +213,7 @@ impl Splicing<'_, '_> {
         }
         let old = tools.sums_of(form, removed.take((to - from) as usize));
         let new = tools.sums_of(form, fresh.iter().copied());
-        child.sums = child.sums.replaced(from, (old, new), |side| match side {
+        child.sums = child.sums.replaced(from, old, new, |side| match side {
             _ if !form.is_summed() => Sums::NONE,
             Side::Before => tools.sums_of(form, all.take(from as usize)),
             Side::Behind => tools.sums_of(form, behind.take((len - to) as usize)),
@@ -288,7 +287,7 @@ impl Splicing<'_, '_> {
                 if taken > 0 && is_full {
                     break;
                 }
-                form.pack(element, (shared, self.tools.locator), packed);
+                form.pack(element, shared, self.tools.locator, packed);
                 taken += 1;
             }
             let sums = self.tools.sums_of(form, elements[..taken].iter().copied());
@@ -303,7 +302,8 @@ impl Splicing<'_, '_> {
     fn rearrange(
         &mut self,
         children: &mut Vec<Child>,
-        (first, more): (usize, Vec<Child>),
+        first: usize,
+        more: Vec<Child>,
         mut removed: u64,
     ) -> Vec<Child> {
         let mut touched = first..first + more.len() + 1;

@@ -78,7 +78,8 @@ impl Sums {
     pub(super) fn replaced(
         self,
         before: u64,
-        (old, new): (Self, Self),
+        old: Self,
+        new: Self,
         sums_of: impl FnOnce(Side) -> Self,
     ) -> Self {
         let behind = self.count - before - old.count;
@@ -188,8 +189,8 @@ mod tests {
         for (from, to) in (0..=7).flat_map(|from| (from..=7).map(move |to| (from, to))) {
             for fresh in [&[][..], &["x"], &["x", "y", "z"]] {
                 let (before, behind) = (&words[..from], &words[to..]);
-                let change = (sums_of(&words[from..to]), sums_of(fresh));
-                let sums = sums_of(&words).replaced(from as u64, change, |side| match side {
+                let (old, new) = (sums_of(&words[from..to]), sums_of(fresh));
+                let sums = sums_of(&words).replaced(from as u64, old, new, |side| match side {
                     Side::Before => sums_of(before),
                     Side::Behind => sums_of(behind),
                 });

@@ -242,7 +242,8 @@ impl<T> Bucket<T> {
     pub(super) fn place_of(
         &self,
         depth: u8,
-        (at, guess): (Position, Option<usize>),
+        at: Position,
+        guess: Option<usize>,
         order: impl Fn(&T) -> Ordering,
     ) -> Option<usize> {
         let is_it = |item: &Item<T>| item.position == at && order(&item.value).is_eq();

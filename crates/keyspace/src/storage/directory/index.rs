@@ -114,7 +114,7 @@ mod tests {
     fn check_scan(keyspace: &Keyspace, prefix: &str) {
         let found = keyspace
             .table()
-            .keys_with(prefix.as_bytes(), (Position(0), Position(u64::MAX)));
+            .keys_with(prefix.as_bytes(), Position(0)..=Position(u64::MAX));
         let all = keyspace.table().keys().range(Position(0));
         let wanted = all.filter(|item| item.value.key().starts_with(prefix.as_bytes()));
         let wanted = wanted.map(|item| item.position);

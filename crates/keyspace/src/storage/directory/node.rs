@@ -1,6 +1,7 @@
 //! One node of the trie: how its buckets are split, joined and taken out.
 
 use std::cmp::Ordering;
+use std::ops::RangeInclusive;
 
 use triomphe::Arc;
 
@@ -85,16 +86,17 @@ impl<T: Clone> Node<T> {
         removed
     }
 
-    /// Moves the items between two positions, both included, to `taken`, and returns their number.
+    /// Moves the items in a range of positions to `taken`, and returns their number.
     /// `low` is the first position below this node.
     pub(super) fn take_range(
         &mut self,
         low: u64,
         shift: u32,
-        (first, last): (u64, u64),
+        range: &RangeInclusive<u64>,
         taken: &mut Vec<Child<T>>,
         copies: &mut Copies<T>,
     ) -> u64 {
+        let (first, last) = (*range.start(), *range.end());
         let mut removed = 0;
         for child in 0..self.children.len() {
             let run = self.run(child);
@@ -108,8 +110,7 @@ impl<T: Clone> Node<T> {
             match place {
                 Child::Node(next) if !is_whole => {
                     let next = Arc::make_mut(next);
-                    removed +=
-                        next.take_range(low, shift - NODE_BITS, (first, last), taken, copies);
+                    removed += next.take_range(low, shift - NODE_BITS, range, taken, copies);
                     if matches!(next.children[..], [Child::Bucket(..)])
                         && let Some(bucket) = next.children.pop()
                     {

@@ -20,6 +20,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use kvorum_base::cursor::put_block;
 use kvorum_base::name::database_of;
@@ -50,19 +51,19 @@ pub(super) fn catalog(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies
 pub(super) fn changes(
     keyspace: &Keyspace,
     args: Args<'_>,
-    slots: (u16, u16),
+    slots: &RangeInclusive<u16>,
     replies: &mut Replies<'_>,
 ) -> Answered {
     let (view, keys) = shown_with(keyspace, args.get(2), slots)?;
     let mut cursor = Cursor::decode(args.get(5)).map_err(|_| SYNTAX)?;
     let mut page = Changes::new(keyspace.locator(), view);
-    let span = (cursor.start(slots.0), Slot(slots.1));
+    let (from, last) = (cursor.start(*slots.start()), Slot(*slots.end()));
     if args.get(6).eq_ignore_ascii_case(b"since") {
         let (earlier, old_keys) = shown_with(keyspace, args.get(7), slots)?;
         page.old_clock = earlier.taken;
         // A database is empty when it becomes ordered, so the consumer must empty it too.
         let emptied = keys.ordered & !old_keys.ordered;
-        keys.changes(Some(old_keys), span, |pair| {
+        keys.changes(Some(old_keys), from, last, |pair| {
             let key = pair.latest();
             cursor.visit(key.position(), |begun| match pair {
                 Pair::Removed(_) => page.begin_key().map(|()| page.delete(key.name())),
@@ -78,7 +79,7 @@ pub(super) fn changes(
         if args.get(5).is_empty() {
             digests.missing_in(keys).for_each(|name| page.delete(name));
         }
-        let _ = digests.covered(keys, span).try_for_each(|key| {
+        let _ = digests.covered(keys, from, last).try_for_each(|key| {
             cursor.visit(key.position(), |begun| match digests.keys.get(key.name()) {
                 // A key that a range split or join has moved counts as deleted at its old cursor.
                 Some(old) if *old == (key.position().cursor(), key.digest()) => Ok(()),
@@ -98,14 +99,15 @@ pub(super) fn changes(
 pub(super) fn digests(
     keyspace: &Keyspace,
     args: Args<'_>,
-    (first, last): (u16, u16),
+    slots: &RangeInclusive<u16>,
     replies: &mut Replies<'_>,
 ) -> Answered {
-    let (_, keys) = shown_with(keyspace, args.get(2), (first, last))?;
+    let (_, keys) = shown_with(keyspace, args.get(2), slots)?;
     let mut cursor = Cursor::decode(args.get(5)).map_err(|_| SYNTAX)?;
-    let (start, mut records) = (cursor.start(first), Vec::new());
+    let (start, mut records) = (cursor.start(*slots.start()), Vec::new());
     let (mut previous, mut end) = (0, u64::MAX);
-    let keys = (keys.keys_from(start)).take_while(|key| key.position().slot() <= Slot(last));
+    let keys =
+        (keys.keys_from(start)).take_while(|key| key.position().slot() <= Slot(*slots.end()));
     for (count, key) in (0..).zip(keys) {
         let at = key.position().cursor();
         if (count >= PAGE_KEYS / 4 || records.len() >= PAGE_BYTES) && at != previous {
@@ -155,7 +157,8 @@ impl<'a> Digests<'a> {
     fn covered<'v>(
         &self,
         view: PinnedKeys<'v>,
-        (from, last): (Position, Slot),
+        from: Position,
+        last: Slot,
     ) -> impl Iterator<Item = StoredKey<'v>> {
         let keys = view.keys_from(from.max(Position::of_cursor(self.cursors.0)));
         keys.take_while(move |key| {

@@ -123,7 +123,8 @@ fn ms_of(text: &[u8]) -> Result<u64, Refusal> {
 
 /// Replies with the slots that the request names, followed by `result`.
 fn cover(
-    (sweeping, args): (&Sweeping, Args<'_>),
+    sweeping: &Sweeping,
+    args: Args<'_>,
     replies: &mut Replies<'_>,
     result: impl FnOnce(&mut Replies<'_>),
 ) {
@@ -136,7 +137,7 @@ fn cover(
 
 fn calm(_: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     match ms_of(args.get(2)) {
-        Ok(_) => cover((&CALMING, args), replies, |replies| replies.ok()),
+        Ok(_) => cover(&CALMING, args, replies, |replies| replies.ok()),
         Err(refusal) => refusal.reply(replies),
     }
 }
@@ -178,11 +179,11 @@ fn lent(keyspace: &Keyspace) -> SlotSet {
 
 fn check(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let stands = keyspace.views().stands_at(args.get(2));
-    cover((&CHECKING, args), replies, |replies| {
+    cover(&CHECKING, args, replies, |replies| {
         replies.integer(stands.into());
     });
 }
 
 fn end(_: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    cover((&ENDING, args), replies, |replies| replies.ok());
+    cover(&ENDING, args, replies, |replies| replies.ok());
 }

@@ -11,6 +11,8 @@
 //!
 //! No page is stored, and only `ctl` reads them.
 
+use std::ops::RangeInclusive;
+
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::name::key_of;
 use kvorum_base::{Malformed, Reader, Slot, UnixMillis};
@@ -127,10 +129,10 @@ impl Filling<'_> {
 pub(super) fn dump(
     keyspace: &Keyspace,
     args: Args<'_>,
-    (first, last): (u16, u16),
+    slots: &RangeInclusive<u16>,
     replies: &mut Replies<'_>,
 ) -> Result<(), &'static str> {
-    let show = |name| shown_with(keyspace, name, (first, last));
+    let show = |name| shown_with(keyspace, name, slots);
     let (view, keys) = show(args.get(2))?;
     let earlier = args.iter().nth(7).map(show).transpose()?;
     let (Ok(mut cursor), ..=8) = (Cursor::decode(args.get(5)), args.len()) else {
@@ -143,14 +145,14 @@ pub(super) fn dump(
         is_difference: earlier.is_some(),
         met: 0,
     };
-    let (begin, mut looked_at) = (cursor.start(first), 0);
-    for slot in (begin.slot().get()..=last).map(Slot) {
+    let (begin, mut looked_at) = (cursor.start(*slots.start()), 0);
+    for slot in (begin.slot().get()..=*slots.end()).map(Slot) {
         let begin = begin.max(Position::first_of(slot));
         if looked_at >= PAGE_KEYS {
             cursor.stop_before(begin);
         } else {
             looked_at += SLOT_KEYS
-                + keys.changes(earlier.map(|(_, keys)| keys), (begin, slot), |key| {
+                + keys.changes(earlier.map(|(_, keys)| keys), begin, slot, |key| {
                     cursor.visit(key.latest().position(), |begun| page.add(key, begun))
                 });
         }

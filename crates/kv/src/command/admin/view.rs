@@ -25,6 +25,8 @@
 //! Each value follows its type: a string as a string, a collection as an array of its elements. Readers skip
 //! types that they do not know. A collection that is too large for one reply has no value.
 
+use std::ops::RangeInclusive;
+
 use kvorum_base::{Slot, UnixMillis};
 use kvorum_keyspace::collection::CollectionRef;
 use kvorum_keyspace::{NotPinned, PinnedItem, PinnedKeys, Position, Text, ValueRef};
@@ -215,8 +217,9 @@ pub(crate) fn shown<'a>(
 pub(super) fn shown_with<'a>(
     keyspace: &'a Keyspace,
     view: &[u8],
-    (first, last): (u16, u16),
+    slots: &RangeInclusive<u16>,
 ) -> Result<(&'a PinnedItem, PinnedKeys<'a>), &'static str> {
+    let (first, last) = (*slots.start(), *slots.end());
     let found = Some(shown(keyspace, view)?).filter(|(view, _)| view.slots.covers(first, last));
     found.ok_or("ERR the view does not have all of these slots")
 }
@@ -227,7 +230,8 @@ pub fn read_view(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
         .iter()
         .skip(READ_SLOTS_AT)
         .map_while(sweep::slot_number);
-    let slots = (ends.next().zip(ends.next())).filter(|(first, last)| first <= last);
+    let slots = (ends.next().zip(ends.next())).map(|(first, last)| first..=last);
+    let slots = slots.as_ref().filter(|slots| !slots.is_empty());
     let answered = match (&args.get(1).to_ascii_lowercase()[..], slots) {
         (b"catalog", _) => changes::catalog(keyspace, args, replies),
         (_, None) => Err(sweep::WRONG_RUNS),
@@ -239,7 +243,12 @@ pub fn read_view(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     answered.unwrap_or_else(|text| replies.error(text));
 }
 
-fn read(keyspace: &Keyspace, args: Args<'_>, (first, last): (u16, u16), replies: &mut Replies<'_>) {
+fn read(
+    keyspace: &Keyspace,
+    args: Args<'_>,
+    slots: &RangeInclusive<u16>,
+    replies: &mut Replies<'_>,
+) {
     let (pinned, content) = match shown(keyspace, args.get(2)) {
         Ok(view) => view,
         Err(text) => return replies.error(text),
@@ -248,12 +257,12 @@ fn read(keyspace: &Keyspace, args: Args<'_>, (first, last): (u16, u16), replies:
         Ok(request) => request,
         Err(refusal) => return refusal.reply(replies),
     };
-    let from = request.from.max(Position::first_of(Slot(first)));
+    let from = request.from.max(Position::first_of(Slot(*slots.start())));
     let (mut shown, mut next): (Vec<(&[u8], ValueRef<'_>)>, u64) = (Vec::new(), 0);
     let (mut looked_at, mut bytes, mut before) = (0, 0, from.cursor());
     for stored in content.keys_from(from) {
         let slot = stored.position().slot();
-        if slot > Slot(last) {
+        if slot > Slot(*slots.end()) {
             break;
         }
         let is_full = looked_at >= request.count || bytes >= VIEW_REPLY_BYTES;
@@ -283,14 +292,15 @@ fn read(keyspace: &Keyspace, args: Args<'_>, (first, last): (u16, u16), replies:
     for (key, value) in shown {
         replies.bulk(key);
         replies.bulk(value.type_name().as_bytes());
-        put_value(keyspace, (value, pinned.taken), replies);
+        put_value(keyspace, value, pinned.taken, replies);
     }
 }
 
 /// Writes a value in its type's form, at the clock of its view.
 fn put_value(
     keyspace: &Keyspace,
-    (value, clock): (ValueRef<'_>, UnixMillis),
+    value: ValueRef<'_>,
+    clock: UnixMillis,
     replies: &mut Replies<'_>,
 ) {
     match value {

@@ -115,7 +115,7 @@ pub(crate) fn maybe_run(
     } else if keyspace.is_full() && takes_memory(keyspace, spec, args) {
         OUT_OF_MEMORY.reply(replies);
     } else {
-        let reply = run_plan(&mut access, plan, (spec, args), name);
+        let reply = run_plan(&mut access, plan, spec, args, name);
         access.keyspace().meter().on_bytes(reply.len());
         replay(&reply, replies);
         access.keyspace().check_reply(replies);
@@ -127,7 +127,8 @@ pub(crate) fn maybe_run(
 fn run_plan(
     access: &mut Access<'_>,
     plan: Plan<'_>,
-    (spec, args): (&Spec, Args<'_>),
+    spec: &Spec,
+    args: Args<'_>,
     name: &[u8],
 ) -> Vec<u8> {
     match (plan, access) {
@@ -151,7 +152,7 @@ fn run_plan(
             .map(|(_, part)| stored_reply(access, spec, part.as_args()))
             .find(|reply| reply != NOTHING)
             .unwrap_or_else(|| NOTHING.to_vec()),
-        (Plan::Streams(group), access) => read_streams(access, (spec, args), group),
+        (Plan::Streams(group), access) => read_streams(access, spec, args, group),
         (Plan::ListMove, Access::Everything(keyspace)) => move_element(keyspace, args),
         (Plan::SetMove, Access::Everything(keyspace)) => move_member(keyspace, args),
         (_, Access::Reads(_)) => unreachable!("'{}' is no read", spec.name),
@@ -259,7 +260,8 @@ fn group_check(stream: &[u8], group: &[u8]) -> Vec<u8> {
 /// Runs XREAD or XREADGROUP stream by stream. XREADGROUP delivers nothing if any stream lacks the group.
 fn read_streams(
     access: &mut Access<'_>,
-    (spec, args): (&Spec, Args<'_>),
+    spec: &Spec,
+    args: Args<'_>,
     group: Option<&[u8]>,
 ) -> Vec<u8> {
     let mut parts = Vec::from_iter(by_key(spec, args));

@@ -330,23 +330,24 @@ pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Rep
         .filter(|page| from < page.next)
         .unwrap_or_else(|| listing.elsewhere(keyspace));
     let page = listing.complete(keyspace, others, request.type_name.is_some());
-    tell_page(keyspace, (request, listing), page, replies);
+    tell_page(keyspace, request, listing, page, replies);
 }
 
 /// Replies to SCAN with the first keys of a page.
 pub(crate) fn tell_page(
     keyspace: &Keyspace,
-    (request, listing @ Listing { from, .. }): (&Request<'_>, Listing<'_>),
+    request: &Request<'_>,
+    listing: Listing<'_>,
     Page { mut keys, mut next }: Page<'_>,
     replies: &mut Replies<'_>,
 ) {
-    if next <= from {
+    if next <= listing.from {
         return crate::refusal::SLOW_PATTERN
             .stopping(keyspace)
             .reply(replies);
     }
     if let Some((cursor, ..)) = keys.get(listing.most as usize) {
-        next = (from + 1).max(*cursor);
+        next = (listing.from + 1).max(*cursor);
     }
     keys.retain(|(cursor, _, kind)| {
         *cursor < next

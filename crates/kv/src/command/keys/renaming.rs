@@ -71,11 +71,11 @@ mod mode {
 }
 
 fn resolve_rename(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    encode((args.get(1), args.get(2)), 0, out)
+    encode(args.get(1), args.get(2), 0, out)
 }
 
 fn resolve_renamenx(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    encode((args.get(1), args.get(2)), mode::IF_ABSENT, out)
+    encode(args.get(1), args.get(2), mode::IF_ABSENT, out)
 }
 
 fn resolve_copy(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -88,13 +88,13 @@ fn resolve_copy(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
             _ => return Err(SYNTAX),
         }
     }
-    encode((args.get(1), &target), mode, out)
+    encode(args.get(1), &target, mode, out)
 }
 
 fn resolve_move(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let target = name_of(parse_database(args.get(2))?, key_of(args.get(1)));
     let mode = mode::IF_ABSENT | mode::IF_THERE;
-    encode((args.get(1), &target), mode, out)
+    encode(args.get(1), &target, mode, out)
 }
 
 /// Parses the number of a database.
@@ -106,7 +106,7 @@ pub(crate) fn parse_database(text: &[u8]) -> Result<u8, Refusal> {
 }
 
 /// Encodes RENAME, RENAMENX or COPY for the log as: source, destination, mode.
-fn encode((from, to): (&[u8], &[u8]), mode: u8, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+fn encode(from: &[u8], to: &[u8], mode: u8, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     if from == to && mode & (mode::COPY | mode::IF_THERE) != 0 {
         return Err(Refusal::new(
             "ERR source and destination objects are the same",

@@ -229,7 +229,7 @@ impl<'a> Page<'a> {
                     .stretch_of(skipped.max(SKIPPED_FIRST), from, request.last_slot);
             skipped += keys;
             let left = self.look_at(
-                keyspace.table().keys_with(&prefix, (from, to)),
+                keyspace.table().keys_with(&prefix, from..=to),
                 most(skipped),
             )?;
             next = left.or(to.next().filter(is_within));

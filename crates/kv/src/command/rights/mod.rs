@@ -187,7 +187,8 @@ impl Rights {
     #[must_use]
     pub fn covers(
         &self,
-        (spec, args): (&'static Spec, Args<'_>),
+        spec: &'static Spec,
+        args: Args<'_>,
         prefixes: &[Vec<u8>],
         writes: bool,
     ) -> bool {

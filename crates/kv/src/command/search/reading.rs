@@ -161,7 +161,7 @@ impl Pass {
                         .next_from(at.slot().get() + 1)
                         .map(Position::first_of)
                 };
-                self.position = visit_slot(keys.from(at), at.slot(), (&mut spent, units), scan)
+                self.position = visit_slot(keys.from(at), at.slot(), &mut spent, units, scan)
                     .or_else(next_slot);
             } else {
                 return self.search.step(units - spent, &|key| {

@@ -160,21 +160,24 @@ fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
     let has_rest = !matches!(spec.keys, Keys::Storing { .. });
     replies.set(usize::from(has_first) + usize::from(has_rest) + spec.hints.len());
     if has_first {
-        describe_part((spec.first_access, ""), (begin, one), replies);
+        describe_part(spec.first_access, "", begin, one, replies);
     }
     if has_rest {
-        describe_part((spec.access, spec.access_notes), rest, replies);
+        let (first, found) = rest;
+        describe_part(spec.access, spec.access_notes, first, found, replies);
     }
     for hint in spec.hints {
         let found = hint.behind.map(|(word, from)| (from, Found::Behind(word)));
-        let found = found.unwrap_or((0, Found::Unknown));
-        describe_part((hint.access, hint.notes), found, replies);
+        let (first, found) = found.unwrap_or((0, Found::Unknown));
+        describe_part(hint.access, hint.notes, first, found, replies);
     }
 }
 
 fn describe_part(
-    (access, notes): (&[&'static str], &str),
-    (first, found): (i32, Found),
+    access: &[&'static str],
+    notes: &str,
+    first: i32,
+    found: Found,
     replies: &mut Replies<'_>,
 ) {
     replies.map(3 + usize::from(!notes.is_empty()));

@@ -85,12 +85,13 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
 
 /// Writes the commands that update a filter. Redis refuses a header for an existing filter, so a filter with
 /// a new layer is written whole; a Redis replica then misses only the item counts.
-fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+    let Versions { old, new } = versions;
     let header = header_of(new).expect("a stored filter has a header");
     if header_of(old).is_some_and(|old| !has_same_shape(&old, &header)) {
         return Err(Stop::Rewrite);
     }
-    steps.compare((old, new), out, |pair, out| {
+    steps.compare(versions, out, |pair, out| {
         let mut load =
             |cursor, chunk: &[u8]| out.command("BF.LOADCHUNK", &[&digits(cursor), chunk]);
         let (before, after) = match pair.map(|block| block.value.text()) {

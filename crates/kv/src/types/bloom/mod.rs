@@ -96,18 +96,18 @@ fn reserve(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) 
 }
 
 fn add(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
-    let mut added = add_items(keyspace, args.get(0), (Options::default(), args.skip(1)))?;
+    let mut added = add_items(keyspace, args.get(0), Options::default(), args.skip(1))?;
     added.remove(0).map(|is_new| replies.boolean(is_new))
 }
 
 fn madd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
-    add_items(keyspace, args.get(0), (Options::default(), args.skip(1)))
+    add_items(keyspace, args.get(0), Options::default(), args.skip(1))
         .map(|added| reply_each(&added, replies))
 }
 
 fn insert(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
-    add_items(keyspace, args.get(0), Options::of_insert(args.skip(1))?)
-        .map(|added| reply_each(&added, replies))
+    let (options, items) = Options::of_insert(args.skip(1))?;
+    add_items(keyspace, args.get(0), options, items).map(|added| reply_each(&added, replies))
 }
 
 fn reply_each(results: &[Done<bool>], replies: &mut Replies<'_>) {
@@ -124,7 +124,8 @@ fn reply_each(results: &[Done<bool>], replies: &mut Replies<'_>) {
 fn add_items(
     keyspace: &mut KeyAccess,
     key: &[u8],
-    (options, items): (Options, Args<'_>),
+    options: Options,
+    items: Args<'_>,
 ) -> Done<Vec<Done<bool>>> {
     let (at, old) = settle(keyspace, key)?;
     let (mut header, mut added) = (old.map_or_else(|| options.header(), Ok)?, Vec::new());

@@ -1,5 +1,7 @@
 //! The options of a new Bloom filter, in BF.RESERVE and BF.INSERT.
 
+use std::ops::RangeInclusive;
+
 use kvorum_rdb::bloom::Header;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Words};
@@ -68,9 +70,9 @@ impl Options {
     fn set(&mut self, option: &[u8], words: &mut Words<'_>) -> Done {
         let mut value = || words.value();
         match option {
-            b"capacity" => self.capacity = bounded("capacity", value()?, (1, FILTER_CAPACITY_MAX))?,
+            b"capacity" => self.capacity = bounded("capacity", value()?, 1..=FILTER_CAPACITY_MAX)?,
             b"expansion" => {
-                self.growth = Some(bounded("expansion", value()?, (0, FILTER_GROWTH_MAX))? as u32);
+                self.growth = Some(bounded("expansion", value()?, 0..=FILTER_GROWTH_MAX)? as u32);
             }
             b"error" => match String::from_utf8_lossy(value()?).parse::<f64>() {
                 Ok(rate) if rate > 0.0 && rate < 1.0 => self.error_rate = rate.min(ERROR_RATE_MAX),
@@ -102,8 +104,9 @@ impl Options {
     }
 }
 
-fn bounded(name: &str, text: &[u8], (least, most): (u64, u64)) -> Done<u64> {
+fn bounded(name: &str, text: &[u8], range: RangeInclusive<u64>) -> Done<u64> {
     let number = parse_integer(text).ok_or_else(|| Refusal::new(format!("ERR bad {name}")))?;
+    let (least, most) = range.into_inner();
     let number = u64::try_from(number)
         .ok()
         .filter(|number| (least..=most).contains(number));

@@ -483,15 +483,10 @@ fn apply(
     keyspace: &mut KeyAccess,
     key: &[u8],
     target: Option<&[u8]>,
-    (form, name): (Form, &[u8]),
+    way: Way<'_>,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
-    let way = Way {
-        form,
-        may_store: true,
-        name,
-    };
     let Some((request, found)) = search(keyspace, key, way, args, replies) else {
         return;
     };
@@ -510,7 +505,12 @@ fn apply(
 /// GEORADIUS and GEORADIUSBYMEMBER, which name the other key by an option.
 fn apply_old(keyspace: &mut KeyAccess, form: Form, args: Args<'_>, replies: &mut Replies<'_>) {
     let (key, target) = (args.get(0), stored_key(OLD_TARGET, args));
-    apply(keyspace, key, target, (form, b""), args.skip(1), replies);
+    let way = Way {
+        form,
+        may_store: true,
+        name: b"",
+    };
+    apply(keyspace, key, target, way, args.skip(1), replies);
 }
 
 fn apply_georadius(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -533,6 +533,10 @@ fn apply_geosearchstore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut 
     let Some(options) = args.part(2, name - 2) else {
         panic!("a logged GEOSEARCHSTORE of {} arguments", args.len());
     };
-    let way = (Form::Search, args.get(name));
+    let way = Way {
+        form: Form::Search,
+        may_store: true,
+        name: args.get(name),
+    };
     apply(keyspace, key, Some(target), way, options, replies);
 }

@@ -4,9 +4,10 @@ use kvorum_keyspace::collection::{Element, Pair};
 
 use crate::types::changes::{Changes, Flow, Steps, Versions, are_listed, digits};
 
-pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
-    if !are_listed((old, new))? {
-        return steps.compare((old, new), out, put);
+pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+    let Versions { old, new } = versions;
+    if !are_listed(versions)? {
+        return steps.compare(versions, out, put);
     }
     out.count(old.len() + new.len());
     // New fields are appended, so the fields that stay are a prefix of the new version.

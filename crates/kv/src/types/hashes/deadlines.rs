@@ -132,7 +132,8 @@ fn begin<'a, R>(
 /// Applies `change` to each field. It writes the field's reply, and returns its event after a change.
 fn change_each(
     keyspace: &mut KeyAccess,
-    (at, fields): (Located<'_>, Args<'_>),
+    at: Located<'_>,
+    fields: Args<'_>,
     replies: &mut Replies<'_>,
     mut change: impl FnMut(&mut Edit<'_>, &[u8], &mut Replies<'_>) -> Option<&'static str>,
 ) {
@@ -183,7 +184,8 @@ fn apply_hexpire<const OPERATION: u16>(
     let clock = keyspace.deadline_clock();
     change_each(
         keyspace,
-        (at, request.fields),
+        at,
+        request.fields,
         replies,
         |hash, field, replies| {
             let found = hash.field(field);
@@ -201,10 +203,10 @@ fn apply_hexpire<const OPERATION: u16>(
 }
 
 fn apply_hpersist(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(request) = begin(keyspace, args, replies, only_fields) else {
+    let Some((at, fields)) = begin(keyspace, args, replies, only_fields) else {
         return;
     };
-    change_each(keyspace, request, replies, |hash, field, replies| {
+    change_each(keyspace, at, fields, replies, |hash, field, replies| {
         let old = hash.field(field).map(|found| found.deadline);
         replies.integer(old.map_or(ABSENT, |old| old.map_or(ENDLESS, |_| 1)));
         old??;
@@ -214,10 +216,10 @@ fn apply_hpersist(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replie
 }
 
 fn apply_hgetdel(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(request) = begin(keyspace, args, replies, only_fields) else {
+    let Some((at, fields)) = begin(keyspace, args, replies, only_fields) else {
         return;
     };
-    change_each(keyspace, request, replies, |hash, field, replies| {
+    change_each(keyspace, at, fields, replies, |hash, field, replies| {
         let value = hash.field(field).map(|found| found.value.bytes());
         replies.bulk_or_null(value.as_deref());
         hash.take_out(field).then_some("hdel")
@@ -232,7 +234,8 @@ fn apply_hgetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     let clock = keyspace.clock();
     change_each(
         keyspace,
-        (at, request.fields),
+        at,
+        request.fields,
         replies,
         |hash, field, replies| {
             let found = hash.field(field);

@@ -79,7 +79,8 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
 
 /// Writes a document's diff in one step: it depends on this replica's shared blocks, so no other could resume
 /// it.
-fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+    let Versions { old, new } = versions;
     steps.run(|_| {
         out.look()?;
         if old == new {

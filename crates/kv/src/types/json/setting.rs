@@ -48,21 +48,22 @@ pub(super) fn set(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replie
         keyspace.meter().on_elements(text.bytes().len() as u64);
         text = precision.round(&text)?;
     }
-    write(keyspace, args, (&text, mode), replies)
+    write(keyspace, args, &text, mode, replies)
 }
 
 pub(super) fn merge(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let patch = parse_text(keyspace, args.get(2))?;
-    write(keyspace, args, (&patch, Mode::Merge), replies)
+    write(keyspace, args, &patch, Mode::Merge, replies)
 }
 
 fn write(
     keyspace: &mut KeyAccess,
     args: Args<'_>,
-    what: (&Text<'_>, Mode),
+    text: &Text<'_>,
+    mode: Mode,
     replies: &mut Replies<'_>,
 ) -> Done {
-    match plan(keyspace, args, what, &mut 0)? {
+    match plan(keyspace, args, text, mode, &mut 0)? {
         Some(planned) => apply(keyspace, planned.at, planned.plan).map(|()| replies.ok())?,
         None => replies.null(),
     }
@@ -83,7 +84,7 @@ pub(super) fn mset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repli
     let (mut plans, mut added, mut held_bytes) = (Vec::new(), BTreeMap::new(), 0);
     for (number, text) in texts.iter().enumerate() {
         let args = args.skip(3 * number);
-        let Some(planned) = plan(keyspace, args, (text, Mode::Always), &mut held_bytes)? else {
+        let Some(planned) = plan(keyspace, args, text, Mode::Always, &mut held_bytes)? else {
             return Err(Target::of(keyspace, args, usize::MAX)?.missing());
         };
         // The value that a later plan replaces may be gone by then, so count no freed bytes.
@@ -114,7 +115,8 @@ struct Planned<'a> {
 fn plan<'a>(
     keyspace: &mut KeyAccess,
     args: Args<'a>,
-    (text, mode): (&'a Text<'_>, Mode),
+    text: &'a Text<'_>,
+    mode: Mode,
     held_bytes: &mut u64,
 ) -> Done<Option<Planned<'a>>> {
     let target = Target::of(keyspace, args, usize::MAX)?;

@@ -28,7 +28,8 @@ struct Edit<'a, 'c> {
     marked: u64,
 }
 
-pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+    let Versions { old, new } = versions;
     let (old, new) = (old.row(), new.row());
     let mut all = Vec::from(splices_within(old, new, COMPARED_MAX));
     if !old.is_empty() && all.first().is_some_and(|first| first.removed == old.len()) {

@@ -6,9 +6,10 @@ use kvorum_keyspace::collection::Pair;
 
 use crate::types::changes::{Changes, Flow, Steps, Versions, are_listed};
 
-pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
-    if !are_listed((old, new))? {
-        return steps.compare((old, new), out, |pair, out| match pair {
+pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+    let Versions { old, new } = versions;
+    if !are_listed(versions)? {
+        return steps.compare(versions, out, |pair, out| match pair {
             Pair::Removed(one) => out.element("SREM", &[&one.member()]),
             Pair::Added(one) => out.element("SADD", &[&one.member()]),
             Pair::Both(..) => {}

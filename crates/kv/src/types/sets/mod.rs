@@ -280,7 +280,8 @@ fn scard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 fn sets<'a>(
     keyspace: &'a KeyAccess,
     keys: Args<'_>,
-    (operation, is_told): (u8, bool),
+    operation: u8,
+    is_told: bool,
     replies: &mut Replies<'_>,
 ) -> Option<Vec<CollectionRef<'a>>> {
     let mut named = BTreeSet::new();
@@ -371,7 +372,7 @@ fn combined<'a>(
 }
 
 fn tell<const OPERATION: u8>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(sets) = sets(keyspace, args.skip(1), (OPERATION, true), replies) else {
+    let Some(sets) = sets(keyspace, args.skip(1), OPERATION, true, replies) else {
         return;
     };
     if let ([alone], UNION) = (&sets[..], OPERATION) {
@@ -388,7 +389,7 @@ fn apply_store<const OPERATION: u8>(
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
-    let Some(sets) = sets(keyspace, args.skip(1), (OPERATION, false), replies) else {
+    let Some(sets) = sets(keyspace, args.skip(1), OPERATION, false, replies) else {
         return;
     };
     let found = combined(keyspace, &sets, OPERATION, usize::MAX);
@@ -411,7 +412,7 @@ fn sintercard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     match keys_and_limit(args) {
         Err(refusal) => refusal.reply(replies),
         Ok((keys, limit)) => {
-            if let Some(sets) = sets(keyspace, keys, (INTERSECTION, true), replies) {
+            if let Some(sets) = sets(keyspace, keys, INTERSECTION, true, replies) {
                 let found = combined(keyspace, &sets, INTERSECTION, limit);
                 replies.integer(found.len() as i64);
             }

@@ -8,8 +8,9 @@ use crate::types::changes::{Changes, Flow, Steps, Versions};
 /// The cost of one lookup in the member index, counted in elements of a linear scan.
 const ELEMENTS_PER_SEARCH: u64 = 8;
 
-pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
-    steps.compare((old, new), out, |pair, out| match pair {
+pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+    let new = versions.new;
+    steps.compare(versions, out, |pair, out| match pair {
         Pair::Added(one) => {
             let mut text = Vec::new();
             put_double(&mut text, score::score_of(&one));

@@ -69,7 +69,8 @@ pub(super) fn scores_differ(row: Row<'_>) -> bool {
 /// `offset` members in the direction of iteration belong to it, whatever they are.
 pub(super) fn over_scores(
     row: Row<'_>,
-    (low, high): (Bytes<'_>, Bytes<'_>),
+    low: Bytes<'_>,
+    high: Bytes<'_>,
     is_falling: bool,
     offset: u64,
 ) -> (u64, u64) {

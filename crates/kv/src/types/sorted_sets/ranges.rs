@@ -212,7 +212,7 @@ impl<'a> Ends<'a> {
                 keyspace
                     .meter()
                     .on_elements(row.len().min(SMALL_ELEMENTS_MAX));
-                lex::over_scores(row, (low, high), is_falling, offset)
+                lex::over_scores(row, low, high, is_falling, offset)
             }
             Self::Bytes(low, high) => (low.place(row, false), high.place(row, true)),
         };

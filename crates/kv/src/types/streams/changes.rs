@@ -35,7 +35,8 @@ struct Edit<'a, 'c> {
     out: &'a mut Changes<'c>,
 }
 
-pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
+    let Versions { old, new } = versions;
     let comparison = Comparison::new(old.row(), new.row());
     let (old, new) = (old.as_stream(), new.as_stream());
     let (old_head, head) = (old.head(), new.head());
@@ -137,22 +138,24 @@ impl<'a> Edit<'a, '_> {
         if !before.has_head() {
             self.command("XGROUP CREATE", &[name, &text(group.last)])?;
         }
-        let places = (
+        let (olds, news) = (
             before.consumer_places(group.number),
             self.new.consumer_places(group.number),
         );
         // A deleted consumer's number may be used again. Then equal elements may mean different owners.
-        let is_renumbered = self.comparison.pairs(places.clone(), &mut (0, 0), |pair| {
-            match pair.map(|one| Consumer::of(one).1.number) {
-                Pair::Both(old, new) if old == new => Ok(()),
-                Pair::Added(_) => Ok(()),
-                _ => Err(()),
-            }
-        });
-        self.change_pending((name, group.number), before, is_renumbered.is_err())?;
-        self.release_entries((name, group.number), before)?;
+        let is_renumbered =
+            self.comparison
+                .pairs(olds.clone(), news.clone(), &mut (0, 0), |pair| {
+                    match pair.map(|one| Consumer::of(one).1.number) {
+                        Pair::Both(old, new) if old == new => Ok(()),
+                        Pair::Added(_) => Ok(()),
+                        _ => Err(()),
+                    }
+                });
+        self.change_pending(name, group.number, before, is_renumbered.is_err())?;
+        self.release_entries(name, group.number, before)?;
         self.steps.run(|done| {
-            self.comparison.pairs(places, done, |pair| {
+            self.comparison.pairs(olds, news, done, |pair| {
                 self.out.look()?;
                 match pair.map(|one| Consumer::of(one).0) {
                     Pair::Added(consumer) => {
@@ -170,7 +173,8 @@ impl<'a> Edit<'a, '_> {
 
     fn change_pending(
         &mut self,
-        (name, group): (&[u8], u64),
+        name: &[u8],
+        group: u64,
         before: StreamRef<'a>,
         is_renumbered: bool,
     ) -> Flow {
@@ -183,9 +187,9 @@ impl<'a> Edit<'a, '_> {
         let owner = |stream: StreamRef<'a>, one: Pending| stream.consumer_name(group, one.consumer);
         let is_same =
             |one, later| one == later && (!is_renumbered || owner(old, one) == owner(new, later));
-        let places = (before.pending_places(group), new.pending_places(group));
+        let (olds, news) = (before.pending_places(group), new.pending_places(group));
         self.steps.run(|done| {
-            comparison.pairs(places, done, |pair| {
+            comparison.pairs(olds, news, done, |pair| {
                 self.out.look()?;
                 let pair = pair.map(Pending::of);
                 let (id, pending) = pair.latest();
@@ -217,16 +221,16 @@ impl<'a> Edit<'a, '_> {
     }
 
     /// Replays a group's new XNACK releases in their order.
-    fn release_entries(&mut self, (name, group): (&[u8], u64), before: StreamRef<'a>) -> Flow {
+    fn release_entries(&mut self, name: &[u8], group: u64, before: StreamRef<'a>) -> Flow {
         if self.new.extension().is_none() {
             return Ok(());
         }
-        let places = (
+        let (olds, news) = (
             before.released_places(group),
             self.new.released_places(group),
         );
         self.steps.run(|done| {
-            self.comparison.pairs(places, done, |pair| {
+            self.comparison.pairs(olds, news, done, |pair| {
                 self.out.look()?;
                 match pair.map(Pending::of_released) {
                     Pair::Removed(_) => {}
@@ -274,9 +278,9 @@ impl<'a> Edit<'a, '_> {
             places.end - places.start == retention.requests
                 && new.requests(places).next().is_some_and(is_later)
         };
-        let places = (old.request_places(), new.request_places());
+        let (olds, news) = (old.request_places(), new.request_places());
         self.steps.run(|done| {
-            self.comparison.pairs(places, done, |pair| {
+            self.comparison.pairs(olds, news, done, |pair| {
                 self.out.look()?;
                 match pair.map(Request::of) {
                     Pair::Removed(gone) if gone.id >= first_kept && !is_pushed_out(gone) => {
@@ -309,12 +313,12 @@ impl<'a> Edit<'a, '_> {
         }
         // Trimming with ACKED leaves holes too, and XSETID cannot reset the largest deleted id to zero.
         let keeps_counter = self.head.deleted > Id::MIN;
-        let places = (
+        let (olds, news) = (
             old.places(first, Id::MAX),
             new.places(Id::MIN, self.old_head.last),
         );
         self.steps.run(|done| {
-            self.comparison.pairs(places, done, |pair| {
+            self.comparison.pairs(olds, news, done, |pair| {
                 self.out.look()?;
                 match (pair, Entry::read(pair.latest())) {
                     (Pair::Both(one, later), _) if one == later => {}

@@ -154,8 +154,8 @@ fn apply<const ACKNOWLEDGES: bool>(
 ) -> Done {
     settle(keyspace, args.get(0))?;
     let group = ACKNOWLEDGES.then(|| args.get(1));
-    let request = parse(args.skip(1 + usize::from(ACKNOWLEDGES)))?;
-    let told = delete(keyspace, args.get(0), group, request)?;
+    let (references, ids) = parse(args.skip(1 + usize::from(ACKNOWLEDGES)))?;
+    let told = delete(keyspace, args.get(0), group, references, ids)?;
     replies.array(told.len());
     for number in told {
         replies.integer(number);
@@ -168,7 +168,8 @@ fn delete(
     keyspace: &mut KeyAccess,
     key: &[u8],
     group: Option<&[u8]>,
-    (references, ids): (References, Args<'_>),
+    references: References,
+    ids: Args<'_>,
 ) -> Result<Vec<i64>, Refusal> {
     let stream = stream_of(keyspace, key);
     let group = group.map(|name| stream.group(name));

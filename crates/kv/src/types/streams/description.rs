@@ -93,20 +93,21 @@ fn save(
     let (mut first, steps) = (len + 1, 3 + u64::from(extension.is_some()));
     let done = ((place.step - first) / steps).min(stream.groups_len());
     first += done * steps;
-    for group in stream.groups().skip(done as usize) {
-        save_group(stream, group, first, place, each)?;
+    for (name, group) in stream.groups().skip(done as usize) {
+        save_group(stream, name, group, first, place, each)?;
         first += steps;
         (place.step, place.within) = (first, (0, 0));
     }
     extension.map_or(Some(()), |all| {
-        save_requests((stream, all), clock, first, place, each)
+        save_requests(stream, all, clock, first, place, each)
     })
 }
 
 /// Saves a group, whose steps begin at `first`.
 fn save_group(
     stream: StreamRef<'_>,
-    (name, group): (&[u8], Group),
+    name: &[u8],
+    group: Group,
     first: u64,
     place: &mut Place,
     each: Sink<'_>,
@@ -147,7 +148,8 @@ fn save_group(
 
 /// Saves the idempotency settings in step `first`, and then the remembered XADDs that have not expired.
 fn save_requests(
-    (stream, extension): (StreamRef<'_>, Extension),
+    stream: StreamRef<'_>,
+    extension: Extension,
     clock: UnixMillis,
     first: u64,
     place: &mut Place,

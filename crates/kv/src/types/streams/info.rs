@@ -134,14 +134,14 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Do
     tell_entries(keyspace, stream, 0..len.min(count), replies);
     replies.bulk(b"groups");
     replies.array(stream.groups_len() as usize);
+    let full = FullInfo {
+        keyspace,
+        key: args.get(2),
+        stream,
+        count,
+    };
     for (name, group) in stream.groups() {
-        tell_group(
-            keyspace,
-            (args.get(2), stream),
-            (name, group),
-            count,
-            replies,
-        );
+        full.tell_group(name, group, replies);
     }
     Ok(())
 }
@@ -163,84 +163,83 @@ fn tell_producers(
     number("iids-duplicates", extension.duplicates, replies);
 }
 
-fn tell_group(
-    keyspace: &KeyAccess,
-    (key, stream): (&[u8], StreamRef<'_>),
-    (name, group): (&[u8], Group),
+/// A stream that XINFO STREAM FULL describes.
+struct FullInfo<'a> {
+    keyspace: &'a KeyAccess,
+    key: &'a [u8],
+    stream: StreamRef<'a>,
+    /// The most pending entries to list for each group and consumer.
     count: u64,
-    replies: &mut Replies<'_>,
-) {
-    let is_extended = stream.extension().is_some();
-    replies.map(7 + usize::from(is_extended));
-    replies.bulk(b"name");
-    replies.bulk(name);
-    id("last-delivered-id", group.last, replies);
-    known("entries-read", group.read.map(|read| read as i64), replies);
-    known(
-        "lag",
-        Progress::of(stream, keyspace.level()).lag(&group),
-        replies,
-    );
-    let pending = stream.pending_len(group.number);
-    number("pel-count", pending, replies);
-    if is_extended {
-        number("nacked-count", stream.released_len(group.number), replies);
-    }
-    replies.bulk(b"pending");
-    replies.array(pending.min(count) as usize);
-    keyspace.meter().on_places(2 * pending.min(count));
-    let all = stream.pending(group.number, Id::MIN, Id::MAX);
-    for (id, pending) in all.take(pending.min(count) as usize) {
-        replies.array(4);
-        tell_id(id, replies);
-        replies.bulk(stream.consumer_name(group.number, pending.consumer));
-        replies.integer(pending.delivered_ms as i64);
-        replies.integer(pending.times as i64);
-    }
-    replies.bulk(b"consumers");
-    replies.array(stream.consumers_len(group.number) as usize);
-    for (name, mut consumer) in stream.consumers(group.number) {
-        consumer.seen_ms = keyspace.last_poll_ms(key, group.number, &consumer);
-        tell_consumer(
-            keyspace,
-            stream,
-            group.number,
-            (name, consumer),
-            count,
-            replies,
-        );
-    }
 }
 
-fn tell_consumer(
-    keyspace: &KeyAccess,
-    stream: StreamRef<'_>,
-    group: u64,
-    (name, consumer): (&[u8], Consumer),
-    count: u64,
-    replies: &mut Replies<'_>,
-) {
-    replies.map(5);
-    replies.bulk(b"name");
-    replies.bulk(name);
-    number("seen-time", consumer.seen_ms, replies);
-    let active = consumer.active_ms.map_or(-1, |active| active as i64);
-    known("active-time", Some(active), replies);
-    let held = stream.held_len(group, consumer.number);
-    number("pel-count", held, replies);
-    keyspace.meter().on_places(2 * (held.min(count) + 1));
-    replies.bulk(b"pending");
-    let ids = stream.held(group, consumer.number, Id::MIN, Id::MAX);
-    let ids = ids.take(held.min(count) as usize);
-    let pending: Vec<_> = ids
-        .filter_map(|id| Some((id, stream.pending_at(group, id)?)))
-        .collect();
-    replies.array(pending.len());
-    for (id, pending) in pending {
-        replies.array(3);
-        tell_id(id, replies);
-        replies.integer(pending.delivered_ms as i64);
-        replies.integer(pending.times as i64);
+impl FullInfo<'_> {
+    fn tell_group(&self, name: &[u8], group: Group, replies: &mut Replies<'_>) {
+        let (keyspace, stream, count) = (self.keyspace, self.stream, self.count);
+        let is_extended = stream.extension().is_some();
+        replies.map(7 + usize::from(is_extended));
+        replies.bulk(b"name");
+        replies.bulk(name);
+        id("last-delivered-id", group.last, replies);
+        known("entries-read", group.read.map(|read| read as i64), replies);
+        known(
+            "lag",
+            Progress::of(stream, keyspace.level()).lag(&group),
+            replies,
+        );
+        let pending = stream.pending_len(group.number);
+        number("pel-count", pending, replies);
+        if is_extended {
+            number("nacked-count", stream.released_len(group.number), replies);
+        }
+        replies.bulk(b"pending");
+        replies.array(pending.min(count) as usize);
+        keyspace.meter().on_places(2 * pending.min(count));
+        let all = stream.pending(group.number, Id::MIN, Id::MAX);
+        for (id, pending) in all.take(pending.min(count) as usize) {
+            replies.array(4);
+            tell_id(id, replies);
+            replies.bulk(stream.consumer_name(group.number, pending.consumer));
+            replies.integer(pending.delivered_ms as i64);
+            replies.integer(pending.times as i64);
+        }
+        replies.bulk(b"consumers");
+        replies.array(stream.consumers_len(group.number) as usize);
+        for (name, mut consumer) in stream.consumers(group.number) {
+            consumer.seen_ms = keyspace.last_poll_ms(self.key, group.number, &consumer);
+            self.tell_consumer(group.number, name, consumer, replies);
+        }
+    }
+
+    fn tell_consumer(
+        &self,
+        group: u64,
+        name: &[u8],
+        consumer: Consumer,
+        replies: &mut Replies<'_>,
+    ) {
+        let (keyspace, stream, count) = (self.keyspace, self.stream, self.count);
+        replies.map(5);
+        replies.bulk(b"name");
+        replies.bulk(name);
+        number("seen-time", consumer.seen_ms, replies);
+        let active = consumer.active_ms.map_or(-1, |active| active as i64);
+        known("active-time", Some(active), replies);
+        let held = stream.held_len(group, consumer.number);
+        number("pel-count", held, replies);
+        keyspace.meter().on_places(2 * (held.min(count) + 1));
+        replies.bulk(b"pending");
+        let ids = stream.held(group, consumer.number, Id::MIN, Id::MAX);
+        let ids = ids.take(held.min(count) as usize);
+        let pending: Vec<_> = ids
+            .filter_map(|id| Some((id, stream.pending_at(group, id)?)))
+            .collect();
+        replies.array(pending.len());
+        for (id, pending) in pending {
+            replies.array(3);
+            tell_id(id, replies);
+            replies.integer(pending.delivered_ms as i64);
+            replies.integer(pending.times as i64);
+        }
     }
 }
 

@@ -277,20 +277,25 @@ struct Share<'a> {
 
 fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let request = Request::parse(args, true).expect("checked before it was logged");
-    let reader = request.reader.expect("checked before it was logged");
+    let (group, consumer) = request.reader.expect("checked before it was logged");
     let mut wanted = Vec::new();
     for (key, id) in request.streams() {
         settle(keyspace, key)?;
-        if stream_of(keyspace, key).group(reader.0).is_none() {
+        if stream_of(keyspace, key).group(group).is_none() {
             let text = b" in XREADGROUP with GROUP option";
-            return Err(no_group(key, reader.0, text));
+            return Err(no_group(key, group, text));
         }
         wanted.push((key, Wanted::parse(id)?));
     }
     let mut room = Room::ALL;
     let mut shares = Vec::new();
     for (key, wanted) in wanted {
-        let (now, level) = (keyspace.clock().get(), keyspace.level());
+        let delivery = Delivery {
+            group,
+            consumer,
+            now_ms: keyspace.clock().get(),
+            level: keyspace.level(),
+        };
         let claims = request.idle_ms.is_some() && matches!(wanted, Wanted::New);
         let claimed = claims.then(|| find_claimed(keyspace, key, &request, &mut room));
         let taken = claimed.as_deref().unwrap_or_default();
@@ -300,8 +305,8 @@ fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
         };
         let at = keyspace.locate(key);
         let told = edit(keyspace, at, |stream| {
-            take_over(stream, reader, taken, now, level);
-            deliver(stream, &rest, reader, wanted, &mut room, now, level)
+            take_over(stream, delivery, taken);
+            deliver(stream, &rest, delivery, wanted, &mut room)
         });
         if told.is_some() || !taken.is_empty() {
             let told = told.unwrap_or_default();
@@ -343,29 +348,32 @@ fn tell_share(keyspace: &KeyAccess, share: &Share<'_>, replies: &mut Replies<'_>
     }
 }
 
-/// Transfers claimed entries to this consumer, even with NOACK, which applies only to new entries.
-fn take_over(
-    stream: &mut StreamEdit<'_, '_>,
-    (group_name, name): (&[u8], &[u8]),
-    claimed: &[(Id, Pending)],
+/// The consumer to which XREADGROUP delivers entries, with the clock and the level of the command.
+#[derive(Clone, Copy)]
+struct Delivery<'a> {
+    group: &'a [u8],
+    consumer: &'a [u8],
     now_ms: u64,
     level: u32,
-) {
+}
+
+/// Transfers claimed entries to this consumer, even with NOACK, which applies only to new entries.
+fn take_over(stream: &mut StreamEdit<'_, '_>, delivery: Delivery<'_>, claimed: &[(Id, Pending)]) {
     if claimed.is_empty() {
         return;
     }
     let group = stream
         .view()
-        .group(group_name)
+        .group(delivery.group)
         .expect("it has pending entries");
-    let mut consumer = stream.consumer(group.number, name, now_ms);
-    consumer.active_ms = Some(now_ms);
-    stream.put_consumer(group.number, name, consumer);
+    let mut consumer = stream.consumer(group.number, delivery.consumer, delivery.now_ms);
+    consumer.active_ms = Some(delivery.now_ms);
+    stream.put_consumer(group.number, delivery.consumer, consumer);
     for (id, old) in claimed {
         let pending = Pending {
             consumer: consumer.number,
-            delivered_ms: now_ms,
-            times: delivered_again(old.times, level),
+            delivered_ms: delivery.now_ms,
+            times: delivered_again(old.times, delivery.level),
         };
         stream.put_pending(group.number, *id, pending);
     }
@@ -375,32 +383,36 @@ fn take_over(
 fn deliver(
     stream: &mut StreamEdit<'_, '_>,
     request: &Request<'_>,
-    (group_name, name): (&[u8], &[u8]),
+    delivery: Delivery<'_>,
     wanted: Wanted,
     room: &mut Room,
-    now_ms: u64,
-    level: u32,
 ) -> Option<Told> {
-    let mut group = stream.view().group(group_name)?;
-    let mut consumer = stream.consumer(group.number, name, now_ms);
-    consumer.seen_ms = now_ms;
+    let mut group = stream.view().group(delivery.group)?;
+    let mut consumer = stream.consumer(group.number, delivery.consumer, delivery.now_ms);
+    consumer.seen_ms = delivery.now_ms;
     // Omit the stream: an empty list would mean that the consumer has nothing pending.
     let told = match wanted {
         _ if room.is_full() => None,
         Wanted::Own(id) => {
             let ids = own(stream.view(), &group, &consumer, id, request.count, room);
-            Some(tell_again(stream, group.number, ids, now_ms, level))
+            Some(tell_again(
+                stream,
+                group.number,
+                ids,
+                delivery.now_ms,
+                delivery.level,
+            ))
         }
         Wanted::New => {
             let places = stream.view().places_behind(group.last);
             let places = fitting(stream.view(), places, request.count, room);
             (!places.is_empty()).then(|| {
-                let ids = move_on(stream.view(), &mut group, places.clone(), level);
+                let ids = move_on(stream.view(), &mut group, places.clone(), delivery.level);
                 if !request.is_noack {
-                    consumer.active_ms = Some(now_ms);
+                    consumer.active_ms = Some(delivery.now_ms);
                     let pending = Pending {
                         consumer: consumer.number,
-                        delivered_ms: now_ms,
+                        delivered_ms: delivery.now_ms,
                         times: 1,
                     };
                     stream.deliver(group.number, &ids, pending);
@@ -409,8 +421,8 @@ fn deliver(
             })
         }
     };
-    stream.put_group(group_name, group);
-    stream.put_consumer(group.number, name, consumer);
+    stream.put_group(delivery.group, group);
+    stream.put_consumer(group.number, delivery.consumer, consumer);
     told
 }
 

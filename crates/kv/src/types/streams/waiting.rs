@@ -96,7 +96,8 @@ pub(crate) fn claimable(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
 fn consumer_at(
     keyspace: &KeyAccess,
     key: &[u8],
-    (group, name): (&[u8], &[u8]),
+    group: &[u8],
+    name: &[u8],
 ) -> Option<(u64, Consumer)> {
     let stream = stream_at(keyspace, key)?;
     let group = stream.group(group)?.number;
@@ -144,7 +145,7 @@ pub(crate) fn note_poll(blocked: Blocked<'_>, keyspace: &KeyAccess) {
     for key in request.keys.iter() {
         if let Some((group, consumer)) = request
             .reader
-            .and_then(|reader| consumer_at(keyspace, key, reader))
+            .and_then(|(group, name)| consumer_at(keyspace, key, group, name))
         {
             keyspace.note_poll(key, group, &consumer);
         }

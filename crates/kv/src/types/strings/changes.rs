@@ -19,7 +19,8 @@ type Deadline = Option<UnixMillis>;
 /// Writes the commands that update a string. Returns the expiry time that the key has after them.
 pub(crate) fn changes(
     old: Option<(Text<'_>, Deadline)>,
-    (new, deadline): (Text<'_>, Deadline),
+    new: Text<'_>,
+    deadline: Deadline,
     steps: &mut Steps,
     out: &mut Changes<'_>,
 ) -> Result<Deadline, Stop> {

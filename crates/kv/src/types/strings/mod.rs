@@ -304,8 +304,10 @@ mod set_flags {
 /// operand.
 fn encode_set(
     out: &mut Encoder<'_>,
-    (key, value): (&[u8], &[u8]),
-    (flags, ends): (u8, Ends),
+    key: &[u8],
+    value: &[u8],
+    flags: u8,
+    ends: Ends,
     comparison: Option<(Comparison, &[u8])>,
 ) -> Result<(), Refusal> {
     check_len(value.len(), out)?;
@@ -399,35 +401,37 @@ impl<'a> Options<'a> {
 
 fn resolve_set(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     if args.len() == 3 {
-        return encode_set(out, (args.get(1), args.get(2)), (0, Ends::Never), None);
+        return encode_set(out, args.get(1), args.get(2), 0, Ends::Never, None);
     }
     let options = Options::parse(args, 3, Taker::Set(out.follows(Rule::NewerCommands)))?;
-    let how = (options.flags, options.ends("set")?);
-    encode_set(out, (args.get(1), args.get(2)), how, options.comparison)
+    let (flags, ends) = (options.flags, options.ends("set")?);
+    encode_set(
+        out,
+        args.get(1),
+        args.get(2),
+        flags,
+        ends,
+        options.comparison,
+    )
 }
 
 fn resolve_setnx(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let flags = IF_ABSENT | TELL_NUMBER;
-    encode_set(out, (args.get(1), args.get(2)), (flags, Ends::Never), None)
+    encode_set(out, args.get(1), args.get(2), flags, Ends::Never, None)
 }
 
 fn resolve_setex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let ends = Unit::Seconds.ends_of(args.get(2), "setex")?;
-    encode_set(out, (args.get(1), args.get(3)), (0, ends), None)
+    encode_set(out, args.get(1), args.get(3), 0, ends, None)
 }
 
 fn resolve_psetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let ends = Unit::Milliseconds.ends_of(args.get(2), "psetex")?;
-    encode_set(out, (args.get(1), args.get(3)), (0, ends), None)
+    encode_set(out, args.get(1), args.get(3), 0, ends, None)
 }
 
 fn resolve_getset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    encode_set(
-        out,
-        (args.get(1), args.get(2)),
-        (TELL_OLD, Ends::Never),
-        None,
-    )
+    encode_set(out, args.get(1), args.get(2), TELL_OLD, Ends::Never, None)
 }
 
 /// Returns true if a logged SET returns or compares the old value.

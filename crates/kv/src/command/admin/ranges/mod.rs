@@ -125,7 +125,7 @@ impl Step {
             Self::Join => (JOIN, 1),
             Self::Walk(keys) => (WALK, keys),
         };
-        encode(operation, place, (false, keys), &mut Encoder::new(out));
+        encode(operation, place, false, keys, &mut Encoder::new(out));
     }
 }
 
@@ -204,12 +204,12 @@ fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Resul
     if place.key.len() > KEY_BYTES_MAX {
         return Err(key_too_long());
     }
-    encode(OPERATION, place, (true, 1), out);
+    encode(OPERATION, place, true, 1, out);
     Ok(())
 }
 
 /// Encodes the place, whether an operator asked, and the maximum number of keys to move.
-fn encode(operation: u16, place: Place<'_>, (is_fixed, keys): (bool, u64), out: &mut Encoder<'_>) {
+fn encode(operation: u16, place: Place<'_>, is_fixed: bool, keys: u64, out: &mut Encoder<'_>) {
     out.begin(operation, 3)
         .argument(&[place.database, u8::from(is_fixed)])
         .argument(place.key)

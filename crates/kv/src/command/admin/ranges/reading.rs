@@ -136,7 +136,8 @@ impl<'a> Part<'a> {
     /// Takes keys of a range until the part is full, then returns where the next part begins.
     fn take(
         &mut self,
-        (keyspace, slot): (&'a Keyspace, Slot),
+        keyspace: &'a Keyspace,
+        slot: Slot,
         query: &Query<'_>,
         keys: impl Iterator<Item = &'a [u8]>,
     ) -> Option<&'a [u8]> {
@@ -170,19 +171,21 @@ impl<'a> Part<'a> {
     fn fill(
         &mut self,
         keyspace: &'a Keyspace,
-        (query, wanted): (&Query<'_>, &Bounds),
-        (mut bounds, mut slot): (&'a Bounds, Slot),
+        query: &Query<'_>,
+        wanted: &Bounds,
+        mut bounds: &'a Bounds,
+        mut slot: Slot,
     ) -> Option<&'a [u8]> {
         loop {
             let keys = keyspace.ranges().keys(slot, wanted);
             let (stopped, edge, is_last) = match query.is_reversed {
                 true => (
-                    self.take((keyspace, slot), query, keys.rev()),
+                    self.take(keyspace, slot, query, keys.rev()),
                     Place::below(wanted.database, &bounds.from),
                     bounds.from <= wanted.from,
                 ),
                 false => (
-                    self.take((keyspace, slot), query, keys),
+                    self.take(keyspace, slot, query, keys),
                     Place::at(wanted.database, &bounds.to),
                     bounds.to.is_empty() || !wanted.ends_above(&bounds.to),
                 ),
@@ -209,10 +212,10 @@ pub(super) fn part(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     }
     let (mut part, mut reached) = (Part::default(), None);
     if let Some(wanted) = Bounds::new(database, query.from, query.to).filter(|_| query.limit > 0) {
-        let Some(first) = keyspace.ranges().at(query.beginning(database)) else {
+        let Some((bounds, slot)) = keyspace.ranges().at(query.beginning(database)) else {
             return replies.error(NOT_IN_RANGES);
         };
-        reached = part.fill(keyspace, (&query, &wanted), first);
+        reached = part.fill(keyspace, &query, &wanted, bounds, slot);
     }
     keyspace.meter().on_places(part.looked_at);
     replies.array(2);

@@ -152,7 +152,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repli
         }
         ran += 1;
     }
-    end_reply(replies, (ran, places), &[]);
+    end_reply(replies, ran, places, &[]);
 }
 
 /// Returns true if a command replies OK and replaces its keys, whatever they hold.
@@ -258,7 +258,7 @@ impl<'a, Rest: Iterator<Item = Logged<'a>>> AtHome<'a, Rest> {
             }
             Logged::Command(spec, decoded) => run(spec, keyspace, decoded.args(), replies),
             Logged::Answered(decoded) => match Marker::read(decoded.args().get(0)) {
-                Some(marker) => self.follow(marker, keyspace, replies)?,
+                Some((marker, number)) => self.follow(marker, number, keyspace, replies)?,
                 None => replay(decoded.args().get(0), replies),
             },
         }
@@ -267,7 +267,8 @@ impl<'a, Rest: Iterator<Item = Logged<'a>>> AtHome<'a, Rest> {
 
     fn follow(
         &mut self,
-        (marker, number): (Marker, usize),
+        marker: Marker,
+        number: usize,
         keyspace: &mut Keyspace,
         replies: &mut Replies<'_>,
     ) -> Option<()> {

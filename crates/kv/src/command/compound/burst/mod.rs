@@ -248,11 +248,11 @@ pub fn tell_answers(answered: &[Vec<u8>], versions: &[u8], replies: &mut Replies
     for reply in answered {
         replies.encoded(reply);
     }
-    end_reply(replies, (answered.len(), answered.len()), versions);
+    end_reply(replies, answered.len(), answered.len(), versions);
 }
 
 /// Ends a burst's reply in which `ran` of `places` members have run, with nulls for the others.
-fn end_reply(replies: &mut Replies<'_>, (ran, places): (usize, usize), versions: &[u8]) {
+fn end_reply(replies: &mut Replies<'_>, ran: usize, places: usize, versions: &[u8]) {
     (ran..places).for_each(|_| replies.null());
     replies.integer(ran as i64);
     replies.bulk(versions);

@@ -85,15 +85,15 @@ impl Parts {
             }
             // Versions can change under a lock, so no lender tries them.
             _ if spec.group == Group::Kvorum => self.all.push(member),
-            Some(Split::Each(Merge::Ok)) => self.split((spec, args), Marker::Ok, 2),
-            Some(Split::Each(Merge::Sum)) => self.split((spec, args), Marker::Sum, 1),
-            Some(Split::Each(Merge::Values)) => self.split((spec, args), Marker::Elements, 1),
+            Some(Split::Each(Merge::Ok)) => self.split(spec, args, Marker::Ok, 2),
+            Some(Split::Each(Merge::Sum)) => self.split(spec, args, Marker::Sum, 1),
+            Some(Split::Each(Merge::Values)) => self.split(spec, args, Marker::Elements, 1),
             _ => self.all.push(member),
         }
     }
 
     /// Adds one command for each key; a key takes `words` arguments.
-    fn split(&mut self, (spec, args): (&Spec, Args<'_>), marker: Marker, words: usize) {
+    fn split(&mut self, spec: &Spec, args: Args<'_>, marker: Marker, words: usize) {
         let head = usize::from(spec.is_read());
         self.push(|out| marker.put((args.len() - head) / words, out));
         for first in (head..args.len()).step_by(words) {

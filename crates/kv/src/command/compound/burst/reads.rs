@@ -178,7 +178,7 @@ pub(super) fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         let names = (members.iter()).flat_map(|member| keys_of(member.spec, member.args()));
         Times::of(keyspace, names).put(&mut answer);
     }
-    end_reply(replies, (ran, places), &answer);
+    end_reply(replies, ran, places, &answer);
 }
 
 fn is_available(keyspace: &Keyspace, name: &[u8]) -> bool {

@@ -3,6 +3,8 @@
 //! They depend on keys that no reply shows, so the run records whole slots as read. A page of SCAN needs only
 //! the slots that it covers, and those are mostly in one shard.
 
+use std::ops::RangeInclusive;
+
 use kvorum_base::Slot;
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::slot::SLOT_COUNT;
@@ -17,15 +19,17 @@ use crate::command::read_contained;
 use crate::limits::{ELEMENT_UNITS, KEYLESS_UNITS, LISTED_PAGE_KEYS, LISTING_UNITS_MAX};
 use crate::spec::{AllKeys, Spec};
 
-const ALL_SLOTS: (u16, u16) = (0, SLOT_COUNT - 1);
+const ALL_SLOTS: RangeInclusive<u16> = 0..=SLOT_COUNT - 1;
 
 pub(super) fn read(
     reader: &Reader<'_>,
     job: AllKeys,
-    (spec, args): (&'static Spec, Args<'_>),
+    spec: &'static Spec,
+    args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
-    let has_all = |one: &Replica<'_>| !one.is_away && one.keyspace.served().covers(0, ALL_SLOTS.1);
+    let has_all =
+        |one: &Replica<'_>| !one.is_away && one.keyspace.served().covers(0, SLOT_COUNT - 1);
     if reader.has_one_shard() {
         reader.give_up(replies);
     } else if let Some(only) = reader.replica_at(Slot(0)).filter(has_all) {
@@ -82,7 +86,7 @@ fn read_shards(
             Ok(request) => {
                 let listing = everywhere::listing_of(reader.blank(), &request);
                 let page = list(reader, listing)?;
-                everywhere::tell_page(reader.blank(), (&request, listing), page, replies);
+                everywhere::tell_page(reader.blank(), &request, listing, page, replies);
             }
             Err(refusal) => refusal.reply(replies),
         },
@@ -156,9 +160,9 @@ fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
             Some(page.next)
         },
     )?;
-    let slot_of = |cursor| Position::of_cursor(cursor).slot().get().min(ALL_SLOTS.1);
+    let slot_of = |cursor| Position::of_cursor(cursor).slot().get().min(SLOT_COUNT - 1);
     for replica in replicas {
-        reader.note_slots(replica, (slot_of(listing.from), slot_of(page.next)));
+        reader.note_slots(replica, slot_of(listing.from)..=slot_of(page.next));
     }
     Some(page)
 }

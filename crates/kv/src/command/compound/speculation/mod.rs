@@ -162,7 +162,8 @@ impl Requests {
     pub fn run(
         &self,
         blank: &mut Option<Box<Keyspace>>,
-        (replicas, fetched): (&dyn Replicas, &Fetched),
+        replicas: &dyn Replicas,
+        fetched: &Fetched,
         pace: Pace,
     ) -> Run {
         let slot = replicas.slot_of(self.first_key());
@@ -173,7 +174,7 @@ impl Requests {
         };
         let blank = blank.get_or_insert_with(|| Box::new(home.keyspace.blank()));
         blank.take_rules_of(home.keyspace);
-        let reader = Reader::new(blank, (replicas, fetched), (home, slot), self, pace);
+        let reader = Reader::new(blank, replicas, fetched, (home, slot), self, pace);
         let terms = Terms {
             reach: None,
             pace: Some(pace),

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use kvorum_base::{GroupId, Slot, SlotSet, UnixMillis};
 use kvorum_resp::{Args, ArgsBuf, Version};
@@ -131,7 +132,8 @@ impl ReadSet {
     /// Records the version and expiry time of a key that the run reads at a replica.
     pub(super) fn note_key(
         &mut self,
-        (replica, slot): (Replica<'_>, Slot),
+        replica: Replica<'_>,
+        slot: Slot,
         name: &[u8],
         blank: &Keyspace,
     ) {
@@ -159,8 +161,9 @@ impl ReadSet {
 }
 
 impl LocalReads {
-    /// Records that the run has listed or counted the replica's keys in the slots `first..=last`.
-    pub(super) fn note_slots(&mut self, keyspace: &Keyspace, (first, last): (u16, u16)) {
+    /// Records that the run has listed or counted the replica's keys in a range of slots.
+    pub(super) fn note_slots(&mut self, keyspace: &Keyspace, range: RangeInclusive<u16>) {
+        let (first, last) = range.into_inner();
         let (slots, sum) = self.slots.get_or_insert_default();
         if slots.covers(first, last) {
             return;

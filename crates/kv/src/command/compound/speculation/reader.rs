@@ -5,6 +5,7 @@
 //! the request to its primary does the waiting.
 
 use std::cell::{Cell, RefCell};
+use std::ops::RangeInclusive;
 
 use kvorum_base::{Slot, UnixMillis};
 use kvorum_keyspace::{Limit, Pace, TakenBack, Terms};
@@ -51,7 +52,8 @@ pub(crate) struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub(super) fn new(
         blank: &'a Keyspace,
-        (replicas, fetched): (&'a dyn Replicas, &'a Fetched),
+        replicas: &'a dyn Replicas,
+        fetched: &'a Fetched,
         home: (Replica<'a>, Slot),
         requests: &'a Requests,
         pace: Pace,
@@ -144,7 +146,7 @@ impl<'a> Reader<'a> {
         }
         let Some(first) = keys_of(spec, args).next() else {
             return match spec.all_keys {
-                Some(job) if spec.is_read() => all_keys::read(self, job, (spec, args), replies),
+                Some(job) if spec.is_read() => all_keys::read(self, job, spec, args, replies),
                 // Wrong arguments can leave a read without keys.
                 _ if spec.is_read() && spec.keys != Keys::None => {
                     read_contained(spec, args, self.blank, replies);
@@ -165,14 +167,15 @@ impl<'a> Reader<'a> {
         if spec.is_write() || finds_keys(spec) || is_internal {
             return self.give_up(replies);
         }
-        self.read_keys(first, (spec, args), version, replies);
+        self.read_keys(first, spec, args, version, replies);
     }
 
     /// Answers a plain read from the replica that has its keys, or from a fetched reply.
     fn read_keys(
         &self,
         first: &[u8],
-        (spec, args): (&'static Spec, Args<'_>),
+        spec: &'static Spec,
+        args: Args<'_>,
         version: Version,
         replies: &mut Replies<'_>,
     ) {
@@ -183,7 +186,7 @@ impl<'a> Reader<'a> {
         };
         let is_whole = keys_of(spec, args).skip(1).all(is_beside);
         if !is_whole && let Some(Split::Each(merge)) = spec.split {
-            return self.read_each(merge, (spec, args), version, replies);
+            return self.read_each(merge, spec, args, version, replies);
         }
         // Prefer a fetched reply, since its key may be lent again by now.
         if !self.fetched.is_empty() && self.replay(Fetch::new(version, spec, args), replies) {
@@ -193,9 +196,9 @@ impl<'a> Reader<'a> {
             Some((replica, slot)) if is_whole => {
                 if !(self.blank.has_planted(bugs::WATCH_UNCONFIRMED) && spec.group == Group::Kvorum)
                 {
-                    self.note_keys((replica, slot), keys_of(spec, args));
+                    self.note_keys(replica, slot, keys_of(spec, args));
                 }
-                self.run_at((replica, slot), |keyspace| {
+                self.run_at(replica, slot, |keyspace| {
                     self.read_repeatably(spec, args, keyspace, replies);
                 });
             }
@@ -204,7 +207,7 @@ impl<'a> Reader<'a> {
             }
             _ if !self.has_one_shard() && self.has_many_shards(spec, args) => match spec.split {
                 Some(Split::Streams) if streams::reads_apart(args.skip(1)) => {
-                    self.read_streams((spec, args), version, replies);
+                    self.read_streams(spec, args, version, replies);
                 }
                 Some(Split::Streams) => self.give_up(replies),
                 _ => self.read_copies(spec, args, replies),
@@ -237,11 +240,11 @@ impl<'a> Reader<'a> {
         // Prefer a fetched reply, as for a read.
         let is_fetched = || !self.fetched.is_empty() && self.fetched.has(&fetch_of(&words));
         let here = self.replica_for(spec, name).filter(|_| !is_fetched());
-        let Some(at @ (Replica { keyspace, .. }, _)) = here else {
+        let Some((replica @ Replica { keyspace, .. }, slot)) = here else {
             return self.ask(&words) == b":0\r\n";
         };
         if !self.blank.has_planted(bugs::POLLED_KEY_UNNOTED) {
-            self.note_keys(at, [name].into_iter());
+            self.note_keys(replica, slot, [name].into_iter());
         }
         keyspace.found(keyspace.locate(name)).is_none()
     }
@@ -378,11 +381,14 @@ impl<'a> Reader<'a> {
 
     pub(super) fn note_keys<'n>(
         &self,
-        at: (Replica<'_>, Slot),
+        replica: Replica<'_>,
+        slot: Slot,
         names: impl Iterator<Item = &'n [u8]>,
     ) {
         for name in names {
-            self.reads.borrow_mut().note_key(at, name, self.blank);
+            self.reads
+                .borrow_mut()
+                .note_key(replica, slot, name, self.blank);
             (self.noted_bytes).update(|sum| sum + name.len() + NOTED_WORD_BYTES);
         }
         if self.noted_bytes.get() > READ_SET_BYTES_MAX {
@@ -390,26 +396,22 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Records that the run has listed or counted a replica's keys in the slots `first..=last`.
-    pub(super) fn note_slots(&self, replica: Replica<'_>, (first, last): (u16, u16)) {
+    /// Records that the run has listed or counted a replica's keys in a range of slots.
+    pub(super) fn note_slots(&self, replica: Replica<'_>, slots: RangeInclusive<u16>) {
         let keyspace = replica.keyspace;
-        let slot = keyspace.served().next_from(first);
-        let Some(slot) = slot.filter(|slot| slot.get() <= last) else {
+        let slot = keyspace.served().next_from(*slots.start());
+        let Some(slot) = slot.filter(|slot| slot.get() <= *slots.end()) else {
             return;
         };
         let (mut reads, before) = (self.reads.borrow_mut(), keyspace.spent());
         let local = reads.at(replica, slot, self.blank);
-        local.note_slots(keyspace, (first, last));
+        local.note_slots(keyspace, slots);
         reads.has_met_lock |= local.lists_locked_key(keyspace);
         self.blank.meter().add(keyspace.spent() - before);
     }
 
     /// Runs `work` at a replica. Its keyspace hits and misses go to the read set, to be counted later.
-    pub(super) fn run_at(
-        &self,
-        (replica, slot): (Replica<'_>, Slot),
-        work: impl FnOnce(&Keyspace),
-    ) {
+    pub(super) fn run_at(&self, replica: Replica<'_>, slot: Slot, work: impl FnOnce(&Keyspace)) {
         let keyspace = replica.keyspace;
         let before = keyspace.effects().lookups();
         self.run_in(keyspace, work);

@@ -15,7 +15,8 @@ impl Reader<'_> {
     pub(super) fn read_each(
         &self,
         merge: Merge,
-        (spec, args): (&'static Spec, Args<'_>),
+        spec: &'static Spec,
+        args: Args<'_>,
         version: Version,
         replies: &mut Replies<'_>,
     ) {
@@ -43,7 +44,8 @@ impl Reader<'_> {
     /// Runs XREAD stream by stream. Each stream with entries contributes one row to the reply.
     pub(super) fn read_streams(
         &self,
-        (spec, args): (&'static Spec, Args<'_>),
+        spec: &'static Spec,
+        args: Args<'_>,
         version: Version,
         replies: &mut Replies<'_>,
     ) {
@@ -80,9 +82,9 @@ impl Reader<'_> {
         for name in keys_of(spec, args) {
             match self.replica_for(spec, name) {
                 _ if copies.is_stored(name) => {}
-                Some(at) => {
-                    self.note_keys(at, [name].into_iter());
-                    self.run_at(at, |keyspace| {
+                Some((replica, slot)) => {
+                    self.note_keys(replica, slot, [name].into_iter());
+                    self.run_at(replica, slot, |keyspace| {
                         keyspace.meter().on_places(1);
                         copies.copy_key_of(keyspace, name);
                     });

@@ -154,7 +154,7 @@ fn load(
     if let Some(option) = options.find(|option| !option.eq_ignore_ascii_case(b"replace")) {
         return Err([b"ERR Unknown option given: ", shown(option)].concat());
     }
-    add_all(keyspace, rows, &[text], (args.len() > 3, may_be_done))?;
+    add_all(keyspace, rows, &[text], args.len() > 3, may_be_done)?;
     Ok(library::name_of(text)?)
 }
 
@@ -186,7 +186,7 @@ fn restore(
     let texts = texts_in(keyspace, args.get(2))?;
     let texts: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
     let replaces = matches!(policy.as_deref(), Some(b"replace"));
-    add_all(keyspace, rows, &texts, (replaces, may_be_done))
+    add_all(keyspace, rows, &texts, replaces, may_be_done)
 }
 
 /// Returns the texts of the libraries in a payload of Redis.
@@ -208,7 +208,8 @@ fn add_all(
     keyspace: &Keyspace,
     rows: &mut Rows,
     texts: &[&[u8]],
-    (replaces, may_be_done): (bool, bool),
+    replaces: bool,
+    may_be_done: bool,
 ) -> Result<(), Vec<u8>> {
     let spent_max = keyspace.meter().certain() + TRANSACTION_UNITS_MAX;
     let in_time = || {
@@ -240,7 +241,8 @@ fn resolve_fcall(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 fn apply_fcall(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let catalog = Arc::clone(keyspace.catalog());
     call(
-        (Access::Everything(keyspace), None),
+        Access::Everything(keyspace),
+        None,
         catalog.rows(),
         args,
         replies,
@@ -260,7 +262,8 @@ pub(crate) fn call_outside_log(
 ) {
     match scripts::check_named(Script::Function, args) {
         Ok(()) => call(
-            (Access::Reads(keyspace), reader),
+            Access::Reads(keyspace),
+            reader,
             keyspace.catalog().rows(),
             args.skip(1),
             replies,
@@ -271,7 +274,8 @@ pub(crate) fn call_outside_log(
 
 /// Runs a function call. `args` start at the function's name.
 fn call(
-    (access, reader): (Access<'_>, Option<&Reader<'_>>),
+    access: Access<'_>,
+    reader: Option<&Reader<'_>>,
     rows: &Rows,
     args: Args<'_>,
     replies: &mut Replies<'_>,

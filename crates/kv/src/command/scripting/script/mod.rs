@@ -251,7 +251,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     let limits = limits(access.keyspace(), seed);
     let only_reads = asked.function.map_or(kept.only_reads, Function::only_reads);
     let mut calls = Calls::new(access, asked, only_reads, slot);
-    let (reply, spent) = execute(machine, (&kept.script, asked), limits, &mut calls);
+    let (reply, spent) = execute(machine, &kept.script, asked, limits, &mut calls);
     let (keyspace, by_commands) = (calls.keyspace(), calls.spent());
     // The work of commands is counted already. Work that the script requested and was refused may be
     // arbitrarily large.
@@ -287,7 +287,8 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
 /// function call, so no variable outlives a call: replicas that started from a snapshot would not have it.
 fn execute(
     machine: &mut Machine,
-    (script, asked): (&Script, &Asked<'_>),
+    script: &Script,
+    asked: &Asked<'_>,
     limits: Limits,
     calls: &mut Calls<'_>,
 ) -> (Result<Vec<u8>, Failed>, u64) {
@@ -307,12 +308,19 @@ fn execute(
         let mut reply = Vec::with_capacity(SHORT_REPLY_BYTES);
         let affordable =
             (limits.units.saturating_sub(ended.spent) / REPLIED_ELEMENT_UNITS) as usize;
-        let room = reply_room.get().map_or(
+        let (bytes_max, elements_max) = reply_room.get().map_or(
             (SCRIPT_REPLY_BYTES_MAX, SCRIPT_REPLY_ELEMENTS_MAX),
             |bytes| (bytes, affordable),
         );
         let done = match &ended.result {
-            Ok(value) => values::reply(value, ended.heap, (version.get(), room), &mut reply),
+            Ok(value) => values::reply(
+                value,
+                ended.heap,
+                version.get(),
+                bytes_max,
+                elements_max,
+                &mut reply,
+            ),
             Err(failure) if failure.is_limit => {
                 Err(Failed::Limit(text_of(failure, ended.heap, asked)))
             }
@@ -338,7 +346,7 @@ fn execute(
             .map(|(_, list)| heap.new_list(list.iter().cloned()));
         (callback, lists.collect())
     };
-    machine.run_and_call((script, &call), limits, &mut host, finish)
+    machine.run_and_call(script, &call, limits, &mut host, finish)
 }
 
 /// Returns the error text for the value that a script has thrown.

@@ -186,7 +186,9 @@ impl Failed {
 pub(super) fn reply(
     value: &Value,
     heap: &Heap,
-    (version, (bytes_max, elements_max)): (Version, (usize, usize)),
+    version: Version,
+    bytes_max: usize,
+    elements_max: usize,
     out: &mut Vec<u8>,
 ) -> Result<usize, Failed> {
     let mut writer = Writer {
