@@ -58,7 +58,8 @@ impl Logs {
 
     pub(crate) fn store(
         &mut self,
-        (store, id): (&mut Store, &JobId),
+        store: &mut Store,
+        id: &JobId,
         attempt: AttemptId,
         text: &str,
     ) -> Result<()> {

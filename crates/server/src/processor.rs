@@ -42,20 +42,28 @@ impl Processor {
         if before.process_us == 0 || now.process_us == 0 {
             return None;
         }
-        let used = (
+        let (loop_us, process_us) = (
             now.thread_us.saturating_sub(before.thread_us),
             now.process_us.saturating_sub(before.process_us),
         );
         let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
-        Some(time_of(elapsed, used, (cores, cgroups::quota_us())))
+        Some(time_of(
+            elapsed,
+            loop_us,
+            process_us,
+            cores,
+            cgroups::quota_us(),
+        ))
     }
 }
 
 /// Computes capacity and usage. `cores` is as `std` reports it: the quota's whole cores at most, 1 at least.
 fn time_of(
     elapsed: Duration,
-    (loop_us, process_us): (u64, u64),
-    (cores, quota_us): (u64, Option<u64>),
+    loop_us: u64,
+    process_us: u64,
+    cores: u64,
+    quota_us: Option<u64>,
 ) -> ProcessorTime {
     let quota_us = quota_us.filter(|quota| (1..(cores + 1) * CORE_US).contains(quota));
     let limit_us = quota_us.unwrap_or(cores * CORE_US);
@@ -74,11 +82,9 @@ mod tests {
     #[test]
     fn the_nearer_limit_counts() {
         let percent = |(loop_ms, process_ms): (u64, u64), cores, quota_ms: Option<u64>| {
-            let (used, quota_us) = (
-                (loop_ms * 1000, process_ms * 1000),
-                quota_ms.map(|ms| ms * 1000),
-            );
-            let time = time_of(INTERVAL, used, (cores, quota_us));
+            let (loop_us, process_us) = (loop_ms * 1000, process_ms * 1000);
+            let quota_us = quota_ms.map(|ms| ms * 1000);
+            let time = time_of(INTERVAL, loop_us, process_us, cores, quota_us);
             100 * time.used_us / time.capacity_us
         };
         assert_eq!(percent((900, 1500), 16, None), 90, "the event loop");

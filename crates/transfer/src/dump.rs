@@ -14,6 +14,7 @@ use kvorum_resp::answer::Elements;
 use crate::error::{Error, Result, failed};
 use crate::modules::Modules;
 use crate::moment::pages::Pages;
+use crate::parts::LargeKey;
 use crate::plain::{PlainType, words_of};
 use crate::progress::Progress;
 use crate::report::{Named, name_in};
@@ -165,12 +166,7 @@ impl<'a> Dump<'a> {
                 .map_or((kvorum_rdb::Kind::String, Some(GONE)), |kind| {
                     (kind, head.end)
                 });
-            let mut value = begin(
-                &mut self.writer,
-                (self.database, key, end),
-                kind,
-                is_extended,
-            );
+            let mut value = begin(&mut self.writer, self.database, key, end, kind, is_extended);
             let mut take =
                 |part: Part<'_>| put(&mut value, part, is_extended).map_err(unwritten(self.path));
             match head.kind {
@@ -224,7 +220,10 @@ impl<'a> Dump<'a> {
                     group.push((&key[..], kind));
                     group_bytes += bytes;
                 }
-                (_, Some(described)) => self.large(store, (key, described.rdb), bytes, time)?,
+                (_, Some(described)) => {
+                    let kind = described.rdb;
+                    self.large(store, LargeKey { key, kind, bytes }, time)?;
+                }
                 _ if name == b"none" => {}
                 _ => {
                     return Err(failed!(
@@ -271,7 +270,9 @@ impl<'a> Dump<'a> {
             let is_timed = ends.iter().any(|end| *end >= 0) && self.holds_deadlines(key)?;
             let mut value = begin(
                 &mut self.writer,
-                (self.database, key, end),
+                self.database,
+                key,
+                end,
                 kind.in_file(),
                 is_timed,
             );
@@ -306,19 +307,13 @@ impl<'a> Dump<'a> {
         Ok(version != Version::Common)
     }
 
-    fn large(
-        &mut self,
-        store: &mut impl Store,
-        what: (&[u8], kvorum_rdb::Kind),
-        bytes: u64,
-        time: u32,
-    ) -> Result<()> {
+    fn large(&mut self, store: &mut impl Store, large: LargeKey<'_>, time: u32) -> Result<()> {
         // An RDB file states at the start of a hash whether its fields expire, so such a hash is rewritten.
-        match self.in_parts(store, what, (bytes, time), None) {
+        match self.in_parts(store, large, time, None) {
             Err(Error::FieldDeadline) => {
                 self.writer.take_back();
-                let is_timed = self.holds_deadlines(what.0)?;
-                self.in_parts(store, what, (bytes, time), Some(is_timed))
+                let is_timed = self.holds_deadlines(large.key)?;
+                self.in_parts(store, large, time, Some(is_timed))
             }
             done => done,
         }
@@ -329,22 +324,25 @@ impl<'a> Dump<'a> {
     fn in_parts(
         &mut self,
         store: &mut impl Store,
-        (key, kind): (&[u8], kvorum_rdb::Kind),
-        (bytes, time): (u64, u32),
+        large: LargeKey<'_>,
+        time: u32,
         is_timed: Option<bool>,
     ) -> Result<()> {
+        let LargeKey { key, kind, .. } = large;
         let reply = store.ask(ask_end(key))?;
         let Some(end) = end_in(store, &reply)? else {
             return Ok(());
         };
         let mut value = begin(
             &mut self.writer,
-            (self.database, key, end),
+            self.database,
+            key,
+            end,
             kind,
             is_timed == Some(true) || kind == kvorum_rdb::Kind::Stream && self.has_extended_streams,
         );
         let mut has_parts = false;
-        let has_changed = parts::read(store, (key, kind), bytes, &mut |part| {
+        let has_changed = parts::read(store, large, &mut |part| {
             if is_timed.is_none() && matches!(part, Part::Field(.., Some(_))) {
                 return Err(Error::FieldDeadline);
             }
@@ -402,7 +400,9 @@ pub(crate) fn needs_server(name: &str) -> Error {
 
 fn begin<'w, 'f>(
     writer: &'w mut Writer<&'f File>,
-    (database, key, end): (u64, &[u8], Option<i64>),
+    database: u64,
+    key: &[u8],
+    end: Option<i64>,
     kind: kvorum_rdb::Kind,
     is_extended: bool,
 ) -> ValueWriter<'w, &'f File> {

@@ -75,7 +75,7 @@ impl Import {
                 let known = graph
                     .value(words)
                     .or(existing.filter(|value| *value != DEFAULT));
-                let value = choose((index, &graph.name), known, given);
+                let value = choose(index, &graph.name, known, given);
                 graph.set(words, value.to_string().into_bytes());
             }
         }
@@ -115,7 +115,7 @@ impl Graph {
 }
 
 /// Chooses a field's EF_RUNTIME. Warns if it may not be the one that the operator expects.
-fn choose((index, field): (&[u8], &[u8]), known: Option<u32>, given: &[EfRuntime]) -> u32 {
+fn choose(index: &[u8], field: &[u8], known: Option<u32>, given: &[EfRuntime]) -> u32 {
     let given_for = |index: Option<&[u8]>| {
         let found = given
             .iter()

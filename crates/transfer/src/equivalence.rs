@@ -36,11 +36,16 @@ fn is_same_value(source: &Value, cluster: &Value) -> bool {
             let may_be_narrow = source.iter().all(Value::is_f64);
             let is_same_item = |(one, other): (&Value, &Value)| {
                 is_same_value(one, other)
-                    || may_be_narrow && floats(one, other).is_some_and(is_narrow_spelling)
+                    || may_be_narrow
+                        && floats(one, other)
+                            .is_some_and(|(one, other)| is_narrow_spelling(one, other))
             };
             source.len() == cluster.len() && source.iter().zip(cluster).all(is_same_item)
         }
-        _ => source == cluster || floats(source, cluster).is_some_and(is_near),
+        _ => {
+            source == cluster
+                || floats(source, cluster).is_some_and(|(one, other)| is_near(one, other))
+        }
     }
 }
 
@@ -49,12 +54,12 @@ fn floats(one: &Value, other: &Value) -> Option<(f64, f64)> {
     (one.as_f64().zip(other.as_f64())).filter(|_| one.is_f64() && other.is_f64())
 }
 
-fn is_near((one, other): (f64, f64)) -> bool {
+fn is_near(one: f64, other: f64) -> bool {
     one.to_bits().abs_diff(other.to_bits()) <= STEPS_MAX
 }
 
 /// Returns true if `exact` is a value of a narrow type, and `printed` is that value with fewer digits.
-fn is_narrow_spelling((printed, exact): (f64, f64)) -> bool {
+fn is_narrow_spelling(printed: f64, exact: f64) -> bool {
     let shortened =
         |value: f64, decimals: usize| format!("{value:.decimals$e}").parse().unwrap_or(value);
     let is_spelled = |short: f64, value: f64| {
@@ -62,7 +67,7 @@ fn is_narrow_spelling((printed, exact): (f64, f64)) -> bool {
         let ties = [value.next_down(), value.next_up()];
         (0..NARROW_DIGITS_MAX).any(|decimals| {
             ties.iter()
-                .any(|tie| is_near((short, shortened(*tie, decimals))))
+                .any(|tie| is_near(short, shortened(*tie, decimals)))
         })
     };
     NARROW_TYPES.iter().any(|&(bits, exponent_min)| {
@@ -71,7 +76,7 @@ fn is_narrow_spelling((printed, exact): (f64, f64)) -> bool {
         let stored = (printed / step).round_ties_even() * step;
         // The option FPHA leaves kvorum the digits of a float32. Whole numbers of 16 bits are printed whole.
         let is_stored = match bits {
-            24 => is_near((stored, exact)),
+            24 => is_near(stored, exact),
             _ => (stored as f32).to_bits() == (exact as f32).to_bits() && stored.fract() != 0.0,
         };
         is_stored && is_spelled(printed, stored)

@@ -139,7 +139,7 @@ fn write(
     let why = match moment {
         Ok((views, mut nodes)) => {
             let written = nodes.keeping(&views, |nodes| {
-                write_from(cluster, Some((nodes, &views)), file, (options, began))
+                write_from(cluster, Some((nodes, &views)), file, options, began)
             });
             nodes.let_go(&views);
             match written {
@@ -156,7 +156,7 @@ fn write(
         }
         Err(why) => why,
     };
-    let report = write_from(cluster, None, file, (options, began))?;
+    let report = write_from(cluster, None, file, options, began)?;
     Ok(Report {
         no_moment: Some(why.to_string()),
         ..report
@@ -168,7 +168,8 @@ fn write_from(
     cluster: &mut Cluster<'_>,
     views: Option<(&mut Nodes<'_>, &[View])>,
     file: &File,
-    (options, began): (&Options, Instant),
+    options: &Options,
+    began: Instant,
 ) -> Result<Report> {
     let mut counts = Vec::new();
     for database in 0..DATABASES {

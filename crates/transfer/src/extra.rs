@@ -27,7 +27,8 @@ pub(crate) fn refuse_any(cluster: &mut Cluster<'_>, databases: Range<u8>) -> Res
 /// database, and returns those that the source lacks.
 pub(crate) fn find(
     cluster: &mut Cluster<'_>,
-    (databases, pattern): (Range<u8>, Option<&str>),
+    databases: Range<u8>,
+    pattern: Option<&str>,
     prunes: bool,
     report: &mut Report,
     mut absent: impl FnMut(u8, Words) -> Result<Words>,

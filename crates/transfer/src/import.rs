@@ -149,8 +149,7 @@ impl Import {
             for (name, key) in std::mem::take(&mut reader.others) {
                 match ValueType::named(name.as_bytes()) {
                     Some(known) => {
-                        self.copy_structured(reader.source, (&key, known.rdb))
-                            .await?;
+                        self.copy_structured(reader.source, &key, known.rdb).await?;
                     }
                     None => self.unsupported(name, &key),
                 }
@@ -164,20 +163,18 @@ impl Import {
         Ok(())
     }
 
-    async fn copy_structured(
-        &mut self,
-        source: &mut Source,
-        what @ (key, _): (&[u8], Kind),
-    ) -> Result<()> {
+    async fn copy_structured(&mut self, source: &mut Source, key: &[u8], kind: Kind) -> Result<()> {
         self.progress.add(1, 0);
         let target = &mut self.target;
-        if self.compares_first && structured::is_same(source, target, what).await? {
+        if self.compares_first && structured::is_same(source, target, key, kind).await? {
             self.report.same += 1;
             return Ok(());
         }
-        match structured::copy(source, target, what, self.replaces).await? {
+        match structured::copy(source, target, key, kind, self.replaces).await? {
             Some(Put::Done) => self.report.copied += 1,
-            Some(Put::There) if structured::is_same(source, &mut self.target, what).await? => {
+            Some(Put::There)
+                if structured::is_same(source, &mut self.target, key, kind).await? =>
+            {
                 self.report.same += 1;
             }
             Some(Put::There) => self.kept(key),
@@ -205,7 +202,7 @@ impl Import {
             self.progress.add(1, 0);
             let mut is_same = false;
             for _ in 0..TIMES_AGAIN {
-                is_same = structured::is_same(source, &mut self.target, (&key, known.rdb)).await?;
+                is_same = structured::is_same(source, &mut self.target, &key, known.rdb).await?;
                 if is_same || self.excused.contains(&key) {
                     break;
                 }
@@ -394,7 +391,7 @@ impl Import {
         }
         match self
             .target
-            .finish((&name, &head.key), end, self.replaces)
+            .finish(&name, &head.key, end, self.replaces)
             .await?
         {
             Put::Done => {
@@ -424,17 +421,17 @@ impl Import {
 
     /// Returns true if a large collection is the same at the target.
     async fn is_same(&mut self, source: &mut Source, head: &Head) -> Result<bool> {
-        let there = (&head.key[..], head.kind);
+        let (key, kind) = (&head.key[..], head.kind);
         let end = source.end(&head.key).await?;
         let (mut walk, len) = source.walk(head).await?;
-        if !self.target.is_like(there, end, len).await? {
+        if !self.target.is_like(key, kind, end, len).await? {
             return Ok(false);
         }
         let mut index = 0;
         while let Some(part) = source.part(head, &mut walk).await? {
             let words = words_of(&part).unwrap_or_default();
             let ends = source.field_ends(head, &words).await?;
-            if !self.target.has(there, (&words, &ends), index).await? {
+            if !self.target.has(key, kind, &words, &ends, index).await? {
                 return Ok(false);
             }
             index += words.len();

@@ -25,7 +25,11 @@ use crate::target::Target;
 const HIGH_DATABASES: &str = "databases have keys, but kvorum has no database above 15";
 
 /// A database of the source, and the database of the cluster that gets its keys.
-type Pair = (u32, u8);
+#[derive(Clone, Copy)]
+struct Pair {
+    from: u32,
+    to: u8,
+}
 
 struct Live<'a> {
     runtime: &'a Runtime,
@@ -101,11 +105,14 @@ impl<'a> Live<'a> {
                 indexes.add(source, &mut report).await?;
             }
         }
-        let mut pairs = vec![(from.database, 0)];
+        let mut pairs = vec![Pair {
+            from: from.database,
+            to: 0,
+        }];
         for other in others {
             match known_database(other.into()) {
                 _ if !options.all_databases => drop(report.other_databases.insert(other)),
-                Some(known) => pairs.push((other, known)),
+                Some(to) => pairs.push(Pair { from: other, to }),
                 None => report.leave_out(HIGH_DATABASES, other.to_string()),
             }
         }
@@ -124,18 +131,18 @@ impl<'a> Live<'a> {
     async fn is_source_empty(&mut self) -> Result<bool> {
         let mut keys = 0;
         for source in &mut self.sources {
-            source.select(self.pairs[0].0).await?;
+            source.select(self.pairs[0].from).await?;
             keys += source.keys().await?;
         }
         Ok(keys == 0 && self.pairs.len() == 1)
     }
 
     /// Selects a database on both sides for a pass. `done` is the verb in the progress line.
-    async fn begin(&mut self, (from, to): Pair, done: &'static str) -> Result<()> {
+    async fn begin(&mut self, pair: Pair, done: &'static str) -> Result<()> {
         let mut total = 0;
-        self.import.target.select(to);
+        self.import.target.select(pair.to);
         for source in &mut self.sources {
-            source.select(from).await?;
+            source.select(pair.from).await?;
             total += source.keys().await?;
         }
         // With a pattern, the total is unknown until all keys have been seen.
@@ -212,11 +219,12 @@ impl<'a> Live<'a> {
         let pattern = options.pattern.as_deref();
         extra::find(
             cluster,
-            (databases_of(options), pattern),
+            databases_of(options),
+            pattern,
             prunes,
             &mut import.report,
             |database, keys| {
-                let Some((from, _)) = pairs.iter().find(|(_, to)| *to == database) else {
+                let Some(Pair { from, .. }) = pairs.iter().find(|pair| pair.to == database) else {
                     return Ok(keys);
                 };
                 let mut absent = Vec::new();

@@ -20,13 +20,18 @@ const PENDING_AT_ONCE: &[u8] = b"1000";
 
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(Part<'_>) -> Result<()>;
 
+/// A key whose value is too large for one request.
+#[derive(Clone, Copy)]
+pub(crate) struct LargeKey<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) kind: kvorum_rdb::Kind,
+    /// The approximate size of the value.
+    pub(crate) bytes: u64,
+}
+
 /// Reads a large value of about `bytes` bytes. Returns true if a client changed it meanwhile.
-pub(crate) fn read(
-    store: &mut impl Store,
-    (key, kind): (&[u8], kvorum_rdb::Kind),
-    bytes: u64,
-    visit: Visit<'_>,
-) -> Result<bool> {
+pub(crate) fn read(store: &mut impl Store, large: LargeKey<'_>, visit: Visit<'_>) -> Result<bool> {
+    let LargeKey { key, kind, bytes } = large;
     let mut reading = Reading {
         store,
         key,
@@ -107,8 +112,7 @@ impl<S: Store> Reading<'_, S> {
         let len = number(&self.store.ask(ask_len())?)?;
         let (count, mut cursor, mut index) = (self.at_once(len), Some(b"0".to_vec()), 0);
         while let Some(at) = cursor {
-            let ask_part =
-                || Request::with(key, |out| kind.put_walk(key, (&at, index), count, out));
+            let ask_part = || Request::with(key, |out| kind.put_walk(key, &at, index, count, out));
             let mut reply = self.store.ask(ask_part())?;
             let is_last = !kind.is_indexed() && matches!(walked(&reply), Some((None, _)));
             if is_last && index > 0 && self.has_changed()? {
@@ -174,7 +178,8 @@ impl<S: Store> Reading<'_, S> {
             .at_once(number_in(&info, b"length").ok_or(Error::Protocol)?)
             .to_string();
         self.range(
-            (&[b"XRANGE", self.key], &[b"COUNT", count.as_bytes()]),
+            &[b"XRANGE", self.key],
+            &[b"COUNT", count.as_bytes()],
             counters.last,
             |id, entry| {
                 let words = lists(entry).pop().ok_or(Error::Protocol)?;
@@ -204,7 +209,8 @@ impl<S: Store> Reading<'_, S> {
             ))?;
         }
         self.range(
-            (&[b"XPENDING", self.key, &name], &[PENDING_AT_ONCE]),
+            &[b"XPENDING", self.key, &name],
+            &[PENDING_AT_ONCE],
             counters.last,
             |_, entry| visit(Pending::of(entry)?.part()),
         )
@@ -213,7 +219,8 @@ impl<S: Store> Reading<'_, S> {
     /// Repeats a range command with two ids among its arguments, until it has read all entries up to `last`.
     fn range(
         &mut self,
-        (before, behind): (&[&[u8]], &[&[u8]]),
+        before: &[&[u8]],
+        behind: &[&[u8]],
         last: Id,
         mut take: impl FnMut(Id, &[u8]) -> Result<()>,
     ) -> Result<()> {

@@ -79,7 +79,8 @@ impl PlainType {
     pub(crate) fn put_walk(
         self,
         key: &[u8],
-        (cursor, index): (&[u8], usize),
+        cursor: &[u8],
+        index: usize,
         count: usize,
         out: &mut Vec<u8>,
     ) {

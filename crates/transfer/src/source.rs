@@ -429,9 +429,8 @@ impl Source {
     pub(crate) async fn part(&mut self, head: &Head, walk: &mut Walk) -> Result<Option<Vec<u8>>> {
         while let Some(cursor) = walk.cursor.take() {
             let mut request = Vec::new();
-            let place = (&cursor[..], walk.index);
             head.kind
-                .put_walk(&head.key, place, walk.count, &mut request);
+                .put_walk(&head.key, &cursor, walk.index, walk.count, &mut request);
             let reply = self.exchange(&request, 1).await?.pop();
             let reply = self.answer(b"a read", reply)?;
             walk.is_broken = reply.starts_with(b"-");

@@ -1,5 +1,7 @@
 //! Keys that are read by commands: those of a cluster, or those that the replay of an AOF holds.
 
+use std::ops::RangeInclusive;
+
 use kvorum_base::Slot;
 use kvorum_base::name::{name_of, sign_of};
 use kvorum_base::slot::SLOT_COUNT;
@@ -71,8 +73,8 @@ impl Cluster<'_> {
         let (sign, mut next, mut count) = (sign_of(self.target.database()), Some(0), 0);
         while let Some(first) = next {
             // A shard counts all its runs of slots, so the first request only finds where this run ends.
-            let (last, _) = self.sweep(&[b"COUNT", &sign], (first, SLOT_COUNT - 1), &[])?;
-            let (last, keys) = self.sweep(&[b"COUNT", &sign], (first, last), &[])?;
+            let (last, _) = self.sweep(&[b"COUNT", &sign], first..=SLOT_COUNT - 1, &[])?;
+            let (last, keys) = self.sweep(&[b"COUNT", &sign], first..=last, &[])?;
             count += number(&keys)?;
             next = slot_behind(last);
         }
@@ -84,9 +86,10 @@ impl Cluster<'_> {
     fn sweep(
         &mut self,
         before: &[&[u8]],
-        (first, last): (u16, u16),
+        slots: RangeInclusive<u16>,
         behind: &[&[u8]],
     ) -> Result<(u16, Vec<u8>)> {
+        let (first, last) = slots.into_inner();
         let run = [first, last].map(|slot| slot.to_string().into_bytes());
         let words = [&[&b"KVORUM.SLOTS"[..]], before, &[&run[0], &run[1]], behind].concat();
         let reply = self.ask(Request {
@@ -112,7 +115,7 @@ impl Store for Cluster<'_> {
         if !self.target.is_node {
             return scan_all(self, cursor, pattern);
         }
-        let slots = (kvorum_kv::slot_of_cursor(cursor).get(), SLOT_COUNT - 1);
+        let slots = kvorum_kv::slot_of_cursor(cursor).get()..=SLOT_COUNT - 1;
         let (cursor, pattern) = (cursor.to_string(), name_of(self.target.database(), pattern));
         let options = [
             cursor.as_bytes(),

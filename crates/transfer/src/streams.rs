@@ -103,7 +103,7 @@ impl<'a> Making<'a> {
                 .abandon(&self.name)
                 .await
                 .map(|()| Put::Refused(why)),
-            None => self.target.finish((&self.name, key), end, replaces).await,
+            None => self.target.finish(&self.name, key, end, replaces).await,
         }
     }
 }

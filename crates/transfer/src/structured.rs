@@ -13,7 +13,8 @@ use crate::{filters, streams};
 pub(crate) async fn copy(
     source: &mut Source,
     target: &mut Target,
-    (key, kind): (&[u8], Kind),
+    key: &[u8],
+    kind: Kind,
     replaces: bool,
 ) -> Result<Option<Put>> {
     let mut making = Making::begin(target, key).await?;
@@ -36,7 +37,8 @@ pub(crate) async fn copy(
 pub(crate) async fn is_same(
     source: &mut Source,
     target: &mut Target,
-    (key, kind): (&[u8], Kind),
+    key: &[u8],
+    kind: Kind,
 ) -> Result<bool> {
     if !target.ends(key, source.end(key).await?).await? {
         return Ok(false);

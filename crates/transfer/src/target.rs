@@ -217,7 +217,8 @@ impl Target {
     /// Returns true if the cluster's collection has this length and this expiry time.
     pub(crate) async fn is_like(
         &mut self,
-        (key, kind): (&[u8], PlainType),
+        key: &[u8],
+        kind: PlainType,
         end: i64,
         len: usize,
     ) -> Result<bool> {
@@ -232,8 +233,10 @@ impl Target {
     /// Returns true if a collection has these elements: a hash with these expiry times, a list at `index`.
     pub(crate) async fn has(
         &mut self,
-        (key, kind): (&[u8], PlainType),
-        (words, ends): (&[&[u8]], &[i64]),
+        key: &[u8],
+        kind: PlainType,
+        words: &[&[u8]],
+        ends: &[i64],
         index: usize,
     ) -> Result<bool> {
         let mut requests = vec![Request::with(key, |out| {
@@ -341,7 +344,8 @@ impl Target {
     /// Renames a finished collection to its key. Overwrites an existing key if `replaces` is set.
     pub(crate) async fn finish(
         &mut self,
-        (name, key): (&[u8], &[u8]),
+        name: &[u8],
+        key: &[u8],
         end: i64,
         replaces: bool,
     ) -> Result<Put> {

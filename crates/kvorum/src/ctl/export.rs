@@ -92,7 +92,8 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
     match (&options.serve, &options.to) {
         (Some(address), _) => serve(named, address, options),
         (None, path) => write(
-            (cluster, named),
+            cluster,
+            named,
             path.as_ref().ok_or("--to names no file")?,
             options,
         ),
@@ -129,7 +130,8 @@ fn serve(named: &[String], address: &str, options: &Options) -> Result<(), Strin
 }
 
 fn write(
-    (cluster, named): (&[String], &[String]),
+    cluster: &[String],
+    named: &[String],
     path: &Path,
     options: &Options,
 ) -> Result<(), String> {

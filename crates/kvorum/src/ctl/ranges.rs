@@ -79,8 +79,8 @@ pub(super) fn run(named: &[String], options: &Options, access: &Access) -> Resul
     match &options.command {
         Command::List => return list(named, options.database, access),
         Command::Order => order(named, database)?,
-        Command::Split { key } => change(named, (database, key.as_bytes()), "SPLIT")?,
-        Command::Join { key } => change(named, (database, key.as_bytes()), "JOIN")?,
+        Command::Split { key } => change(named, database, key.as_bytes(), "SPLIT")?,
+        Command::Join { key } => change(named, database, key.as_bytes(), "JOIN")?,
         Command::Move { key, shard } => {
             let (survey, key) = (Survey::take(named), to_hex(key.as_bytes()));
             let entrances = survey.entrances()?;
@@ -153,7 +153,7 @@ pub(super) fn order_when_ready(http: &[String]) -> Result<(), String> {
 }
 
 /// Splits or joins ranges at a key, and waits until the change is complete.
-fn change(named: &[String], (database, key): (u8, &[u8]), verb: &str) -> Result<(), String> {
+fn change(named: &[String], database: u8, key: &[u8], verb: &str) -> Result<(), String> {
     require_bounds(&Survey::take(named))?;
     ask(
         named,

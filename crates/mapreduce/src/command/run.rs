@@ -178,7 +178,7 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
         purpose: LOCAL_PURPOSE.to_owned(),
         tls: kvorum_tls::Tls::plain(),
     };
-    match driver::run(begun, &door, (recipe, workers), progress)? {
+    match driver::run(begun, &door, recipe, workers, progress)? {
         Some(report) => show(&report, json, quiet),
         None => Err(Error::new("another coordinator works for this job")),
     }

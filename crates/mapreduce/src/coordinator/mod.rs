@@ -93,7 +93,8 @@ impl Coordinator {
     /// If there is no map, no reduce, or a record names a task that does not exist.
     #[must_use]
     pub fn new(
-        (maps, reduces): (u32, u32),
+        maps: u32,
+        reduces: u32,
         rules: Rules,
         planted: Planted,
         records: &[Record],
@@ -212,7 +213,7 @@ impl Coordinator {
                 unreachable,
             } => {
                 self.ended(worker, attempt);
-                self.input_lost(attempt, input, (&error, unreachable), effects);
+                self.input_lost(attempt, input, &error, unreachable, effects);
             }
             Event::Serves { worker, place } => {
                 self.places.insert(worker, place);
@@ -460,7 +461,8 @@ impl Coordinator {
         &mut self,
         id: AttemptId,
         input: AttemptId,
-        (error, unreachable): (&str, bool),
+        error: &str,
+        unreachable: bool,
         effects: &mut Vec<Effect>,
     ) {
         if self.task(id.task).take(id).is_none() {

@@ -74,7 +74,8 @@ struct Driver {
 pub(crate) fn run(
     begun: Begun,
     door: &Door,
-    (recipe, workers): (Recipe, u32),
+    recipe: Recipe,
+    workers: u32,
     progress: Progress,
 ) -> Result<Option<Report>> {
     let (to, heard) = channel();
@@ -100,15 +101,9 @@ pub(crate) fn run(
     let splits = std::mem::take(&mut job.splits);
     job.maps = splits.len() as u32;
     let keeper = Keeper::start(&splits);
-    let shape = (splits.len() as u32, job.partitioner.count());
-    let mut effects = Vec::new();
-    let coordinator = Coordinator::new(
-        shape,
-        rules(&job),
-        Planted::default(),
-        &records,
-        &mut effects,
-    );
+    let (maps, reduces) = (splits.len() as u32, job.partitioner.count());
+    let (planted, mut effects) = (Planted::default(), Vec::new());
+    let coordinator = Coordinator::new(maps, reduces, rules(&job), planted, &records, &mut effects);
     let exporter = job.keys.clone().map(|target| {
         Exporter::start(target, coordinator.epoch(), move |reduce, result| {
             let _ = to.send(Heard::Written { reduce, result });
@@ -273,7 +268,10 @@ impl Driver {
     /// Saves an attempt's log. No result depends on it, so a failure only causes a warning.
     fn keep_log(&mut self, attempt: AttemptId, text: &str, warnings: &str) {
         let kept = match self.ledger.tenure() {
-            Some(tenure) => self.logs.store(tenure.store(), attempt, text),
+            Some(tenure) => {
+                let (store, id) = tenure.store();
+                self.logs.store(store, id, attempt, text)
+            }
             None => logs::write_file(self.results.layout(), attempt, text),
         };
         let lost = kept

@@ -167,6 +167,5 @@ pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
 
 fn coordinate(begun: Begun, id: &JobId, site: &Site, progress: Progress) -> Result<Option<Report>> {
     // Start no workers: those of the cluster find the job.
-    let nobody = (Recipe::default(), 0);
-    driver::run(begun, &site.door(id), nobody, progress)
+    driver::run(begun, &site.door(id), Recipe::default(), 0, progress)
 }

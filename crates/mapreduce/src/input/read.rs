@@ -44,7 +44,7 @@ impl<'a> RecordOrigin<'a> {
     }
 
     /// Returns the record with this key and value.
-    pub(crate) fn record(&self, (key, value): (&'a [u8], &'a [u8])) -> Record<'a> {
+    pub(crate) fn record(&self, key: &'a [u8], value: &'a [u8]) -> Record<'a> {
         Record {
             source: self.source,
             offset: self.offset,
@@ -184,7 +184,7 @@ fn whole_file(
         text = content.strip_prefix(MARK).unwrap_or(&content);
     }
     let place = RecordOrigin::whole(source, text);
-    each(&place, Ok(place.record((&[], text))))?;
+    each(&place, Ok(place.record(&[], text)))?;
     Ok(read as u64)
 }
 
@@ -210,7 +210,7 @@ fn rows(
         let pair = rows
             .cells()
             .and_then(|cells| cutter.cut_row(cells, separator));
-        each(&place, pair.map(|pair| place.record(pair)))
+        each(&place, pair.map(|(key, value)| place.record(key, value)))
     })
 }
 
@@ -274,7 +274,8 @@ pub(crate) fn lines(
                         line,
                         text,
                     };
-                    each(&place, cutter.cut(text).map(|pair| place.record(pair)))?;
+                    let pair = cutter.cut(text);
+                    each(&place, pair.map(|(key, value)| place.record(key, value)))?;
                 }
                 window.consume(with_end);
             }

@@ -78,7 +78,7 @@ pub(crate) fn records(
             }
         };
         let place = RecordOrigin::whole(&source, &value);
-        each(&place, cut.map(|pair| place.record(pair)))
+        each(&place, cut.map(|(key, value)| place.record(key, value)))
     })?;
     Ok(bytes)
 }

@@ -284,7 +284,7 @@ impl Writer {
             }
             let (before, mut refusal) = (batch.len(), None);
             for (node, keys) in by_node {
-                match self.send_to(&node, &keys, (part, number), batch)? {
+                match self.send_to(&node, &keys, part, number, batch)? {
                     Sent::All => {}
                     Sent::Refused(text) => refusal = Some(text),
                     other => return Ok(other),
@@ -330,7 +330,8 @@ impl Writer {
         &mut self,
         node: &str,
         keys: &[Vec<u8>],
-        (part, number): (u32, u64),
+        part: u32,
+        number: u64,
         batch: &mut Batch,
     ) -> Result<Sent> {
         let fence = self.fence(part);

@@ -116,7 +116,7 @@ impl Condition {
             _ if cell.is_empty() => return Ok(false),
             Operand::Text(text) => match &self.timestamp {
                 Some(operand) if self.compares_timestamps(row.columns[column].content) => {
-                    self.compare_timestamps(row, column, (text, operand))?
+                    self.compare_timestamps(row, column, text, operand)?
                 }
                 _ => row.text(column)?[..].cmp(text.as_bytes()),
             },
@@ -137,7 +137,8 @@ impl Condition {
         &self,
         row: &Row<'_>,
         column: usize,
-        (text, operand): (&str, &Timestamp),
+        text: &str,
+        operand: &Timestamp,
     ) -> Result<Ordering> {
         let Column {
             name,

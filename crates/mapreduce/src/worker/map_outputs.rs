@@ -264,7 +264,8 @@ mod tests {
     fn fetch(
         station: &Station,
         place: &str,
-        (attempt, partition): (AttemptId, u32),
+        attempt: AttemptId,
+        partition: u32,
     ) -> Result<Pairs, bool> {
         let input = Input {
             attempt,
@@ -304,20 +305,20 @@ mod tests {
         let place = open("127.0.0.1:0", &secret, &dir).expect("a listener");
         let here = station(&dir, "127.0.0.1:1", &secret);
         assert!(here.is_elsewhere(&place) && !here.is_elsewhere("127.0.0.1:1"));
-        let pairs = fetch(&here, &place, (map(1), 1)).expect("pairs");
+        let pairs = fetch(&here, &place, map(1), 1).expect("pairs");
         assert_eq!(pairs.len(), 59_900);
         assert!(pairs.is_sorted() && pairs[0].0 == b"00000100");
-        assert_eq!(fetch(&here, &place, (map(1), 7)), Ok(Vec::new()));
-        assert_eq!(fetch(&here, &place, (map(2), 1)), Err(true), "no such file");
+        assert_eq!(fetch(&here, &place, map(1), 7), Ok(Vec::new()));
+        assert_eq!(fetch(&here, &place, map(2), 1), Err(true), "no such file");
         let reduce = AttemptId {
             task: TaskId::reduce(0),
             ..map(1)
         };
-        assert_eq!(fetch(&here, &place, (reduce, 0)), Err(true), "not served");
-        assert_eq!(fetch(&here, "127.0.0.1:1", (map(1), 1)), Err(false));
+        assert_eq!(fetch(&here, &place, reduce, 0), Err(true), "not served");
+        assert_eq!(fetch(&here, "127.0.0.1:1", map(1), 1), Err(false));
         let other = Secret::draw();
         let stranger = station(&dir, "127.0.0.1:1", &other);
-        assert_eq!(fetch(&stranger, &place, (map(1), 1)), Err(false));
+        assert_eq!(fetch(&stranger, &place, map(1), 1), Err(false));
         std::fs::remove_dir_all(&dir).expect("removed");
     }
 }

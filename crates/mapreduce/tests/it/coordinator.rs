@@ -26,7 +26,8 @@ impl Rig {
     fn new(shape: (u32, u32), records: &[Record]) -> (Self, Vec<Effect>) {
         let mut effects = Vec::new();
         let planted = Planted::default();
-        let coordinator = Coordinator::new(shape, RULES, planted, records, &mut effects);
+        let (maps, reduces) = shape;
+        let coordinator = Coordinator::new(maps, reduces, RULES, planted, records, &mut effects);
         let mut rig = Self {
             coordinator,
             records: 1,

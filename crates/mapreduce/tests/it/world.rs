@@ -331,8 +331,9 @@ impl World {
         self.next_life += 1;
         let number = self.next_life;
         let mut effects = Vec::new();
-        let shape = (self.texts.len() as u32, self.reduces);
-        let coordinator = Coordinator::new(shape, RULES, self.planted, &self.journal, &mut effects);
+        let (maps, reduces, planted) = (self.texts.len() as u32, self.reduces, self.planted);
+        let coordinator =
+            Coordinator::new(maps, reduces, RULES, planted, &self.journal, &mut effects);
         self.lives.push(Life {
             number,
             coordinator,

@@ -192,10 +192,12 @@ fn test_place(shared: &Shared, connector: &Connector) {
     let is_standby = || lock(&shared.observed).role == Role::Standby;
     let mut pause = Duration::from_millis(500);
     while let Some(schedule) = shared.settings.backups.as_ref().filter(|_| is_standby()) {
-        let paths = (Path::new(&schedule.place), shared.dir.as_path());
+        let (place, scratch) = (Path::new(&schedule.place), shared.dir.as_path());
         let has_journal = schedule.journal_every.is_some();
         pause = (2 * pause).min(TEST_PAUSE_MAX);
-        if let Ok(outcome) = contained_job(|| standby::test_place(connector, paths, has_journal)) {
+        if let Ok(outcome) =
+            contained_job(|| standby::test_place(connector, place, scratch, has_journal))
+        {
             let failure = outcome.err().map(|why| for_all_to_read(&why.to_string()));
             let before =
                 std::mem::replace(&mut lock(&shared.observed).backup_failure, failure.clone());

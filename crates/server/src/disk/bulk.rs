@@ -152,7 +152,10 @@ impl Bulk {
                 yields: false,
                 ..self.worker.clone()
             };
-            spawn("kvorum-receive", move || worker.receive(file, &pieces))?;
+            let (group, number) = file;
+            spawn("kvorum-receive", move || {
+                worker.receive(group, number, &pieces);
+            })?;
             self.arriving.insert(file, sender);
         }
         // Sending fails only if the thread has ended, and then it has reported its error.
@@ -295,7 +298,7 @@ impl Worker {
         }
     }
 
-    fn receive(&self, (group, number): (GroupId, u64), pieces: &Receiver<Piece>) {
+    fn receive(&self, group: GroupId, number: u64, pieces: &Receiver<Piece>) {
         let mut is_complete = false;
         self.store_and_report(group, number, || {
             if is_complete {
@@ -532,7 +535,7 @@ mod tests {
                 sender.send((vec![7; 1000].into(), is_last)).expect("sent");
             }
             drop(sender);
-            worker.receive((GroupId(1), 7), &pieces);
+            worker.receive(GroupId(1), 7, &pieces);
             let reports: Vec<Mail> = mail.try_iter().collect();
             let [_, _, Mail::Disk(DiskReport::SnapshotStored { result, .. })] = &reports[..] else {
                 panic!("{reports:?}");

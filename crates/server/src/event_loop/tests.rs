@@ -42,17 +42,17 @@ struct Rig {
 const FAULTS: &str = "faults";
 
 fn rig(max_clients: u32) -> Rig {
-    rig_in(TempDir::new("event-loop"), (max_clients, 1), 1 << 20)
+    rig_in(TempDir::new("event-loop"), max_clients, 1, 1 << 20)
 }
 
 /// Runs a test without I/O threads, and with three.
 fn with_any_threads(test: impl Fn(Rig)) {
     for threads in [1, 4] {
-        test(rig_in(TempDir::new("event-loop"), (10, threads), 1 << 20));
+        test(rig_in(TempDir::new("event-loop"), 10, threads, 1 << 20));
     }
 }
 
-fn rig_in(dir: TempDir, (max_clients, threads): (u32, u16), segment_bytes: u32) -> Rig {
+fn rig_in(dir: TempDir, max_clients: u32, threads: u16, segment_bytes: u32) -> Rig {
     let runtime = runtime().expect("a runtime");
     let mail_wake = Arc::new(Notify::new());
     let (mailbox, mail) = Mailbox::new(mail_wake.clone());
@@ -230,7 +230,7 @@ fn missed_ticks_are_one_tick() {
 fn a_long_apply_leaves_room_for_everything_else() {
     const SETS: usize = 14;
     const VALUE: usize = 1 << 20;
-    let rig = rig_in(TempDir::new("event-loop"), (10, 1), 32 << 20);
+    let rig = rig_in(TempDir::new("event-loop"), 10, 1, 32 << 20);
     let mut clients = rig.connect(1);
     let mut client = clients.remove(0);
     client.write_all(b"SET a 1\r\n").expect("sent");
@@ -267,7 +267,7 @@ fn a_stale_snapshot_goes_once_the_log_has_started() {
     let stale = snapshots.join("group-1-snapshot-7");
     std::fs::write(&stale, b"state").expect("written");
     std::fs::write(dir.path().join(FAULTS), "sync-hang").expect("written");
-    let rig = rig_in(dir, (10, 1), 1 << 20);
+    let rig = rig_in(dir, 10, 1, 1 << 20);
     let turns = rig.event_loop.metrics.sockets.turns.get();
     rig.run_until("some ticks", |metrics| metrics.turns.get() > turns + 5);
     assert!(stale.exists(), "nothing is synced yet");
@@ -350,7 +350,7 @@ fn a_blocked_client_gets_everything_later() {
 #[test]
 fn sockets_change_their_thread_under_traffic() {
     const ECHOES: u32 = 100_000;
-    let rig = rig_in(TempDir::new("event-loop"), (10, 3), 1 << 20);
+    let rig = rig_in(TempDir::new("event-loop"), 10, 3, 1 << 20);
     let echo = |client: StdStream| {
         let mut writer = client.try_clone().expect("a clone");
         let writing = std::thread::spawn(move || {

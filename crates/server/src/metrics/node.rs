@@ -461,14 +461,14 @@ impl NodeStatus {
             "Writes in an entry of a primary's log.",
             Kind::Histogram,
         );
-        page.powers(commands, &[], &self.batches.commands.powers(), (0, 14), 1.0);
+        page.powers(commands, &[], &self.batches.commands.powers(), 0..=14, 1.0);
         let bytes = "kvorum_batch_bytes";
         page.family(
             bytes,
             "Bytes of an entry of a primary's log.",
             Kind::Histogram,
         );
-        page.powers(bytes, &[], &self.batches.bytes.powers(), (6, 23), 1.0);
+        page.powers(bytes, &[], &self.batches.bytes.powers(), 6..=23, 1.0);
     }
 
     fn write_shards(&self, page: &mut Page) {

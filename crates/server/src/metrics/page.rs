@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::fmt::{Display, Write as _};
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use axum::http::header;
@@ -115,9 +116,10 @@ impl Page {
         name: &str,
         labels: Labels<'_>,
         powers: &Powers,
-        (first, last): (usize, usize),
+        places: RangeInclusive<usize>,
         to_the_unit: f64,
     ) {
+        let (first, last) = places.into_inner();
         assert!(
             last + 1 < Powers::PLACES,
             "place {last} has all that is larger"

@@ -54,12 +54,12 @@ pub(crate) async fn dial_for_ever(event_loop: Rc<EventLoop>, peer: PeerAddress, 
     let mut last_error = String::new();
     let mut early_until = Instant::now() + EARLY;
     loop {
-        match dial(&event_loop, &peer, (link, false)).await {
-            Ok(made) => {
+        match dial(&event_loop, &peer, link, false).await {
+            Ok((stream, secret)) => {
                 early_until = Instant::now();
                 last_error.clear();
                 let began = Instant::now();
-                keep(&event_loop, &peer, link, made).await;
+                keep(&event_loop, &peer, link, stream, secret).await;
                 if began.elapsed() >= LIFE_MIN {
                     pause = PAUSE_MIN;
                     continue;
@@ -86,22 +86,23 @@ async fn keep(
     event_loop: &Rc<EventLoop>,
     peer: &PeerAddress,
     link: Link,
-    (stream, mut secret): (Stream, Secret),
+    stream: Stream,
+    mut secret: Secret,
 ) {
     let mut ended = event_loop
         .core()
-        .link_up(event_loop, (peer.node, link), stream, &secret);
+        .link_up(event_loop, peer.node, link, stream, &secret);
     while timeout(PAUSE_MAX, &mut ended).await.is_err() {
         if event_loop.core().mesh.identity.secrets.current == secret {
             continue;
         }
         event_loop.core().set_renewed(peer.node, link, true);
-        match dial(event_loop, peer, (link, true)).await {
+        match dial(event_loop, peer, link, true).await {
             Ok((stream, new)) => {
                 secret = new;
                 ended = event_loop
                     .core()
-                    .link_up(event_loop, (peer.node, link), stream, &secret);
+                    .link_up(event_loop, peer.node, link, stream, &secret);
             }
             Err(_) => event_loop.core().set_renewed(peer.node, link, false),
         }
@@ -116,7 +117,8 @@ fn is_news(event_loop: &EventLoop, dialled: Option<NodeId>, text: &str) -> bool 
 async fn dial(
     event_loop: &EventLoop,
     peer: &PeerAddress,
-    link: (Link, bool),
+    link: Link,
+    renews: bool,
 ) -> Result<(Stream, Secret), String> {
     let identity = Rc::clone(&event_loop.core().mesh.identity);
     let last_seen = hosts::last_seen(event_loop.core().sockets.host.front(), &peer.address);
@@ -131,7 +133,7 @@ async fn dial(
     let mut stream = dialling.await.map_err(|error| error.to_string())?;
     let secret = timeout(
         PATIENCE,
-        handshake::dial(&mut stream, &identity, peer.node, link),
+        handshake::dial(&mut stream, &identity, peer.node, link, renews),
     )
     .await
     .map_err(|_| "the handshake took too long".to_owned())?
@@ -198,7 +200,7 @@ async fn answer(event_loop: &Rc<EventLoop>, identity: &Identity, stream: TcpStre
         Ok(Ok((node, link, stream))) => {
             event_loop
                 .core()
-                .link_up(event_loop, (node, link), stream, &identity.secrets.current);
+                .link_up(event_loop, node, link, stream, &identity.secrets.current);
             event_loop.core().note_ip(node, from);
         }
         Ok(Err(error)) => {

@@ -70,7 +70,8 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     identity: &Identity,
     to: NodeId,
-    (link, renews): (Link, bool),
+    link: Link,
+    renews: bool,
 ) -> io::Result<Secret> {
     let nonce: [u8; NONCE_LEN] = random();
     let mut hello = Vec::with_capacity(HELLO_LEN);
@@ -257,7 +258,7 @@ mod tests {
         runtime.block_on(async {
             let (mut near, mut far) = tokio::io::duplex(1024);
             tokio::join!(
-                async move { dial(&mut near, &dialer, NodeId(to), (Link::Bulk, false)).await },
+                async move { dial(&mut near, &dialer, NodeId(to), Link::Bulk, false).await },
                 async move { accept(&mut far, &acceptor, judge).await },
             )
         })

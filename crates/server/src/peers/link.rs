@@ -122,7 +122,8 @@ impl Core {
     pub(crate) fn link_up(
         &mut self,
         event_loop: &Rc<EventLoop>,
-        (node, link): (NodeId, Link),
+        node: NodeId,
+        link: Link,
         stream: Stream,
         secret: &Secret,
     ) -> oneshot::Receiver<()> {

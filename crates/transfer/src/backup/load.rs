@@ -86,19 +86,31 @@ pub(super) fn check_all(folder: &Folder, chain: &[&Backup], readers: usize) -> R
     pool.finish()
 }
 
+/// What a restore loads, and with how many reader threads.
+#[derive(Clone, Copy)]
+pub(super) struct Plan<'a> {
+    pub(super) options: &'a Options,
+    pub(super) folder: &'a Folder,
+    pub(super) chain: &'a [&'a Backup],
+    /// Describes the result: the chosen backup, or the manifest that a backup of the chosen mark would have.
+    pub(super) backup: &'a Backup,
+    pub(super) readers: usize,
+}
+
 /// Writes the keys with the settings of `import`, and adds to its report. The keys that were `replayed`
-/// replace those of the chain, and `state` describes the result. `may_write` is called before each write.
+/// replace those of the chain. `may_write` is called before each write.
 pub(super) fn load(
+    plan: Plan<'_>,
     import: &mut Import,
-    (folder, chain): (&Folder, &[&Backup]),
-    (state, replayed): (&Backup, Option<Replayed>),
-    options: &Options,
-    (readers, may_write): (usize, &(dyn Fn() -> Result<()> + Sync)),
+    replayed: Option<Replayed>,
+    may_write: &(dyn Fn() -> Result<()> + Sync),
 ) -> Result<Deadlines> {
+    let (folder, chain) = (plan.folder, plan.chain);
+    let (state, options) = (plan.backup, plan.options);
     let mut deadlines = Deadlines::new();
     let total = options.pattern.is_none().then_some(state.keys);
-    let mut workers = workers_for(import, readers, total, &deadlines)?;
-    let (readers, writers) = workers.split_at_mut(readers);
+    let mut workers = workers_for(import, plan.readers, total, &deadlines)?;
+    let (readers, writers) = workers.split_at_mut(plan.readers);
     let later_ms = i64::from(options.shifts_deadlines) * (now_ms() - state.moment_ms as i64).max(0);
     let (pool, mut selection) = (Pool::default(), Selection::new(chain[0], options));
     scope(|scope| {

@@ -159,7 +159,8 @@ impl Place {
     /// first written to an unnamed file in `scratch`.
     pub(super) fn write<T>(
         &self,
-        (name, file): (&str, &str),
+        name: &str,
+        file: &str,
         scratch: &Path,
         write: impl FnOnce(&File, &Path) -> Result<T>,
     ) -> Result<T> {
@@ -183,7 +184,7 @@ impl Place {
 
     /// Completes a backup: writes its manifest and, on a disk, gives its folder the final name.
     pub(super) fn publish(&self, name: &str, list: &[u8], scratch: &Path) -> Result<()> {
-        self.write((name, LIST), scratch, |mut file, path| {
+        self.write(name, LIST, scratch, |mut file, path| {
             file.write_all(list).map_err(unwritten(path))
         })?;
         let Self::Disk(path) = self else {

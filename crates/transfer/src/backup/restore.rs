@@ -27,7 +27,7 @@ pub use self::advice::advice_after_drop;
 use self::advice::check_drop;
 use self::claim::{Claim, LOST};
 use super::folder::{Backup, Folder};
-use super::load::{Deadlines, check_all, load, readers_for};
+use super::load::{Deadlines, Plan, check_all, load, readers_for};
 use super::retention::peaks_before;
 use crate::error::{Error, Result, failed};
 use crate::file::matches;
@@ -102,11 +102,7 @@ pub struct Restored {
 struct Restore<'a> {
     runtime: &'a Runtime,
     connector: &'a Connector,
-    options: &'a Options,
-    folder: &'a Folder,
-    chain: &'a [&'a Backup],
-    backup: &'a Backup,
-    readers: usize,
+    plan: Plan<'a>,
 }
 
 /// Restores a backup or a mark of the journal.
@@ -138,11 +134,13 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
     let restore = Restore {
         runtime,
         connector,
-        options,
-        folder,
-        chain,
-        backup: &backup,
-        readers: readers_for(topology.nodes.len()),
+        plan: Plan {
+            options,
+            folder,
+            chain,
+            backup: &backup,
+            readers: readers_for(topology.nodes.len()),
+        },
     };
     let (libraries, replayed) = restore.read_all(changes).map_err(untouched)?;
     // Reading may have taken hours, in which another command has changed the cluster.
@@ -150,7 +148,7 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
     let done = if is_whole {
         let goes_on = catalog.rows().contains_key(RESTORING_ROW);
         close(&mut nodes, &catalog, &backup).and_then(|mut claim| {
-            match restore.whole(&mut nodes, (&mut claim, goes_on), &libraries, replayed) {
+            match restore.whole(&mut nodes, &mut claim, goes_on, &libraries, replayed) {
                 Ok(report) => Ok((report, Vec::new())),
                 Err(why) => Err(after_failure(&mut nodes, &mut claim, &why)),
             }
@@ -176,43 +174,38 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
 impl Restore<'_> {
     /// Checks all files, and replays the changes. Returns the libraries, and the keys that the changes name.
     fn read_all(&self, changes: Option<Changes<'_>>) -> Result<(Libraries, Option<Replayed>)> {
-        check_all(self.folder, self.chain, self.readers)?;
+        let plan = self.plan;
+        check_all(plan.folder, plan.chain, plan.readers)?;
         let Some(changes) = changes else {
-            let file = self.folder.open(self.chain[0], &self.chain[0].functions)?;
+            let file = plan.folder.open(plan.chain[0], &plan.chain[0].functions)?;
             let (mut reader, mut libraries) = (file.reader()?, Libraries::default());
             while let Some(Item::Functions(source)) = reader.item()? {
                 libraries.add(source);
             }
             return Ok((libraries, None));
         };
-        if self.options.at.is_none() {
-            let name = self.backup.name();
+        if plan.options.at.is_none() {
+            let name = plan.backup.name();
             notice(&format!(
                 "the last mark is {name}; to resume after an interruption, add --at {name}"
             ));
         }
         let libraries = changes.definitions.to_libraries();
-        Ok((libraries, Some(changes.replay(self.folder, self.options)?)))
+        Ok((libraries, Some(changes.replay(plan.folder, plan.options)?)))
     }
 
     /// Fills a closed cluster and opens it. `goes_on` is true if it has keys of an interrupted restore.
     fn whole(
         &self,
         nodes: &mut Nodes<'_>,
-        (claim, goes_on): (&mut Claim, bool),
+        claim: &mut Claim,
+        goes_on: bool,
         libraries: &Libraries,
         replayed: Option<Replayed>,
     ) -> Result<Report> {
-        let Self {
-            runtime,
-            options,
-            folder,
-            chain,
-            backup,
-            readers,
-            ..
-        } = *self;
-        let target = order_and_connect((runtime, self.connector), nodes, &backup.ordered)?;
+        let (runtime, plan) = (self.runtime, self.plan);
+        let (options, backup) = (plan.options, plan.backup);
+        let target = order_and_connect(runtime, self.connector, nodes, &backup.ordered)?;
         let mut import = Import::new(target, true, Report::default(), None);
         import.compares_first = goes_on;
         end_sessions(nodes, backup.moment_ms)?;
@@ -220,13 +213,7 @@ impl Restore<'_> {
             note_takeover(nodes, backup.cluster.as_deref(), &History::default())?;
         }
         let deadlines = claim.holding(nodes, |may_write| {
-            load(
-                &mut import,
-                (folder, chain),
-                (backup, replayed),
-                options,
-                (readers, may_write),
-            )
+            load(plan, &mut import, replayed, may_write)
         })?;
         // A rollback cannot bring back a library that was replaced, so libraries come after the keys.
         check_report(&import.report)?;
@@ -249,25 +236,12 @@ impl Restore<'_> {
         nodes: &mut Nodes<'_>,
         replayed: Option<Replayed>,
     ) -> Result<(Report, Vec<String>)> {
-        let Self {
-            runtime,
-            options,
-            folder,
-            chain,
-            backup,
-            readers,
-            ..
-        } = *self;
-        let target = order_and_connect((runtime, self.connector), nodes, &[])?;
+        let (runtime, plan) = (self.runtime, self.plan);
+        let (options, backup) = (plan.options, plan.backup);
+        let target = order_and_connect(runtime, self.connector, nodes, &[])?;
         let mut import = Import::new(target, options.replace, Report::default(), None);
         import.compares_first = true;
-        load(
-            &mut import,
-            (folder, chain),
-            (backup, replayed),
-            options,
-            (readers, &|| Ok(())),
-        )?;
+        load(plan, &mut import, replayed, &|| Ok(()))?;
         let report = import.report;
         check_report(&report)?;
         if report.copied + report.same + report.ended == 0 && report.kept.is_empty() {
@@ -314,7 +288,8 @@ fn check_count(
 
 /// Makes the databases in `ordered` keep their keys in order, and connects to the cluster for writing.
 fn order_and_connect(
-    (runtime, connector): (&Runtime, &Connector),
+    runtime: &Runtime,
+    connector: &Connector,
     nodes: &mut Nodes<'_>,
     ordered: &[u8],
 ) -> Result<Target> {

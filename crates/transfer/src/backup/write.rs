@@ -115,7 +115,7 @@ impl Made {
 pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
     let runtime = &Runtime::new()?;
     let (mut nodes, topology) = await_primaries(runtime, connector, order)?;
-    let made = back_up(&mut nodes, (connector, &topology), order);
+    let made = back_up(&mut nodes, connector, &topology, order);
     let (last, why) = match &made {
         Ok(made) => (
             Some(&made.backup).filter(|backup| !backup.is_partial()),
@@ -176,7 +176,8 @@ fn await_primaries<'a>(
 
 fn back_up(
     nodes: &mut Nodes<'_>,
-    (connector, topology): (&Connector, &Topology),
+    connector: &Connector,
+    topology: &Topology,
     order: &Order,
 ) -> Result<Made> {
     let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
@@ -210,10 +211,17 @@ fn back_up(
     let held: Vec<View> = backup.views.iter().chain(earlier).cloned().collect();
     let filled = nodes.keeping(&held, |nodes| {
         folder.place.begin(&backup.name())?;
-        let place = (&folder.place, order);
-        fill(&mut backup, nodes, place, parent, topology.logical_bytes)
-            // Report the first failure, not that of the cleanup.
-            .inspect_err(|_| drop(folder.place.remove(&backup.name())))
+        let place = &folder.place;
+        fill(
+            &mut backup,
+            nodes,
+            place,
+            order,
+            parent,
+            topology.logical_bytes,
+        )
+        // Report the first failure, not that of the cleanup.
+        .inspect_err(|_| drop(folder.place.remove(&backup.name())))
     });
     // The journal drops its own views.
     backup.views.retain(|_| lent.is_none());
@@ -339,7 +347,8 @@ fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
 fn fill(
     backup: &mut Backup,
     nodes: &mut Nodes<'_>,
-    (place, order): (&Place, &Order),
+    place: &Place,
+    order: &Order,
     parent: Option<&Backup>,
     logical_bytes: u64,
 ) -> Result<()> {
@@ -417,7 +426,7 @@ impl Files<'_> {
         };
         let (bytes, checksum) =
             self.place
-                .write((&self.backup, &name), self.scratch, |file, path| {
+                .write(&self.backup, &name, self.scratch, |file, path| {
                     let mut dump = Dump::new(file, path, server, &mut self.progress);
                     add(&mut dump)?;
                     let (bytes, mut checksum) = (dump.finish()?, [0; CHECKSUM_BYTES]);

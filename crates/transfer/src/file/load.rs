@@ -325,12 +325,9 @@ impl<'a> Loader<'a> {
             return Ok(false);
         }
         let mut found = Outline::new(Some(large.kind), self.now_ms);
-        let read = parts::read(
-            &mut self.cluster(),
-            (large.name, large.kind),
-            large.outline.bytes,
-            &mut found.visitor(),
-        );
+        let (key, kind, bytes) = (large.name, large.kind, large.outline.bytes);
+        let stored = parts::LargeKey { key, kind, bytes };
+        let read = parts::read(&mut self.cluster(), stored, &mut found.visitor());
         match read {
             Err(error) if error.is_replaced() => Ok(false),
             read => read.map(|_| found.digest == large.outline.digest),

@@ -191,7 +191,8 @@ pub fn import(path: &Path, options: &Options) -> Result<Report> {
         };
         extra::find(
             cluster,
-            (0..DATABASES, pattern),
+            0..DATABASES,
+            pattern,
             options.prune,
             &mut import.report,
             |database, mut keys| {

@@ -57,7 +57,8 @@ impl<'a, 'c> Follower<'a, 'c> {
         cluster: &'a mut Cluster<'c>,
         ledger: &'a mut Ledger,
         source: &'a str,
-        (feeds, tracker): (Vec<Feed>, Tracker),
+        feeds: Vec<Feed>,
+        tracker: Tracker,
         knowledge: Knowledge,
     ) -> Self {
         let (batch, now) = (Batch::new(tracker), Instant::now());

@@ -103,7 +103,7 @@ pub fn run(
     let (mut ledger, mut dead_end) = (Ledger::open(cluster)?, None);
     loop {
         let may_resume = ledger.current != dead_end;
-        match follow(cluster, &mut ledger, (&order, &upstreams), may_resume, tell) {
+        match follow(cluster, &mut ledger, &order, &upstreams, may_resume, tell) {
             Err(Error::NeedsSnapshot(why)) => {
                 notice(&format!("{why}: starting over with a new snapshot"));
                 dead_end.clone_from(&ledger.current);
@@ -122,13 +122,14 @@ pub fn run(
 fn follow(
     cluster: &mut Cluster<'_>,
     ledger: &mut Ledger,
-    (order, upstreams): (&Order, &[Upstream]),
+    order: &Order,
+    upstreams: &[Upstream],
     may_resume: bool,
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
-    let (started, knowledge) = match &ledger.current {
+    let ((feeds, tracker), knowledge) = match &ledger.current {
         Some(stored) if may_resume && !stored.positions.is_empty() => (
-            start::resume(cluster, (order, upstreams), stored)?,
+            start::resume(cluster, order, upstreams, stored)?,
             Knowledge::None,
         ),
         _ => (
@@ -136,7 +137,14 @@ fn follow(
             Knowledge::All,
         ),
     };
-    let mut follower = Follower::new(cluster, ledger, &order.from.server, started, knowledge);
+    let mut follower = Follower::new(
+        cluster,
+        ledger,
+        &order.from.server,
+        feeds,
+        tracker,
+        knowledge,
+    );
     if order.finish {
         return finish(follower, order, tell);
     }

@@ -38,7 +38,8 @@ const OVERWRITE: &str =
 
 pub(super) fn resume(
     cluster: &mut Cluster<'_>,
-    (order, upstreams): (&Order, &[Upstream]),
+    order: &Order,
+    upstreams: &[Upstream],
     stored: &Checkpoint,
 ) -> Result<(Vec<Feed>, Tracker)> {
     let positions = &stored.positions;
@@ -123,7 +124,8 @@ pub(super) fn load(
     }
     extra::find(
         cluster,
-        (0..DATABASES, None),
+        0..DATABASES,
+        None,
         true,
         &mut Report::default(),
         |_, keys| Ok(keys),

@@ -15,14 +15,15 @@ use crate::streams::Words;
 /// Passes `take` the commands that create the wanted keys in an empty store, including keys that have expired
 /// since. Damage is detected only at the end of a file.
 pub(crate) fn each_command(
-    (folder, base): (&Folder, &Backup),
+    folder: &Folder,
+    base: &Backup,
     wants: impl Fn(&Key) -> bool,
     mut take: impl FnMut(&Command<'_>) -> Result<()>,
 ) -> Result<()> {
     base.files.iter().try_for_each(|piece| {
         let file = &folder.open(base, piece)?;
         let read = each_key(file, |key, reader| match wants(&key) {
-            true => put_key(&key, (file, reader), &mut take),
+            true => put_key(&key, file, reader, &mut take),
             false => Ok(()),
         });
         read.map_err(|error| match error {
@@ -34,7 +35,8 @@ pub(crate) fn each_command(
 
 fn put_key(
     stored: &Key,
-    (file, reader): (&Opened, &mut Reader<'_>),
+    file: &Opened,
+    reader: &mut Reader<'_>,
     take: &mut dyn FnMut(&Command<'_>) -> Result<()>,
 ) -> Result<()> {
     let (Some(database), Some(key), Some(kind)) = (

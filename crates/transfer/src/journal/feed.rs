@@ -129,10 +129,9 @@ pub fn print(options: &Options, out: &mut dyn Write) -> Result<()> {
         .archive
         .first_number()?
         .zip(feed.archive.last_number()?);
-    feed.seek(
-        options.since,
-        ends.ok_or_else(|| failed!("{} has no batch of a journal", folder.place))?,
-    )?;
+    let (first, last) =
+        ends.ok_or_else(|| failed!("{} has no batch of a journal", folder.place))?;
+    feed.seek(options.since, first, last)?;
     loop {
         let printed = feed.print_listed().and_then(|()| match options.follows {
             true => watch.check(&feed.archive).and_then(|()| feed.poll()),
@@ -185,7 +184,7 @@ impl Watch<'_> {
 }
 
 impl Feed<'_> {
-    fn seek(&mut self, since: Option<Since>, (first, last): (u64, u64)) -> Result<()> {
+    fn seek(&mut self, since: Option<Since>, first: u64, last: u64) -> Result<()> {
         self.next = match since.map(|since| since.0) {
             None => (first, 1),
             Some(Start::Behind(id, _)) if id.number < first => {

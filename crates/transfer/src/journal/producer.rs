@@ -166,7 +166,7 @@ impl Producer {
     pub fn run(&self, connector: &Connector, duty: &dyn Fn() -> Duty) {
         let mut pause = RETRY_PAUSE;
         while duty() != Duty::Rest {
-            let term = || Term::begin(self, (&Runtime::new()?, connector), duty)?.run();
+            let term = || Term::begin(self, &Runtime::new()?, connector, duty)?.run();
             if let Err(error) = contained_job(term) {
                 self.fail(CANNOT_RUN, &error, pause);
                 // Back off, since each restart reads the manifests of all backups.
@@ -239,7 +239,8 @@ impl Producer {
 impl<'a> Term<'a> {
     fn begin(
         producer: &'a Producer,
-        (runtime, connector): (&'a Runtime, &'a Connector),
+        runtime: &'a Runtime,
+        connector: &'a Connector,
         duty: &'a dyn Fn() -> Duty,
     ) -> Result<Self> {
         if let Place::Disk(path) = Place::new(&producer.place)? {

@@ -104,7 +104,7 @@ impl<'a> Changes<'a> {
         };
         changes.last.id = id;
         let mut progress = Progress::new("read changes of", None);
-        let read = changes.add_batches(&archive, (last.moment_ms, options), drops, &mut progress);
+        let read = changes.add_batches(&archive, last.moment_ms, options, drops, &mut progress);
         progress.end();
         let good_ms = changes.last.moment_ms.max(last.moment_ms);
         match read {
@@ -120,7 +120,8 @@ impl<'a> Changes<'a> {
     fn add_batches(
         &mut self,
         archive: &Archive,
-        (backup_ms, options): (u64, &Options),
+        backup_ms: u64,
+        options: &Options,
         drops: &mut DropFinder,
         progress: &mut Progress,
     ) -> Result<()> {
@@ -177,7 +178,7 @@ impl<'a> Changes<'a> {
             replayed.named.has(key)
                 && options.selects(key.database, key.name.as_deref().unwrap_or_default())
         };
-        base::each_command((folder, self.base), wants, |command| {
+        base::each_command(folder, self.base, wants, |command| {
             progress.add(0, command.words.iter().map(|word| word.len() as u64).sum());
             spread(&mut before, command)
         })?;

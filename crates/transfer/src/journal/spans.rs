@@ -58,7 +58,7 @@ pub fn verify(folder: &Folder, until_ms: Option<u64>) -> Result<Vec<Span>> {
     let backup_ms = last.map_or(0, |last| last.moment_ms);
     let mut progress = Progress::new("checked changes of", None);
     let spans = each_base(folder, is_wanted, |stretch, good| {
-        stretch.read_all(good, (backup_ms, until_ms), &mut progress)
+        stretch.read_all(good, backup_ms, until_ms, &mut progress)
     });
     progress.end();
     spans
@@ -151,7 +151,8 @@ impl Stretch<'_> {
     fn read_all(
         &self,
         good: &mut Header,
-        (backup_ms, at): (u64, Option<u64>),
+        backup_ms: u64,
+        at: Option<u64>,
         progress: &mut Progress,
     ) -> Result<()> {
         let until_ms = at.unwrap_or(u64::MAX);

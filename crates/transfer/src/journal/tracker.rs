@@ -155,7 +155,8 @@ impl<'a> Tracker<'a> {
             .iter()
             .flat_map(|new| old.iter().map(move |old| (old, new)));
         let mark = link.describe(moment).and_then(|mark| {
-            pairs.try_for_each(|views| read_changes(&mut link.nodes, views, &mut spools))?;
+            pairs
+                .try_for_each(|(old, new)| read_changes(&mut link.nodes, old, new, &mut spools))?;
             Ok(mark)
         });
         let mark = mark.inspect_err(|_| link.nodes.let_go(&new))?;
@@ -176,7 +177,7 @@ impl<'a> Tracker<'a> {
                 .retired
                 .extract_if(.., |mark| Arc::strong_count(mark) == 1);
             let dropped = Vec::from_iter(free.flat_map(|mark| mark.moment.views.clone()));
-            nodes.replace_views(&dropped, (kept, self.life));
+            nodes.replace_views(&dropped, kept, self.life);
         }
     }
 
@@ -265,7 +266,8 @@ impl<'a> Link<'a> {
 /// Adds the changes of the slots that two views have in common.
 fn read_changes(
     nodes: &mut Nodes<'_>,
-    (old, new): (&View, &View),
+    old: &View,
+    new: &View,
     spools: &mut [Spool; 2],
 ) -> Result<()> {
     let mut add = |_: &mut Nodes<'_>, mut page: Elements<'_>| {
@@ -282,20 +284,17 @@ fn read_changes(
     for run in old.slots().common(&new.slots()).runs() {
         match each_page(
             nodes,
-            ("CHANGES", new, run),
+            "CHANGES",
+            new,
+            run,
             &[b"SINCE", old.name.as_bytes()],
             &mut add,
         ) {
             // No replica has both views: the slots have moved.
             Err(Error::ViewLost) => {
-                each_page(nodes, ("DIGESTS", old, run), &[], &mut |nodes, mut page| {
+                each_page(nodes, "DIGESTS", old, run, &[], &mut |nodes, mut page| {
                     let digests = page.text().ok_or(Error::Protocol)?;
-                    each_page(
-                        nodes,
-                        ("CHANGES", new, run),
-                        &[b"UNLIKE", digests],
-                        &mut add,
-                    )
+                    each_page(nodes, "CHANGES", new, run, &[b"UNLIKE", digests], &mut add)
                 })
             }
             read => read,
@@ -308,7 +307,9 @@ fn read_changes(
 /// means that none could, before any page.
 fn each_page(
     nodes: &mut Nodes<'_>,
-    (verb, view, run): (&str, &View, (u16, u16)),
+    verb: &str,
+    view: &View,
+    run: (u16, u16),
     more: &[&[u8]],
     take: &mut dyn FnMut(&mut Nodes<'_>, Elements<'_>) -> Result<()>,
 ) -> Result<()> {

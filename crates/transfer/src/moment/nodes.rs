@@ -208,7 +208,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Combines [`Self::let_go`] and [`Self::keep`], in one commit per shard unless its primary has changed.
-    pub(crate) fn replace_views(&mut self, dropped: &[View], (kept, life): (&[View], Duration)) {
+    pub(crate) fn replace_views(&mut self, dropped: &[View], kept: &[View], life: Duration) {
         let seconds = life.as_secs().to_string();
         let replies = self.ask_primaries(&[dropped, kept].concat(), |at, view| {
             match at < dropped.len() {

@@ -26,7 +26,8 @@ pub(super) fn is_ambiguous(words: &[&[u8]]) -> bool {
 pub(super) fn text_at(
     nodes: &mut Nodes<'_>,
     mark: &Mark,
-    (database, key): (u8, &[u8]),
+    database: u8,
+    key: &[u8],
 ) -> Result<Vec<u8>> {
     let prefix = key.iter().take(PREFIX_BYTES);
     let pattern = Vec::from_iter(prefix.flat_map(|byte| [b'\\', *byte]).chain(*b"*"));

@@ -90,7 +90,7 @@ fn accept(
             if Arc::strong_count(&connections) <= CONNECTIONS_MAX {
                 let (counted, name) = (Arc::clone(&connections), from.to_string());
                 drop(std::thread::Builder::new().spawn_scoped(threads, move || {
-                    match serve((socket, &name), replicas, &connect(), options) {
+                    match serve(socket, &name, replicas, &connect(), options) {
                         Err(Error::UnfitReplica(why)) => drop(stop.send(failed!("{name}: {why}"))),
                         Err(error) => notice(&format!("{name}: {error}")),
                         Ok(()) => {}
@@ -103,7 +103,8 @@ fn accept(
 }
 
 fn serve(
-    (socket, name): (TcpStream, &str),
+    socket: TcpStream,
+    name: &str,
     replicas: &Arc<()>,
     connector: &Connector,
     options: &Options,
@@ -117,5 +118,5 @@ fn serve(
             .say(&format!("-ERR at most {REPLICAS_MAX} replicas can attach"))
             .map_err(replica::lost);
     }
-    replica::feed((peer, name), wish, connector, options)
+    replica::feed(peer, name, wish, connector, options)
 }

@@ -76,7 +76,8 @@ pub(super) fn lost(error: io::Error) -> Error {
 
 /// Feeds a replica until its connection ends.
 pub(super) fn feed(
-    (mut peer, name): (Peer, &str),
+    mut peer: Peer,
+    name: &str,
     wish: Wish,
     connector: &Connector,
     options: &Options,
@@ -105,12 +106,12 @@ pub(super) fn feed(
     let written = keeping_alive(empty_line, || {
         let mark = Arc::new(next_mark(&mut tracker)?.0);
         tracker.accept(Some(Arc::clone(&mark)));
-        replica.write_snapshot(&file, (&mark, &mut find_nodes()?), wish)
+        replica.write_snapshot(&file, &mark, &mut find_nodes()?, wish)
     });
     let written = written
         .inspect_err(|why| drop(peer.say(&format!("-ERR {why}").replace(['\r', '\n'], " "))));
     let fed = written.and_then(|len| {
-        replica.send_snapshot((file, len), wish).map_err(lost)?;
+        replica.send_snapshot(file, len, wish).map_err(lost)?;
         match wish.is_snapshot_only {
             true => Ok(()),
             false => replica.stream(peer, &mut tracker, &find_nodes),
@@ -159,7 +160,8 @@ impl Replica<'_> {
     fn write_snapshot(
         &mut self,
         file: &File,
-        (mark, nodes): (&Mark, &mut Nodes<'_>),
+        mark: &Mark,
+        nodes: &mut Nodes<'_>,
         wish: Wish,
     ) -> Result<u64> {
         let total = self.pattern.is_none().then_some(mark.moment.keys);
@@ -202,7 +204,7 @@ impl Replica<'_> {
         dump.finish()
     }
 
-    fn send_snapshot(&mut self, (mut file, len): (File, u64), wish: Wish) -> io::Result<()> {
+    fn send_snapshot(&mut self, mut file: File, len: u64, wish: Wish) -> io::Result<()> {
         self.out
             .get_ref()
             .socket()
@@ -312,7 +314,7 @@ impl Replica<'_> {
         if !self.rewritten.is_empty() {
             let nodes = &mut find_nodes()?;
             for (database, key) in std::mem::take(&mut self.rewritten) {
-                let text = documents::text_at(nodes, mark, (database, &key))?;
+                let text = documents::text_at(nodes, mark, database, &key)?;
                 self.queue_in(database, &[b"JSON.SET", &key, b"$", &text])?;
             }
         }

@@ -306,7 +306,8 @@ impl Term<'_, '_> {
             self.replace(&header, |put| {
                 let mut frame = Frame::default();
                 base::each_command(
-                    (&folder, base),
+                    &folder,
+                    base,
                     |_| true,
                     |one| put(frame.add(one.database, one.words)),
                 )?;

@@ -96,7 +96,7 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
         check_whole(&folder, base, last.as_ref())?;
     }
     if let Some(last) = last.as_ref().filter(|_| deletes && !options.accepts_loss) {
-        pause = check_replacement(&mut access, &catalog, (&folder, base), last)?;
+        pause = check_replacement(&mut access, &catalog, &folder, base, last)?;
     }
     let now = fit_catalog(&mut access.nodes, &access.topology)?;
     if now.rows().get(CLOSED_ROW) != catalog.rows().get(CLOSED_ROW) {
@@ -143,7 +143,8 @@ fn absolute(place: &Place, given: &Path) -> Result<PathBuf> {
 fn check_replacement(
     access: &mut Access<'_>,
     catalog: &Catalog,
-    (folder, base): (&Folder, &Backup),
+    folder: &Folder,
+    base: &Backup,
     last: &Header,
 ) -> Result<Option<String>> {
     let (id, own_id) = (base.cluster.as_deref(), access.topology.cluster.clone());

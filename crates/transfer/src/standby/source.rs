@@ -113,7 +113,8 @@ pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>)
 /// standby.
 pub fn test_place(
     connector: &Connector,
-    (place, scratch): (&Path, &Path),
+    place: &Path,
+    scratch: &Path,
     has_journal: bool,
 ) -> Result<Result<()>> {
     let list = || {

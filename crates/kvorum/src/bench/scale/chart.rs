@@ -16,6 +16,15 @@ const TEXT: &str = "#2c3e50";
 const FAINT: &str = "#7f8c8d";
 const GRID: &str = "#e5e8eb";
 
+/// The SVG anchor, font size and colour of a text.
+#[derive(Clone, Copy)]
+struct Style(&'static str, u32, &'static str);
+const TITLE: Style = Style("middle", 21, TEXT);
+const HEADING: Style = Style("middle", 13, TEXT);
+const LABEL: Style = Style("start", 13, TEXT);
+const VALUE: Style = Style("start", 11, TEXT);
+const NOTE: Style = Style("middle", 12, FAINT);
+const AXIS: Style = Style("end", 12, FAINT);
 const WIDTH: f64 = 1000.0;
 const CAPTION_HEIGHT: f64 = 60.0;
 /// The y coordinates of the panels' top and bottom.
@@ -75,12 +84,11 @@ pub(crate) fn draw(result: &ScaleResult) -> String {
          <title>{0}</title>\n<rect width=\"{WIDTH}\" height=\"{height}\" fill=\"#ffffff\"/>\n",
         escaped(&result.title)
     );
-    let top = (WIDTH / 2.0, 34.0);
-    text(&mut svg, top, "middle", 21, TEXT, &result.title);
+    text(&mut svg, WIDTH / 2.0, 34.0, TITLE, &result.title);
     svg.push_str(&body);
     for (number, line) in wrapped(&result.caption).iter().enumerate() {
-        let place = (WIDTH / 2.0, bottom + 22.0 + 17.0 * number as f64);
-        text(&mut svg, place, "middle", 12, FAINT, line);
+        let y = bottom + 22.0 + 17.0 * number as f64;
+        text(&mut svg, WIDTH / 2.0, y, NOTE, line);
     }
     svg.push_str("</svg>\n");
     svg
@@ -93,21 +101,21 @@ fn draw_loads(svg: &mut String, comparison: &Comparison<'_>) -> f64 {
     let names = distributions.iter().map(|name| format!("{name} keys"));
     legend(svg, &names.collect::<Vec<_>>());
     let unit = "requests a second, by nodes:shards";
-    text(svg, (WIDTH / 2.0, 84.0), "middle", 12, FAINT, unit);
+    text(svg, WIDTH / 2.0, 84.0, NOTE, unit);
     let size_height = BAR * distributions.len() as f64 + BAR_GAP;
     let chart_height = size_height * comparison.sizes.len() as f64 + 40.0;
     let loads = distinct(rows.iter().map(|row| row.load));
     for (number, load) in loads.iter().enumerate() {
         let left = 70.0 + 320.0 * (number % BAR_COLUMNS) as f64;
         let top = TOP + 16.0 + chart_height * (number / BAR_COLUMNS) as f64;
-        text(svg, (left, top - 8.0), "start", 13, TEXT, load);
+        text(svg, left, top - 8.0, LABEL, load);
         let rows: Vec<&LoadRow<'_>> = rows.iter().filter(|row| row.load == *load).collect();
         let cells = rows.iter().flat_map(|row| &row.cells);
         let highest = cells.fold(1.0, |most, cell| cell.requests_per_second.max(most));
         for (index, size) in comparison.sizes.iter().enumerate() {
             let top = top + size_height * index as f64;
-            let label = (left - 8.0, top + (size_height - BAR_GAP) / 2.0 + 4.0);
-            text(svg, label, "end", 12, FAINT, &size.to_string());
+            let y = top + (size_height - BAR_GAP) / 2.0 + 4.0;
+            text(svg, left - 8.0, y, AXIS, &size.to_string());
             for (place, (row, (_, colour))) in rows.iter().zip(LINES).enumerate() {
                 let rate = row.cells[index].requests_per_second;
                 let (y, length) = (top + BAR * place as f64, BAR_LENGTH * rate / highest);
@@ -116,8 +124,8 @@ fn draw_loads(svg: &mut String, comparison: &Comparison<'_>) -> f64 {
                     "<rect x=\"{left}\" y=\"{y}\" width=\"{length:.1}\" height=\"{}\" fill=\"{colour}\"/>",
                     BAR - 1.0
                 );
-                let end = (left + length + 5.0, y + 11.0);
-                text(svg, end, "start", 11, TEXT, &format!("{rate:.0}"));
+                let x = left + length + 5.0;
+                text(svg, x, y + 11.0, VALUE, &format!("{rate:.0}"));
             }
         }
     }
@@ -160,14 +168,7 @@ impl Panel<'_> {
         while value <= top * 1.001 {
             let y = height(value);
             line(svg, (self.left, y), (self.right, y), GRID);
-            text(
-                svg,
-                (self.left - 8.0, y + 4.0),
-                "end",
-                12,
-                FAINT,
-                &short(value),
-            );
+            text(svg, self.left - 8.0, y + 4.0, AXIS, &short(value));
             value += step;
         }
         let most = self.rows.iter().map(|(nodes, _)| *nodes).max().unwrap_or(1);
@@ -178,18 +179,11 @@ impl Panel<'_> {
         for (nodes, _) in &self.rows {
             let x = across(*nodes);
             line(svg, (x, TOP), (x, BOTTOM), GRID);
-            text(
-                svg,
-                (x, BOTTOM + 18.0),
-                "middle",
-                12,
-                FAINT,
-                &nodes.to_string(),
-            );
+            text(svg, x, BOTTOM + 18.0, NOTE, &nodes.to_string());
         }
         let middle = (self.left + self.right) / 2.0;
-        text(svg, (middle, TOP - 12.0), "middle", 13, TEXT, self.title);
-        text(svg, (middle, BOTTOM + 38.0), "middle", 12, FAINT, "nodes");
+        text(svg, middle, TOP - 12.0, HEADING, self.title);
+        text(svg, middle, BOTTOM + 38.0, NOTE, "nodes");
         for (place, (name, colour)) in LINES.iter().enumerate() {
             let points = self
                 .rows
@@ -235,11 +229,12 @@ fn legend(svg: &mut String, names: &[String]) {
             svg,
             "<rect x=\"{x}\" y=\"54\" width=\"22\" height=\"4\" rx=\"2\" fill=\"{colour}\"/>"
         );
-        text(svg, (x + 30.0, 61.0), "start", 13, TEXT, name);
+        text(svg, x + 30.0, 61.0, LABEL, name);
     }
 }
 
-fn text(svg: &mut String, (x, y): (f64, f64), anchor: &str, size: u32, colour: &str, text: &str) {
+fn text(svg: &mut String, x: f64, y: f64, style: Style, text: &str) {
+    let Style(anchor, size, colour) = style;
     let _ = writeln!(
         svg,
         "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" font-size=\"{size}\" \

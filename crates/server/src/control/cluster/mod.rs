@@ -604,7 +604,11 @@ impl From<&State> for ClusterLayout {
             shards: shards_of(state)
                 .map(|(group, shard)| shard_info(state, group, shard, &mut shares))
                 .collect(),
-            moves: state.moves().iter().map(move_info).collect(),
+            moves: state
+                .moves()
+                .iter()
+                .map(|(id, open)| move_info(*id, open))
+                .collect(),
             together: TogetherInfo::from(state),
             balancing: BalancingInfo::from(state),
             vital_zones: state.vital_zones().into_iter().map(str::to_owned).collect(),
@@ -659,7 +663,7 @@ fn shard_info(
         shard: group.get(),
         name: shard.founding.name.clone(),
         state: life.to_owned(),
-        slots: runs.iter().copied().map(length).sum(),
+        slots: runs.iter().map(|&(first, last)| length(first, last)).sum(),
         runs,
         slots_wanted: shares.wanted.get(&group).copied().unwrap_or(0),
         replicas_wanted: shard.wanted,
@@ -672,7 +676,7 @@ fn shard_info(
     }
 }
 
-fn move_info((id, open): (&MoveId, &cluster::Move)) -> MoveInfo {
+fn move_info(id: MoveId, open: &cluster::Move) -> MoveInfo {
     MoveInfo {
         id: id.get(),
         from: open.from.map(GroupId::get),

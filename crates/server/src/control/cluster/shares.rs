@@ -26,7 +26,7 @@ impl Shares {
         }
         for (first, last, shard) in state.newest().slots.runs() {
             if let Some(group) = shard {
-                *shares.wanted.entry(*group).or_default() += length((first, last));
+                *shares.wanted.entry(*group).or_default() += length(first, last);
             }
         }
         for (_, shard) in shards_of(state) {
@@ -39,7 +39,7 @@ impl Shares {
 }
 
 /// Returns how many slots a run has.
-pub(crate) fn length((first, last): (u16, u16)) -> u32 {
+pub(crate) fn length(first: u16, last: u16) -> u32 {
     u32::from(last - first) + 1
 }
 

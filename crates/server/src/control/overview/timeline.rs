@@ -76,7 +76,7 @@ impl Notes {
 
     /// Records moved slots, merged with a recent event for the same two shards. A new shard gets its slots in
     /// hundreds of moves, which would push all other events out.
-    fn note_slots(&mut self, now_ms: u64, (from, to): (u64, u64), count: u32) {
+    fn note_slots(&mut self, now_ms: u64, from: u64, to: u64, count: u32) {
         let continued = self.events.iter().position(|event| {
             event.moved.is_some_and(|(shards, _)| shards == (from, to))
                 && now_ms < event.at_ms + MOVES_APART_MS
@@ -174,8 +174,8 @@ impl Notes {
                 *moved.entry((from, to)).or_default() += 1;
             }
         }
-        for (shards, count) in moved {
-            self.note_slots(now_ms, shards, count);
+        for ((from, to), count) in moved {
+            self.note_slots(now_ms, from, to, count);
         }
         let placed: BTreeMap<_, _> = before
             .shards

@@ -1,6 +1,7 @@
 //! The command statistics of a node or router, as JSON and for Prometheus.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use kvorum_front::Status;
 use kvorum_front::status::{Class, CommandStatus, Powers};
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::metrics::{Kind, Page};
 
 /// The first and last latency bucket that is exported to Prometheus: 32 us to 8 s.
-const LATENCY_PLACES: (usize, usize) = (5, 23);
+const LATENCY_PLACES: RangeInclusive<usize> = 5..=23;
 
 /// A histogram with power-of-two buckets.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
