@@ -3,7 +3,7 @@
 //! - A [`Link`] is one connection that speaks the Redis protocol.
 //! - A [`Cluster`] has links to many nodes. It follows redirects, and retries requests through failovers.
 //!   [`Places`] is its map of slots, and [`Retry`] its classification of error replies.
-//! - [`mark`] pins views of all shards at one moment.
+//! - [`mark`] pins views of all shards at one moment, and [`pager`] fetches their pages.
 //! - [`http`] sends one HTTP request, and [`api`] calls a node's JSON API with it.
 //! - [`credentials`] has the secret and the login of this process, and [`ports`] finds a client port.
 //! - [`printable`] escapes what a tool has read, before the tool prints it.
@@ -17,6 +17,7 @@ mod error;
 pub mod http;
 mod link;
 pub mod mark;
+pub mod pager;
 mod places;
 pub mod ports;
 mod runtime;

@@ -1,11 +1,7 @@
 //! Reads a part of a view, page by page, from any node that has it.
-//!
-//! A view does not change, and is the same on every replica that has it. So if a node fails, the next one is
-//! simply asked for the same page.
-
-use std::time::Instant;
 
 use kvorum_base::name::key_of;
+use kvorum_client::pager::{NoPage, Pager};
 
 use super::open;
 use super::url::Url;
@@ -19,6 +15,8 @@ use crate::store::{BRIEFLY, PATIENCE};
 
 /// The keys per request; a node returns fewer if they are large.
 const PAGE_KEYS: &str = "2000";
+const VIEW_LOST: &str = "the view of the input has ended, or every replica that had it was replaced: \
+                         begin the job anew";
 
 /// A key of a view.
 pub(crate) struct Entry<'a> {
@@ -90,11 +88,14 @@ pub(crate) fn entries(piece: &Piece, mut each: impl FnMut(&Entry<'_>) -> Result<
         .ok_or_else(|| Error::new(format!("{} is no part of a view", piece.path.display())))?;
     let view = url.get("view").unwrap_or_default();
     let pattern = url.get("match").unwrap_or(b"*");
-    let mut pages = Pages {
-        store: open(&url.nodes),
-        // Parts are spread over the nodes.
-        at: first.parse::<usize>().unwrap_or(0) / 64 % url.nodes.len(),
-        nodes: &url.nodes,
+    let (mut store, mut nodes) = (open(&url.nodes), url.nodes.clone());
+    // Parts are spread over the nodes.
+    nodes.rotate_left(first.parse::<usize>().unwrap_or(0) / 64 % url.nodes.len());
+    let mut pager = Pager {
+        nodes,
+        // A node that has just started takes the view again as it reads its log.
+        grace: BRIEFLY,
+        timeout: PATIENCE,
     };
     let fixed = key_of(pattern)
         .split(|byte| b"*?[\\".contains(byte))
@@ -114,7 +115,7 @@ pub(crate) fn entries(piece: &Piece, mut each: impl FnMut(&Entry<'_>) -> Result<
             b"COUNT",
             PAGE_KEYS.as_bytes(),
         ];
-        let (next, items) = pages.ask(&words)?;
+        let (next, items) = fetch_page(&mut pager, &mut store, &words)?;
         for item in items.chunks_exact(3) {
             let [Reply::Bulk(Some(key)), Reply::Bulk(Some(type_name)), value] = item else {
                 return Err(Error::new("a page of a view is malformed"));
@@ -172,51 +173,25 @@ fn object_of(hash: &Reply) -> Vec<u8> {
         .into_bytes()
 }
 
-/// A reader of a view's pages, which fails over between nodes.
-struct Pages<'a> {
-    store: Store,
-    nodes: &'a [String],
-    /// The index of the node that is tried first.
-    at: usize,
-}
-
-impl Pages<'_> {
-    /// Fetches a page: the next cursor, and the name, type and value of each key.
-    fn ask(&mut self, words: &[&[u8]]) -> Result<(Vec<u8>, Vec<Reply>)> {
-        let began = Instant::now();
-        loop {
-            let (mut reason, mut unknown) = (String::new(), 0);
-            for _ in self.nodes {
-                let node = &self.nodes[self.at];
-                match self.store.try_at(node, words) {
-                    Try::Reply(Reply::Array(parts)) => {
-                        if let Ok([Reply::Bulk(Some(next)), Reply::Array(items)]) =
-                            <[Reply; 2]>::try_from(parts)
-                        {
-                            return Ok((next, items));
-                        }
-                        return Err(Error::new(format!("{node} gives no page of a view")));
-                    }
-                    Try::Reply(Reply::Error(text)) if text.starts_with("NOVIEW ") => unknown += 1,
-                    Try::Reply(other) => {
-                        return Err(Error::new(format!("{node} answers with {other:?}")));
-                    }
-                    Try::Elsewhere(to) => reason = format!("{node} redirects to {to}"),
-                    Try::Again(text) => reason = text,
-                }
-                self.at = (self.at + 1) % self.nodes.len();
-            }
-            // Wait briefly first: a node that has just started takes the view again as it reads its log.
-            if unknown == self.nodes.len() && began.elapsed() > BRIEFLY {
-                return Err(Error::new(
-                    "the view of the input has ended, or every replica that had it was replaced: begin \
-                     the job anew",
-                ));
-            }
-            if began.elapsed() > PATIENCE {
-                return Err(Error::new(format!("no node can serve the input: {reason}")));
-            }
-            std::thread::sleep(super::PAUSE);
-        }
-    }
+/// Fetches a page: the next cursor, and the name, type and value of each key.
+fn fetch_page(
+    pager: &mut Pager,
+    store: &mut Store,
+    words: &[&[u8]],
+) -> Result<(Vec<u8>, Vec<Reply>)> {
+    let fetched = pager.fetch(|node| match store.try_at(node, words) {
+        Try::Reply(Reply::Error(text)) if text.starts_with("NOVIEW ") => Err(NoPage::NoView),
+        Try::Reply(reply) => Ok((node.to_owned(), reply)),
+        Try::Elsewhere(to) => Err(NoPage::Unavailable(format!("{node} redirects to {to}"))),
+        Try::Again(reason) => Err(NoPage::Unavailable(reason)),
+    });
+    Err(Error::new(match fetched {
+        Ok((node, Reply::Array(parts))) => match <[Reply; 2]>::try_from(parts) {
+            Ok([Reply::Bulk(Some(next)), Reply::Array(items)]) => return Ok((next, items)),
+            _ => format!("{node} gives no page of a view"),
+        },
+        Ok((node, other)) => format!("{node} answers with {other:?}"),
+        Err(NoPage::NoView) => VIEW_LOST.to_owned(),
+        Err(NoPage::Unavailable(reason)) => format!("no node can serve the input: {reason}"),
+    }))
 }

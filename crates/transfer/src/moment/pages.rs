@@ -1,9 +1,9 @@
 //! Reads a view key by key ([`kvorum_kv::page`]), from whichever node has it.
 
-use std::thread::sleep;
-use std::time::Instant;
+use std::time::Duration;
 
 use kvorum_base::Reader;
+use kvorum_client::pager::{NoPage, Pager};
 use kvorum_kv::page::{Head, is_at_part, read_head, read_part, read_piece};
 use kvorum_rdb::Part;
 use kvorum_resp::answer::Elements;
@@ -11,7 +11,7 @@ use kvorum_resp::answer::Elements;
 use super::View;
 use super::nodes::Nodes;
 use crate::error::{Error, Result, failed};
-use crate::target::{PATIENCE, PAUSE};
+use crate::target::PATIENCE;
 
 /// The keys of a view, or those that differ from an earlier view of the same shard.
 pub(crate) struct Pages<'a, 'r> {
@@ -19,8 +19,7 @@ pub(crate) struct Pages<'a, 'r> {
     view: &'a View,
     earlier: Option<&'a str>,
     pattern: &'a [u8],
-    /// The nodes to try, starting with the one that answered last.
-    order: Vec<String>,
+    pager: Pager,
     /// The runs of slots that are not fully read. `place` is the cursor in the first of them.
     runs: &'a [(u16, u16)],
     place: Vec<u8>,
@@ -42,7 +41,11 @@ impl<'a, 'r> Pages<'a, 'r> {
             view,
             earlier,
             pattern,
-            order,
+            pager: Pager {
+                nodes: order,
+                grace: Duration::ZERO,
+                timeout: earlier.map_or(PATIENCE, |_| Duration::ZERO),
+            },
             runs: &view.slots,
             place: Vec::new(),
             page: Vec::new(),
@@ -115,27 +118,17 @@ impl<'a, 'r> Pages<'a, 'r> {
             self.pattern,
         ]);
         words.extend(self.earlier.map(str::as_bytes));
-        let began = Instant::now();
-        loop {
-            let mut trouble = None;
-            for _ in 0..self.order.len() {
-                match self.nodes.ask(&self.order[0], &words) {
-                    Ok(reply) if reply.starts_with(b"-NOVIEW ") => {}
-                    Ok(reply) if reply.starts_with(b"-") => return Err(Error::of_reply(&reply)),
-                    Ok(reply) => return Ok(reply),
-                    Err(error) => trouble = Some(error),
-                }
-                self.order.rotate_left(1);
+        let fetched = self.pager.fetch(|node| match self.nodes.ask(node, &words) {
+            Ok(reply) if reply.starts_with(b"-NOVIEW ") => Err(NoPage::NoView),
+            reply => reply.map_err(|error| NoPage::Unavailable(error.to_string())),
+        });
+        match fetched {
+            Ok(reply) if reply.starts_with(b"-") => Err(Error::of_reply(&reply)),
+            Ok(reply) => Ok(reply),
+            Err(NoPage::Unavailable(why)) if self.earlier.is_none() => {
+                Err(failed!("no reachable node has the view of a shard: {why}"))
             }
-            match trouble.filter(|_| self.earlier.is_none()) {
-                None => return Err(Error::ViewLost),
-                Some(error) if began.elapsed() > PATIENCE => {
-                    return Err(failed!(
-                        "no reachable node has the view of a shard: {error}"
-                    ));
-                }
-                Some(_) => sleep(PAUSE),
-            }
+            Err(_) => Err(Error::ViewLost),
         }
     }
 }
