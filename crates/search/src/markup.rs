@@ -84,9 +84,11 @@ impl Markup {
     /// Rewrites the text fields in the loaded row of a matching document.
     pub(crate) fn apply(
         &self,
-        (row, columns): (&mut Row, &[Column]),
+        row: &mut Row,
+        columns: &[Column],
         content: &Content<'_>,
-        (definition, statistics): (&Definition, &Statistics),
+        definition: &Definition,
+        statistics: &Statistics,
         budget: &mut Budget,
     ) -> Result<()> {
         let extracted = Extracted::new(content, definition);

@@ -33,9 +33,8 @@ commands with Redis 8 and Valkey 9.
 - **Memory.** A node at its limit (`maxmemory`) refuses commands that need more memory with `OOM`, also in
   the middle of a pipeline. A transaction or script [runs whole or not at all](limits.md). A
   [policy](caching.md) can evict keys instead.
-- **Time.** A key or a hash field expires when the clock in the log has passed its deadline, on all replicas
-  alike. A read of that key over 20 ms after the deadline waits for the log, until a second after the
-  deadline.
+- **Time.** A key or a hash field expires when the clock in the log has passed its expiry time, on all
+  replicas alike. Between 20 ms and a second after that time, a read of the key waits for the log.
 - **Upgrades.** While a node runs 0.1.0, the cluster refuses functions, and writes with commands or options
   that came after Redis 7.2.
 ";

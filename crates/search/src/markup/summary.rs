@@ -55,7 +55,7 @@ impl Summary {
             let floor = best[..at].last().map_or(0, |earlier| span(earlier).end);
             let later = best.get(at + 1);
             let ceiling = later.map_or(text.len() - 1, |later| span(later).start);
-            (self.with_context(text, hits, (floor, ceiling)), *hits)
+            (self.with_context(text, hits, floor, ceiling), *hits)
         };
         best.iter().enumerate().map(with_context).collect()
     }
@@ -79,7 +79,8 @@ impl Summary {
         &self,
         text: &[u8],
         hits: &[Hit],
-        (floor, ceiling): (usize, usize),
+        floor: usize,
+        ceiling: usize,
     ) -> Range<usize> {
         let Range { start, end } = span(hits);
         let inner_words = hits[hits.len() - 1].position - hits[0].position + 1 - hits.len();

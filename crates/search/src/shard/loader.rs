@@ -143,8 +143,14 @@ impl Loader {
             }
         }
         if let (Some(markup), Some(content)) = (&self.markup, &content) {
-            let index = (&*self.definition, &self.statistics);
-            markup.apply((row, &self.columns), content, index, budget)?;
+            markup.apply(
+                row,
+                &self.columns,
+                content,
+                &self.definition,
+                &self.statistics,
+                budget,
+            )?;
         }
         budget.spend(content.as_ref().map_or(0, Content::spent_units));
         Ok(())

@@ -93,14 +93,15 @@ impl Reading {
                 self.passes.push(Pass::new(
                     &empty,
                     question.request,
-                    (clock, &self.slots),
+                    clock,
+                    &self.slots,
                     keyspace,
                 )?);
             }
             if keyspace.has_planted(bugs::EXPIRED_FIELD_SEARCHED) {
                 clock = UnixMillis::ZERO;
             }
-            let pass = Pass::new(own, question.request, (clock, &self.slots), keyspace)?;
+            let pass = Pass::new(own, question.request, clock, &self.slots, keyspace)?;
             self.begin_units = units + pass.search.spent_units();
             self.passes.push(pass);
             Ok(())
@@ -112,7 +113,8 @@ impl Pass {
     fn new(
         of: &Maintained,
         request: &[u8],
-        (clock, slots): (UnixMillis, &SlotSet),
+        clock: UnixMillis,
+        slots: &SlotSet,
         keyspace: &Keyspace,
     ) -> Result<Self, Refusal> {
         let (mut dirty, unindexed) = match of.unindexed_keys() {
