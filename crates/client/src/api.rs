@@ -13,9 +13,9 @@ use crate::http::{Failure, Request, Response};
 use crate::runtime::wait;
 
 /// The timeout for a request that a node answers without any other node.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// The default timeout: longer than a node waits for the shard manager, so that the node's own error arrives.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(40);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(40);
 /// The size limit of a response body.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
@@ -79,7 +79,7 @@ impl From<Error> for String {
 /// # Errors
 /// If the node cannot be reached, or refuses; then with its reason.
 pub fn get<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Error> {
-    wait(request(address, path, None, None, ANSWER_PATIENCE))?.and_then(|body| read(address, &body))
+    wait(request(address, path, None, None, ANSWER_TIMEOUT))?.and_then(|body| read(address, &body))
 }
 
 /// Like [`get`], with a timeout of a few seconds, for a page that needs no other node.
@@ -87,7 +87,7 @@ pub fn get<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Error> {
 /// # Errors
 /// As for [`get`].
 pub fn get_soon<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Error> {
-    wait(request(address, path, None, None, PATIENCE))?.and_then(|body| read(address, &body))
+    wait(request(address, path, None, None, TIMEOUT))?.and_then(|body| read(address, &body))
 }
 
 /// Sends a POST request with a JSON body, authenticated by `secret` if there is one.
@@ -101,7 +101,7 @@ pub fn post<T: DeserializeOwned>(
     secret: Option<&Secret>,
 ) -> Result<T, Error> {
     let body = serde_json::to_vec(body).map_err(|error| error.to_string())?;
-    let answer = wait(request(address, path, Some(&body), secret, ANSWER_PATIENCE))?;
+    let answer = wait(request(address, path, Some(&body), secret, ANSWER_TIMEOUT))?;
     read(address, &answer?)
 }
 
@@ -133,7 +133,7 @@ pub(crate) async fn request(
     path: &str,
     body: Option<&[u8]>,
     secret: Option<&Secret>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Vec<u8>, Error> {
     let proof = secret.map(|secret| prove(secret, path, body.unwrap_or_default()));
     let mut request = Request {
@@ -141,7 +141,7 @@ pub(crate) async fn request(
         path,
         body,
         credential: proof.map(|proof| (PROOF_HEADER, proof)),
-        patience,
+        timeout,
         bytes_max: ANSWER_BYTES_MAX,
         takes_any_name: false,
     };
@@ -168,7 +168,7 @@ async fn send(request: &Request<'_>) -> Result<Response, Error> {
     let address = request.address.to_owned();
     request.send().await.map_err(|failure| match failure {
         Failure::Io(error) => Error::Io(address, error),
-        Failure::Timeout => Error::Timeout(address, request.patience.as_secs()),
+        Failure::Timeout => Error::Timeout(address, request.timeout.as_secs()),
         Failure::Redis(reply) if reply.ends_with(PLAIN_REFUSAL) => Error::NeedsTls(address),
         Failure::Redis(reply) => Error::RedisPort(address, reply),
         Failure::Foreign => Error::Foreign(address),

@@ -10,7 +10,7 @@ use kvorum_base::slot::slot_of_key;
 use kvorum_resp::answer::Elements;
 use kvorum_resp::request::put_words;
 
-use crate::link::REPLY_PATIENCE;
+use crate::link::REPLY_TIMEOUT;
 use crate::{Error, Link, Login, Places, Result, Retry, error_text, ports};
 
 /// The pause between two attempts of a request.
@@ -87,7 +87,7 @@ pub struct Cluster {
     /// The database of all further requests.
     pub database: u8,
     /// The reply timeout of new connections.
-    pub reply_patience: Duration,
+    pub reply_timeout: Duration,
 }
 
 /// The state of one call of [`Cluster::ask`].
@@ -114,7 +114,7 @@ impl Cluster {
             turn: 0,
             name: None,
             database: 0,
-            reply_patience: REPLY_PATIENCE,
+            reply_timeout: REPLY_TIMEOUT,
         }
     }
 
@@ -137,12 +137,12 @@ impl Cluster {
         self.links.clear();
     }
 
-    /// Retries requests for up to `patience`, until each has a final reply. Returns the replies in order.
-    pub async fn ask(&mut self, requests: &[Request], patience: Duration) -> Result<Vec<Vec<u8>>> {
+    /// Retries requests for up to `timeout`, until each has a final reply. Returns the replies in order.
+    pub async fn ask(&mut self, requests: &[Request], timeout: Duration) -> Result<Vec<Vec<u8>>> {
         let owners = requests
             .iter()
             .map(|request| self.places.owner(request.slot));
-        let replies = self.repeat(requests, owners.collect(), patience).await?;
+        let replies = self.repeat(requests, owners.collect(), timeout).await?;
         Ok(replies.into_iter().map(|(_, reply)| reply).collect())
     }
 
@@ -151,11 +151,11 @@ impl Cluster {
         &mut self,
         address: &str,
         words: &[&[u8]],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(String, Vec<u8>)> {
         let first = vec![Some(self.places.number(address))];
         let replies = self
-            .repeat(&[Request::new(b"", words)], first, patience)
+            .repeat(&[Request::new(b"", words)], first, timeout)
             .await;
         let (server, reply) = replies?.swap_remove(0);
         Ok((self.places.address(server).to_owned(), reply))
@@ -213,7 +213,7 @@ impl Cluster {
         &mut self,
         requests: &[Request],
         servers: Vec<Option<u16>>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Vec<(u16, Vec<u8>)>> {
         let began = Instant::now();
         let mut attempt = Attempt {
@@ -232,7 +232,7 @@ impl Cluster {
             if open.is_empty() {
                 break;
             }
-            if tries > 0 && began.elapsed() > patience {
+            if tries > 0 && began.elapsed() > timeout {
                 return Err(Error::Unavailable(attempt.trouble));
             }
             // Follow the first redirect immediately. Pause before more, as two nodes may redirect in a loop.
@@ -319,7 +319,7 @@ impl Cluster {
     async fn connect(&self, address: &str) -> Result<Link> {
         let open = async |address: &str| {
             let mut link = Link::open(kvorum_tls::of_process(), address).await?;
-            link.set_patience(self.reply_patience);
+            link.set_timeout(self.reply_timeout);
             Ok::<_, Error>(link)
         };
         let mut link = open(address).await?;

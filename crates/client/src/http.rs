@@ -18,7 +18,7 @@ use crate::link::open_socket;
 pub type Header = (&'static str, String);
 
 /// The timeout for connecting.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of a response's first bytes that are kept: enough for an error reply of the Redis protocol.
 const BEGINNING_BYTES: usize = 512;
 
@@ -33,7 +33,7 @@ pub struct Request<'a> {
     /// A login or a proof of the secret.
     pub credential: Option<Header>,
     /// The timeout for the whole exchange.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The size limit of the response body.
     pub bytes_max: usize,
     /// Whether a certificate for any host name is accepted.
@@ -69,19 +69,19 @@ impl Request<'_> {
             self.exchange(self.connect().await.map_err(Failure::Io)?)
                 .await
         };
-        timeout(self.patience, exchange)
+        timeout(self.timeout, exchange)
             .await
             .unwrap_or(Err(Failure::Timeout))
     }
 
     async fn connect(&self) -> io::Result<Stream> {
         let (tls, address) = (kvorum_tls::of_process(), self.address);
-        let socket = open_socket(address, CONNECT_PATIENCE).await?;
+        let socket = open_socket(address, CONNECT_TIMEOUT).await?;
         // Let the TLS handshake time out first, since its error names the likely cause.
-        let patience = self.patience.mul_f32(0.9);
+        let timeout = self.timeout.mul_f32(0.9);
         match self.takes_any_name {
-            true => tls.dial_any_name(socket, address, patience).await,
-            false => tls.dial(socket, address, patience).await,
+            true => tls.dial_any_name(socket, address, timeout).await,
+            false => tls.dial(socket, address, timeout).await,
         }
     }
 
@@ -192,7 +192,7 @@ mod tests {
             path: "/",
             body: None,
             credential: None,
-            patience: Duration::from_secs(60),
+            timeout: Duration::from_secs(60),
             bytes_max: 10_000,
             takes_any_name: false,
         };

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use crate::{Error, Result, credentials, error_text};
 
 /// The timeout for connecting, and the default timeout for a reply.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
-pub(crate) const REPLY_PATIENCE: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The grace period for one more read after a reply has timed out.
 const LAST_LOOK: Duration = Duration::from_millis(20);
 /// The buffer space reserved for each socket read.
@@ -53,7 +53,7 @@ pub struct Link {
 /// The reading half of a connection, with its buffer and parser state.
 struct Input {
     reader: Reader,
-    patience: Duration,
+    timeout: Duration,
     /// The buffer of received bytes.
     held: Vec<u8>,
     /// The number of bytes in `held` that the caller has consumed.
@@ -80,7 +80,7 @@ impl Input {
         self.held.drain(..self.taken);
         self.taken = 0;
         self.held.reserve(READ_BYTES);
-        let mut read = timeout(self.patience, self.reader.read_buf(&mut self.held)).await;
+        let mut read = timeout(self.timeout, self.reader.read_buf(&mut self.held)).await;
         if read.is_err() {
             // Read once more: after a suspension, timers fire before sockets, where the reply may wait.
             read = timeout(LAST_LOOK, self.reader.read_buf(&mut self.held)).await;
@@ -110,11 +110,11 @@ impl Link {
 
     pub(crate) async fn open(tls: &Tls, address: &str) -> Result<Self> {
         let failed = |error| Error::Connect(address.to_owned(), error);
-        let socket = open_socket(address, CONNECT_PATIENCE)
+        let socket = open_socket(address, CONNECT_TIMEOUT)
             .await
             .map_err(failed)?;
         let stream = tls
-            .dial(socket, address, CONNECT_PATIENCE)
+            .dial(socket, address, CONNECT_TIMEOUT)
             .await
             .map_err(failed)?;
         Ok(Self {
@@ -122,7 +122,7 @@ impl Link {
             writer: stream.writer,
             input: Input {
                 reader: stream.reader,
-                patience: REPLY_PATIENCE,
+                timeout: REPLY_TIMEOUT,
                 held: Vec::new(),
                 taken: 0,
                 scanner: Scanner::default(),
@@ -165,8 +165,8 @@ impl Link {
     }
 
     /// Sets how long the server may stay silent while a reply is due.
-    pub fn set_patience(&mut self, patience: Duration) {
-        self.input.patience = patience;
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.input.timeout = timeout;
     }
 
     /// Sends encoded requests without reading. Their replies must fit the socket buffers meanwhile.
@@ -234,11 +234,11 @@ impl Link {
     }
 }
 
-/// Connects to the first resolved address that answers. The timeout `patience` applies to each.
-pub(crate) async fn open_socket(address: &str, patience: Duration) -> io::Result<TcpStream> {
+/// Connects to the first resolved address that answers. The timeout `time_limit` applies to each.
+pub(crate) async fn open_socket(address: &str, time_limit: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for target in lookup_host(address).await? {
-        last = match timeout(patience, TcpStream::connect(target)).await {
+        last = match timeout(time_limit, TcpStream::connect(target)).await {
             Ok(Ok(socket)) => return socket.set_nodelay(true).map(|()| socket),
             Ok(Err(error)) => error,
             Err(_) => io::Error::new(io::ErrorKind::TimedOut, "the connection timed out"),

@@ -17,7 +17,7 @@ pub const STATUS_PATH: &str = "/api/v1/status";
 pub fn client_address(address: &str) -> Result<String> {
     let found = wait(async {
         let mut link = Link::open(kvorum_tls::of_process(), address).await?;
-        link.set_patience(api::PATIENCE);
+        link.set_timeout(api::TIMEOUT);
         other_port(&mut link).await
     });
     match found? {
@@ -30,7 +30,7 @@ pub fn client_address(address: &str) -> Result<String> {
 /// Returns the client address of the node or router with this HTTP address.
 pub async fn client_address_of_http(http: &str) -> Result<String> {
     let foreign = || Error::ForeignHttp(http.to_owned());
-    let status: Value = match api::request(http, STATUS_PATH, None, None, api::PATIENCE).await {
+    let status: Value = match api::request(http, STATUS_PATH, None, None, api::TIMEOUT).await {
         Ok(body) => serde_json::from_slice(&body).map_err(|_| foreign())?,
         Err(api::Error::NeedsTls(_)) => return Err(Error::NeedsTls(http.to_owned())),
         Err(_) => return Err(foreign()),

@@ -37,14 +37,14 @@ use crate::ctl::summary::one_redis_line;
 use crate::ctl::survey::Survey;
 use crate::shards::{Shards, shape};
 
-const ANSWER_PATIENCE: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for a primary; loading a large directory is slow.
-const READY_PATIENCE: Duration = Duration::from_secs(600);
+const READY_TIMEOUT: Duration = Duration::from_secs(600);
 /// After this time, `up` prints what the cluster is waiting for.
-const SILENT_PATIENCE: Duration = Duration::from_secs(10);
-const STOP_PATIENCE: Duration = Duration::from_secs(30);
+const SILENT_TIMEOUT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the router may take to end before it is killed: a little more than a request's deadline.
-const ROUTER_STOP_PATIENCE: Duration = Duration::from_secs(10);
+const ROUTER_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which the child processes are polled.
 const LOOK: Duration = Duration::from_millis(50);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
@@ -483,7 +483,7 @@ impl Cluster {
         for place in 0..self.nodes.len() {
             // An answer from an unrelated process that was left over on the same ports does not count.
             while self.nodes[place].status().is_none() {
-                if begin.elapsed() > ANSWER_PATIENCE {
+                if begin.elapsed() > ANSWER_TIMEOUT {
                     return Err(format!("node {} does not answer", self.nodes[place].number));
                 }
                 self.nobody_may_end()?;
@@ -503,10 +503,10 @@ impl Cluster {
                 (Ok(_), Err(reason)) => format!("the router is not ready: {reason}"),
                 (Err(reason), _) => reason,
             };
-            if begin.elapsed() > READY_PATIENCE {
+            if begin.elapsed() > READY_TIMEOUT {
                 return Err(reason);
             }
-            if begin.elapsed() > SILENT_PATIENCE && reason != said {
+            if begin.elapsed() > SILENT_TIMEOUT && reason != said {
                 self.say(&format!("waiting: {reason}"));
                 said = reason;
             }
@@ -600,7 +600,7 @@ impl Cluster {
             router.ask_to_stop();
             let begin = Instant::now();
             while router.is_running() {
-                if begin.elapsed() > ROUTER_STOP_PATIENCE {
+                if begin.elapsed() > ROUTER_STOP_TIMEOUT {
                     router.kill();
                 }
                 tokio::time::sleep(LOOK).await;
@@ -613,7 +613,7 @@ impl Cluster {
         }
         let begin = Instant::now();
         while self.nodes.iter_mut().any(Node::is_running) {
-            if begin.elapsed() > STOP_PATIENCE {
+            if begin.elapsed() > STOP_TIMEOUT {
                 for child in self.nodes.iter_mut().filter_map(|node| node.child.as_mut()) {
                     let _ = child.kill();
                 }

@@ -62,8 +62,8 @@ pub struct Config {
     pub checkpoint_ticks: u64,
     /// Replaces [`crate::limits::TURN_UNITS`].
     pub turn_units: u64,
-    /// Replaces [`crate::limits::PATIENCE_UNITS`]; with `u64::MAX` no step moves to another thread.
-    pub patience_units: u64,
+    /// Replaces [`crate::limits::TIMEOUT_UNITS`]; with `u64::MAX` no step moves to another thread.
+    pub timeout_units: u64,
     /// Replaces [`crate::limits::ROUND_TRIP_BYTES`].
     pub round_trip_bytes: u64,
     /// Replaces [`crate::limits::PARALLEL_UNITS_MIN`]; with `None` only long steps move to another thread.

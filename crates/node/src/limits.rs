@@ -17,7 +17,7 @@ pub const ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + (64 << 10);
 pub(crate) const PARTS_IN_FLIGHT: usize = 4;
 
 /// Request deadlines pause while a split entry is applied, unless no part has arrived for this many ticks.
-pub(crate) const PART_PATIENCE_TICKS: u64 = 200;
+pub(crate) const PART_TIMEOUT_TICKS: u64 = 200;
 
 /// Ticks that a move waits so that the other nodes learn that it may stall its source node.
 pub(crate) const STALL_NOTICE_TICKS: u64 = 5;
@@ -194,7 +194,7 @@ pub const WAITING_REQUESTS_MAX: usize = 4096;
 
 /// A burst waits for keys for at most the request timeout divided by this. Then its commands are sent one by
 /// one, with the remaining time.
-pub const BURST_PATIENCE_DIVISOR: u64 = 4;
+pub const BURST_TIMEOUT_DIVISOR: u64 = 4;
 
 /// The most reruns of a burst for newly found keys. Each repeats all commands, so beyond it they run singly.
 pub const BURST_FINDINGS_MAX: u32 = 8;
@@ -275,7 +275,7 @@ pub(crate) const RECEIVER_IDLE_ELECTIONS: u64 = 5;
 
 /// A follower that catches up counts as absent after this many seconds without progress. Otherwise one
 /// hanging disk would stop its leader from freeing the log of all groups.
-pub const CATCH_UP_PATIENCE_SECONDS: u64 = 60;
+pub const CATCH_UP_TIMEOUT_SECONDS: u64 = 60;
 
 /// Writes are throttled after this many consecutive seconds in which a lagging follower has not gained.
 pub(crate) const THROTTLE_AFTER_SECONDS: u64 = 3;
@@ -372,7 +372,7 @@ pub(crate) const WALK_FACTOR_MAX: u64 = 16;
 pub const BOUND_BYTES_MAX: usize = 1024;
 
 /// A command that takes more work units is rolled back, and runs again on another thread.
-pub const PATIENCE_UNITS: u64 = 20_000_000;
+pub const TIMEOUT_UNITS: u64 = 20_000_000;
 
 /// A parallel step that takes more ticks pauses request deadlines, as a long step does. On a machine that is
 /// short of CPU its thread can take seconds, while the idle event loop counts every tick.
@@ -466,7 +466,7 @@ pub const LOWERED_LIMIT_TICKS: u64 = 60_000;
 /// The most keys whose access statistics a replica sends to another node in one tick.
 pub const BRIEFED_KEYS_PER_TICK: usize = 8192;
 /// Ticks for which a replica waits for the next message with the access statistics of its keys.
-pub const BRIEFING_PATIENCE_TICKS: u64 = 100;
+pub const BRIEFING_TIMEOUT_TICKS: u64 = 100;
 
 /// Write batches are pipelined if the quickest commit takes at least this many microseconds. Below that, the
 /// extra fsyncs and messages cost more time than they save.

@@ -28,7 +28,7 @@ const PARTS_MAX: u64 = 9_000;
 /// The most parts of an upload that are in flight concurrently.
 const PARTS_AT_ONCE: usize = 3;
 /// The timeout of a request, not counting the time to upload its bytes.
-const REQUEST_PATIENCE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The lowest upload rate in bytes per second that the timeouts allow for.
 const BYTES_PER_SECOND_MIN: u64 = 16 << 10;
 /// The interval at which an upload polls its caller for cancellation.
@@ -84,7 +84,7 @@ impl Bucket {
         let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
         let store = match open.entry((url.root.clone(), url.options.clone())) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(connect(&url.root, &url.options, REQUEST_PATIENCE)?),
+            Entry::Vacant(new) => new.insert(connect(&url.root, &url.options, REQUEST_TIMEOUT)?),
         };
         Ok(Self {
             store: Arc::clone(store),
@@ -217,8 +217,8 @@ impl Bucket {
         let seconds = size.min(part_bytes * PARTS_AT_ONCE as u64) / BYTES_PER_SECOND_MIN;
         let mut patient = self.clone();
         if seconds > 0 {
-            let patience = REQUEST_PATIENCE + Duration::from_secs(seconds);
-            patient.store = connect(&self.root, &self.options, patience)?;
+            let timeout = REQUEST_TIMEOUT + Duration::from_secs(seconds);
+            patient.store = connect(&self.root, &self.options, timeout)?;
         }
         let is_ended = Arc::new(AtomicBool::new(false));
         let sees_end = Arc::clone(&is_ended);

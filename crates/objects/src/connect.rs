@@ -14,25 +14,25 @@ use crate::url::Options;
 use crate::{Error, Result, aws};
 
 /// The time for which a request is retried after transient failures.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest pause between two tries.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Creates the client for the store at `root`. Keys, regions and the like come from the options, or else from
-/// the environment, by the names that the tools of each store use. `patience` is the request timeout, unless
+/// the environment, by the names that the tools of each store use. `timeout` is the request timeout, unless
 /// the environment sets another.
 pub(super) fn connect(
     root: &str,
     options: &Options,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Arc<dyn ObjectStore>> {
-    build(root, options, patience).map_err(|error| Error::new(format!("{root}: {error}")))
+    build(root, options, timeout).map_err(|error| Error::new(format!("{root}: {error}")))
 }
 
 fn build(
     root: &str,
     options: &Options,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Arc<dyn ObjectStore>, Box<dyn std::error::Error>> {
     // All TLS in kvorum uses the ciphers of `ring`. A repeated call fails harmlessly.
     #[expect(
@@ -41,7 +41,7 @@ fn build(
     )]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig {
-        retry_timeout: PATIENCE,
+        retry_timeout: TIMEOUT,
         // Only the timeout should end the retries: the default of ten takes just a few seconds.
         max_retries: 1000,
         backoff: BackoffConfig {
@@ -51,7 +51,7 @@ fn build(
         },
     };
     let scheme = root.split("://").next().unwrap_or_default();
-    let limit = |name: &str| variable(name).unwrap_or_else(|| format!("{}s", patience.as_secs()));
+    let limit = |name: &str| variable(name).unwrap_or_else(|| format!("{}s", time_limit.as_secs()));
     let timeout = ClientConfigKey::Timeout;
     Ok(match scheme {
         "s3" => {
@@ -75,14 +75,14 @@ fn build(
         "file" => Arc::new(LocalFileSystem::new()),
         _ => {
             let options = ClientOptions::new()
-                .with_timeout(patience)
+                .with_timeout(time_limit)
                 .with_allow_http(scheme == "http");
             let builder = HttpBuilder::new()
                 .with_url(root)
                 .with_client_options(options);
             // A web address that fails is mostly mistyped, and the user should not wait a minute for that.
             let retry = RetryConfig {
-                retry_timeout: PATIENCE,
+                retry_timeout: TIMEOUT,
                 ..RetryConfig::default()
             };
             Arc::new(builder.with_retry(retry).build()?)

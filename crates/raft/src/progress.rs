@@ -100,13 +100,13 @@ impl Window {
     }
 
     /// Returns whether to probe for lost appends now, and records the probe. One is due when both the oldest
-    /// unacknowledged append and the last probe are at least `patience` ticks old.
-    pub(crate) fn asks(&mut self, now: u64, patience: u64) -> bool {
+    /// unacknowledged append and the last probe are at least `timeout` ticks old.
+    pub(crate) fn asks(&mut self, now: u64, timeout: u64) -> bool {
         let Some(oldest) = self.in_flight.front().map(|append| append.sent_at) else {
             return false;
         };
         let since = self.asked_at.map_or(oldest, |asked| asked.max(oldest));
-        if now - since < patience {
+        if now - since < timeout {
             return false;
         }
         self.asked_at = Some(now);

@@ -294,7 +294,7 @@ impl Raft {
     /// has them, and replies once they are synced.
     fn repair(&mut self, to: ReplicaId) {
         let now = self.now;
-        let probe_patience = u64::from(self.config.heartbeat_ticks);
+        let probe_timeout = u64::from(self.config.heartbeat_ticks);
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -308,12 +308,12 @@ impl Raft {
             peer.probe();
         }
         match &mut peer.flow {
-            Flow::Probe { sent_at: Some(at) } if now - *at >= probe_patience => {
+            Flow::Probe { sent_at: Some(at) } if now - *at >= probe_timeout => {
                 *at = now;
                 self.send_append(to, place, Vec::new());
             }
             Flow::Replicate(window) => {
-                if window.asks(now, 2 * probe_patience) {
+                if window.asks(now, 2 * probe_timeout) {
                     self.send_append(to, place, Vec::new());
                 } else {
                     self.send_appends(to);

@@ -31,7 +31,7 @@ use crate::types::Membership;
 
 /// How long a follower may be silent before the leader abandons its snapshot transfer, in longest election
 /// timeouts. The snapshot's view pins memory, but a transfer should survive a restart of the follower.
-const PATIENCE_ELECTIONS: u64 = 10;
+const TIMEOUT_ELECTIONS: u64 = 10;
 
 /// The state of a leader's snapshot transfer to one follower.
 #[derive(Debug)]
@@ -236,7 +236,7 @@ impl Raft {
         if next == NO_PIECE {
             return self.on_snapshot_taken(from, snapshot);
         }
-        let patience = u64::from(self.config.election_ticks_min);
+        let timeout = u64::from(self.config.election_ticks_min);
         let now = self.now;
         let Some(Sending::Running(running)) = self.sending_mut(from) else {
             return;
@@ -251,7 +251,7 @@ impl Raft {
                 running.sent = next;
                 running.asked = false;
             }
-        } else if next < running.acked && now - running.moved_at >= patience {
+        } else if next < running.acked && now - running.moved_at >= timeout {
             // While the transfer progresses, a lower `next` is only a late reply. Once it has stalled, it
             // means that the follower has lost its staged chunks.
             running.acked = next;
@@ -291,18 +291,18 @@ impl Raft {
     /// Restarts a stalled or refused snapshot transfer, when a heartbeat reply shows that the follower is
     /// alive.
     pub(crate) fn revive_snapshot(&mut self, to: ReplicaId) {
-        let patience = u64::from(self.config.election_ticks_min);
+        let timeout = u64::from(self.config.election_ticks_min);
         let now = self.now;
         match self.sending_mut(to) {
             Some(Sending::Running(running))
-                if !running.asked && now - running.sent_at >= patience =>
+                if !running.asked && now - running.sent_at >= timeout =>
             {
                 running.repeat(now);
                 self.want_chunk(to);
             }
             Some(sending @ Sending::Refused { .. }) => {
                 if let Sending::Refused { at } = sending
-                    && now - *at >= patience
+                    && now - *at >= timeout
                 {
                     *sending = Sending::Wanted;
                     self.out.emit(Effect::SnapshotWanted { to });
@@ -312,15 +312,15 @@ impl Raft {
         }
     }
 
-    /// Abandons the snapshot transfers and backlogs of followers that were silent for `PATIENCE_ELECTIONS`.
+    /// Abandons the snapshot transfers and backlogs of followers that were silent for `TIMEOUT_ELECTIONS`.
     pub(crate) fn give_up_snapshots(&mut self) {
-        let patience = PATIENCE_ELECTIONS * u64::from(self.config.election_ticks_max);
+        let timeout = TIMEOUT_ELECTIONS * u64::from(self.config.election_ticks_max);
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
         for (to, peer) in &mut leader.peers {
-            if now - peer.heard_at < patience {
+            if now - peer.heard_at < timeout {
                 continue;
             }
             peer.backlog.clear();

@@ -128,14 +128,14 @@ impl Raft {
 
     /// Abandons a leadership transfer after an election timeout, or when the successor has left the group.
     pub(crate) fn tick_transfer(&mut self) {
-        let patience = u64::from(self.config.election_ticks_max);
+        let timeout = u64::from(self.config.election_ticks_max);
         let now = self.now;
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
         let peers = &mut leader.peers;
         let over = leader.transfer.take_if(|transfer| {
-            now - transfer.started_at >= patience || !peers.contains_key(&transfer.to)
+            now - transfer.started_at >= timeout || !peers.contains_key(&transfer.to)
         });
         if let Some(Transfer { to, .. }) = over {
             if let Some(peer) = peers.get_mut(&to) {

@@ -50,7 +50,7 @@ struct Limits {
     requests: usize,
     /// The timeout for an idle connection, and for the arrival of a request's head and of its body. It must
     /// not be a common polling interval, or pollers would find their connection just closed.
-    patience: Duration,
+    timeout: Duration,
     /// How long a response may stay unread.
     unread: Duration,
 }
@@ -58,7 +58,7 @@ struct Limits {
 const LIMITS: Limits = Limits {
     connections: 128,
     requests: 96,
-    patience: Duration::from_secs(22),
+    timeout: Duration::from_secs(22),
     unread: Duration::from_secs(10),
 };
 const _: () = assert!(LIMITS.requests < LIMITS.connections);
@@ -170,9 +170,9 @@ struct Visitor {
 async fn attend(stream: TcpStream, pages: Router, mut visitor: Visitor) {
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
     limit_undelivered(&stream, visitor.limits.unread);
-    let patience = visitor.limits.patience;
+    let timeout = visitor.limits.timeout;
     let accepting = kvorum_tls::of_process().accept(stream);
-    let Ok(Ok(arrival)) = tokio::time::timeout(patience, accepting).await else {
+    let Ok(Ok(arrival)) = tokio::time::timeout(timeout, accepting).await else {
         return;
     };
     visitor.lacks_tls = matches!(arrival, Arrival::Forbidden(_));
@@ -180,7 +180,7 @@ async fn attend(stream: TcpStream, pages: Router, mut visitor: Visitor) {
     let answer = service_fn(move |request| answer(pages.clone(), visitor.clone(), request));
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(patience)
+        .header_read_timeout(timeout)
         .serve_connection(TokioIo::new(stream), answer);
     // Ignore errors: a client that disconnects harms no one else.
     let _ = served.await;
@@ -194,7 +194,7 @@ async fn answer(
 ) -> Result<Response, Infallible> {
     let (mut parts, body) = request.into_parts();
     let body = to_bytes(Body::new(body), BODY_BYTES_MAX);
-    let Ok(Ok(body)) = tokio::time::timeout(visitor.limits.patience, body).await else {
+    let Ok(Ok(body)) = tokio::time::timeout(visitor.limits.timeout, body).await else {
         let reason = "the request has more than 1 MiB, or does not arrive\n";
         return Ok((StatusCode::BAD_REQUEST, reason).into_response());
     };

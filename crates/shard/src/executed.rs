@@ -16,7 +16,7 @@ pub enum Executed {
     Plain,
     /// The command has run as a step, which can be rolled back.
     Ran(Ran),
-    /// The command needs more work than [`Runner::patience_units`] allows, and has had no effect.
+    /// The command needs more work than [`Runner::timeout_units`] allows, and has had no effect.
     Long,
     /// The command's slot is not served here.
     NotServed(NotServed),

@@ -42,7 +42,7 @@ pub struct Runner<'a> {
     /// The state of slot moves as of the entry.
     pub moves: &'a Moves,
     /// The most work units for one command. A command that needs more ends as [`Executed::Long`].
-    pub patience_units: u64,
+    pub timeout_units: u64,
 }
 
 impl<'a> Logged<'a> {
@@ -92,7 +92,7 @@ impl Runner<'_> {
         }
         let terms = Terms {
             reach: (reach == Reach::Cluster || may_meet_lock(keyspace, command)).then_some(reach),
-            pace: command.pace(keyspace, self.patience_units),
+            pace: command.pace(keyspace, self.timeout_units),
             is_awaited,
         };
         if terms.reach.is_none() && terms.pace.is_none() {
@@ -111,7 +111,7 @@ impl Runner<'_> {
         } else if is_eviction(logged) {
             Executed::Evicted(apply_eviction(keyspace, logged))
         } else {
-            apply_step(keyspace, logged, self.at, self.patience_units)
+            apply_step(keyspace, logged, self.at, self.timeout_units)
         }
     }
 
@@ -256,7 +256,7 @@ mod tests {
             let runner = Runner {
                 at: LockedAt::default(),
                 moves: &Moves::default(),
-                patience_units: u64::MAX,
+                timeout_units: u64::MAX,
             };
             matches!(
                 runner.execute(&mut keyspace, &logged, false),

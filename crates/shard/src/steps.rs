@@ -24,14 +24,14 @@ pub fn step_of(logged: &[u8]) -> LoanStep<'_> {
     read_step(logged).unwrap_or_else(|error| panic!("a logged step: {error}"))
 }
 
-/// Applies a step of a loan, unless it would take more than `patience` work units.
+/// Applies a step of a loan, unless it would take more than `timeout` work units.
 pub(crate) fn apply_step(
     keyspace: &mut Keyspace,
     logged: &[u8],
     entry: LockedAt,
-    patience: u64,
+    timeout: u64,
 ) -> Executed {
-    if logged.len() as u64 * LOAN_UNITS_PER_BYTE > patience {
+    if logged.len() as u64 * LOAN_UNITS_PER_BYTE > timeout {
         return Executed::Long;
     }
     let step = step_of(logged);
@@ -40,7 +40,7 @@ pub(crate) fn apply_step(
         LoanStep::Forget(ids) => ids,
         LoanStep::Lend(..) | LoanStep::Run(..) | LoanStep::Epoch(_) | LoanStep::Reply => &[],
     };
-    if loans.iter().any(|id| keyspace.loan_units(*id) > patience) {
+    if loans.iter().any(|id| keyspace.loan_units(*id) > timeout) {
         return Executed::Long;
     }
     match step {

@@ -30,7 +30,7 @@ use crate::session::{READ_BYTES, Session};
 use crate::{Arrival, HANDSHAKE, Tls, lock, reasons};
 
 /// The timeout for a TLS handshake.
-pub const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that a refused client gets to read the reason, before its socket is closed.
 const FAREWELL: Duration = Duration::from_millis(500);
 /// The limit on threads that compute client handshakes. A signature takes up to milliseconds, and thousands
@@ -62,15 +62,15 @@ impl Tls {
     /// Wraps a socket that was dialled to `address` (`HOST:PORT`), with a handshake if TLS is on.
     ///
     /// # Errors
-    /// If the handshake fails or takes longer than `patience`; with the reason.
+    /// If the handshake fails or takes longer than `timeout`; with the reason.
     pub async fn dial(
         &self,
         socket: TcpStream,
         address: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<Stream> {
         let config = |loaded: &Loaded| loaded.dial.clone();
-        self.dial_with(config, socket, address, patience).await
+        self.dial_with(config, socket, address, timeout).await
     }
 
     /// Like [`Self::dial`], but accepts a trusted authority's certificate for any host name. Nothing secret
@@ -82,10 +82,10 @@ impl Tls {
         &self,
         socket: TcpStream,
         address: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<Stream> {
         let config = |loaded: &Loaded| loaded.dial_any_name.clone();
-        self.dial_with(config, socket, address, patience).await
+        self.dial_with(config, socket, address, timeout).await
     }
 
     async fn dial_with(
@@ -93,13 +93,13 @@ impl Tls {
         config: fn(&Loaded) -> Arc<ClientConfig>,
         socket: TcpStream,
         address: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<Stream> {
         let Some(state) = self.dialling() else {
             return Ok(Stream::plain(socket));
         };
         let session = Session::dial(&state.settings, config(&state.loaded()), address)?;
-        let shaken = in_time(patience, shake(&socket, session, None)).await;
+        let shaken = in_time(timeout, shake(&socket, session, None)).await;
         let session = shaken.map_err(reasons::of_dialling)?;
         Ok(Stream::new(socket, Some(session)))
     }
@@ -141,7 +141,7 @@ impl Tls {
             return Ok(state.judge_plain(Stream::plain(socket)));
         }
         let session = Session::accept(&state.settings, config(&state.loaded()))?;
-        match in_time(HANDSHAKE_PATIENCE, shake(&socket, session, queue)).await {
+        match in_time(HANDSHAKE_TIMEOUT, shake(&socket, session, queue)).await {
             Ok(session) => Ok(Arrival::Allowed(Stream::new(socket, Some(session)))),
             Err(error) => {
                 state.count_failure();
@@ -153,11 +153,11 @@ impl Tls {
 }
 
 async fn in_time<T>(
-    patience: Duration,
+    time_limit: Duration,
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
     let late = |_| Err(io::ErrorKind::TimedOut.into());
-    timeout(patience, work).await.unwrap_or_else(late)
+    timeout(time_limit, work).await.unwrap_or_else(late)
 }
 
 /// Performs the handshake. Its cryptography runs on blocking threads, limited by `queue`.

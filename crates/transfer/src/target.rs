@@ -24,9 +24,9 @@ use crate::source::{NO_END, Record};
 use crate::store::number;
 
 /// How long one request is retried: a failover takes a second, and a router's restart somewhat longer.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long writes are retried that all get OOM: nodes report free memory to each other with a delay.
-const MEMORY_PATIENCE: Duration = Duration::from_secs(3);
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two attempts.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 /// Expiry times this close count as equal: older servers report only a TTL, which ages in transit.
@@ -384,7 +384,7 @@ impl Target {
 
     /// Retries requests until each has an answer, and returns the answers in their order.
     pub(crate) async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
-        let mut replies = self.cluster.ask(requests, PATIENCE).await?;
+        let mut replies = self.cluster.ask(requests, TIMEOUT).await?;
         // A pipeline gets only a share of the free memory at a time, so OOM is final only if it lasts. A
         // sibling may take that share again and again.
         let (mut sent, mut accepted_before, mut progressed) = (requests.len(), 0, Instant::now());
@@ -396,14 +396,14 @@ impl Target {
             if accepted > accepted_before {
                 (accepted_before, progressed) = (accepted, Instant::now());
             }
-            if refused.is_empty() || progressed.elapsed() > MEMORY_PATIENCE {
+            if refused.is_empty() || progressed.elapsed() > MEMORY_TIMEOUT {
                 return Ok(replies);
             }
             tokio::time::sleep(PAUSE).await;
             let again = Vec::from_iter(refused.iter().map(|at| requests[*at].clone()));
             for (at, reply) in refused
                 .into_iter()
-                .zip(self.cluster.ask(&again, PATIENCE).await?)
+                .zip(self.cluster.ask(&again, TIMEOUT).await?)
             {
                 replies[at] = reply;
             }

@@ -67,7 +67,7 @@ impl Router {
         let has_id = led.is_some() && (to.is_some() || correction.is_none() && !env.is_upgrading);
         if has_id && matches!(request.owner, Owner::Wait(_)) {
             // The client's timeout must not end an attempt that may have popped an element.
-            request.patient_until_tick = env.deadline_tick();
+            request.extended_deadline_tick = env.deadline_tick();
         }
         let conn = (!matches!(request.owner, Owner::Wait(_))).then_some(request.asked.conn);
         let writer = request.is_tracked.then_some(conn);

@@ -134,7 +134,7 @@ pub(crate) struct SubRequest {
     /// The group and term that a node has named for the next attempt: see [`crate::Reason::Misaddressed`].
     pub(super) correction: Option<Box<Leadership>>,
     /// An extended deadline that applies while a write may have run and its outcome is awaited.
-    pub(super) patient_until_tick: u64,
+    pub(super) extended_deadline_tick: u64,
     /// The last refusal, which the client gets if the deadline passes.
     pub(super) rejection: Option<Box<Rejection>>,
 }
@@ -178,7 +178,7 @@ impl SubRequest {
             sent_to: None,
             is_outdated: false,
             correction: None,
-            patient_until_tick: 0,
+            extended_deadline_tick: 0,
             rejection: None,
         }
     }
@@ -225,7 +225,7 @@ impl SubRequest {
     /// Returns the tick at which the sub-request times out.
     pub(super) fn last_tick(&self) -> u64 {
         match self.is_in_doubt || self.is_handed() {
-            true => self.deadline_tick.max(self.patient_until_tick),
+            true => self.deadline_tick.max(self.extended_deadline_tick),
             false => self.deadline_tick,
         }
     }

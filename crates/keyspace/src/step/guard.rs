@@ -4,7 +4,7 @@
 //! commands. The first "no" stops the step: every later answer is "no" too, and its reply is void.
 //!
 //! A step on the event loop also stops when it turns out long, and runs again on another thread. Each replica
-//! may do that at a different point, so this time budget (`patience`) must decide nothing else.
+//! may do that at a different point, so this time budget (`timeout`) must decide nothing else.
 //!
 //! That hand-over leaves no trace in the state, so it can change without a level. The limits are rows of the
 //! shard's catalog: they reach all replicas at the same log index, and entries need no field for them.
@@ -124,7 +124,7 @@ pub struct Guard {
     /// Readings of the work meter: at the step's start, at its limit, and where it must leave the event loop.
     begun: Cell<u64>,
     limit: Cell<u64>,
-    patience: Cell<u64>,
+    timeout: Cell<u64>,
     bytes_before: Cell<u64>,
     stop: RefCell<Option<TakenBack>>,
 }
@@ -141,16 +141,16 @@ impl Guard {
         self.footprint.begin(headroom, table.logical_bytes());
         let now = table.meter().certain();
         let units = catalog.limits().work_ms.saturating_mul(UNITS_PER_MS);
-        let (units, patience) = match pace {
+        let (units, timeout) = match pace {
             Pace::Brief => (units.min(BRIEF_UNITS_MAX), u64::MAX),
             Pace::Trial => (units.min(TRIAL_UNITS_MAX), u64::MAX),
-            Pace::Inline(patience) => (units, patience),
+            Pace::Inline(timeout) => (units, timeout),
             Pace::Long => (units, u64::MAX),
         };
         self.pace.set(Some(pace));
         self.begun.set(now);
         self.limit.set(now.saturating_add(units));
-        self.patience.set(now.saturating_add(patience));
+        self.timeout.set(now.saturating_add(timeout));
         self.bytes_before.set(table.logical_bytes());
     }
 
@@ -255,7 +255,7 @@ impl Guard {
         let then = meter.certain().saturating_add(units);
         match self.pace.get() {
             Some(Pace::Brief) if then > self.limit.get() => self.exceeds(Limit::Work),
-            Some(Pace::Inline(_)) if then > self.patience.get() => self.stop(TakenBack::Long),
+            Some(Pace::Inline(_)) if then > self.timeout.get() => self.stop(TakenBack::Long),
             _ => {}
         }
         !self.is_stopped()
@@ -270,7 +270,7 @@ impl Guard {
     }
 
     pub(crate) fn units_left(&self, meter: &Meter) -> Option<u64> {
-        let end = self.limit.get().min(self.patience.get());
+        let end = self.limit.get().min(self.timeout.get());
         self.is_on().then(|| end.saturating_sub(meter.certain()))
     }
 

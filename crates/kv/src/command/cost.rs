@@ -139,10 +139,10 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
     }
 }
 
-/// Returns the guard that a read or a logged command needs, if any. `patience` is the work allowed on the
+/// Returns the guard that a read or a logged command needs, if any. `timeout` is the work allowed on the
 /// event loop. A burst never moves to another thread: its members can run one by one.
 #[must_use]
-pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, patience: u64) -> Option<Pace> {
+pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, timeout: u64) -> Option<Pace> {
     let is_large =
         |spec: &Spec, args: Args<'_>| weight_of(keyspace, spec, args, false) > UNGUARDED_BYTES_MAX;
     match spec.keys {
@@ -154,8 +154,8 @@ pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, patience: u64) 
         }
         _ if !is_large(spec, args) => None,
         Keys::Burst => Some(Pace::Brief),
-        _ if patience == u64::MAX => Some(Pace::Long),
-        _ => Some(Pace::Inline(patience)),
+        _ if timeout == u64::MAX => Some(Pace::Long),
+        _ => Some(Pace::Inline(timeout)),
     }
 }
 
@@ -173,8 +173,8 @@ pub fn may_be_long(spec: &Spec, args: Args<'_>) -> bool {
 impl Command<'_> {
     /// See [`pace_of`].
     #[must_use]
-    pub fn pace(&self, keyspace: &Keyspace, patience: u64) -> Option<Pace> {
-        pace_of(keyspace, self.spec, self.decoded.args(), patience)
+    pub fn pace(&self, keyspace: &Keyspace, timeout: u64) -> Option<Pace> {
+        pace_of(keyspace, self.spec, self.decoded.args(), timeout)
     }
 }
 

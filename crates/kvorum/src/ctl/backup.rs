@@ -24,7 +24,7 @@ use crate::login::LoginFlags;
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long `backup base` waits until a primary's status shows its request.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -167,7 +167,7 @@ fn base(cluster: &[String], login: &LoginFlags, as_json: bool) -> Result<(), Str
         match records.max_by_key(|record| record.base_requested) {
             Some(record) if record.base_answered >= request => break record.clone(),
             Some(record) if record.base_requested >= request => heard = Instant::now(),
-            _ if heard.elapsed() > PATIENCE => {
+            _ if heard.elapsed() > TIMEOUT => {
                 return Err("no node has taken the request for a base. The shard manager needs a primary \
                             that runs this version and has the journal's settings: see 'kvorum ctl status'"
                     .into());

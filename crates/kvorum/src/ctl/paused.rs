@@ -13,7 +13,7 @@ use super::cluster::{Access, print_json};
 use super::survey::Survey;
 
 /// How long a shard may make no progress after a retry or skip. Loading its state counts as progress.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// A process that has not answered for this long counts as dead.
 const SILENCE: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(250);
@@ -265,7 +265,7 @@ impl<'a> Nodes<'a> {
         let (shard, mut progress) = (crash.shard, (Vec::new(), Instant::now()));
         let mut hopeful = Instant::now();
         eprintln!("waiting until shard {shard} has loaded its state and serves");
-        while progress.1.elapsed() < PATIENCE {
+        while progress.1.elapsed() < TIMEOUT {
             std::thread::sleep(LOOK);
             let survey = Survey::take(self.named);
             let replicas = survey.statuses().flat_map(|status| status.replicas());

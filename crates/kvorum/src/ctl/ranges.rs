@@ -19,7 +19,7 @@ use super::survey::{Survey, connector};
 use crate::login;
 
 /// How long a new cluster may take to serve, and a split or join to finish.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause between two polls.
 const LOOK: Duration = Duration::from_millis(100);
 /// The maximum number of a shard's ranges that `kvorum ctl status` names.
@@ -181,14 +181,14 @@ fn ask(named: &[String], words: &[&[u8]]) -> Result<(), String> {
     let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
     let words = [&[&b"KVORUM.RANGES"[..]], words].concat();
     let asked = nodes
-        .ask_primary(&words, PATIENCE)
+        .ask_primary(&words, TIMEOUT)
         .map(drop)
         .map_err(String::from);
     asked.map_err(|text| text.strip_prefix("ERR ").unwrap_or(&text).to_owned())
 }
 
 fn wait(named: &[String], what: &str, is_so: impl Fn(&Survey) -> bool) -> Result<(), String> {
-    Survey::poll(named, PATIENCE, LOOK, |survey| is_so(survey).then_some(()))
+    Survey::poll(named, TIMEOUT, LOOK, |survey| is_so(survey).then_some(()))
         .ok_or_else(|| format!("{what}: see 'kvorum ctl status', then run this command again"))
 }
 

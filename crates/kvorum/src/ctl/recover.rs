@@ -23,9 +23,9 @@ use super::cluster::{Access, layout, print_json};
 use super::survey::Survey;
 
 /// How long a group without a primary may take to elect one before it counts as lost.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a recovery may take: the node first makes sure that the other replicas are silent.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two polls. An order is repeated after `LOOKS` of them.
 const LOOK: Duration = Duration::from_millis(250);
 const LOOKS: u32 = 8;
@@ -252,7 +252,7 @@ fn look_until_sure(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, S
     let begin = Instant::now();
     loop {
         let groups = look(nodes, only)?;
-        if groups.iter().all(Group::is_surely_led) || begin.elapsed() >= ELECTION_PATIENCE {
+        if groups.iter().all(Group::is_surely_led) || begin.elapsed() >= ELECTION_TIMEOUT {
             return Ok(groups);
         }
         std::thread::sleep(LOOK);
@@ -431,7 +431,7 @@ fn recover(
 ) -> Result<GroupStatus, String> {
     let begin = Instant::now();
     let mut error = "the surviving replica did not become the primary".to_owned();
-    while begin.elapsed() < PATIENCE {
+    while begin.elapsed() < TIMEOUT {
         let ordered: Result<Carried, client::Error> = match group.number {
             MANAGER => {
                 let (node, term) = (left.node, group.term());

@@ -20,7 +20,7 @@ use super::transfer::connector_of;
 use crate::login::LoginFlags;
 
 const POLL: Duration = Duration::from_millis(100);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -197,7 +197,7 @@ fn await_follower(
                 );
                 told = Instant::now();
             }
-        } else if sound_at.elapsed() > PATIENCE {
+        } else if sound_at.elapsed() > TIMEOUT {
             return Err(format!(
                 "the cluster is a standby and keeps trying, but does not follow yet: {}",
                 follower
@@ -222,7 +222,7 @@ fn await_last_mark(cluster: &[String], row: &str) -> Result<(), String> {
                  standby"
             );
             return Ok(());
-        } else if began.elapsed() > PATIENCE {
+        } else if began.elapsed() > TIMEOUT {
             return Err(format!(
                 "the cluster is closed, but the journal lacks its last mark or its base: {}. Run the \
                  command again, or 'kvorum ctl standby cancel' to serve clients",

@@ -23,7 +23,7 @@ use crate::host::{self, Report, Request};
 use crate::input::format::{Dialect, Format};
 use crate::job::Program;
 use crate::keys::url::is_url;
-use crate::store::{PATIENCE, tenure};
+use crate::store::{TIMEOUT, tenure};
 use crate::table::query::Query;
 use crate::worker::serve::LOCAL_PURPOSE;
 use kvorum_base::words::counted;
@@ -198,7 +198,7 @@ fn run_shared(
     {
         resume::check(
             given,
-            &tenure::read(&mut site.store.open(PATIENCE), &id)?.job,
+            &tenure::read(&mut site.store.open(TIMEOUT), &id)?.job,
         )?;
         return shared::follow(&id, site);
     }

@@ -132,12 +132,12 @@ impl Coordinator {
         let mut durations = self.durations.clone();
         durations.sort_unstable();
         let median = durations.get(durations.len() / 2).copied().unwrap_or(0);
-        let patience = self.rules.backup_ticks_min.max(median.saturating_mul(2));
+        let timeout = self.rules.backup_ticks_min.max(median.saturating_mul(2));
         self.phase_tasks()
             .iter()
             .filter(|task| task.running.len() == 1)
             .map(|task| (self.now - task.running[0].started, task))
-            .filter(|(ran, _)| *ran >= patience)
+            .filter(|(ran, _)| *ran >= timeout)
             .max_by_key(|(ran, task)| (*ran, std::cmp::Reverse(task.id)))
             .map(|(_, task)| task.id)
     }

@@ -18,9 +18,9 @@ use kvorum_tls::blocking::Stream;
 use kvorum_tls::{Arrival, PLAIN_REFUSAL, Tls};
 
 /// The timeout for sending a message to a worker.
-const SEND_PATIENCE: Duration = Duration::from_secs(2);
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time within which a new connection must send its hello.
-const HELLO_PATIENCE: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An event from a connection, or from the thread that writes results to the store.
 pub(crate) enum Heard {
@@ -137,8 +137,8 @@ fn serve(
     let prepare = || -> std::io::Result<(Stream, Stream)> {
         stream.set_nodelay(true)?;
         wire::watch(&stream)?;
-        stream.set_write_timeout(Some(SEND_PATIENCE))?;
-        stream.set_read_timeout(Some(HELLO_PATIENCE))?;
+        stream.set_write_timeout(Some(SEND_TIMEOUT))?;
+        stream.set_read_timeout(Some(HELLO_TIMEOUT))?;
         let mut stream = begin(stream, door.tls)?;
         proof::accept(&door.secret, &mut stream, &door.purpose)?;
         Ok((stream.try_clone()?, stream))

@@ -15,7 +15,7 @@ use crate::host::{Begun, Report, Request, driver, make_output, objects_of, plan,
 use crate::job::Layout;
 use crate::store::jobs::{Finish, look};
 use crate::store::tenure::Tenure;
-use crate::store::{BRIEFLY, INDEX, JobId, PATIENCE, StoreOptions};
+use crate::store::{BRIEFLY, INDEX, JobId, StoreOptions, TIMEOUT};
 use crate::{keys, objects};
 use kvorum_secret::Secret;
 
@@ -68,7 +68,7 @@ pub(crate) fn begin(mut request: Request, apps: &[App], site: &Site) -> Result<(
         Some(objects) => objects.claim()?,
         None => make_output(&request.output, |layout| write_id(&layout.id(), &id))?,
     }
-    let store = site.store.open(PATIENCE);
+    let store = site.store.open(TIMEOUT);
     let tenure = Tenure::create(store, id.clone(), &job, &site.secret)?;
     let begun = Begun {
         layout: Layout::new(&request.output),
@@ -117,7 +117,7 @@ pub(crate) fn run(begun: Begun, id: &JobId, site: &Site, progress: Progress) -> 
 
 /// Waits until a job is over, and takes over whenever it has no coordinator.
 pub(crate) fn follow(id: &JobId, site: &Site) -> Result<Report> {
-    let mut store = site.store.open(PATIENCE);
+    let mut store = site.store.open(TIMEOUT);
     loop {
         match look(&mut store, id)?.end {
             Some(Finish::Succeeded { report }) => return Ok(*report),
@@ -134,7 +134,7 @@ pub(crate) fn follow(id: &JobId, site: &Site) -> Result<Report> {
 /// Takes over a job without a coordinator, and runs it to its end. Returns `None` if the job is over, or has
 /// or gets another coordinator.
 pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
-    let mut store = site.store.open(PATIENCE);
+    let mut store = site.store.open(TIMEOUT);
     if look(&mut store, id)?.is_over() {
         return Ok(None);
     }

@@ -9,9 +9,9 @@ use crate::error::{Error, Result};
 /// The job fails after this many workers in a row have died before their hello.
 const STILLBORN_MAX: u32 = 5;
 /// How long to wait for a worker's exit status after its connection breaks.
-const CORONER_PATIENCE: Duration = Duration::from_millis(100);
+const CORONER_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a dismissed worker may take to exit.
-const GOODBYE_PATIENCE: Duration = Duration::from_millis(500);
+const GOODBYE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The arguments with which this binary is started as a worker.
 #[derive(Clone, Debug, Default)]
@@ -108,7 +108,7 @@ impl Workers {
         let Some((child, _)) = ours else {
             return "its worker left".to_owned();
         };
-        while began.elapsed() < CORONER_PATIENCE {
+        while began.elapsed() < CORONER_TIMEOUT {
             if let Ok(Some(status)) = child.try_wait() {
                 return format!("its worker (pid {pid}) ended: {status}");
             }
@@ -121,7 +121,7 @@ impl Workers {
     pub(crate) fn dismiss(mut self) {
         let began = Instant::now();
         for (child, _) in &mut self.children {
-            while began.elapsed() < GOODBYE_PATIENCE && matches!(child.try_wait(), Ok(None)) {
+            while began.elapsed() < GOODBYE_TIMEOUT && matches!(child.try_wait(), Ok(None)) {
                 std::thread::sleep(Duration::from_millis(1));
             }
             let _ = child.kill();

@@ -30,7 +30,7 @@ use kvorum_resp::covered::{Covered, slot_words};
 
 use crate::error::{Error, Result};
 use crate::store::client::{Reply, Store, Try};
-use crate::store::{PATIENCE, StoreOptions};
+use crate::store::{StoreOptions, TIMEOUT};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -43,7 +43,7 @@ fn open(seeds: &[String]) -> Store {
         user: std::env::var("KVORUM_USER").ok(),
         password: std::env::var("KVORUM_PASSWORD").ok(),
     };
-    options.open(PATIENCE)
+    options.open(TIMEOUT)
 }
 
 /// One node's reply to CLUSTER SLOTS.
@@ -55,11 +55,11 @@ struct SlotMap {
     homes: BTreeMap<u16, String>,
 }
 
-/// Fetches the slot map, retrying for up to `patience`.
+/// Fetches the slot map, retrying for up to `timeout`.
 ///
 /// # Errors
 /// If none of the seeds is a node that answers.
-fn look(store: &mut Store, seeds: &[String], patience: Duration) -> Result<SlotMap> {
+fn look(store: &mut Store, seeds: &[String], timeout: Duration) -> Result<SlotMap> {
     let began = Instant::now();
     loop {
         let (mut last, mut untried, mut one_redis) =
@@ -90,7 +90,7 @@ fn look(store: &mut Store, seeds: &[String], patience: Duration) -> Result<SlotM
                 Try::Again(reason) => last = reason,
             }
         }
-        if began.elapsed() > patience {
+        if began.elapsed() > timeout {
             return Err(Error::new(last));
         }
         std::thread::sleep(PAUSE);
@@ -239,7 +239,7 @@ fn cover(
             }
         };
         number += 1;
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             let slots = left.len();
             return Err(Uncovered::Late(format!(
                 "{slots} slots of the store have no owner that answers: {reason}"

@@ -11,7 +11,7 @@ use super::{cover, look, open};
 use crate::error::{Error, Result};
 use crate::input::split::Split;
 use crate::store::client::Store;
-use crate::store::{BRIEFLY, PATIENCE};
+use crate::store::{BRIEFLY, TIMEOUT};
 
 /// One moment of each store that a job reads, kept while the job is planned.
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl Moments {
 }
 
 fn take(store: &mut Store, nodes: &[String]) -> Result<Views> {
-    let mut backoff = Backoff::new(PATIENCE);
+    let mut backoff = Backoff::new(TIMEOUT);
     loop {
         let (tag, mut shards) = (to_hex(&random::<8>()), Vec::new());
         let count = |_| vec!["KVORUM.SLOTS".to_owned(), "COUNT".to_owned()];

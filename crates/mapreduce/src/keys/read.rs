@@ -11,7 +11,7 @@ use crate::input::format::{Cutter, Format};
 use crate::input::read::{EachRecord, RecordOrigin};
 use crate::input::split::Piece;
 use crate::store::client::{Reply, Store, Try};
-use crate::store::{BRIEFLY, PATIENCE};
+use crate::store::{BRIEFLY, TIMEOUT};
 
 /// The keys per request; a node returns fewer if they are large.
 const PAGE_KEYS: &str = "2000";
@@ -95,7 +95,7 @@ pub(crate) fn entries(piece: &Piece, mut each: impl FnMut(&Entry<'_>) -> Result<
         nodes,
         // A node that has just started takes the view again as it reads its log.
         grace: BRIEFLY,
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
     };
     let fixed = key_of(pattern)
         .split(|byte| b"*?[\\".contains(byte))

@@ -35,7 +35,7 @@ use super::{PAUSE, SlotMap, Uncovered, cover, look, open};
 use crate::error::{Error, Result};
 use crate::function::split_pair;
 use crate::store::client::{Reply, Store, Try, judge};
-use crate::store::{BRIEFLY, PATIENCE};
+use crate::store::{BRIEFLY, TIMEOUT};
 use crate::table::output::parse_hash;
 
 /// How long a job may write its results. After that its fences expire, and refuse all writes.
@@ -172,7 +172,7 @@ impl Writer {
     fn open(target: Target, epoch: u32) -> Result<Self> {
         let url = Url::parse(&target.url, &["prefix", "db"])?;
         let mut store = open(&url.nodes);
-        let SlotMap { nodes, homes } = look(&mut store, &url.nodes, PATIENCE)?;
+        let SlotMap { nodes, homes } = look(&mut store, &url.nodes, TIMEOUT)?;
         Ok(Self {
             prefix: url.get("prefix").unwrap_or_default().to_vec(),
             database: (url.database() != 0).then(|| url.database().to_string()),
@@ -291,7 +291,7 @@ impl Writer {
                 }
             }
             if refusal.is_some() || batch.len() == before {
-                if began.elapsed() > PATIENCE {
+                if began.elapsed() > TIMEOUT {
                     let why =
                         refusal.unwrap_or_else(|| "the nodes redirect to each other".to_owned());
                     return Err(Error::new(format!(

@@ -16,7 +16,7 @@ use kvorum_tls::blocking::Stream;
 use crate::error::{Error, Result};
 
 /// How long a reply may take.
-const REPLY_PATIENCE: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum nesting of arrays in a reply: enough for CLUSTER SLOTS, and for collections.
 const REPLY_DEPTH_MAX: u32 = 5;
 
@@ -33,7 +33,7 @@ pub(crate) enum Reply {
 pub(crate) struct Store {
     cluster: Cluster,
     /// How long one request is retried.
-    patience: Duration,
+    timeout: Duration,
     /// Started by the first request.
     runtime: Option<Runtime>,
 }
@@ -59,12 +59,12 @@ impl Try {
 }
 
 impl Store {
-    pub(crate) fn new(seeds: &[String], login: Login, patience: Duration) -> Self {
+    pub(crate) fn new(seeds: &[String], login: Login, timeout: Duration) -> Self {
         let mut cluster = Cluster::new(seeds, login, Purpose::Keys);
-        cluster.reply_patience = REPLY_PATIENCE;
+        cluster.reply_timeout = REPLY_TIMEOUT;
         Self {
             cluster,
-            patience,
+            timeout,
             runtime: None,
         }
     }
@@ -74,8 +74,8 @@ impl Store {
     /// # Errors
     /// If there is none within the timeout, or if the store refuses.
     pub(crate) fn ask(&mut self, key: &str, words: &[&[u8]]) -> Result<Reply> {
-        let (request, patience) = ([Request::new(key.as_bytes(), words)], self.patience);
-        let replies = self.wait(async |cluster| cluster.ask(&request, patience).await);
+        let (request, timeout) = ([Request::new(key.as_bytes(), words)], self.timeout);
+        let replies = self.wait(async |cluster| cluster.ask(&request, timeout).await);
         match replies.map(|replies| decode(&replies[0])) {
             Ok(Reply::Error(text)) => Err(Error::new(format!("the store refuses: {text}"))),
             Ok(reply) => Ok(reply),
@@ -195,14 +195,14 @@ fn senseless(command: &str, reply: &Reply) -> Error {
     Error::new(format!("the store answers {command} with {reply:?}"))
 }
 
-/// Connects to the first of a name's addresses that answers. `patience` is also the read timeout.
-pub(crate) fn dial(at: &str, patience: Duration) -> io::Result<Stream> {
+/// Connects to the first of a name's addresses that answers. `timeout` is also the read timeout.
+pub(crate) fn dial(at: &str, timeout: Duration) -> io::Result<Stream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "it has no address");
     for address in at.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, patience) {
+        match TcpStream::connect_timeout(&address, timeout) {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(patience))?;
+                stream.set_read_timeout(Some(timeout))?;
                 return kvorum_tls::of_process().dial_blocking(stream, at);
             }
             Err(error) => last = error,

@@ -38,7 +38,7 @@ use crate::store::client::Store;
 use kvorum_secret::{random, to_hex};
 
 /// How long a request to the store is retried: longer than a shard's failover takes.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// The shorter timeout for interactive commands.
 pub(crate) const BRIEFLY: Duration = Duration::from_secs(10);
 /// The key with the names of all jobs.
@@ -69,11 +69,11 @@ pub(crate) struct StoreOptions {
 }
 
 impl StoreOptions {
-    /// Creates a client, which connects lazily. It retries each request for up to `patience`.
-    pub(crate) fn open(&self, patience: Duration) -> Store {
+    /// Creates a client, which connects lazily. It retries each request for up to `timeout`.
+    pub(crate) fn open(&self, timeout: Duration) -> Store {
         let password = self.password.clone().filter(|text| !text.is_empty());
         let login = Login::new(self.user.clone(), password);
-        Store::new(&self.cluster, login, patience)
+        Store::new(&self.cluster, login, timeout)
     }
 
     /// Returns these options as arguments for a child process, without user and password.

@@ -20,7 +20,7 @@ const LISTED_MAX: usize = 100;
 /// How long an answer is cached.
 const AGE: Duration = Duration::from_secs(1);
 /// How long the store may be unreachable before a page reports that.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An answer: JSON, `None` if there is no such job, or why the store does not answer.
 type Answer = Result<Option<String>, String>;
@@ -47,7 +47,7 @@ impl Jobs {
     #[must_use]
     pub fn new(address: String, password: Option<String>) -> Self {
         Self(Mutex::new(Reader {
-            store: Store::new(&[address], Login::new(None, password), PATIENCE),
+            store: Store::new(&[address], Login::new(None, password), TIMEOUT),
             over: BTreeMap::new(),
             answers: BTreeMap::new(),
         }))

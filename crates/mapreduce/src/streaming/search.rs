@@ -16,7 +16,7 @@ const BATCH_BYTES: usize = 2 << 20;
 /// A command that fails on this many first records, and on an empty input, is taken to fail on any input.
 const HOPELESS_RECORDS: usize = 8;
 /// The time limit of a search that only improves an error message.
-const NAMING_PATIENCE: Duration = Duration::from_secs(120);
+const NAMING_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A record as the command gets it.
 pub(crate) struct Suspect {
@@ -61,7 +61,7 @@ impl Search {
         allowed: u64,
         feed: impl FnOnce(&mut Self) -> Result<()>,
     ) -> Result<Vec<Culprit>> {
-        let deadline = (allowed == 0).then(|| Instant::now() + NAMING_PATIENCE);
+        let deadline = (allowed == 0).then(|| Instant::now() + NAMING_TIMEOUT);
         let mut search = Self {
             launch: Launch {
                 logged: false,

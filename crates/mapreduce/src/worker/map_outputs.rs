@@ -35,9 +35,9 @@ use kvorum_tls::blocking::Stream;
 /// The purpose string in the handshake between workers.
 const PURPOSE: &str = "outputs of maps";
 /// The timeout for connecting, and for each read. A slower worker counts as gone, and its maps run again.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a connection may be idle.
-const IDLE_PATIENCE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of the copy buffer.
 const COPY_BYTES: usize = 256 << 10;
 
@@ -78,11 +78,11 @@ pub(crate) fn open(listen: &str, secret: &Secret, dir: &Path) -> Result<String> 
 
 fn serve(stream: TcpStream, secret: &Secret, dir: &Path) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(IDLE_PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(IDLE_TIMEOUT))?;
     let mut stream = begin(stream, kvorum_tls::of_process())?;
     proof::accept(secret, &mut stream, PURPOSE)?;
-    stream.socket().set_read_timeout(Some(IDLE_PATIENCE))?;
+    stream.socket().set_read_timeout(Some(IDLE_TIMEOUT))?;
     let mut bytes = vec![0; COPY_BYTES];
     while let Some(want) = wire::receive::<Want>(&mut stream)? {
         let run = match find(&want, dir) {
@@ -194,8 +194,8 @@ impl<'a> Fetcher<'a> {
     fn ask(&mut self, input: &Input, partition: u32) -> io::Result<Have> {
         let own = self.station.own().ok_or(io::ErrorKind::Unsupported)?;
         if !self.links.contains_key(&input.place) {
-            let mut stream = dial(&input.place, PATIENCE)?;
-            stream.socket().set_write_timeout(Some(PATIENCE))?;
+            let mut stream = dial(&input.place, TIMEOUT)?;
+            stream.socket().set_write_timeout(Some(TIMEOUT))?;
             proof::dial(&own.secret, &mut stream, PURPOSE)?;
             self.links.insert(input.place.clone(), stream);
         }

@@ -17,7 +17,7 @@ use crate::job::Layout;
 use crate::proof;
 use crate::store::client::{Store, dial};
 use crate::store::jobs::{look_for, names};
-use crate::store::{JobId, PATIENCE};
+use crate::store::{JobId, TIMEOUT};
 use crate::worker::map_outputs;
 use crate::worker::serve::{AtEnd, join, raise_file_limit, session};
 use crate::worker::station::{Own, Station};
@@ -25,7 +25,7 @@ use crate::worker::station::{Own, Station};
 /// The interval at which an idle worker polls for jobs.
 const LOOK: Duration = Duration::from_millis(200);
 /// The timeout for connecting to a coordinator.
-const DIAL_PATIENCE: Duration = Duration::from_secs(2);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Roamer<'a> {
     site: &'a Site,
@@ -54,7 +54,7 @@ pub(crate) fn run(site: &Site, dir: &Path, apps: &[App], prefix: &[&str]) -> Res
         prefix,
         dir: dir.to_owned(),
         place,
-        store: site.store.open(PATIENCE),
+        store: site.store.open(TIMEOUT),
         over: BTreeSet::new(),
         started: BTreeMap::new(),
         complaint: String::new(),
@@ -140,7 +140,7 @@ impl Roamer<'_> {
 
     fn work(&mut self, id: &JobId, layout: Layout, address: &str, apps: &[App]) -> Result<()> {
         let what = || Error::io(format!("speak with the coordinator of {id} at {address}"));
-        let mut stream = dial(address, DIAL_PATIENCE).map_err(what())?;
+        let mut stream = dial(address, DIAL_TIMEOUT).map_err(what())?;
         proof::dial(&self.site.secret, &mut stream, &purpose(id)).map_err(what())?;
         let folder = map_outputs::folder(&self.dir, id);
         make_private_dir(&folder).map_err(Error::io(format!("create {}", folder.display())))?;

@@ -30,10 +30,10 @@ use kvorum_secret::Secret;
 use kvorum_tls::blocking::Stream;
 
 /// How long a worker waits for a coordinator to appear.
-const CONTACT_PATIENCE: Duration = Duration::from_secs(10);
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONTACT_PAUSE: Duration = Duration::from_millis(20);
 /// The timeout for a coordinator's welcome message.
-const WELCOME_PATIENCE: Duration = Duration::from_secs(5);
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of renewals within one lease period.
 const BEATS_PER_LEASE: u32 = 5;
 /// The purpose string in the handshake with a coordinator on the same machine.
@@ -94,10 +94,10 @@ impl Shared {
         self.over.load(Ordering::SeqCst)
     }
 
-    /// Cancels the running attempt, and exits the process if the attempt does not stop within `patience`.
-    fn abandon(&self, patience: Duration) {
+    /// Cancels the running attempt, and exits the process if the attempt does not stop within `timeout`.
+    fn abandon(&self, timeout: Duration) {
         if let Some((_, pulse)) = self.at_work() {
-            insist(pulse, patience);
+            insist(pulse, timeout);
         }
     }
 }
@@ -139,7 +139,7 @@ fn find(layout: &Layout) -> Result<Option<(Secret, Stream)>> {
         if connected.is_some() {
             return Ok(connected);
         }
-        if began.elapsed() > CONTACT_PATIENCE {
+        if began.elapsed() > CONTACT_TIMEOUT {
             let output = layout.output().display();
             return Err(Error::new(format!(
                 "no coordinator works for a job in {output}"
@@ -161,8 +161,8 @@ pub(crate) fn join(stream: Stream, place: &str) -> Result<Option<Joined>> {
     let what = || Error::io("speak with the coordinator");
     stream.socket().set_nodelay(true).map_err(what())?;
     wire::watch(stream.socket()).map_err(what())?;
-    let patience = Some(WELCOME_PATIENCE);
-    stream.socket().set_read_timeout(patience).map_err(what())?;
+    let timeout = Some(WELCOME_TIMEOUT);
+    stream.socket().set_read_timeout(timeout).map_err(what())?;
     let mut writer = stream.try_clone().map_err(what())?;
     let hello = ToCoordinator::Hello {
         version: wire::VERSION,
@@ -241,7 +241,7 @@ fn hear(
     shared: &Shared,
     station: &Station,
     tasks: &Sender<ToWorker>,
-    patience: Duration,
+    timeout: Duration,
 ) -> bool {
     loop {
         match wire::receive(reader) {
@@ -249,7 +249,7 @@ fn hear(
                 if let Some((at_work, pulse)) = shared.at_work()
                     && at_work == attempt
                 {
-                    insist(pulse, patience);
+                    insist(pulse, timeout);
                 }
             }
             Ok(Some(ToWorker::Forget { attempt })) => {
@@ -269,14 +269,14 @@ fn hear(
     }
 }
 
-/// Cancels an attempt, and exits the process if it still runs after `patience`. Only the first call acts: a
+/// Cancels an attempt, and exits the process if it still runs after `timeout`. Only the first call acts: a
 /// second one's reference would look like that of a running task.
-fn insist(pulse: Arc<Pulse>, patience: Duration) {
+fn insist(pulse: Arc<Pulse>, timeout: Duration) {
     if !pulse.abandon() {
         return;
     }
     std::thread::spawn(move || {
-        std::thread::sleep(patience);
+        std::thread::sleep(timeout);
         // The task holds another reference until it is over.
         if Arc::strong_count(&pulse) > 1 {
             eprintln!("an abandoned task did not stop, so its worker exits");

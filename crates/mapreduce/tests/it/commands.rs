@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::jobs::{PATIENCE, Process, TestDirectory, assert_says};
+use crate::jobs::{Process, TIMEOUT, TestDirectory, assert_says};
 
 #[test]
 fn the_name_of_the_file_is_right_or_not_set() {
@@ -120,7 +120,7 @@ fn wait_for<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
         if let Some(found) = look() {
             return found;
         }
-        assert!(began.elapsed() < PATIENCE, "waited in vain for {what}");
+        assert!(began.elapsed() < TIMEOUT, "waited in vain for {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

@@ -11,7 +11,7 @@ use kvorum_base::Prng;
 use kvorum_mapreduce::{apps, sequential};
 
 /// How long anything may take before the test fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A directory of its own, in which jobs run; removed when dropped, unless the test failed.
 pub(crate) struct TestDirectory(PathBuf);
@@ -164,7 +164,7 @@ impl Process {
     pub(crate) fn wait_for_workers(&mut self) {
         let began = Instant::now();
         while children_of(self.id()).is_empty() && !self.is_over() {
-            assert!(began.elapsed() < PATIENCE, "no worker starts");
+            assert!(began.elapsed() < TIMEOUT, "no worker starts");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -184,7 +184,7 @@ impl Process {
             if let Some(status) = self.0.try_wait().expect("a child") {
                 return status.success();
             }
-            assert!(began.elapsed() < PATIENCE, "it does not end");
+            assert!(began.elapsed() < TIMEOUT, "it does not end");
             std::thread::sleep(Duration::from_millis(2));
         }
     }

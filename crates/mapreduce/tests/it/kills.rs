@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use kvorum_base::Prng;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::jobs::{PATIENCE, Process, TestDirectory, children_of, zipf_text};
+use crate::jobs::{Process, TIMEOUT, TestDirectory, children_of, zipf_text};
 
 const KILLS: u32 = 50;
 
@@ -59,7 +59,7 @@ fn workers_killed_and_stopped_at_any_moment() {
             let mut stopped: Vec<(u32, Instant)> = Vec::new();
             let (began, mut hit_at_start) = (Instant::now(), 0);
             while !job.is_over() {
-                assert!(began.elapsed() < PATIENCE, "{app} does not end");
+                assert!(began.elapsed() < TIMEOUT, "{app} does not end");
                 std::thread::sleep(Duration::from_millis(prng.range(3, 25)));
                 let workers = children_of(job.id());
                 let Some(victim) = prng.pick(&workers).copied() else {
@@ -178,7 +178,7 @@ fn wait_for_the_end_of(workers: &[u32]) {
                 .is_some_and(|(_, after)| !after.starts_with('Z'))
         }) {
             assert!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < TIMEOUT,
                 "worker {pid} outlives its coordinator"
             );
             std::thread::sleep(Duration::from_millis(1));

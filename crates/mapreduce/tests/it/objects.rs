@@ -101,8 +101,8 @@ fn coordinators_killed_while_results_become_objects() {
             "run", "--quiet", "--resume", "--app", "sort", "--input", "in",
         ];
         let shape = ["--split-size", "60K", "--reducers", "12", "--workers", "3"];
-        let place_and_patience = ["--output", &out, "--attempts", "1000"];
-        place.start(&[&words[..], &shape, &place_and_patience].concat())
+        let place_and_timeout = ["--output", &out, "--attempts", "1000"];
+        place.start(&[&words[..], &shape, &place_and_timeout].concat())
     };
     let check = |number: u32, kills: u32| {
         let folder = place.path(&format!("out-{number}"));

@@ -10,7 +10,7 @@ use crate::packages::python_with;
 
 /// The versions that are known to work, by their exact numbers: a test must not depend on the day.
 const SERVER: [&str; 3] = ["moto[s3]==5.2.7", "flask==3.1.3", "flask-cors==6.0.5"];
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Server {
     pub(crate) port: u16,
@@ -50,7 +50,7 @@ impl Server {
                 matches!(server.child.try_wait(), Ok(None)),
                 "the S3 server has ended"
             );
-            assert!(began.elapsed() < PATIENCE, "the S3 server does not listen");
+            assert!(began.elapsed() < TIMEOUT, "the S3 server does not listen");
             std::thread::sleep(Duration::from_millis(20));
         }
         server

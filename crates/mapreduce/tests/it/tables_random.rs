@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::jobs::{PATIENCE, TestDirectory, children_of};
+use crate::jobs::{TIMEOUT, TestDirectory, children_of};
 use crate::packages::python_with;
 
 /// The flags of a job, and the same in SQL.
@@ -56,7 +56,7 @@ fn run_with_kills(place: &TestDirectory, flags: &str, output: &str) -> u64 {
     let mut job = place.start(&words.split_whitespace().collect::<Vec<_>>());
     let (files, began) = (place.path(output).join("_job/files"), Instant::now());
     while !job.is_over() && files.read_dir().map_or(0, Iterator::count) < 5 {
-        assert!(began.elapsed() < PATIENCE, "{flags} does not begin");
+        assert!(began.elapsed() < TIMEOUT, "{flags} does not begin");
         std::thread::sleep(Duration::from_millis(1));
     }
     for worker in children_of(job.id()) {

@@ -20,7 +20,7 @@ const EXACT_COUNT_MAX: u8 = 16;
 /// A count falls by one for each minute without a use.
 const DECAY_TICKS: u32 = 6000;
 /// The largest factor by which a repeatedly used key may stay idle longer than a key that was used once.
-const PATIENCE_MAX: u8 = 8;
+const TIMEOUT_MAX: u8 = 8;
 
 /// The access statistics of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +38,7 @@ impl Use {
     /// Returns the idle time, scaled down for a repeatedly used key: a scan must not evict such keys.
     #[inline]
     pub(crate) fn staleness(self) -> u64 {
-        (u64::from(self.idle_ticks) + 1) * u64::from(u8::MAX / self.count.clamp(1, PATIENCE_MAX))
+        (u64::from(self.idle_ticks) + 1) * u64::from(u8::MAX / self.count.clamp(1, TIMEOUT_MAX))
     }
 }
 

@@ -183,7 +183,7 @@ impl Replica {
                 awaited: waiting.map(|to| to.is_awaited()).collect(),
                 bounds: match extent {
                     Extent::Long => (0, u64::MAX),
-                    Extent::Parallel => (env.config.turn_units, env.config.patience_units),
+                    Extent::Parallel => (env.config.turn_units, env.config.timeout_units),
                 },
             }
         };

@@ -205,7 +205,7 @@ impl Applying<'_> {
         let runner = Runner {
             at: self.at,
             moves,
-            patience_units: self.env.config.patience_units,
+            timeout_units: self.env.config.timeout_units,
         };
         let mut spent = self.clients.spent(keyspace);
         let spent_max = spent.saturating_add(budget);

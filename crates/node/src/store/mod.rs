@@ -43,7 +43,7 @@ use crate::config::command_bytes_max;
 use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
 use crate::event::{Control, ProcessorTime};
-use crate::limits::{ENTRY_BYTES_TARGET, LOAN_RETRY_TICKS, PART_PATIENCE_TICKS, VALUE_BYTES_MAX};
+use crate::limits::{ENTRY_BYTES_TARGET, LOAN_RETRY_TICKS, PART_TIMEOUT_TICKS, VALUE_BYTES_MAX};
 use crate::log::Durable;
 use crate::long_step::ShardStep;
 use crate::meter::Activity;
@@ -161,7 +161,7 @@ impl Store {
 
     /// Returns whether a slot move includes a huge element, which blocks the event loop while it is handled.
     pub(crate) fn moves_long_element(&self) -> bool {
-        let is_recent = |tick| self.env.now_tick < tick + PART_PATIENCE_TICKS;
+        let is_recent = |tick| self.env.now_tick < tick + PART_TIMEOUT_TICKS;
         let mut moves = (self.groups.summaries()).flat_map(|state| state.moves().incoming.values());
         self.shared.schedule.staged_tick.is_some_and(is_recent)
             && moves.any(|into| into.partial.len() > VALUE_BYTES_MAX / 2)

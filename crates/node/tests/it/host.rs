@@ -163,7 +163,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         election_ticks_max: 100,
         deadline_ticks: 500,
         checkpoint_ticks: 100,
-        patience_units: kvorum_node::limits::PATIENCE_UNITS,
+        timeout_units: kvorum_node::limits::TIMEOUT_UNITS,
         round_trip_bytes: kvorum_node::limits::ROUND_TRIP_BYTES,
         parallel_units_min: None,
         parallel_command_units_min: 0,

@@ -331,7 +331,7 @@ fn node_config(
         election_ticks_max: ticks(2 * settings.election_ms),
         deadline_ticks: u64::from(ticks(DEADLINE_MS)),
         checkpoint_ticks: u64::from(ticks(CHECKPOINT_MS)),
-        patience_units: kvorum_node::limits::PATIENCE_UNITS,
+        timeout_units: kvorum_node::limits::TIMEOUT_UNITS,
         round_trip_bytes: kvorum_node::limits::ROUND_TRIP_BYTES,
         parallel_units_min: (settings.threads > 1)
             .then_some(kvorum_node::limits::PARALLEL_UNITS_MIN),

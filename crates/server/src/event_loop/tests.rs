@@ -24,7 +24,7 @@ use crate::sockets::table::{Place, Socket, SocketId};
 use crate::testing::TempDir;
 use kvorum_secret::Secret;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// The first connection of an event loop.
 const FIRST: SocketId = SocketId::Client(ConnId {
     index: 0,
@@ -127,7 +127,7 @@ impl Rig {
     fn run_until(&self, what: &str, done: impl Fn(&SocketMetrics) -> bool) {
         let begin = Instant::now();
         while !done(&self.event_loop.metrics.sockets) {
-            assert!(begin.elapsed() < PATIENCE, "waited for: {what}");
+            assert!(begin.elapsed() < TIMEOUT, "waited for: {what}");
             self.runtime.block_on(tokio::task::yield_now());
         }
     }
@@ -137,7 +137,7 @@ impl Rig {
             .map(|_| StdStream::connect(self.address).expect("connected"))
             .collect();
         for client in &clients {
-            client.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+            client.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
         }
         self.run_until("all accepted", |metrics| {
             metrics.clients_open.get() == count as u64

@@ -19,7 +19,7 @@ use crate::sockets::accept::{limit_undelivered, tune};
 use crate::sockets::hosts;
 
 /// How long connecting, and then the handshake, may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// The backoff before the first redial; it doubles up to [`PAUSE_MAX`]. A node that restarts should not wait
 /// long for its peers.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -122,17 +122,17 @@ async fn dial(
 ) -> Result<(Stream, Secret), String> {
     let identity = Rc::clone(&event_loop.core().mesh.identity);
     let last_seen = hosts::last_seen(event_loop.core().sockets.host.front(), &peer.address);
-    let stream = timeout(PATIENCE, hosts::connect(&peer.address, last_seen))
+    let stream = timeout(TIMEOUT, hosts::connect(&peer.address, last_seen))
         .await
         .map_err(|_| "connecting took too long".to_owned())?
         .map_err(|error| error.to_string())?;
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
     limit_undelivered(&stream, UNDELIVERED_MAX);
     let ip = ip_of(&stream);
-    let dialling = kvorum_tls::of_process().dial(stream, &peer.address, PATIENCE);
+    let dialling = kvorum_tls::of_process().dial(stream, &peer.address, TIMEOUT);
     let mut stream = dialling.await.map_err(|error| error.to_string())?;
     let secret = timeout(
-        PATIENCE,
+        TIMEOUT,
         handshake::dial(&mut stream, &identity, peer.node, link, renews),
     )
     .await
@@ -196,7 +196,7 @@ async fn answer(event_loop: &Rc<EventLoop>, identity: &Identity, stream: TcpStre
         let (node, link) = handshake::accept(&mut stream, identity, judge).await?;
         Ok::<_, std::io::Error>((node, link, stream))
     };
-    match timeout(PATIENCE, meeting).await {
+    match timeout(TIMEOUT, meeting).await {
         Ok(Ok((node, link, stream))) => {
             event_loop
                 .core()

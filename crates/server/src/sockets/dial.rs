@@ -14,9 +14,9 @@ use super::table::{Socket, SocketId};
 use super::{Host, Keeper, hosts};
 
 /// How long a node may take to accept a connection.
-const DIAL_PATIENCE: Duration = Duration::from_secs(1);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of the TLS handshake, which may queue behind those of many clients.
-const TLS_PATIENCE: Duration = Duration::from_secs(5);
+const TLS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The idle time before TCP keep-alive probes a node, and the interval between probes.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
@@ -36,12 +36,12 @@ pub(super) async fn dial(keeper: Rc<impl Keeper>, link: LinkId, address: String)
 }
 
 async fn connect(target: &str, last_seen: Option<SocketAddr>) -> Result<Stream, String> {
-    let socket = tokio::time::timeout(DIAL_PATIENCE, hosts::connect(target, last_seen))
+    let socket = tokio::time::timeout(DIAL_TIMEOUT, hosts::connect(target, last_seen))
         .await
         .map_err(|_| "the node does not answer".to_owned())?
         .map_err(|error| error.to_string())?;
     tune(&socket, KEEPALIVE, KEEPALIVE);
-    let dialling = kvorum_tls::of_process().dial(socket, target, TLS_PATIENCE);
+    let dialling = kvorum_tls::of_process().dial(socket, target, TLS_TIMEOUT);
     dialling.await.map_err(|error| error.to_string())
 }
 

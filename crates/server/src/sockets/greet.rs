@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use kvorum_front::Event;
-use kvorum_tls::stream::{HANDSHAKE_PATIENCE, Stream};
+use kvorum_tls::stream::{HANDSHAKE_TIMEOUT, Stream};
 use kvorum_tls::{Arrival, PLAIN_REFUSAL};
 use tokio::net::TcpStream;
 
@@ -55,7 +55,7 @@ pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, caller: Caller)
 async fn arrival(socket: TcpStream) -> io::Result<Arrival<Stream>> {
     let tls = kvorum_tls::of_process();
     if tls.is_required() {
-        tokio::time::timeout(HANDSHAKE_PATIENCE, socket.peek(&mut [0]))
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, socket.peek(&mut [0]))
             .await
             .map_err(|_| io::Error::other("the client did not begin a TLS handshake"))?
             .map_err(|_| io::ErrorKind::UnexpectedEof)?;

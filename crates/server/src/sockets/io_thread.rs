@@ -27,7 +27,7 @@ use tokio::time::timeout;
 
 use super::runtime::{run_driver, runtime};
 use super::wakeup::Wakeup;
-use super::wire::{CLOSE_PATIENCE, SCRATCH_BYTES, write_all};
+use super::wire::{CLOSE_TIMEOUT, SCRATCH_BYTES, write_all};
 
 /// The input window: the bytes that may be read from a client before the event loop has consumed them.
 pub(super) const INPUT_WINDOW_BYTES: usize = SCRATCH_BYTES;
@@ -39,7 +39,7 @@ pub(super) const WINDOW_STEP_BYTES: usize = 64 << 10;
 /// A batch with this many reports is sent without waiting for more.
 const REPORTS_ENOUGH: usize = 16;
 /// How long closed connections may take to flush their output when the process ends.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An instruction from the event loop about one connection.
 #[derive(Debug)]
@@ -150,7 +150,7 @@ async fn serve(mut ordered: UnboundedReceiver<Orders>, reports: UnboundedSender<
         yield_now().await;
     }
     let closing = std::mem::take(&mut shared.borrow_mut().closing);
-    let _ = timeout(STOP_PATIENCE, closing.join_all()).await;
+    let _ = timeout(STOP_TIMEOUT, closing.join_all()).await;
 }
 
 /// Sends the reports once no further socket is ready, or there are enough. Each batch costs the event loop a
@@ -319,7 +319,7 @@ impl Connection {
                 io::Result::Ok(())
             };
             while closing.try_join_next().is_some() {}
-            closing.spawn_local(async { drop(timeout(CLOSE_PATIENCE, write).await) });
+            closing.spawn_local(async { drop(timeout(CLOSE_TIMEOUT, write).await) });
         }
     }
 }

@@ -11,7 +11,7 @@ pub(super) const SCRATCH_BYTES: usize = 256 << 10;
 /// The maximum number of buffers in one vectored write.
 const SLICES: usize = 64;
 /// How long a closing connection may take to flush its output.
-pub(super) const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes one write call. Most output is one buffer, and `send` is cheaper than `writev`, which passes through
 /// the file layer.

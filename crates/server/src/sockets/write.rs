@@ -14,7 +14,7 @@ use kvorum_resp::OutBuf;
 
 use super::io_thread::Order;
 use super::table::{Place, SocketId};
-use super::wire::{CLOSE_PATIENCE, write_all};
+use super::wire::{CLOSE_TIMEOUT, write_all};
 use super::{Host, Keeper, Sockets};
 
 impl<H: Host> Sockets<H> {
@@ -92,7 +92,7 @@ impl<H: Host> Sockets<H> {
         if self.table.get(id).is_some_and(|socket| socket.blocked) {
             let keeper = keeper.clone();
             tokio::task::spawn_local(async move {
-                tokio::time::sleep(CLOSE_PATIENCE).await;
+                tokio::time::sleep(CLOSE_TIMEOUT).await;
                 keeper.sockets().close(id, "");
             });
         }

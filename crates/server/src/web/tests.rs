@@ -13,7 +13,7 @@ const LONG: Duration = Duration::from_secs(60);
 const FEW: Limits = Limits {
     connections: 4,
     requests: 3,
-    patience: LONG,
+    timeout: LONG,
     unread: LONG,
 };
 
@@ -113,7 +113,7 @@ fn what_is_worked_on_is_finished_and_there_is_a_bound_to_it() {
 fn a_connection_that_asks_for_nothing_is_closed_after_a_while() {
     on_a_runtime(async {
         let limits = Limits {
-            patience: Duration::from_millis(50),
+            timeout: Duration::from_millis(50),
             ..FEW
         };
         let house = house(Router::new(), limits).await;

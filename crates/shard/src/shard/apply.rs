@@ -307,7 +307,7 @@ impl Host for Unobserved {
         let runner = Runner {
             at: self.0,
             moves,
-            patience_units: u64::MAX,
+            timeout_units: u64::MAX,
         };
         let lookups = keyspace.effects().lookups();
         each_logged(commands.clone(), keyspace, |keyspace, logged| {

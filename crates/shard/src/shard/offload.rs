@@ -69,11 +69,11 @@ impl ApplyJob {
             careful.begin(one.place(), logged);
             commands = one;
         }
-        let (units_max, patience_units) = self.bounds;
+        let (units_max, timeout_units) = self.bounds;
         let runner = Runner {
             at: (self.entry.term, self.entry.index),
             moves: &shard.state.header.moves,
-            patience_units,
+            timeout_units,
         };
         let (mut applied, mut reply_bytes) = (Applied::default(), 0);
         let (spent, certain) = (keyspace.spent(), keyspace.meter().certain());

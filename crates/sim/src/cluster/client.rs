@@ -203,7 +203,7 @@ impl Connection {
     pub(crate) async fn exchange(
         self: &Rc<Self>,
         requests: &[Request],
-        patience: Duration,
+        timeout: Duration,
     ) -> Vec<Reply> {
         let mut bytes = Vec::new();
         for request in requests {
@@ -222,7 +222,7 @@ impl Connection {
         self.exchanges.set(number);
         self.send(&bytes);
         let connection = Rc::downgrade(self);
-        self.world.after(patience, move || {
+        self.world.after(timeout, move || {
             // A later exchange has a time of its own.
             if let Some(connection) = connection.upgrade()
                 && connection.exchanges.get() == number
@@ -361,9 +361,9 @@ impl Client {
 
     /// Sends requests in one pipeline, once. Says what became of each.
     pub async fn ask(&self, requests: &[Request]) -> Vec<Answer> {
-        let patience = ms(500 + self.below(self.cluster.options.deadline_ms + 2_000));
+        let timeout = ms(500 + self.below(self.cluster.options.deadline_ms + 2_000));
         let before = self.place();
-        let answers = self.ask_within(requests, patience).await;
+        let answers = self.ask_within(requests, timeout).await;
         // Who is redirected has no connection either. In the storm it goes anywhere all the same, so that
         // all kinds of nodes are asked; afterwards it must get through, and goes where it is sent.
         let is_sent = self.cluster.is_calm.get() && self.place() != before;
@@ -373,8 +373,8 @@ impl Client {
         answers
     }
 
-    /// Asks and hangs up if that takes longer than `patience`; the next request goes to the same node.
-    pub async fn ask_within(&self, requests: &[Request], patience: Duration) -> Vec<Answer> {
+    /// Asks and hangs up if that takes longer than `timeout`; the next request goes to the same node.
+    pub async fn ask_within(&self, requests: &[Request], timeout: Duration) -> Vec<Answer> {
         let Some(connection) = self.connection() else {
             return vec![Answer::Refused; requests.len()];
         };
@@ -389,7 +389,7 @@ impl Client {
             false => [&greeting, requests].concat().into(),
         };
         connection.pace.set(self.pace.get());
-        let mut replies = connection.exchange(&sent, patience).await;
+        let mut replies = connection.exchange(&sent, timeout).await;
         replies.drain(..replies.len().min(greeting.len()));
         if is_routed {
             self.judge_router(&replies);

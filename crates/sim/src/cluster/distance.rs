@@ -10,7 +10,7 @@ use kvorum_base::SlotSet;
 use kvorum_base::slot::slot_of;
 use kvorum_front::PortMode;
 use kvorum_node::Config;
-use kvorum_node::limits::{PARALLEL_UNITS_MIN, PATIENCE_UNITS, TURN_UNITS};
+use kvorum_node::limits::{PARALLEL_UNITS_MIN, TIMEOUT_UNITS, TURN_UNITS};
 
 use super::Cluster;
 use super::client::{Answer, Client, Request};
@@ -49,7 +49,7 @@ pub fn round_trips(seed: u64, round_trip: Duration, pipelines: &[&'static str]) 
     let (cluster, pipelines) = (Cluster::new(options, false), pipelines.to_vec());
     cluster.configure(Rc::new(|config| Config {
         turn_units: TURN_UNITS,
-        patience_units: PATIENCE_UNITS,
+        timeout_units: TIMEOUT_UNITS,
         round_trip_bytes: kvorum_node::limits::ROUND_TRIP_BYTES,
         parallel_units_min: Some(PARALLEL_UNITS_MIN),
         ..config

@@ -85,8 +85,8 @@ impl Reader {
         }
         sent.extend_from_slice(requests);
         let (connection, _) = self.connection.clone()?;
-        let patience = ms(100 + self.client.below(600));
-        let mut replies = connection.exchange(&sent, patience).await;
+        let timeout = ms(100 + self.client.below(600));
+        let mut replies = connection.exchange(&sent, timeout).await;
         let is_done = |reply: &Reply| !matches!(reply, Reply::Error(_));
         if replies.len() == sent.len() && replies.iter().all(is_done) {
             return replies.pop();

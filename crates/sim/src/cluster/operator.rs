@@ -45,11 +45,11 @@ impl Cluster {
         self: &Rc<Self>,
         machine: usize,
         request: Request,
-        patience: Duration,
+        timeout: Duration,
     ) -> Joining<Answer> {
         let answer = self.manage(machine, request);
         let (token, cluster) = (self.asked.made.get(), Rc::clone(self));
-        self.world.after(patience, move || {
+        self.world.after(timeout, move || {
             cluster.asked.waiting.borrow_mut().remove(&token);
         });
         answer

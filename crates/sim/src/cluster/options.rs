@@ -553,7 +553,7 @@ impl Options {
     }
 
     /// Each replica hands over at another point. That delays elections, which a drill has no time for.
-    fn patience_units(&self, node: usize) -> u64 {
+    fn timeout_units(&self, node: usize) -> u64 {
         if self.themes.contains(&Theme::Races) {
             // One race needs a short run, and the other a long one.
             return 200_000;
@@ -563,7 +563,7 @@ impl Options {
             || self.themes == [Theme::Readers] && self.seed.is_multiple_of(2)
         {
             true => [300, 6_000, 40_000][node % 3],
-            false => kvorum_node::limits::PATIENCE_UNITS,
+            false => kvorum_node::limits::TIMEOUT_UNITS,
         }
     }
 
@@ -622,7 +622,7 @@ impl Options {
             election_ticks_max: (1000 / self.tick_ms) as u32,
             deadline_ticks: self.deadline_ms / self.tick_ms,
             checkpoint_ticks: 1000 / self.tick_ms,
-            patience_units: self.patience_units(node),
+            timeout_units: self.timeout_units(node),
             round_trip_bytes: match self.has_remote_keys {
                 true => 4,
                 false => ROUND_TRIP_BYTES,

@@ -25,7 +25,7 @@ use crate::world::{Time, ms};
 pub const NODES: u64 = 24;
 
 /// How long a client waits for replies.
-const PATIENCE_MS: u64 = 3_000;
+const TIMEOUT_MS: u64 = 3_000;
 
 /// One message from a node to another.
 #[derive(Clone, Debug)]
@@ -227,13 +227,13 @@ impl Session {
             .iter()
             .map(|line| request(&Vec::from_iter(line.split(' '))));
         self.0
-            .exchange(&Vec::from_iter(requests), ms(PATIENCE_MS))
+            .exchange(&Vec::from_iter(requests), ms(TIMEOUT_MS))
             .await
     }
 
     /// Runs one command whose words may have spaces.
     pub async fn ask_words(&self, words: &[&str]) -> Reply {
-        let mut replies = self.0.exchange(&[request(words)], ms(PATIENCE_MS)).await;
+        let mut replies = self.0.exchange(&[request(words)], ms(TIMEOUT_MS)).await;
         replies.pop().expect("a reply")
     }
 

@@ -26,7 +26,7 @@ use crate::world::{Joining, ms};
 
 /// How long the clients' last requests, the nodes' agreement, and one write may each take when all
 /// is well.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often the map may change after the storm. Moving every slot of the widest plan takes a third of it.
 const CHANGES_MAX: u32 = 1000;
@@ -224,14 +224,14 @@ async fn write_succeeds(cluster: &Rc<Cluster>) -> bool {
 
 /// Waits until it is so; false if that takes too long, or if something else failed.
 pub(super) async fn wait(cluster: &Rc<Cluster>, what: &str, is_so: impl Fn() -> bool) -> bool {
-    let end = cluster.world.now() + PATIENCE;
+    let end = cluster.world.now() + TIMEOUT;
     while cluster.failure().is_none() {
         if is_so() {
             return true;
         }
         if cluster.world.now() >= end {
             cluster.trace_status();
-            cluster.fail("liveness", format!("waited {PATIENCE:?} for {what}"));
+            cluster.fail("liveness", format!("waited {TIMEOUT:?} for {what}"));
             return false;
         }
         cluster.world.sleep(ms(50)).await;

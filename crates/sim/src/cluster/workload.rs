@@ -30,7 +30,7 @@ use crate::world::{Joining, Time, ms};
 
 /// How long some keys may take to be read when all is well: each of them may be asked for in vain for a
 /// whole deadline or two, by a client that has gone to the wrong place.
-pub(super) const READ_PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long a shared key keeps its name, in seconds.
 const KEY_LIFE_SECONDS: u64 = 4;
@@ -313,15 +313,11 @@ impl Worker {
     }
 
     /// Runs calls in one pipeline, once; returns the refused ones. With a patience it hangs up after it.
-    pub(super) async fn run_calls(
-        &self,
-        calls: Vec<Call>,
-        patience: Option<Duration>,
-    ) -> Vec<Call> {
+    pub(super) async fn run_calls(&self, calls: Vec<Call>, timeout: Option<Duration>) -> Vec<Call> {
         let (begun, ids) = (self.client.cluster.world.now(), self.note_calls(&calls));
         let requests: Vec<Request> = calls.iter().map(|call| call.request.clone()).collect();
-        let answers = match patience {
-            Some(patience) => self.client.ask_within(&requests, patience).await,
+        let answers = match timeout {
+            Some(timeout) => self.client.ask_within(&requests, timeout).await,
             None => self.client.ask(&requests).await,
         };
         self.note_answers(calls, ids, answers, begun)
@@ -564,9 +560,9 @@ impl Worker {
         let until = cluster.world.now() + ms(2_000);
         while cluster.world.now() < until && !cluster.is_closing.get() {
             let key = self.key("k", 5);
-            let patience = ms(5 + self.client.below(80));
+            let timeout = ms(5 + self.client.below(80));
             let calls = vec![call(&["GET", &key], Input::Get)];
-            if !self.run_calls(calls, Some(patience)).await.is_empty() {
+            if !self.run_calls(calls, Some(timeout)).await.is_empty() {
                 // Nobody listens, or nobody leads here.
                 self.back_off().await;
             }
@@ -697,7 +693,7 @@ fn output_of(reply: &Reply, part: usize, parts: usize) -> Option<Output> {
 pub(super) fn may_go_on(cluster: &Cluster, end: Time) -> bool {
     if cluster.world.now() >= end && cluster.failure().is_none() {
         cluster.trace_status();
-        let text = format!("waited {READ_PATIENCE:?} for some keys to be read");
+        let text = format!("waited {READ_TIMEOUT:?} for some keys to be read");
         cluster.fail("liveness", text);
     }
     cluster.failure().is_none()
@@ -723,7 +719,7 @@ pub async fn read_everything(cluster: &Rc<Cluster>) {
                 }],
             })
             .collect();
-        let end = cluster.world.now() + READ_PATIENCE;
+        let end = cluster.world.now() + READ_TIMEOUT;
         while !calls.is_empty() && may_go_on(cluster, end) {
             calls = worker.run_calls(calls, None).await;
             worker.back_off_unless(calls.is_empty()).await;
@@ -734,7 +730,7 @@ pub async fn read_everything(cluster: &Rc<Cluster>) {
         let gets: Vec<Request> = keys.iter().map(|key| read_of(key)).collect();
         let mut left: Vec<(Request, Vec<u8>)> =
             gets.into_iter().zip(keys.iter().cloned()).collect();
-        let end = cluster.world.now() + READ_PATIENCE;
+        let end = cluster.world.now() + READ_TIMEOUT;
         while !left.is_empty() && may_go_on(cluster, end) {
             let requests: Vec<Request> = left.iter().map(|(request, _)| request.clone()).collect();
             let answers = worker.client.ask(&requests).await;

@@ -300,13 +300,13 @@ impl KvCluster {
         host.start();
         let world = self.world().clone();
         // Every request is answered by its deadline, or a little later.
-        let patience = ms(self.inner.cluster.options.deadline_ms) + Duration::from_secs(1);
+        let timeout = ms(self.inner.cluster.options.deadline_ms) + Duration::from_secs(1);
         let serve = move |request: Request, answering: crate::net::Answering<Request, Reply>| {
             let Some(connection) = host.connect(PortMode::Primary, None) else {
                 return;
             };
             drop(world.spawn(async move {
-                let reply = connection.exchange(&[request], patience).await.pop();
+                let reply = connection.exchange(&[request], timeout).await.pop();
                 connection.close();
                 if let Some(reply) = reply {
                     answering.answer(reply);

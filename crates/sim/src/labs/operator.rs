@@ -18,7 +18,7 @@ use crate::world::{ms, promise};
 
 /// How long one server is waited for. A server hands an order on once; if that is lost it waits for its
 /// deadline before it says so.
-const PATIENCE: Duration = ms(500);
+const TIMEOUT: Duration = ms(500);
 /// The longest pause before the next server is asked, in milliseconds.
 const PAUSE_MS_MAX: u64 = 20;
 
@@ -140,7 +140,7 @@ impl Operator {
                 promise.keep(answer);
             }
         });
-        self.kv.world().after(PATIENCE, move || {
+        self.kv.world().after(TIMEOUT, move || {
             given_up.take();
         });
         joining.await.flatten()

@@ -42,7 +42,7 @@ use crate::moment::nodes::Nodes;
 use crate::progress::notice;
 use crate::report::Report;
 use crate::store::{Cluster, each_page, number};
-use crate::target::{PATIENCE, Target, unfinished_patterns};
+use crate::target::{TIMEOUT, Target, unfinished_patterns};
 use crate::topology::{Connector, Topology};
 use crate::units::{amount, now_ms};
 
@@ -295,7 +295,7 @@ fn order_and_connect(
 ) -> Result<Target> {
     for database in ordered {
         let database = database.to_string();
-        nodes.ask_primary(&[b"KVORUM.RANGES", b"ORDER", database.as_bytes()], PATIENCE)?;
+        nodes.ask_primary(&[b"KVORUM.RANGES", b"ORDER", database.as_bytes()], TIMEOUT)?;
     }
     let mut target = runtime.block_on(Target::connect(&nodes.addresses, &connector.login))?;
     target.call(RESTORER);

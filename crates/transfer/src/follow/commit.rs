@@ -42,13 +42,13 @@ impl<'a> Committer<'a> {
             && changes.iter().all(Vec::is_empty)
             && positions == self.stored()
         {
-            return patiently(|| self.ledger.check(cluster));
+            return with_retries(|| self.ledger.check(cluster));
         }
         for command in std::mem::take(&mut batch.definitions) {
             let request = Request::new(b"", &Vec::from_iter(command.iter().map(Vec::as_slice)));
-            patiently(|| self.ledger.check(cluster))?;
+            with_retries(|| self.ledger.check(cluster))?;
             cluster.target.select(0);
-            match patiently(|| cluster.ask(request.clone())) {
+            match with_retries(|| cluster.ask(request.clone())) {
                 Err(error)
                     if error.is_reply("Unknown index") || error.is_reply("Unknown Index") => {}
                 Err(Error::Reply(why)) => {
@@ -62,7 +62,9 @@ impl<'a> Committer<'a> {
         }
         let failures = self.commit_parts(cluster, batch, &changes, positions)?;
         self.units_max = self.units_max.saturating_add(self.units_max / 8 + 1);
-        let time = texts(&patiently(|| cluster.ask(Request::new(b"", &[b"TIME"])))?);
+        let time = texts(&with_retries(|| {
+            cluster.ask(Request::new(b"", &[b"TIME"]))
+        })?);
         let part = |at: usize| {
             time.get(at)
                 .and_then(|part| parsed::<i64>(part))
@@ -109,7 +111,7 @@ impl<'a> Committer<'a> {
             if rest.is_empty() {
                 change_set(&mut part, b"SREM", fresh);
             }
-            match patiently(|| self.ledger.commit(cluster, &part, Some(&next))) {
+            match with_retries(|| self.ledger.commit(cluster, &part, Some(&next))) {
                 Ok(failed) => {
                     failures.extend(failed.into_iter().map(|(at, why)| (from.index_of(at), why)));
                     (from, left) = (to, rest);
@@ -146,7 +148,7 @@ fn change_set(transaction: &mut Transaction, command: &[u8], names: &[Vec<u8>]) 
 }
 
 /// Retries a request while the cluster is down or full. Failing would discard the spooled stream.
-fn patiently<T>(mut request: impl FnMut() -> Result<T>) -> Result<T> {
+fn with_retries<T>(mut request: impl FnMut() -> Result<T>) -> Result<T> {
     loop {
         match request() {
             Err(error) if error.is_transient() || error.is_reply("OOM") => {

@@ -100,7 +100,7 @@ impl Thread {
 
     async fn connect(&mut self) -> Result<(Link, Option<Snapshot>)> {
         let mut link = self.upstream.link().await?;
-        link.set_patience(SILENCE_MAX);
+        link.set_timeout(SILENCE_MAX);
         // Valkey sends the expiry times of fields only to a replica of version 9. Redis refuses the option.
         send(&mut link, "REPLCONF version 9.0.0").await?;
         line(&mut link).await?;

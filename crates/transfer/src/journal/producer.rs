@@ -179,10 +179,10 @@ impl Producer {
     }
 
     /// Waits for a new mark and its batch. The views stay while the caller holds the mark and renews them.
-    pub(crate) fn lend_mark(&self, patience: Duration) -> Option<(BatchId, Arc<Mark>)> {
+    pub(crate) fn lend_mark(&self, timeout: Duration) -> Option<(BatchId, Arc<Mark>)> {
         let (sender, marks) = channel();
         self.shared().borrower = Some(sender);
-        marks.recv_timeout(patience).ok()
+        marks.recv_timeout(timeout).ok()
     }
 
     pub(crate) fn note_base(&self, batch: BatchId) {

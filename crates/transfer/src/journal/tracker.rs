@@ -29,7 +29,7 @@ use crate::topology::{Connector, Shard};
 /// The pause after a failed attempt, in which clients write unhindered.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Once attempts to take a mark have failed for this long, they may pause writes for longer.
-const PATIENT_AFTER: Duration = Duration::from_secs(3);
+const LONGER_HOLD_AFTER: Duration = Duration::from_secs(3);
 /// Views count as lost when no node has had them for this long. A replica may only be lagging or loading.
 const LOST_AFTER: Duration = Duration::from_secs(3);
 
@@ -113,7 +113,7 @@ impl<'a> Tracker<'a> {
     /// one. Only [`Error::ViewLost`] is final. Both marks are kept until the next [`Self::accept`].
     pub(crate) fn next(&mut self) -> Result<(Mark, [Spool; 2])> {
         let since = *self.failing_since.get_or_insert_with(Instant::now);
-        let hold_ms = match since.elapsed() < PATIENT_AFTER {
+        let hold_ms = match since.elapsed() < LONGER_HOLD_AFTER {
             true => FIRST_HOLD_MS,
             false => (since.elapsed().as_secs() * FIRST_HOLD_MS).min(HOLD_MS_MAX),
         };

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use self::nodes::{Nodes, ShardReply};
 use crate::error::{Error, Result, failed};
 use crate::store::number;
-use crate::target::PATIENCE;
+use crate::target::TIMEOUT;
 use crate::topology::{Connector, Shard};
 
 pub(crate) const OLDER_NODE: &str = "a node runs an older version: upgrade all nodes first";
@@ -94,7 +94,7 @@ impl Moment {
         is_forced: bool,
         find: impl Fn(&mut Nodes<'_>) -> Result<Vec<Shard>>,
     ) -> Result<Self> {
-        let mut backoff = Backoff::new(PATIENCE);
+        let mut backoff = Backoff::new(TIMEOUT);
         loop {
             let shards = find(nodes)?;
             match Self::attempt(nodes, &shards, backoff.hold_ms, is_forced) {

@@ -14,7 +14,7 @@ use super::View;
 use super::keeper::Keeper;
 use crate::error::{Error, Result};
 use crate::streams::{Words, words};
-use crate::target::PATIENCE;
+use crate::target::TIMEOUT;
 use crate::topology::{Connector, Topology};
 
 /// How long a request about a view is retried. A view that is not renewed expires by itself.
@@ -72,7 +72,7 @@ impl<'a> Nodes<'a> {
 
     /// Shortens the reply timeout to a few seconds, for a caller that retries.
     pub(crate) fn shorten_timeout(&mut self) {
-        self.cluster.reply_patience = BRIEFLY;
+        self.cluster.reply_timeout = BRIEFLY;
     }
 
     /// Tries once to take a mark: see [`mark::try_once`].
@@ -105,15 +105,11 @@ impl<'a> Nodes<'a> {
 
     /// Follows redirects until a primary answers. Returns its address and reply. The request must be
     /// idempotent.
-    pub fn ask_primary(
-        &mut self,
-        words: &[&[u8]],
-        patience: Duration,
-    ) -> Result<(String, Vec<u8>)> {
+    pub fn ask_primary(&mut self, words: &[&[u8]], timeout: Duration) -> Result<(String, Vec<u8>)> {
         for first in &self.addresses {
             match self
                 .runtime
-                .block_on(self.cluster.ask_from(first, words, patience))?
+                .block_on(self.cluster.ask_from(first, words, timeout))?
             {
                 // Only a node with a replica of the view's shard knows where its primary is.
                 (_, reply) if reply.starts_with(b"-NOVIEW ") => {}
@@ -134,7 +130,7 @@ impl<'a> Nodes<'a> {
                 .copied()
                 .chain(ends.iter().map(Vec::as_slice))
                 .collect();
-            let (address, reply) = self.ask_primary(&words, PATIENCE)?;
+            let (address, reply) = self.ask_primary(&words, TIMEOUT)?;
             // The seam is ignored: marks have their own proof, and a restore counts and empties a cluster
             // that no client uses.
             let Covered { slots, result, .. } = Covered::read(&reply)
@@ -153,7 +149,7 @@ impl<'a> Nodes<'a> {
     /// Changes catalog rows by compare-and-swap; each is given as name, old value and new value. Returns the
     /// resulting catalog, so a call without rows only reads it.
     pub fn put_rows(&mut self, rows: &[[Vec<u8>; 3]]) -> Result<Catalog> {
-        self.put_rows_within(rows, PATIENCE)
+        self.put_rows_within(rows, TIMEOUT)
     }
 
     /// Updates one catalog row with a short timeout, retrying on conflicts. `change` computes the new value.
@@ -176,9 +172,9 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    fn put_rows_within(&mut self, rows: &[[Vec<u8>; 3]], patience: Duration) -> Result<Catalog> {
+    fn put_rows_within(&mut self, rows: &[[Vec<u8>; 3]], timeout: Duration) -> Result<Catalog> {
         let words = kvorum_kv::putting(rows);
-        let (_, reply) = self.ask_primary(&words.as_args().iter().collect::<Vec<_>>(), patience)?;
+        let (_, reply) = self.ask_primary(&words.as_args().iter().collect::<Vec<_>>(), timeout)?;
         let mut elements = Elements::new(&reply);
         elements.array().ok_or(Error::Protocol)?;
         elements.integer().ok_or(Error::Protocol)?;

@@ -11,7 +11,7 @@ use kvorum_resp::answer::Elements;
 use super::View;
 use super::nodes::Nodes;
 use crate::error::{Error, Result, failed};
-use crate::target::PATIENCE;
+use crate::target::TIMEOUT;
 
 /// The keys of a view, or those that differ from an earlier view of the same shard.
 pub(crate) struct Pages<'a, 'r> {
@@ -44,7 +44,7 @@ impl<'a, 'r> Pages<'a, 'r> {
             pager: Pager {
                 nodes: order,
                 grace: Duration::ZERO,
-                timeout: earlier.map_or(PATIENCE, |_| Duration::ZERO),
+                timeout: earlier.map_or(TIMEOUT, |_| Duration::ZERO),
             },
             runs: &view.slots,
             place: Vec::new(),

@@ -31,7 +31,7 @@ use crate::progress::{Progress, notice};
 use crate::report::name_in;
 use crate::store::parsed;
 use crate::streams::claim;
-use crate::target::PATIENCE;
+use crate::target::TIMEOUT;
 use crate::topology::Connector;
 use crate::units::amount;
 
@@ -148,7 +148,7 @@ fn next_mark(tracker: &mut Tracker<'_>) -> Result<(Mark, [Spool; 2])> {
                     "the cluster has lost the last mark, so the replica starts over".into(),
                 );
             }
-            Err(error) if !error.is_reply("NOPERM") && began.elapsed() < PATIENCE => {
+            Err(error) if !error.is_reply("NOPERM") && began.elapsed() < TIMEOUT => {
                 sleep(RETRY_PAUSE);
             }
             next => return next,

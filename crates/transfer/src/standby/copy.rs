@@ -15,7 +15,7 @@ use crate::journal::frames::{Frame, each_command, pack, unpack};
 use crate::ledger::Ledger;
 use crate::moment::nodes::Nodes;
 use crate::store::{Cluster, Store};
-use crate::target::{PATIENCE, Target};
+use crate::target::{TIMEOUT, Target};
 use crate::topology::{Connector, Topology};
 use crate::transaction::Transaction;
 
@@ -220,7 +220,7 @@ impl DataCopy<'_, '_> {
         for database in databases_in(databases & !self.cluster.target.ordered) {
             let number = database.to_string();
             self.nodes
-                .ask_primary(&[b"KVORUM.RANGES", b"ORDER", number.as_bytes()], PATIENCE)?;
+                .ask_primary(&[b"KVORUM.RANGES", b"ORDER", number.as_bytes()], TIMEOUT)?;
             self.cluster.target.ordered |= 1 << database;
         }
         Ok(())

@@ -30,7 +30,7 @@ use crate::topology::Connector;
 
 const POLL: Duration = Duration::from_millis(500);
 /// How much longer `follow` waits for a base while marks arrive.
-const BASE_PATIENCE_MS: u64 = 50_000;
+const BASE_TIMEOUT_MS: u64 = 50_000;
 
 /// The advice for a standby that lacks a base backup.
 pub(super) const FORCE_BASE: &str = "run 'kvorum ctl backup base' at the source";
@@ -83,7 +83,7 @@ pub(super) fn await_current(
                 time_of(moment_ms)
             ),
         };
-        let granted_ms = u64::from(has_advanced) * BASE_PATIENCE_MS;
+        let granted_ms = u64::from(has_advanced) * BASE_TIMEOUT_MS;
         let waited_ms = began.elapsed().as_millis() as u64;
         if is_late(waited_ms.saturating_sub(granted_ms), every_ms) {
             return Err(failed!("nothing was done: {why}"));

@@ -196,7 +196,7 @@ impl Speculations {
             self.shared.is_closed(),
             "a run could join a round that has begun"
         );
-        let (patience, may_grow) = (groups.prepare_speculations(), groups.may_grow());
+        let (timeout, may_grow) = (groups.prepare_speculations(), groups.may_grow());
         while self.has_work()
             && let Some(number) = self.due.pop_front()
         {
@@ -211,7 +211,7 @@ impl Speculations {
             } else if one.is_long {
                 self.freeze(cx, number, groups);
             } else {
-                let (live, pace) = (Live(groups, cx), Pace::Inline(patience));
+                let (live, pace) = (Live(groups, cx), Pace::Inline(timeout));
                 let run = (one.requests).run(&mut self.blank, &live, &one.fetched, pace);
                 self.units += run.units;
                 one.count_work(&run, groups);

@@ -45,7 +45,7 @@ const OTHER_CLIENTS: u32 = 100;
 /// The warm-up time before a measurement, in which the nodes accept thousands of connections.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// How long primaries may take to be spread over the nodes.
-const HOME_PATIENCE: Duration = Duration::from_secs(90);
+const HOME_TIMEOUT: Duration = Duration::from_secs(90);
 const LOOK: Duration = Duration::from_millis(100);
 /// The maximum number of attempts to fetch a node's counters. Under load it may be slow to answer.
 const ASKED_MAX: u32 = 10;
@@ -306,7 +306,7 @@ fn wait_for_home(http: &[&str], size: Size) {
         if counts.iter().sum::<usize>() == shards && counts.iter().all(|n| even.contains(n)) {
             return;
         }
-        if begin.elapsed() > HOME_PATIENCE {
+        if begin.elapsed() > HOME_TIMEOUT {
             eprintln!("  the primaries are not spread evenly over the nodes");
             return;
         }

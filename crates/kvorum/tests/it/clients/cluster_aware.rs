@@ -12,7 +12,7 @@ use redis::cluster::ClusterClient;
 
 use crate::clients::libraries::{converse, node_js, python, redis_cli, run};
 use crate::support::nodes::{Node, cluster_of};
-use crate::support::process::{PATIENCE, Running, TempDir, wait_for};
+use crate::support::process::{Running, TIMEOUT, TempDir, wait_for};
 use crate::support::resp::{Client, Reply};
 use crate::topology::moves::{layout, orders, wait_until_settled};
 
@@ -176,7 +176,7 @@ impl<A: FnMut(&str, Option<&str>) -> Result<Option<String>, String>> Writer<A> {
                 Ok(found) => return found,
                 Err(error) => {
                     assert!(
-                        is_patient && begin.elapsed() < PATIENCE,
+                        is_patient && begin.elapsed() < TIMEOUT,
                         "key {number}: {error}"
                     );
                     self.failures += 1;

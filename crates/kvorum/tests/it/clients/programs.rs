@@ -12,7 +12,7 @@ use crate::clients::libraries::{converse, node_js_with, python_alone};
 use crate::packages::python_with;
 use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of, primary, wait_for_newest_level};
-use crate::support::process::{PATIENCE, TempDir};
+use crate::support::process::{TIMEOUT, TempDir};
 use crate::support::retry::eventually;
 use crate::topology::moves::{layout, orders};
 
@@ -42,7 +42,7 @@ fn runs(scripts: &[&str], program: &Command) {
             let begin = Instant::now();
             converse(&mut run, |line| {
                 (line == "midway").then(|| {
-                    assert!(begin.elapsed() < PATIENCE, "{script} stays at {stage:?}");
+                    assert!(begin.elapsed() < TIMEOUT, "{script} stays at {stage:?}");
                     stage = stage.advance(&mut nodes);
                     if stage == Stage::Settled {
                         "enough"

@@ -1,7 +1,7 @@
 //! What becomes of keys, as it is told to whoever listens: the same words for the same requests.
 
 use super::servers::{Came, Link, Servers, Value, encoded};
-use crate::support::process::PATIENCE;
+use crate::support::process::TIMEOUT;
 
 /// The channel that says that a request is over.
 const END: &str = "end";
@@ -170,13 +170,13 @@ impl Side {
         self.asking.send(&encoded(&["PUBLISH", END, "."]));
         let mut events = Vec::new();
         loop {
-            let Came::Reply(told) = self.listening.next(PATIENCE) else {
+            let Came::Reply(told) = self.listening.next(TIMEOUT) else {
                 panic!("nothing more is told of {request:?}");
             };
             let told = Value::of(&told);
             let words: Vec<String> = told.elements().iter().map(Value::text).collect();
             if words[0] == "message" {
-                assert!(matches!(self.asking.next(PATIENCE), Came::Reply(_)));
+                assert!(matches!(self.asking.next(TIMEOUT), Came::Reply(_)));
                 return events;
             }
             let event = words[2].trim_start_matches("__keyevent@0__:");

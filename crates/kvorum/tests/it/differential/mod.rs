@@ -33,7 +33,7 @@ mod users;
 
 use std::collections::BTreeMap;
 
-use crate::support::process::{PATIENCE, TempDir};
+use crate::support::process::{TIMEOUT, TempDir};
 use run::Run;
 use servers::{Came, Entrance, Link, REDIS_72, Servers};
 pub(crate) use servers::{REDIS_8, VALKEY_9, start_redis, start_server};
@@ -177,7 +177,7 @@ fn compare_written_cases(entrance: Entrance) {
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let [redis, kvorum] = links.each_mut().map(|link| {
             link.send(format!("{line}\r\n").as_bytes());
-            match link.next(PATIENCE) {
+            match link.next(TIMEOUT) {
                 Came::Reply(reply) => reply.escape_ascii().to_string(),
                 other => panic!("{line}: {other:?}"),
             }

@@ -11,7 +11,7 @@ use super::newer;
 use super::permitted::Agree;
 use super::requests::{KEYS, Maker, Request, SUM_KEYS};
 use super::servers::{Came, Link, Servers, Value, encoded};
-use crate::support::process::{PATIENCE, wait_for};
+use crate::support::process::{TIMEOUT, wait_for};
 
 /// Differences of one kind are told once; more kinds than this are not told.
 const KINDS_MAX: usize = 60;
@@ -170,7 +170,7 @@ impl<'a> Run<'a> {
         }
         self.sent += requests.len() as u64;
         for (at, Request { args, agree }) in requests.iter().enumerate() {
-            let [redis, kvorum] = self.links.each_mut().map(|link| link.next(PATIENCE));
+            let [redis, kvorum] = self.links.each_mut().map(|link| link.next(TIMEOUT));
             let (Came::Reply(redis), Came::Reply(kvorum)) = (&redis, &kvorum) else {
                 let came = [&redis, &kvorum].map(|came| format!("{came:?}").into_bytes());
                 return self.differs(&args[0], &encoded(args), &came[0], &came[1]);
@@ -209,7 +209,7 @@ impl<'a> Run<'a> {
         }
         bytes.extend(encoded(&["CLIENT", "REPLY", "ON"]));
         self.connect_anew();
-        self.send_and_compare(b"(replies off)", &bytes, PATIENCE);
+        self.send_and_compare(b"(replies off)", &bytes, TIMEOUT);
     }
 
     /// Transactions of every kind, one after the other on one connection.
@@ -228,7 +228,7 @@ impl<'a> Run<'a> {
         // What is still being queued would take in the mark.
         bytes.extend(encoded(&["RESET"]));
         self.connect_anew();
-        self.send_and_compare(b"(transactions)", &bytes, PATIENCE);
+        self.send_and_compare(b"(transactions)", &bytes, TIMEOUT);
     }
 
     /// Bytes of any kind on connections of their own.
@@ -241,16 +241,16 @@ impl<'a> Run<'a> {
     }
 
     /// Sends bytes, and a mark behind them; what comes up to the mark, the end or a silence must be the
-    /// same. Where the connection is used on, a short `patience` would leave late replies to later requests.
-    fn send_and_compare(&mut self, name: &[u8], bytes: &[u8], mut patience: Duration) {
+    /// same. Where the connection is used on, a short `timeout` would leave late replies to later requests.
+    fn send_and_compare(&mut self, name: &[u8], bytes: &[u8], mut timeout: Duration) {
         const MARK: &[u8] = b"$8\r\nthe-mark\r\n";
         let marked = [bytes, &encoded(&["ECHO", "the-mark"])].concat();
         for link in &mut self.links {
             link.send(&marked);
         }
         let mut came = [Vec::new(), Vec::new()];
-        let read = |link: &mut Link, came: &mut Vec<Came>, patience| loop {
-            let next = link.next(patience);
+        let read = |link: &mut Link, came: &mut Vec<Came>, timeout| loop {
+            let next = link.next(timeout);
             let is_last = !matches!(&next, Came::Reply(reply) if reply != MARK);
             came.push(next);
             if is_last {
@@ -258,10 +258,10 @@ impl<'a> Run<'a> {
             }
         };
         for (link, came) in self.links.iter_mut().zip(&mut came) {
-            read(link, came, patience);
+            read(link, came, timeout);
             // Where Redis says nothing more, kvorum must not either; where it does, kvorum may be slow.
             if came.last() != Some(&Came::Nothing) {
-                patience = PATIENCE;
+                timeout = TIMEOUT;
             }
         }
         if came[0] != came[1] && came[0].last() == Some(&Came::Nothing) {

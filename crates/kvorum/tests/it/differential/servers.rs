@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::process::{PATIENCE, Running, TempDir, free_port, kvorum, succeeds, wait_for};
+use crate::support::process::{Running, TIMEOUT, TempDir, free_port, kvorum, succeeds, wait_for};
 
 /// Where kvorum is asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -216,14 +216,14 @@ impl Link {
     /// Sends one request and waits for its reply.
     pub(super) fn ask<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Vec<u8> {
         self.send(&encoded(args));
-        match self.next(PATIENCE) {
+        match self.next(TIMEOUT) {
             Came::Reply(reply) => reply,
             other => panic!("no reply: {other:?}"),
         }
     }
 
-    pub(super) fn next(&mut self, patience: Duration) -> Came {
-        let deadline = Instant::now() + patience;
+    pub(super) fn next(&mut self, timeout: Duration) -> Came {
+        let deadline = Instant::now() + timeout;
         loop {
             if let Some(len) = reply_len(&self.input[self.at..]) {
                 let reply = self.input[self.at..self.at + len].to_vec();

@@ -28,7 +28,7 @@ fn a_primary_that_was_stopped_reads_nothing_stale() {
     // Half of the clients give a stopped node up, the others wait for what it has to say.
     let hasty = Manner {
         clients: 8,
-        patience: Duration::from_millis(500),
+        timeout: Duration::from_millis(500),
         ..Manner::default()
     };
     let patient = Manner {

@@ -15,7 +15,7 @@ use yaml_rust2::{Yaml, YamlLoader};
 use super::network::{Network, Sandbox};
 use crate::clients::libraries::run;
 use crate::support::nodes::signal;
-use crate::support::process::{PATIENCE, Running, wait_for};
+use crate::support::process::{Running, TIMEOUT, wait_for};
 
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
 const NAMESPACE: &str = "shop";
@@ -65,7 +65,7 @@ impl Pod {
 pub(crate) fn probe(http: &str, path: &str) -> bool {
     let mut answer = String::new();
     let asked = TcpStream::connect(http).and_then(|mut stream| {
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         write!(stream, "GET {path} HTTP/1.0\r\n\r\n")?;
         stream.read_to_string(&mut answer)
     });

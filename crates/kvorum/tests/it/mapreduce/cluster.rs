@@ -11,7 +11,7 @@ use kvorum_server::control::client::get;
 use serde_json::Value;
 
 use crate::support::nodes::{Node, cluster, cluster_with, primary, signal};
-use crate::support::process::{PATIENCE, Running, TempDir, kvorum, refused, succeeds, wait_for};
+use crate::support::process::{Running, TIMEOUT, TempDir, kvorum, refused, succeeds, wait_for};
 
 /// A cluster of nodes, with jobs and workers around it.
 struct Farm {
@@ -256,7 +256,7 @@ fn workers_and_coordinators_killed_at_any_moment() {
         let mut job = farm.job(&output, &WC, "0.5");
         let began = Instant::now();
         loop {
-            assert!(began.elapsed() < PATIENCE, "a job does not end");
+            assert!(began.elapsed() < TIMEOUT, "a job does not end");
             let over = farm
                 .jobs()
                 .get(round)

@@ -12,7 +12,7 @@ use kvorum_server::control::membership::remembered::recall;
 use kvorum_server::control::overview::Overview;
 
 use crate::support::nodes::{Node, cluster};
-use crate::support::process::{PATIENCE, TempDir, free_port, kvorum, refused, wait_for};
+use crate::support::process::{TIMEOUT, TempDir, free_port, kvorum, refused, wait_for};
 use crate::topology::moves::orders;
 
 pub(crate) const ALL_WELL: &str = "everything is where it should be";
@@ -31,7 +31,7 @@ pub(crate) fn wait_for_ctl(cluster: &str, words: &[&str], texts: &[&str]) -> Str
         if texts.iter().all(|text| said.contains(text)) {
             return said;
         }
-        assert!(begin.elapsed() < PATIENCE, "no {texts:?} in {output:?}");
+        assert!(begin.elapsed() < TIMEOUT, "no {texts:?} in {output:?}");
         sleep(Duration::from_millis(200));
     }
 }

@@ -12,7 +12,7 @@ use crate::operations::node_states::wait_for_status;
 use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster_with};
-use crate::support::process::{BUILT, PATIENCE, TempDir, free_port, program, refused, wait_for};
+use crate::support::process::{BUILT, TIMEOUT, TempDir, free_port, program, refused, wait_for};
 use crate::support::resp::{ask, bulk, ok};
 use crate::support::retry::eventually;
 use crate::topology::moves::{ctl, orders, wait_until_settled};
@@ -85,7 +85,7 @@ fn undo_held_upgrade(release: &str, level: u32) {
     let mut nodes = start(&dir, release);
     let router = Router::start_program(&old, &dir, &nodes, &[]);
     let manner = Manner {
-        patience: PATIENCE,
+        timeout: TIMEOUT,
         ..Manner::default()
     };
     let load = Load::start(&[router.port], &[manner]);

@@ -10,7 +10,7 @@ use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, wait_for_newest_level};
 use crate::support::process::{
-    BUILT, PATIENCE, TempDir, free_port, program, refused, succeeds, wait_for,
+    BUILT, TIMEOUT, TempDir, free_port, program, refused, succeeds, wait_for,
 };
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
 use crate::support::retry::eventually;
@@ -113,7 +113,7 @@ pub(crate) fn assert_equal_replicas(nodes: &[Node]) {
 
 /// A client at each port waits in each shard and listens; a client at the next port serves it.
 fn wait_and_listen(ports: &[u16]) {
-    let connect = |port: &u16| Client::connect_patient(*port, PATIENCE).expect("connected");
+    let connect = |port: &u16| Client::connect_with_timeout(*port, TIMEOUT).expect("connected");
     for (here, there) in ports.iter().zip(ports.iter().cycle().skip(1)) {
         let [mut waiter, mut neighbour, mut other] = [here, here, there].map(connect);
         // The first level refuses keys of several shards.
@@ -154,7 +154,7 @@ fn wait_and_listen(ports: &[u16]) {
 /// PUBLISH at each port comes to count one subscriber at every port.
 fn count_subscribers(ports: &[u16]) {
     let subscribe = |port: &u16| {
-        let mut client = Client::connect_patient(*port, PATIENCE).expect("connected");
+        let mut client = Client::connect_with_timeout(*port, TIMEOUT).expect("connected");
         client.ask(&["SUBSCRIBE", "counted"]).expect("a reply");
         client
     };
@@ -183,7 +183,7 @@ fn transfer_in_crowds(ports: &[u16]) {
         _ => panic!("{reply:?}"),
     };
     let work = |port: u16| {
-        let mut client = Client::connect_patient(port, PATIENCE).expect("connected");
+        let mut client = Client::connect_with_timeout(port, TIMEOUT).expect("connected");
         for _ in 0..ROUNDS {
             let reply = client.ask(&["EVAL", TRANSFER, "2", keys[0], keys[1]]);
             assert!(matches!(reply, Ok(Reply::Integer(_))), "{port}: {reply:?}");
@@ -212,7 +212,7 @@ fn under_load(
 ) {
     prober.remove_other_keys();
     let manner = Manner {
-        patience: PATIENCE,
+        timeout: TIMEOUT,
         ..Manner::default()
     };
     let load = Load::start(ports, &[manner]);
@@ -253,7 +253,7 @@ fn start(dir: &TempDir, released: &Path) -> ([Node; 3], [Router; 3], Prober) {
         Router::start_without_secret(dir, &nodes),
     ];
     let prober = Prober {
-        client: Client::connect_patient(routers[1].port, PATIENCE).expect("connected"),
+        client: Client::connect_with_timeout(routers[1].port, TIMEOUT).expect("connected"),
         keys: Vec::new(),
     };
     (nodes, routers, prober)

@@ -125,7 +125,8 @@ fn wait_counts_the_disks_that_have_the_writes() {
         assert_eq!(say(&mut client, "MSET a 2 b 2 c 2"), ok());
         assert_eq!(say(&mut client, "WAIT 1 0"), Integer(1));
     }
-    let mut patient = Client::connect_patient(ports[0], crate::support::process::PATIENCE).unwrap();
+    let mut patient =
+        Client::connect_with_timeout(ports[0], crate::support::process::TIMEOUT).unwrap();
     patient.send(&["WAIT", "2", "0"]).unwrap();
     nodes[2].restart();
     assert_eq!(patient.reply().unwrap(), Integer(2));

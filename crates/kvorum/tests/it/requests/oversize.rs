@@ -2,7 +2,7 @@
 
 use crate::requests::routers::Router;
 use crate::support::nodes::cluster;
-use crate::support::process::{PATIENCE, TempDir, wait_for};
+use crate::support::process::{TIMEOUT, TempDir, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok};
 
 const SETTING: &str = "proto-max-bulk-len";
@@ -12,7 +12,7 @@ fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let router = Router::start(&dir, &nodes, &[]);
-    let mut operator = Client::connect_patient(router.port, PATIENCE).expect("connected");
+    let mut operator = Client::connect_with_timeout(router.port, TIMEOUT).expect("connected");
     let mut configure = |words: &[&str]| {
         operator
             .ask(&[&["CONFIG"], words].concat())
@@ -25,7 +25,7 @@ fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
     );
     let value = "v".repeat((2 << 20) + 1);
     for port in [nodes[0].port, nodes[0].redis_port(), router.port] {
-        let mut client = Client::connect_patient(port, PATIENCE).expect("connected");
+        let mut client = Client::connect_with_timeout(port, TIMEOUT).expect("connected");
         let mut ask = |words: &[&str]| client.ask(words).expect("a reply");
         wait_for("the setting", || {
             (ask(&["CONFIG", "GET", SETTING]) == configure(&["GET", SETTING])).then_some(())
@@ -47,7 +47,8 @@ fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
 fn a_transaction_with_a_message_over_its_own_limit_is_refused() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
-    let mut client = Client::connect_patient(nodes[0].redis_port(), PATIENCE).expect("connected");
+    let mut client =
+        Client::connect_with_timeout(nodes[0].redis_port(), TIMEOUT).expect("connected");
     let mut ask = |words: &[&str]| client.ask(words).expect("a reply");
     assert_eq!(ask(&["CONFIG", "SET", SETTING, "64mb"]), ok());
     ask(&["MULTI"]);

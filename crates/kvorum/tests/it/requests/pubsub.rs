@@ -2,14 +2,14 @@
 
 use crate::requests::one_view::{cluster, say};
 use crate::requests::scripting::at_routers_and_at_nodes;
-use crate::support::process::{PATIENCE, TempDir};
+use crate::support::process::{TIMEOUT, TempDir};
 use crate::support::resp::{Client, Reply, bulk};
 
 #[test]
 fn a_message_right_behind_a_confirmed_subscription_arrives() {
     let dir = TempDir::new();
     let (nodes, _routers, ports) = cluster(&dir);
-    let connect = |port: u16| Client::connect_patient(port, PATIENCE).expect("connected");
+    let connect = |port: u16| Client::connect_with_timeout(port, TIMEOUT).expect("connected");
     let race = |at: u16, publisher: &mut Client, channel: &str| {
         let mut subscriber = connect(at);
         say(&mut subscriber, &format!("SUBSCRIBE {channel}"));

@@ -15,7 +15,7 @@ use crate::topology::cluster::Up;
 use crate::transactions::{connect, say};
 
 /// Ranges are joined after half a minute of quiet, and those of two shards must come together first.
-const JOIN_PATIENCE: Duration = Duration::from_secs(180);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 
 struct Cluster {
     up: Up,
@@ -157,7 +157,7 @@ fn grow_and_shrink(cluster: &Cluster) {
     }
     let began = Instant::now();
     while cluster.ranges().len() > 6 {
-        assert!(began.elapsed() < JOIN_PATIENCE, "{:#?}", cluster.ranges());
+        assert!(began.elapsed() < JOIN_TIMEOUT, "{:#?}", cluster.ranges());
         thread::sleep(Duration::from_millis(200));
     }
 }

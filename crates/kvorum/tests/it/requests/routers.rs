@@ -13,7 +13,7 @@ use crate::resources::connections::everything_is_answered_after_the_end;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster, cluster_with, primary, signal, wait_for_one_state};
 use crate::support::process::{
-    BUILT, PATIENCE, Running, TempDir, free_port, kvorum, program, refused, wait_for,
+    BUILT, Running, TIMEOUT, TempDir, free_port, kvorum, program, refused, wait_for,
 };
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::retry::eventually;
@@ -199,7 +199,7 @@ fn a_router_that_is_asked_to_stop_waits_for_what_it_took() {
     let mut nodes = cluster(&dir, 3);
     // The requests must outlast the restart of a node, however long that takes.
     let mut router = Router::start(&dir, &nodes, &["--deadline-ms=180000"]);
-    let mut client = Client::connect_patient(router.port, PATIENCE).expect("connected");
+    let mut client = Client::connect_with_timeout(router.port, TIMEOUT).expect("connected");
     let mut idle = Client::connect(router.port).expect("connected");
     assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
     assert_eq!(idle.ask(&["GET", "a"]).expect("a reply"), bulk("1"));

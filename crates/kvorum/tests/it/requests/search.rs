@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::routers::Router;
 use crate::import::connect;
 use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
-use crate::support::process::{PATIENCE, TempDir, resident_bytes, wait_for};
+use crate::support::process::{TIMEOUT, TempDir, resident_bytes, wait_for};
 use crate::support::resp::{Client, Reply};
 
 /// The first index in the HTTP API, once nothing is left to build.
@@ -220,7 +220,7 @@ fn dropping_deletes_only_documents_and_stops_when_its_client_leaves() {
     let (port, mut pipe) = (nodes[0].redis_port(), redis::pipe());
     (0..21_000).for_each(|n| _ = pipe.hset(n, "n", n));
     pipe.exec(&mut connect(port)).unwrap();
-    let clients = &mut [Client::connect_patient(port, PATIENCE).unwrap()];
+    let clients = &mut [Client::connect_with_timeout(port, TIMEOUT).unwrap()];
     converse(
         clients,
         "FT.CREATE most FILTER @n>=10 SCHEMA n NUMERIC -> OK

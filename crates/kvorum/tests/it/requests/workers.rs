@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::operations::metrics::{figure, page};
 use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
-use crate::support::process::{PATIENCE, TempDir, wait_for};
+use crate::support::process::{TIMEOUT, TempDir, wait_for};
 use crate::support::resp::{Client, Reply};
 use crate::topology::moves::orders;
 use crate::transactions::{connect, flat, say};
@@ -156,7 +156,7 @@ fn three_hundred_workers_get_each_job_once() {
             assert!(len.parse::<u64>().is_ok(), "{len}");
         }
         for _ in 0..pushes * size {
-            let reply = results.recv_timeout(PATIENCE).expect("a job");
+            let reply = results.recv_timeout(TIMEOUT).expect("a job");
             assert!(
                 matches!(reply, Reply::List(_)) && seen.insert(flat(&reply)),
                 "{reply:?}"

@@ -8,7 +8,7 @@ use super::full::three_nodes;
 use crate::import::connect;
 use crate::operations::node_states::{ALL_WELL, wait_for_status};
 use crate::support::nodes::Node;
-use crate::support::process::{PATIENCE, TempDir, wait_for};
+use crate::support::process::{TIMEOUT, TempDir, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok};
 
 /// For `maxmemory 256mb`: 1.8 times that, and 64 MiB for each of four replicas and for the process.
@@ -17,7 +17,7 @@ const DOCUMENTED_MIB: u64 = 780;
 const UNREAD: &str = "replies that clients have not read";
 
 fn client_of(node: &Node) -> Client {
-    Client::connect_patient(node.redis_port(), PATIENCE).unwrap()
+    Client::connect_with_timeout(node.redis_port(), TIMEOUT).unwrap()
 }
 
 fn say(client: &mut Client, line: &str) -> Reply {

@@ -1,17 +1,17 @@
 //! Subscribers that do not read, at processes whose memory the kernel limits.
 
 use super::sweep::Limited;
-use crate::support::process::{PATIENCE, wait_for};
+use crate::support::process::{TIMEOUT, wait_for};
 use crate::support::resp::{Client, Reply, bulk, request};
 
 fn subscribe(port: u16) -> Client {
-    let mut client = Client::connect_patient(port, PATIENCE).unwrap();
+    let mut client = Client::connect_with_timeout(port, TIMEOUT).unwrap();
     client.ask(&["SUBSCRIBE", "news"]).unwrap();
     client
 }
 
 fn publish(port: u16, texts: &[String]) {
-    let mut client = Client::connect_patient(port, PATIENCE).unwrap();
+    let mut client = Client::connect_with_timeout(port, TIMEOUT).unwrap();
     for chunk in texts.chunks(100) {
         let requests = chunk
             .iter()
@@ -61,7 +61,7 @@ fn subscribers_are_closed_when_their_unread_messages_fill_the_memory() {
 fn long_messages_count_although_they_are_not_copied() {
     let mut cluster = Limited::start(256, 256);
     let port = cluster.nodes[0].redis_port();
-    let mut client = Client::connect_patient(port, PATIENCE).unwrap();
+    let mut client = Client::connect_with_timeout(port, TIMEOUT).unwrap();
     let (mut subscribers, text) = (Vec::new(), "t".repeat(500_000));
     for channel in (0..14).map(|number| number.to_string()) {
         let mut subscriber = Client::connect(port).unwrap();
@@ -83,7 +83,7 @@ fn one_client_has_200000_subscriptions_and_no_more_than_its_share_of_memory() {
     let port = cluster.nodes[0].redis_port();
     let mut publisher = Client::connect(cluster.nodes[1].redis_port()).unwrap();
     for port in [port, cluster.router.port] {
-        let mut client = Client::connect_patient(port, PATIENCE).unwrap();
+        let mut client = Client::connect_with_timeout(port, TIMEOUT).unwrap();
         let mut subscribed = 0;
         let refusal = 'subscribing: loop {
             let numbers = subscribed..subscribed + 10_000;

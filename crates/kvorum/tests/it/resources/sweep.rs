@@ -16,7 +16,7 @@ use super::full::three_nodes;
 use crate::operations::node_states::{ALL_WELL, wait_for_status};
 use crate::requests::routers::Router;
 use crate::support::nodes::Node;
-use crate::support::process::{PATIENCE, TempDir, wait_for};
+use crate::support::process::{TIMEOUT, TempDir, wait_for};
 use crate::support::resp::request;
 
 const TEXT_BYTES: usize = 100_000;
@@ -139,7 +139,7 @@ struct Drain(BufReader<TcpStream>);
 impl Drain {
     fn connect(port: u16) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         Self(BufReader::with_capacity(1 << 20, stream))
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of, signal};
 use crate::support::process::{
-    BUILT, PATIENCE, TempDir, free_port, kvorum, refused, succeeds, wait_for,
+    BUILT, TIMEOUT, TempDir, free_port, kvorum, refused, succeeds, wait_for,
 };
 use crate::support::resp::{Client, Reply};
 use crate::topology::moves::ctl;
@@ -26,7 +26,7 @@ pub(crate) fn say(client: &mut Client, request: &str) -> String {
 /// Waits until a port lets a user in.
 pub(crate) fn logged_in(port: u16, login: &str) -> Client {
     wait_for(login, || {
-        let mut client = Client::connect_patient(port, PATIENCE).ok()?;
+        let mut client = Client::connect_with_timeout(port, TIMEOUT).ok()?;
         (say(&mut client, &format!("AUTH {login}")) == "OK").then_some(client)
     })
 }
@@ -361,7 +361,7 @@ fn a_cluster_takes_its_first_users_from_the_file_once() {
     }
     for node in &nodes {
         let client = &mut wait_for("the port", || {
-            Client::connect_patient(node.redis_port(), PATIENCE).ok()
+            Client::connect_with_timeout(node.redis_port(), TIMEOUT).ok()
         });
         until(client, "CONFIG SET timeout 0", "OK");
         assert!(say(client, "AUTH app run").starts_with("WRONGPASS"));

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::process::{PATIENCE, Running, TempDir};
+use crate::support::process::{Running, TIMEOUT, TempDir};
 
 /// Names that Chromium goes by.
 const PROGRAMS: &[&str] = &["chromium", "chromium-browser", "google-chrome"];
@@ -115,7 +115,7 @@ impl Browser {
         }
         write!(self.requests, "{request}\0").expect("the browser listens");
         loop {
-            let message = self.messages.recv_timeout(PATIENCE).expect(method);
+            let message = self.messages.recv_timeout(TIMEOUT).expect(method);
             if message["id"] == self.next {
                 assert!(message["error"].is_null(), "{method}: {}", message["error"]);
                 return message["result"].clone();
@@ -165,7 +165,7 @@ impl Browser {
         let expression = format!("document.body?.innerText.includes({})", json!(text));
         let begin = Instant::now();
         while self.evaluate(&expression) != true {
-            if begin.elapsed() > PATIENCE {
+            if begin.elapsed() > TIMEOUT {
                 let page = self.evaluate("document.body.innerText");
                 panic!("waited in vain for {text:?}; the page says {page}");
             }

@@ -18,7 +18,7 @@ use kvorum_history::linearizable::BUDGET;
 use kvorum_history::strings::{Input, KeyInput, Output, Strings, check_keys};
 use kvorum_history::{Operation, Outcome, Time};
 
-use crate::support::process::{PATIENCE, wait_for};
+use crate::support::process::{TIMEOUT, wait_for};
 use crate::support::resp::{Client, Reply, ask, moved_to};
 
 /// Keys that hold text, and as many that hold a number. Few, so that clients meet.
@@ -35,7 +35,7 @@ pub(crate) struct Manner {
     /// Between two operations of a client.
     pub(crate) pause: Duration,
     /// How long a client waits for a reply before it goes elsewhere.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl Default for Manner {
@@ -43,7 +43,7 @@ impl Default for Manner {
         Self {
             clients: 16,
             pause: Duration::from_millis(4),
-            patience: PATIENCE,
+            timeout: TIMEOUT,
         }
     }
 }
@@ -295,7 +295,7 @@ impl Worker {
     fn connect(&mut self) -> bool {
         if self.client.is_none() {
             let port = self.port.unwrap_or(self.ports[self.at % self.ports.len()]);
-            match Client::connect_patient(port, self.manner.patience) {
+            match Client::connect_with_timeout(port, self.manner.timeout) {
                 Ok(client) => self.client = Some(client),
                 Err(_) => self.go_elsewhere(),
             }

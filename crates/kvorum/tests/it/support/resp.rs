@@ -42,7 +42,7 @@ pub(crate) fn bulk(text: &str) -> Reply {
 }
 
 /// How long a reply may take, if not said otherwise.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One connection.
 pub(crate) struct Client {
@@ -51,20 +51,20 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn connect(port: u16) -> io::Result<Self> {
-        Self::connect_patient(port, PATIENCE)
+        Self::connect_with_timeout(port, TIMEOUT)
     }
 
     /// Connects, with a limit to how long each reply may take.
-    pub(crate) fn connect_patient(port: u16, patience: Duration) -> io::Result<Self> {
-        Self::connect_with(Tls::plain(), port, patience)
+    pub(crate) fn connect_with_timeout(port: u16, timeout: Duration) -> io::Result<Self> {
+        Self::connect_with(Tls::plain(), port, timeout)
     }
 
     /// The same, with this encryption.
-    pub(crate) fn connect_with(tls: &Tls, port: u16, patience: Duration) -> io::Result<Self> {
+    pub(crate) fn connect_with(tls: &Tls, port: u16, timeout: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(patience))?;
-        stream.set_write_timeout(Some(patience))?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
         Ok(Self {
             stream: BufReader::new(tls.dial_blocking(stream, &format!("127.0.0.1:{port}"))?),
         })

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::time::Duration;
 
-use super::process::{PATIENCE, wait_for};
+use super::process::{TIMEOUT, wait_for};
 use super::resp::{Client, Reply, is_refusal, moved_to};
 
 /// Commands with the same effect and the same reply if they happen twice.
@@ -17,7 +17,7 @@ const IDEMPOTENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// the test, and so does an unknown outcome.
 pub(crate) fn eventually(port: u16, words: &[&str]) -> Reply {
     wait_for(words[0], || {
-        attempt(port, words, PATIENCE).unwrap_or_else(|why| panic!("{}: {why}", words[0]))
+        attempt(port, words, TIMEOUT).unwrap_or_else(|why| panic!("{}: {why}", words[0]))
     })
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn eventually_idempotent(port: u16, words: &[&str]) -> Reply {
 /// outcome is unknown.
 fn attempt(mut port: u16, words: &[&str], timeout: Duration) -> Result<Option<Reply>, String> {
     for _ in 0..2 {
-        let Ok(mut client) = Client::connect_patient(port, timeout) else {
+        let Ok(mut client) = Client::connect_with_timeout(port, timeout) else {
             break;
         };
         match client.ask(words).map_err(|error| error.to_string())? {

@@ -15,7 +15,7 @@ const KEYS: [&str; 3] = ["a", "b", "c"];
 fn pass_around(nodes: &[Node], clients: &[&Tls], value: &str) {
     let ask = |at: usize, words: &[&str]| {
         wait_for("an answer", || {
-            let client = Client::connect_with(clients[at], nodes[at].redis_port(), PATIENCE);
+            let client = Client::connect_with(clients[at], nodes[at].redis_port(), TIMEOUT);
             // A node has just restarted, and both requests are idempotent.
             match client.ok()?.ask(words).ok()? {
                 Reply::Error(text) if is_refusal(&text) || text.starts_with("UNKNOWN ") => None,
@@ -84,7 +84,7 @@ impl Load {
             let (tls, stop, done) = (tls.clone(), stop.clone(), Arc::new(AtomicU64::new(0)));
             let seen = done.clone();
             let work = move || {
-                let connect = || Client::connect_with(&tls, port, PATIENCE).expect("connected");
+                let connect = || Client::connect_with(&tls, port, TIMEOUT).expect("connected");
                 let (mut client, key) = (connect(), format!("{port}:{keeps}"));
                 while !stop.load(Ordering::Relaxed) {
                     let count = done.fetch_add(1, Ordering::Relaxed) as i64 + 1;

@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::clients::libraries::{converse, node_js, python, run};
 use crate::requests::routers::Router;
 use crate::support::nodes::cluster_with;
-use crate::support::process::{BUILT, PATIENCE, TempDir, free_port, refused, succeeds, wait_for};
+use crate::support::process::{BUILT, TIMEOUT, TempDir, free_port, refused, succeeds, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::topology::cluster::Up;
 
@@ -112,7 +112,7 @@ fn assert_says(text: &str, words: &[&str]) {
 /// The whole answer, with its head.
 fn fetch(tls: &Tls, port: u16, path: &str) -> std::io::Result<String> {
     let socket = TcpStream::connect(("127.0.0.1", port))?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     let mut stream = tls.dial_blocking(socket, &format!("127.0.0.1:{port}"))?;
     let request = format!("GET {path} HTTP/1.1\r\nhost: db:1\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
@@ -133,7 +133,7 @@ fn figure(tls: &Tls, port: u16, name: &str) -> u64 {
 }
 
 fn ask(tls: &Tls, port: u16, words: &[&str]) -> Reply {
-    let mut client = Client::connect_with(tls, port, PATIENCE).expect("connected");
+    let mut client = Client::connect_with(tls, port, TIMEOUT).expect("connected");
     client.ask(words).expect("a reply")
 }
 
@@ -223,13 +223,13 @@ fn only_a_trusted_certificate_for_a_user_logs_in() {
             files.client(None),
             Tls::default(),
         ] {
-            let mut client = Client::connect_with(&tls, port, PATIENCE).expect("connected");
+            let mut client = Client::connect_with(&tls, port, TIMEOUT).expect("connected");
             let mut ask = |words: &[&str]| client.ask(words).expect("a reply");
             assert_says(&format!("{:?}", ask(&["GET", "a"])), &["NOAUTH"]);
             assert_eq!(ask(&["AUTH", "7f3a9c"]), ok());
             assert_eq!(ask(&["GET", "a"]), bulk("1"));
         }
-        let forged = Client::connect_with(&files.client(Some("forged")), port, PATIENCE);
+        let forged = Client::connect_with(&files.client(Some("forged")), port, TIMEOUT);
         let refusal = forged
             .expect("it learns later")
             .reply()
@@ -254,7 +254,7 @@ fn only_a_trusted_certificate_for_a_user_logs_in() {
     let (tls, mut held) = (files.client(Some("default")), Vec::new());
     let refusal = loop {
         assert!(held.len() <= 8, "more than --max-clients");
-        let mut client = Client::connect_with(&tls, router.port, PATIENCE).expect("connected");
+        let mut client = Client::connect_with(&tls, router.port, TIMEOUT).expect("connected");
         match client.ask(&["PING"]).expect("a reply") {
             Reply::Error(text) => break text,
             _ => held.push(client),

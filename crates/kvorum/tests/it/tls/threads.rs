@@ -41,7 +41,7 @@ fn serves_through_kills(threads: &str) {
     // With the default election timeout, since two patient elections outlast a request's deadline.
     let up = Up::launch_in(&[SMALL_SEGMENTS], &dir, port, 3, &flags);
     let tls = Files(dir.path().join("data/tls")).client(None);
-    let connect = |port| Client::connect_with(&tls, port, PATIENCE).expect("connected");
+    let connect = |port| Client::connect_with(&tls, port, TIMEOUT).expect("connected");
     let (ports, value) = ([port + 151, router], "v".repeat(VALUE_BYTES));
     assert_eq!(ask(&tls, router, &["SET", "large", &value]), ok());
     let (mut slow_readers, mut waiters) = (ports.map(connect), ports.map(connect));

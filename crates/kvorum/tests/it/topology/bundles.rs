@@ -11,7 +11,7 @@ use kvorum_server::control::cluster::ClusterLayout;
 
 use crate::releases::upgrade::assert_equal_replicas;
 use crate::support::nodes::{Node, cluster_of};
-use crate::support::process::{PATIENCE, TempDir, wait_for};
+use crate::support::process::{TIMEOUT, TempDir, wait_for};
 use crate::support::resp::Reply;
 use crate::topology::moves::{layout, orders, wait_until_settled};
 use crate::transactions::{connect, say};
@@ -35,7 +35,7 @@ fn work_until(nodes: &[Node], what: &str, is_so: impl Fn() -> bool + Sync) {
             .parse()
             .expect("a count");
         while !job.is_multiple_of(4) || !is_so() {
-            assert!(begin.elapsed() < PATIENCE, "waited in vain for {what}");
+            assert!(begin.elapsed() < TIMEOUT, "waited in vain for {what}");
             job += 1;
             assert_eq!(say(&mut client, &format!("RPUSH {a} {job}")), "1");
             let taken = say(&mut client, &format!("LMOVE {a} {b} LEFT RIGHT"));

@@ -13,7 +13,7 @@ use crate::operations::metrics::page;
 use crate::releases::upgrade::assert_equal_replicas;
 use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of};
-use crate::support::process::{PATIENCE, TempDir, free_port, refused, succeeds, wait_for};
+use crate::support::process::{TIMEOUT, TempDir, free_port, refused, succeeds, wait_for};
 use crate::support::relay::{Relayed, id, others, relayed_of};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
 use crate::support::retry::eventually;
@@ -94,7 +94,7 @@ fn primary_of(nodes: &[Node], shard: usize) -> usize {
 }
 
 pub(crate) fn connect(port: u16) -> Client {
-    Client::connect_patient(port, PATIENCE).expect("connected")
+    Client::connect_with_timeout(port, TIMEOUT).expect("connected")
 }
 
 fn words(line: &str) -> Vec<&str> {
@@ -248,7 +248,7 @@ fn keys_that_are_lent_to_a_shard_without_a_primary_are_named_and_come_back() {
         for _ in 0..4 {
             scope.spawn(|| {
                 let (mut client, begin) = (connect(port), Instant::now());
-                while !is_over.load(Relaxed) && begin.elapsed() < PATIENCE {
+                while !is_over.load(Relaxed) && begin.elapsed() < TIMEOUT {
                     say(&mut client, "MSETNX a 1 b 1");
                 }
             });

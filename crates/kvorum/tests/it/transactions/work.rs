@@ -13,7 +13,7 @@ use kvorum_base::Prng;
 
 use super::appends::{self, Append, Failure};
 use super::{connect, flat, say, words};
-use crate::support::process::{PATIENCE, wait_for};
+use crate::support::process::{TIMEOUT, wait_for};
 use crate::support::resp::{Client, Reply};
 
 /// Keys of each kind.
@@ -242,7 +242,7 @@ impl Worker {
 
     /// A failure closes the connection, and so ends its transaction and its watch.
     fn ask(&mut self, words: &[&str]) -> Result<Reply, Failure> {
-        let connect = || Client::connect_patient(self.port, PATIENCE).ok();
+        let connect = || Client::connect_with_timeout(self.port, TIMEOUT).ok();
         let mut client = self
             .client
             .take()

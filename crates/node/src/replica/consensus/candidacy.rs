@@ -105,12 +105,12 @@ impl Consensus {
             && raft.membership().voters.len() > 1
     }
 
-    /// Returns whether this replica is healthy enough to lead. Clock skew is tolerated after `patience_ticks`
+    /// Returns whether this replica is healthy enough to lead. Clock skew is tolerated after `timeout_ticks`
     /// without a leader: no single clock decides expiry, and a group without a primary is unavailable.
-    fn fit_to_lead(&self, patience_ticks: u64, executor: &Executor, env: &Env) -> bool {
+    fn fit_to_lead(&self, timeout_ticks: u64, executor: &Executor, env: &Env) -> bool {
         let leaderless = self
             .candidacy
-            .is_leaderless_for(patience_ticks, env.now_tick);
+            .is_leaderless_for(timeout_ticks, env.now_tick);
         self.may_lead(executor)
             && self.candidacy.disk_fit
             && (env.fitness.has_good_clock() || leaderless)
@@ -232,9 +232,9 @@ impl Consensus {
 
     /// Warns periodically that the group has lost its majority, and names the recovery command.
     pub(crate) fn watch_majority(&mut self, env: &Env, peers: &Peers, out: &mut Outbox) {
-        let patience = LOST_ELECTIONS * u64::from(env.config.election_ticks_max);
+        let timeout = LOST_ELECTIONS * u64::from(env.config.election_ticks_max);
         let now = env.now_tick;
-        let is_long = self.candidacy.is_leaderless_for(patience, now);
+        let is_long = self.candidacy.is_leaderless_for(timeout, now);
         let members = self.raft.membership();
         let is_voter = members.is_voter(self.raft.id()) && !self.candidacy.is_barred;
         if !is_long || !is_voter || now < self.next_lost_note_tick {
@@ -265,8 +265,8 @@ impl Consensus {
 
 /// Returns whether a node has sent a frame recently and has not lost its data. True just after start-up.
 fn is_heard(node: NodeId, env: &Env, peers: &Peers) -> bool {
-    let patience = 2 * u64::from(env.config.election_ticks_max);
-    let Some(since) = env.now_tick.checked_sub(patience) else {
+    let timeout = 2 * u64::from(env.config.election_ticks_max);
+    let Some(since) = env.now_tick.checked_sub(timeout) else {
         return true;
     };
     let is_here = node == env.config.node;

@@ -32,7 +32,7 @@ use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::format::wal::SnapshotRef;
 use crate::limits::{
-    EXPIRY_STALL_TICKS, PARALLEL_STEP_TICKS, PART_PATIENCE_TICKS, UPKEEP_STEPS_PER_TICK,
+    EXPIRY_STALL_TICKS, PARALLEL_STEP_TICKS, PART_TIMEOUT_TICKS, UPKEEP_STEPS_PER_TICK,
 };
 use crate::long_step::ShardStep;
 use crate::status::Counters;
@@ -175,7 +175,7 @@ impl Executor {
     pub(crate) fn pauses_deadlines(&self, now_tick: u64) -> bool {
         self.step().is_some_and(|step| {
             !step.is_parallel || now_tick >= step.began_tick + PARALLEL_STEP_TICKS
-        }) || self.has_parts() && now_tick < self.applied_tick + PART_PATIENCE_TICKS
+        }) || self.has_parts() && now_tick < self.applied_tick + PART_TIMEOUT_TICKS
     }
 
     /// Returns whether a worker thread is running this read, or has it queued.

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{Index, ReplicaId};
 
-use crate::limits::CATCH_UP_PATIENCE_SECONDS;
+use crate::limits::CATCH_UP_TIMEOUT_SECONDS;
 use crate::log::EntryIndex;
 use crate::replica::consensus::retention::Needs;
 use crate::status::CatchUpStatus;
@@ -71,7 +71,7 @@ struct Lag {
     seconds: u64,
     is_behind: bool,
     /// Seconds left in which the follower counts as receiving without further progress.
-    patience_seconds: u64,
+    timeout_seconds: u64,
     /// The index after which the leader began to send entries from the disk.
     fed_after: Option<Index>,
     /// The log position after the follower's last entry, and the snapshot bytes sent, as of a second ago.
@@ -134,18 +134,18 @@ impl Lag {
         self.transfer_seconds += u64::from(self.is_in_transfer);
         self.done_bytes += received;
         self.rate.add_second(received);
-        self.patience_seconds = match self.patience_seconds {
+        self.timeout_seconds = match self.timeout_seconds {
             _ if received > 0 && follower.transfer.is_some_and(|transfer| transfer.is_sent) => {
-                CATCH_UP_PATIENCE_SECONDS + self.transfer_seconds
+                CATCH_UP_TIMEOUT_SECONDS + self.transfer_seconds
             }
-            1.. if received > 0 => CATCH_UP_PATIENCE_SECONDS,
+            1.. if received > 0 => CATCH_UP_TIMEOUT_SECONDS,
             seconds => seconds.saturating_sub(1),
         };
         received
     }
 
     fn is_receiving(&self) -> bool {
-        self.patience_seconds > 0
+        self.timeout_seconds > 0
     }
 }
 
@@ -153,7 +153,7 @@ impl CatchUps {
     /// Records the start of a snapshot transfer.
     pub(crate) fn begin_snapshot(&mut self, to: ReplicaId) {
         let lag = self.lags.entry(to).or_default();
-        (lag.patience_seconds, lag.snapshot_bytes) = (CATCH_UP_PATIENCE_SECONDS, 0);
+        (lag.timeout_seconds, lag.snapshot_bytes) = (CATCH_UP_TIMEOUT_SECONDS, 0);
         (lag.fed_after, lag.transfer_seconds) = (None, 0);
     }
 
@@ -171,8 +171,8 @@ impl CatchUps {
         // A new leader's first read is a guess, and the follower may turn out to lack far more.
         let was_guessed = lag.fed_after.is_some_and(|first| after < first);
         if was_guessed || !lag.is_receiving() {
-            lag.patience_seconds = if is_cheaper {
-                CATCH_UP_PATIENCE_SECONDS
+            lag.timeout_seconds = if is_cheaper {
+                CATCH_UP_TIMEOUT_SECONDS
             } else {
                 0
             };

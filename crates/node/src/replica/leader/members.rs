@@ -281,8 +281,8 @@ impl MemberDriver {
             is_asked: false,
             has_failed: false,
         });
-        let patience = HAND_OVER_ELECTIONS * u64::from(env.config.election_ticks_max);
-        transfer.has_failed |= env.now_tick >= transfer.since_tick + patience;
+        let timeout = HAND_OVER_ELECTIONS * u64::from(env.config.election_ticks_max);
+        transfer.has_failed |= env.now_tick >= transfer.since_tick + timeout;
         if to != raft.id()
             && !transfer.is_asked
             && !transfer.has_failed

@@ -21,7 +21,7 @@ use crate::clients::{number_at, redirect};
 use crate::format::loans::{LoanStep, put_step};
 use crate::limits::BLOCKED_TRY_TICKS;
 use crate::replica::Replica;
-use crate::replica::leader::loans::bursts::patience_ticks;
+use crate::replica::leader::loans::bursts::timeout_ticks;
 use crate::replica::leader::loans::epochs::Burst;
 use crate::replica::requests::Requests;
 use crate::replica::requests::batch::BatchNumber;
@@ -275,7 +275,7 @@ impl Store {
         for slots in epoch::meetings(request.operation.args) {
             self.shared.co_access.count_slots(slots, None);
         }
-        let until_tick = self.env.now_tick + patience_ticks(&self.env.config);
+        let until_tick = self.env.now_tick + timeout_ticks(&self.env.config);
         self.groups[at].loans.join_epoch(Burst {
             to: ReplyTo { slot, ..request.to },
             id: request.receipt,
@@ -320,14 +320,14 @@ impl Store {
             if let Err(rejection) = limits.encode(request.operation, &mut command) {
                 return Admission::Refused(rejection);
             }
-            let patience = match request.operation.is_burst() {
+            let timeout = match request.operation.is_burst() {
                 true if burst::members(args).all(|member| member.spec.waits.is_some()) => {
-                    Some(BLOCKED_TRY_TICKS.min(patience_ticks(&self.env.config)))
+                    Some(BLOCKED_TRY_TICKS.min(timeout_ticks(&self.env.config)))
                 }
-                true => Some(patience_ticks(&self.env.config)),
+                true => Some(timeout_ticks(&self.env.config)),
                 false => request.waits.then_some(BLOCKED_TRY_TICKS),
             };
-            let until_tick = patience.map_or(u64::MAX, |ticks| self.env.now_tick + ticks);
+            let until_tick = timeout.map_or(u64::MAX, |ticks| self.env.now_tick + ticks);
             let deadline_tick = request.deadline_tick.min(until_tick);
             let group = &mut self.groups[at];
             let request = Request {

@@ -74,7 +74,7 @@ impl Groups for Store {
         for group in self.groups.iter_mut() {
             group.prepare_speculations(&self.env, self.shared.headrooms.of_reads());
         }
-        self.env.config.patience_units
+        self.env.config.timeout_units
     }
 
     fn readable_replica(&self, slot: Slot) -> Option<speculation::Replica<'_>> {

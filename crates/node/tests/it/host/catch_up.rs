@@ -3,7 +3,7 @@
 
 use kvorum_base::NodeId;
 use kvorum_node::bugs;
-use kvorum_node::limits::CATCH_UP_PATIENCE_SECONDS;
+use kvorum_node::limits::CATCH_UP_TIMEOUT_SECONDS;
 use kvorum_node::status::CatchUpStatus;
 use kvorum_node::{Control, Event, LEVEL_MAX};
 
@@ -252,6 +252,6 @@ fn a_receiver_whose_disk_hangs_does_not_keep_the_log_of_its_primary() {
             .catch_up_of(receiver)
             .is_some_and(|status| status.needs_snapshot)
     );
-    bench.tick(100 * CATCH_UP_PATIENCE_SECONDS);
+    bench.tick(100 * CATCH_UP_TIMEOUT_SECONDS);
     assert!(bench.segments_of(leader) <= 2);
 }

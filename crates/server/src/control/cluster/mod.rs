@@ -31,9 +31,9 @@ use shares::{Shares, length, shards_of};
 use together::TogetherInfo;
 
 /// The timeout of an operator's order. The core's own timeout is shorter, and normally fires first.
-const ORDER_PATIENCE: Duration = Duration::from_secs(30);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an order waits for bundling or balancing, which begin shortly after a new cluster is ready.
-const BEGIN_PATIENCE: Duration = Duration::from_secs(5);
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 const BEGIN_POLL: Duration = Duration::from_millis(50);
 /// The silence after which a drained node is removed without waiting for it.
 const SILENT_MS_MIN: u64 = 2000;
@@ -341,7 +341,7 @@ impl Shared {
                 tokio::time::sleep(BEGIN_POLL).await;
             }
         };
-        let waited = tokio::time::timeout(BEGIN_PATIENCE, begun).await;
+        let waited = tokio::time::timeout(BEGIN_TIMEOUT, begun).await;
         waited.map_err(|_| Failure::Refused(refusal.to_owned()))
     }
 
@@ -407,7 +407,7 @@ impl Shared {
             return Err(Failure::Unanswered(text));
         }
         let failed = |text: &str| Err(Failure::Unanswered(text.to_owned()));
-        match tokio::time::timeout(ORDER_PATIENCE, answered).await {
+        match tokio::time::timeout(ORDER_TIMEOUT, answered).await {
             Ok(Ok(Answer::Replied(reply))) => Ok(reply),
             Ok(Ok(Answer::NotDone)) => failed(
                 "not carried out: no majority of the shard manager's replicas answers this node",

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 /// The response timeout. A suspended process accepts connections and never answers; this timeout plus the
 /// poll interval detects it within two seconds.
-const PATIENCE: Duration = Duration::from_millis(700);
+const TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A GET request to other processes.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +66,7 @@ async fn ask<T: DeserializeOwned>(address: &str, question: Question<'_>) -> Resu
         path: question.path,
         body: None,
         credential: proof_header(question.path),
-        patience: PATIENCE,
+        timeout: TIMEOUT,
         bytes_max: question.bytes_max as usize,
         takes_any_name: question.takes_any_name,
     };

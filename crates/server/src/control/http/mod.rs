@@ -47,7 +47,7 @@ use jobs::ReadJobs;
 /// The time without a published status after which the event loop counts as stuck.
 const EVENT_LOOP_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How long a shutdown may take to transfer primaries and to flush, before the process exits anyway.
-const STOP_PATIENCE: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Headers that reveal a proxy. Not every proxy adds one.
 const ADDED_BY_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
 
@@ -482,7 +482,7 @@ async fn watch_signals(shared: Arc<Shared>, logs: Logs) {
                 tracing::info!("stopping: handing over this node's primaries");
                 let logs = logs.clone();
                 tokio::spawn(async move {
-                    tokio::time::sleep(STOP_PATIENCE).await;
+                    tokio::time::sleep(STOP_TIMEOUT).await;
                     tracing::error!("handing over the primaries took too long: stopping now");
                     logs.flush();
                     std::process::exit(1);

@@ -20,7 +20,7 @@ use crate::control::{Shared, lock};
 use crate::identity::Manifest;
 
 /// How long a node at a new address waits for another node to answer: all may be starting.
-const CLUSTER_PATIENCE: Duration = Duration::from_secs(10);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_secs(1);
 
 const READDRESS: &str =
@@ -78,7 +78,7 @@ impl Shared {
                 .filter_map(|(_, other)| process_at(&other.http, manifest))
         };
         while ask().next().is_none() {
-            if begin.elapsed() > CLUSTER_PATIENCE {
+            if begin.elapsed() > CLUSTER_TIMEOUT {
                 return Err(format!(
                     "node {} was at {}, and no other node of its cluster answers. To move this one node, \
                      start the others first. {READDRESS}",

@@ -40,7 +40,7 @@ pub(crate) const NUMBER_FILE: &str = "JOINING";
 /// The pause between attempts to join.
 const RETRY: Duration = Duration::from_secs(1);
 /// How long a restart waits to learn the cluster of the nodes in `--join`. All of them may be down.
-const CHECK_PATIENCE: Duration = Duration::from_secs(3);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A new node's request to join.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -231,7 +231,7 @@ pub(crate) fn check_cluster(settings: &Settings, manifest: &Manifest) -> Result<
     let (own, begin) = (manifest.plan.cluster_name(), Instant::now());
     let mut verdict = Ok(());
     while let Ok((node, cluster)) =
-        answers.recv_timeout(CHECK_PATIENCE.saturating_sub(begin.elapsed()))
+        answers.recv_timeout(CHECK_TIMEOUT.saturating_sub(begin.elapsed()))
     {
         if cluster == own {
             return Ok(());

@@ -111,14 +111,14 @@ impl Manager {
                         .told(order, Some(&reply))
                         .map(|()| true)
                 }
-                Some(Answer::NotDone) if !may_have_been && self.loses_patience(1, 2) => {
+                Some(Answer::NotDone) if !may_have_been && self.times_out(1, 2) => {
                     let mut judge = self.cluster.judge.borrow_mut();
                     judge.told(order, None).map(|()| true)
                 }
                 Some(Answer::NotDone) => Ok(false),
                 Some(Answer::Unknown) | None => {
                     may_have_been = true;
-                    Ok(self.loses_patience(1, 8))
+                    Ok(self.times_out(1, 8))
                 }
             };
             match told {
@@ -132,13 +132,13 @@ impl Manager {
         operator
     }
 
-    fn loses_patience(&self, times: u64, of: u64) -> bool {
+    fn times_out(&self, times: u64, of: u64) -> bool {
         self.prng.borrow_mut().chance(times, of)
     }
 
     /// Asks some node, and waits for its answer for a while. None comes if the node ends.
     async fn ask(&self, request: Request) -> Option<Answer> {
-        let (host, patience) = {
+        let (host, timeout) = {
             // Sooner or later it is known which nodes never answer, or belong to no cluster.
             let is_calm = self.cluster.is_calm.get();
             let state = self.state.borrow();
@@ -156,7 +156,7 @@ impl Manager {
             .trace(|| format!("operator: asks node {} for {request:?}", host.index() + 1));
         let answer = self
             .cluster
-            .manage_within(host.index(), request, patience)
+            .manage_within(host.index(), request, timeout)
             .await;
         self.cluster
             .trace(|| format!("operator: is told {answer:?}"));

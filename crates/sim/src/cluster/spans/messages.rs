@@ -12,7 +12,7 @@ use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 use crate::world::ms;
 
-const PATIENCE_MS: u64 = 500;
+const TIMEOUT_MS: u64 = 500;
 
 impl Spanner {
     pub(super) async fn announce(&self) {
@@ -24,7 +24,7 @@ impl Spanner {
             return;
         };
         if listener
-            .exchange(&[request(&["SUBSCRIBE", &name])], ms(PATIENCE_MS))
+            .exchange(&[request(&["SUBSCRIBE", &name])], ms(TIMEOUT_MS))
             .await
             .is_empty()
         {
@@ -97,9 +97,9 @@ async fn read_when_told(
     reader: Rc<Connection>,
     reads: Vec<Request>,
 ) -> Vec<Reply> {
-    let replies = match listener.exchange(&[], ms(PATIENCE_MS)).await.is_empty() {
+    let replies = match listener.exchange(&[], ms(TIMEOUT_MS)).await.is_empty() {
         true => Vec::new(),
-        false => reader.exchange(&reads, ms(PATIENCE_MS)).await,
+        false => reader.exchange(&reads, ms(TIMEOUT_MS)).await,
     };
     [listener, reader].iter().for_each(Connection::close);
     replies

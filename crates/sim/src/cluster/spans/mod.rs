@@ -40,7 +40,7 @@ use super::Cluster;
 use super::client::{Answer, Client, Request};
 use super::coverage::Mark;
 use super::reply::Reply;
-use super::workload::{READ_PATIENCE, Worker, may_go_on, request};
+use super::workload::{READ_TIMEOUT, Worker, may_go_on, request};
 use crate::checkers::serializable::Transaction;
 use crate::world::{Joining, Time, ms};
 
@@ -501,7 +501,7 @@ impl Spanner {
 
     /// The replies to these reads, when all is calm; `None` if the seed has failed.
     async fn read_at_last(&self, reads: Vec<Request>) -> Option<Vec<Reply>> {
-        let end = self.cluster.world.now() + READ_PATIENCE;
+        let end = self.cluster.world.now() + READ_TIMEOUT;
         while may_go_on(&self.cluster, end) {
             let answers = self.routed().ask(&reads).await.into_iter();
             let replies = answers.map(|answer| match answer {

@@ -12,7 +12,7 @@ use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::eviction::usage::Usage;
 use crate::format::eviction::{Hint, UsageCell};
-use crate::limits::{BRIEFED_KEYS_PER_TICK, BRIEFING_PATIENCE_TICKS};
+use crate::limits::{BRIEFED_KEYS_PER_TICK, BRIEFING_TIMEOUT_TICKS};
 use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
@@ -85,7 +85,7 @@ impl Evictor {
                 self.idle_times.touch(*hash, now_tick);
             }
         } else if let Some(tick) = &mut self.transfers.awaited_until_tick {
-            *tick = now_tick + BRIEFING_PATIENCE_TICKS;
+            *tick = now_tick + BRIEFING_TIMEOUT_TICKS;
         }
     }
 
@@ -104,7 +104,7 @@ impl Evictor {
         };
         self.transfers.awaited_until_tick.get_or_insert_with(|| {
             peers.send_hint(primary, Hint::UsageWanted(raft.group()));
-            env.now_tick + BRIEFING_PATIENCE_TICKS
+            env.now_tick + BRIEFING_TIMEOUT_TICKS
         });
         for (id, out) in state
             .moves()

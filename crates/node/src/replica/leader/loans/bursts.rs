@@ -15,11 +15,11 @@ use super::primary::Primary;
 use super::requests::{Obstacle, Request};
 use crate::config::Config;
 use crate::format::loans::Age;
-use crate::limits::{BURST_FINDINGS_MAX, BURST_PATIENCE_DIVISOR, TRIAL_BYTES};
+use crate::limits::{BURST_FINDINGS_MAX, BURST_TIMEOUT_DIVISOR, TRIAL_BYTES};
 
 /// Returns how many ticks a burst of pipelined commands may wait for locked keys.
-pub(crate) fn patience_ticks(config: &Config) -> u64 {
-    config.deadline_ticks / BURST_PATIENCE_DIVISOR
+pub(crate) fn timeout_ticks(config: &Config) -> u64 {
+    config.deadline_ticks / BURST_TIMEOUT_DIVISOR
 }
 
 /// A burst split by shard: the commands that run here, and the loans that carry the other shards' commands.

@@ -195,9 +195,9 @@ impl<'a> Primary<'a> {
                     .filter(|lock| lock.wants.trial.is_empty())
                     .into_iter()
                     .flat_map(|lock| self.keyspace.values_wanted(&lock.wants));
-                let patience = self.env.config.patience_units;
-                let is_long = self.keyspace.loan_units(id) > patience
-                    || values.map(|(_, bytes)| bytes).sum::<u64>() > patience;
+                let timeout = self.env.config.timeout_units;
+                let is_long = self.keyspace.loan_units(id) > timeout
+                    || values.map(|(_, bytes)| bytes).sum::<u64>() > timeout;
                 let packed = match is_long {
                     true => self.queue.parcel((id, since)),
                     false => pack(self.keyspace, id, since),

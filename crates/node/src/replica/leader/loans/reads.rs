@@ -96,14 +96,14 @@ impl LockedRead {
     /// Returns how long a read may wait for locks. The timeout is short for a burst, whose other commands
     /// should not wait for one key. It is also short for a blocking command's check of its keys, which holds
     /// up later requests on an ordered link, and which its front end resends.
-    fn patience_ticks(&self, spec: &Spec, keyspace: &Keyspace, env: &Env, peers: &Peers) -> u64 {
+    fn timeout_ticks(&self, spec: &Spec, keyspace: &Keyspace, env: &Env, peers: &Peers) -> u64 {
         if spec.keys != Keys::Burst && !std::ptr::eq(spec, &raw const kvorum_kv::LOOK) {
             env.deadline_ticks()
         } else if self
             .locks(keyspace)
             .all(|lock| env.hears_primary_of(lock.home, peers))
         {
-            super::bursts::patience_ticks(&env.config)
+            super::bursts::timeout_ticks(&env.config)
         } else {
             0
         }
@@ -249,7 +249,7 @@ impl LoanDriver {
             if let Err(rejection) = self.send_through_log(request, wants, env) {
                 clients.front.refuse(to, rejection);
             }
-        } else if waited_ticks + 1 >= read.patience_ticks(spec, keyspace, env, at.peers) {
+        } else if waited_ticks + 1 >= read.timeout_ticks(spec, keyspace, env, at.peers) {
             let obstacle = read
                 .locks(keyspace)
                 .next()
@@ -296,7 +296,7 @@ fn run_as_step(
         } else {
             Reach::Cluster
         }),
-        pace: pace_of(keyspace, spec, args, env.config.patience_units),
+        pace: pace_of(keyspace, spec, args, env.config.timeout_units),
         is_awaited: true,
     };
     if *size != Size::Long {

@@ -21,7 +21,7 @@ use kvorum_front::{Origin, Reason, ReceiptId, Rejection, ReplyTo};
 use kvorum_kv::loans::{LoanId, Name, Wants};
 use kvorum_kv::{Command, Fixed, Operation, Reach};
 
-use super::bursts::{Planned, patience_ticks};
+use super::bursts::{Planned, timeout_ticks};
 use super::epochs::Epochs;
 use super::home::Stage;
 use super::large::LargeKeys;
@@ -309,7 +309,7 @@ impl Primary<'_> {
                 (Some(age), _) => *age,
                 (None, Some(command)) if has_room => {
                     let ticks = match Command::decode(&command).is_burst() {
-                        true => patience_ticks(&self.env.config),
+                        true => timeout_ticks(&self.env.config),
                         false => self.env.config.deadline_ticks,
                     };
                     let (age, deadline_tick) = (self.work.next_age(self.group), now_tick + ticks);

@@ -26,7 +26,7 @@ use crate::format::delta::put_change;
 use crate::format::moves::{MoveEntry, MoveNote, Piece, Progress, StreamSummary, put_piece};
 use crate::limits::{
     MOVE_ASK_TICKS, MOVE_HEARD_TICKS, MOVE_PASSES_FREE, MOVE_PIECE_BYTES, MOVE_RETRY_TICKS,
-    MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW, PART_PATIENCE_TICKS,
+    MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW, PART_TIMEOUT_TICKS,
     STALL_NOTICE_TICKS, VALUE_BYTES_MAX,
 };
 use crate::moves::Moving;
@@ -258,7 +258,7 @@ impl MoveDriver {
     pub(crate) fn may_stall(&self, now_tick: u64) -> bool {
         self.sources.values().any(|source| {
             source.may_stall
-                && now_tick < source.heard_tick.max(source.since_tick) + PART_PATIENCE_TICKS
+                && now_tick < source.heard_tick.max(source.since_tick) + PART_TIMEOUT_TICKS
         })
     }
 
