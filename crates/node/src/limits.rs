@@ -533,7 +533,7 @@ pub(crate) const CLOCK_WINDOW_TICKS: u64 = 100;
 pub(crate) const UNREACHED_SECONDS_MIN: u64 = 3;
 
 /// The seconds for which a report of an unfit node or unreachable port is valid. It is repeated every second.
-pub(crate) const SICK_SECONDS: u64 = 4;
+pub(crate) const SYMPTOM_SECONDS: u64 = 4;
 
 /// An fsync that takes at least this long counts as slow. Healthy disks need a hundredth of it.
 pub(crate) const SLOW_SYNC_MS: u64 = 400;

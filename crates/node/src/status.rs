@@ -38,7 +38,7 @@ pub struct Status {
     pub waits_for_room: Option<String>,
     /// At the shard manager's primary: the reason why the balancer takes no step for load.
     pub verdict: Option<kvorum_cluster::Verdict>,
-    pub sickness: Sickness,
+    pub symptoms: Symptoms,
     /// Ticks for which the oldest sync has been outstanding.
     pub sync_outstanding_ticks: u64,
     /// The memory limit in logical bytes.
@@ -74,7 +74,7 @@ pub struct Status {
 
 /// The faults of a node that still answers.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Sickness {
+pub struct Symptoms {
     /// The distance of the node's wall clock from those of the others, if it is too large.
     pub clock_skew_ms: Option<u64>,
     /// The nodes that receive this node's frames, but cannot connect to its client port.

@@ -18,11 +18,11 @@ use crate::bugs;
 use crate::effect::Level;
 use crate::format::peer::PeerMessage;
 use crate::limits::{
-    SICK_SECONDS, SKEWED_SECONDS_MIN, SLOW_SYNC_KEEP_MS, SLOW_SYNC_MS, SLOW_SYNCS_MIN,
+    SKEWED_SECONDS_MIN, SLOW_SYNC_KEEP_MS, SLOW_SYNC_MS, SLOW_SYNCS_MIN, SYMPTOM_SECONDS,
     UNREACHED_SECONDS_MIN,
 };
 use crate::peers::{Peers, level_of};
-use crate::status::Sickness;
+use crate::status::Symptoms;
 use crate::turn::Outbox;
 
 #[derive(Default, Debug)]
@@ -56,13 +56,13 @@ impl Fitness {
     }
 
     pub(crate) fn hear_complaint(&mut self, from: NodeId) {
-        self.complaints.insert(from, SICK_SECONDS);
+        self.complaints.insert(from, SYMPTOM_SECONDS);
     }
 
     pub(crate) fn hear(&mut self, node: NodeId, is_fit: bool) {
         match is_fit {
             true => self.unfit.remove(&node),
-            false => self.unfit.insert(node, SICK_SECONDS),
+            false => self.unfit.insert(node, SYMPTOM_SECONDS),
         };
     }
 
@@ -164,11 +164,11 @@ impl Env {
             .is_multiple_of((1000 / self.config.tick_ms).max(1))
     }
 
-    pub(crate) fn sickness(&self) -> Sickness {
+    pub(crate) fn symptoms(&self) -> Symptoms {
         let fitness = &self.fitness;
         let (count, took_ms, tick) = fitness.slow_syncs;
         let is_recent = (self.now_tick - tick) * self.config.tick_ms < SLOW_SYNC_KEEP_MS;
-        Sickness {
+        Symptoms {
             clock_skew_ms: (fitness.skewed_seconds >= SKEWED_SECONDS_MIN)
                 .then_some(fitness.skew_ms),
             unreachable_from: fitness.complaints.keys().copied().collect(),

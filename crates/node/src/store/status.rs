@@ -51,7 +51,7 @@ impl Store {
             evictable_bytes: self.groups.evictable_bytes(&self.shared.eviction),
             waits_for_room: self.manager.planner.wait_for_room(),
             verdict: self.manager.planner.verdict(),
-            sickness: self.env.sickness(),
+            symptoms: self.env.symptoms(),
             log_bytes: log.bytes(),
             unsynced_bytes: log.pending_bytes() as u64,
             sync_outstanding_ticks: self.disk_watch.waiting_ticks(self.env.now_tick),

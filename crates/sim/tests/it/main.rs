@@ -22,13 +22,13 @@ mod one_view;
 mod polls;
 mod scale;
 mod scenes;
-mod sick;
 mod simulation;
 mod speculation;
 mod texts;
 mod time;
 mod tracking;
 mod tracking_scenes;
+mod unhealthy;
 
 /// The system's allocator takes an eighth of a scenario's time.
 #[global_allocator]

@@ -277,11 +277,11 @@ fn no_step_crowds_a_zone_or_goes_to_a_full_or_sick_node() {
         "{steps:?}"
     );
 
-    let mut sick = busy_follower();
-    sick.world.reported.unfit = [5, 6].map(NodeId).into();
-    let to_sick =
+    let mut unhealthy = busy_follower();
+    unhealthy.world.reported.unfit = [5, 6].map(NodeId).into();
+    let to_unhealthy =
         |step: &Step| matches!(step.action, Action::MoveReplica { to, .. } if to.get() > 4);
-    assert!(!sick.run(60).iter().any(to_sick));
+    assert!(!unhealthy.run(60).iter().any(to_unhealthy));
 
     let mut full = busy_follower();
     full.world.reported.group_bytes = (1..=6).map(|group| (GroupId(group), 100)).collect();

@@ -4,7 +4,7 @@
 //! - `kinds`: the table of faults;
 //! - `service`: groups and processes that do not serve;
 //! - `lag`: replicas that stay behind;
-//! - `sickness`: nodes that answer, but have a wrong clock, a slow disk, an unreachable port or a bug;
+//! - `symptoms`: nodes that answer, but have a wrong clock, a slow disk, an unreachable port or a bug;
 //! - `stopping`, `draining`: whether nodes can stop, and whether the others have room for their replicas;
 //! - `resources`: memory, disks, moves, backups and certificates.
 //! - `journal`, `standby`: the journal and the standby.
@@ -19,9 +19,9 @@ mod lag;
 mod replica_tests;
 mod resources;
 mod service;
-mod sickness;
 mod standby;
 mod stopping;
+mod symptoms;
 #[cfg(test)]
 mod tests;
 
@@ -105,7 +105,7 @@ impl Facts<'_> {
             .into_iter()
             .flatten()
             .chain(self.service())
-            .chain(self.sickness())
+            .chain(self.symptoms())
             .chain([self.behind()])
             .flatten()
             .collect();

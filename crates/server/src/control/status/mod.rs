@@ -220,10 +220,10 @@ impl From<&Status> for NodeStatus {
             memory_exhausted: status.is_memory_exhausted,
             evictable_bytes: status.evictable_bytes,
             sync_outstanding_ms: status.sync_outstanding_ticks * tick_ms,
-            slow_sync_ms: status.sickness.slow_sync_ms,
-            clock_skew_ms: status.sickness.clock_skew_ms,
+            slow_sync_ms: status.symptoms.slow_sync_ms,
+            clock_skew_ms: status.symptoms.clock_skew_ms,
             unreachable_from: status
-                .sickness
+                .symptoms
                 .unreachable_from
                 .iter()
                 .map(|node| node.get())

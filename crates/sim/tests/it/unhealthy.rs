@@ -2,7 +2,7 @@
 
 use kvorum_base::{Bug, GroupId, NodeId, Planted, Slot};
 use kvorum_cluster::{Command, ShardRef, SlotRuns};
-use kvorum_node::status::Sickness;
+use kvorum_node::status::Symptoms;
 use kvorum_sim::cluster::host::End;
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::scale::Ring;
@@ -136,7 +136,7 @@ fn a_restarted_node_believes_a_node_that_calls_its_own_clock_wrong() {
         ring.host(2).start();
         ring.sent_within(15_000).await;
         assert!(!leads(ring));
-        assert_eq!(sickness(ring, 2), Sickness::default());
+        assert_eq!(symptoms(ring, 2), Symptoms::default());
     });
 }
 
@@ -165,31 +165,35 @@ fn leads(ring: &Ring) -> bool {
     ring.host(1).with_node(leads).expect("it runs")
 }
 
-fn sickness(ring: &Ring, node: u64) -> Sickness {
+fn symptoms(ring: &Ring, node: u64) -> Symptoms {
     ring.host(node)
-        .with_node(|node| node.status().sickness)
+        .with_node(|node| node.status().symptoms)
         .expect("it runs")
 }
 
 /// Node 1 gives its shard away while it is sick, and gets it back. Returns the pauses in between, and its
 /// report.
-fn while_sick(options: Options, seconds: u64, set_sick: fn(&Ring, bool)) -> (usize, Sickness) {
+fn while_unhealthy(
+    options: Options,
+    seconds: u64,
+    set_unhealthy: fn(&Ring, bool),
+) -> (usize, Symptoms) {
     Ring::run(options, async move |ring| {
-        set_sick(ring, true);
+        set_unhealthy(ring, true);
         // A node links to the others once it has a client.
         let _client = ring.connect(2);
         ring.sent_within(8_000).await;
         let pauses = count_pauses(ring, seconds).await;
-        let report = sickness(ring, 1);
+        let report = symptoms(ring, 1);
         assert!(!leads(ring));
         assert_eq!(
-            [sickness(ring, 2), sickness(ring, 3)],
-            [Sickness::default(), Sickness::default()]
+            [symptoms(ring, 2), symptoms(ring, 3)],
+            [Symptoms::default(), Symptoms::default()]
         );
-        set_sick(ring, false);
+        set_unhealthy(ring, false);
         ring.sent_within(10_000).await;
         assert!(leads(ring));
-        assert_eq!(sickness(ring, 1), Sickness::default());
+        assert_eq!(symptoms(ring, 1), Symptoms::default());
         (pauses, report)
     })
 }
@@ -202,7 +206,7 @@ fn set_clock_wrong(ring: &Ring, is_wrong: bool) {
 #[test]
 fn no_shard_is_handed_to_a_wrong_clock() {
     on_seeds(5, |seed| {
-        let (pauses, report) = while_sick(options(seed), 15, set_clock_wrong);
+        let (pauses, report) = while_unhealthy(options(seed), 15, set_clock_wrong);
         assert_eq!(pauses, 0);
         assert!(
             report
@@ -216,7 +220,7 @@ fn no_shard_is_handed_to_a_wrong_clock() {
 #[test]
 fn hand_overs_to_a_node_that_does_not_say_that_it_is_sick_back_off() {
     // At one attempt in five seconds there would be twelve.
-    let (pauses, _) = while_sick(with(bugs::UNFITNESS_UNTOLD), 60, set_clock_wrong);
+    let (pauses, _) = while_unhealthy(with(bugs::UNFITNESS_UNTOLD), 60, set_clock_wrong);
     assert!((1..=4).contains(&pauses), "{pauses}");
 }
 
@@ -224,7 +228,7 @@ fn hand_overs_to_a_node_that_does_not_say_that_it_is_sick_back_off() {
 fn no_shard_is_handed_to_a_full_disk() {
     let set_full = |ring: &Ring, is_full| ring.host(1).set_disk_full(is_full);
     on_seeds(5, |seed| {
-        assert_eq!(while_sick(options(seed), 15, set_full).0, 0);
+        assert_eq!(while_unhealthy(options(seed), 15, set_full).0, 0);
     });
 }
 
@@ -255,7 +259,7 @@ fn a_full_disk_holds_moves_up_only_until_its_node_is_dead() {
 #[test]
 fn a_primary_whose_client_port_is_unreachable_hands_over() {
     on_seeds(5, |seed| {
-        let (pauses, report) = while_sick(options(seed), 15, |ring, is_blocked| {
+        let (pauses, report) = while_unhealthy(options(seed), 15, |ring, is_blocked| {
             ring.host(1).block_port(is_blocked);
         });
         assert_eq!((pauses, report.unreachable_from), (0, vec![NodeId(2)]));
@@ -270,7 +274,7 @@ fn an_unreachable_primary_hands_over_while_another_node_is_down() {
         let _client = ring.connect(2);
         ring.sent_within(12_000).await;
         assert_eq!(count_pauses(ring, 5).await, 0);
-        assert_eq!(sickness(ring, 1).unreachable_from, [NodeId(2)]);
+        assert_eq!(symptoms(ring, 1).unreachable_from, [NodeId(2)]);
     });
 }
 
@@ -296,6 +300,6 @@ fn a_node_that_reaches_no_port_blames_nobody() {
         let _client = ring.connect(2);
         ring.sent_within(10_000).await;
         assert!(leads(ring));
-        assert_eq!(sickness(ring, 1), Sickness::default());
+        assert_eq!(symptoms(ring, 1), Symptoms::default());
     });
 }

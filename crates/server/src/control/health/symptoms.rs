@@ -3,7 +3,7 @@
 use super::{Facts, Fault, Kind, group_name, named};
 
 impl Facts<'_> {
-    pub(super) fn sickness(&self) -> [Option<Fault>; 6] {
+    pub(super) fn symptoms(&self) -> [Option<Fault>; 6] {
         [
             self.of_nodes(Kind::FilesMissing, "MISSING FILES", |node| {
                 let path = self.status(node)?.missing_file.as_ref()?;
