@@ -31,7 +31,7 @@ fn resident_bytes() -> u64 {
 }
 
 /// Processor time used so far, in steps of 10 ms.
-fn processor_time() -> Duration {
+fn cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").expect("proc is mounted");
     let after_name = stat.rsplit(')').next().expect("a line");
     let ticks: u64 = after_name
@@ -46,11 +46,11 @@ fn processor_time() -> Duration {
 /// Runs something so many times on random keys; prints nanoseconds for one.
 fn time(what: &str, times: u64, mut run: impl FnMut(u64)) {
     let mut prng = Prng::new(7);
-    let start = processor_time();
+    let start = cpu_time();
     for _ in 0..times {
         run(prng.below(KEYS));
     }
-    let nanos = (processor_time() - start).as_nanos() as f64 / times as f64;
+    let nanos = (cpu_time() - start).as_nanos() as f64 / times as f64;
     println!("{what:<40} {nanos:8.0} ns");
 }
 
@@ -84,7 +84,7 @@ fn main() {
     let mut order: Vec<u32> = (0..KEYS as u32).collect();
     Prng::new(1).shuffle(&mut order);
     let before = resident_bytes();
-    let start = processor_time();
+    let start = cpu_time();
     let mut command = Vec::new();
     for number in order {
         command.clear();
@@ -94,7 +94,7 @@ fn main() {
     let used = resident_bytes() - before;
     println!(
         "filled in {:.2} s; {} bytes a key of 16 + 100",
-        (processor_time() - start).as_secs_f64(),
+        (cpu_time() - start).as_secs_f64(),
         used / KEYS
     );
     time("make a key's name (to subtract)", 1_000_000, |number| {
@@ -237,13 +237,13 @@ fn whole_read(keyspace: &Keyspace, verb: &[u8]) {
     };
     let (args, mut out) = (request(words), OutBuf::new());
     let spec = find(args.as_args()).expect("a command");
-    let start = processor_time();
+    let start = cpu_time();
     let mut replies = Replies::client(&mut out, Version::Resp2);
     read(spec, args.as_args(), keyspace, &mut replies);
     let name = String::from_utf8_lossy(words[0]);
     println!(
         "{name} of a million: {:?}, {} bytes",
-        processor_time() - start,
+        cpu_time() - start,
         out.len()
     );
 }
@@ -274,7 +274,7 @@ fn views(keyspace: &mut Keyspace, value: &[u8]) {
         worst / 1000,
         keyspace.table().bucket_copies() - before,
     );
-    let start = processor_time();
+    let start = cpu_time();
     let mut loader = Loader::new(SECRET);
     while let Some(item) = view.next_item() {
         loader.load(item).expect("an item of a view");
@@ -283,7 +283,7 @@ fn views(keyspace: &mut Keyspace, value: &[u8]) {
     println!(
         "{:<40} {:8.0} ns a key",
         "walk a view and load it",
-        (processor_time() - start).as_nanos() as f64 / loaded.len() as f64
+        (cpu_time() - start).as_nanos() as f64 / loaded.len() as f64
     );
     let start = Instant::now();
     black_box(keyspace.state_hash());
@@ -303,11 +303,11 @@ fn differences(keyspace: &mut Keyspace, value: &[u8]) {
     let micros = start.elapsed().as_nanos() as f64 / 1e3;
     println!("{:<40} {micros:8.1} us", "freeze all slots");
     let mut all = Delta::new(None, frozen.clone());
-    let start = processor_time();
+    let start = cpu_time();
     while let Some(change) = all.next_change() {
         black_box(change);
     }
-    let nanos = (processor_time() - start).as_nanos() as f64 / keys;
+    let nanos = (cpu_time() - start).as_nanos() as f64 / keys;
     println!(
         "{:<40} {nanos:8.0} ns a key",
         "first difference: everything"
@@ -315,11 +315,11 @@ fn differences(keyspace: &mut Keyspace, value: &[u8]) {
 
     let mut target = Keyspace::serving(SECRET, SlotSet::none(), SessionId(1));
     let mut all = Delta::new(None, frozen.clone());
-    let start = processor_time();
+    let start = cpu_time();
     while let Some(change) = all.next_change() {
         assert!(target.stage(&SlotSet::all(), change));
     }
-    let nanos = (processor_time() - start).as_nanos() as f64 / keys;
+    let nanos = (cpu_time() - start).as_nanos() as f64 / keys;
     println!("{:<40} {nanos:8.0} ns a key", "the same, and taken in");
     assert_eq!(
         target.table().slots_hash(&slots),

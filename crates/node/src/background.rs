@@ -81,7 +81,7 @@ impl Chore {
 
 /// The CPU time that a node used in one interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ProcessorTime {
+pub struct CpuTime {
     /// The length of the interval.
     pub elapsed_us: u64,
     /// The CPU time available to the event loop per second: one core, or less under a quota.
@@ -122,7 +122,7 @@ struct Measure {
 pub(crate) struct Background {
     /// The guaranteed rate in bytes per second, as set by the operator.
     floor: u64,
-    is_processor_full: bool,
+    is_cpu_full: bool,
     /// The total duration of the ticks since CPU time was last measured.
     ticked_ms: u64,
     /// The extra cost of moves under a CPU quota, in percent.
@@ -150,9 +150,9 @@ impl Background {
         }
     }
 
-    pub(crate) fn follow_processor(&mut self, time: ProcessorTime) {
+    pub(crate) fn follow_cpu(&mut self, time: CpuTime) {
         let available_us = time.elapsed_us * time.capacity_us / SECOND_US;
-        self.is_processor_full = 100 * time.used_us > FULL_PERCENT * available_us;
+        self.is_cpu_full = 100 * time.used_us > FULL_PERCENT * available_us;
         // Budget is granted per tick, and a CPU quota may already have made the node miss most ticks.
         let ticked_us = (1000 * std::mem::take(&mut self.ticked_ms)).min(time.elapsed_us);
         self.surcharge_percent = (100 * ticked_us / available_us.max(1)).saturating_sub(100);
@@ -194,7 +194,7 @@ impl Background {
         let measure = std::mem::take(&mut self.measure);
         if measure.requests < MEASURE_WINDOWS * WINDOW_TICKS
             || self.active() == 0 && rate > self.floor
-            || self.is_processor_full && self.accounts[Chore::Move as usize].active_ticks > 0
+            || self.is_cpu_full && self.accounts[Chore::Move as usize].active_ticks > 0
         {
             return rate / 2;
         }
@@ -327,10 +327,10 @@ mod tests {
 
     /// Returns the bytes that a move gets in the last of ten rounds of 100 ticks. Each round takes
     /// `elapsed_us`, and the node's CPU is saturated. Request latency looks unchanged.
-    fn moved_on_full_processor(capacity_us: u64, elapsed_us: u64) -> u64 {
+    fn moved_on_full_cpu(capacity_us: u64, elapsed_us: u64) -> u64 {
         let (budget, mut moved) = (&mut calm_budget(), 0);
         for _ in 0..10 {
-            budget.follow_processor(ProcessorTime {
+            budget.follow_cpu(CpuTime {
                 elapsed_us,
                 capacity_us,
                 used_us: capacity_us * elapsed_us / SECOND_US,
@@ -348,7 +348,7 @@ mod tests {
             (SECOND_US / 5, SECOND_US, FLOOR / 5),
             (SECOND_US / 5, 3 * SECOND_US, 3 * FLOOR / 5),
         ] {
-            let moved = moved_on_full_processor(capacity_us, elapsed_us);
+            let moved = moved_on_full_cpu(capacity_us, elapsed_us);
             assert!(
                 moved.abs_diff(expected) <= expected / 25,
                 "{moved} for {expected}"

@@ -8,7 +8,7 @@ use kvorum_base::{GroupId, NodeId, Term, UnixMillis};
 use kvorum_cluster::Request;
 use kvorum_shard::precautions::Place;
 
-pub use crate::background::ProcessorTime;
+pub use crate::background::CpuTime;
 use crate::format::chunk::Loaded;
 use crate::graph_files::LoadedGraphs;
 use crate::log::{BatchSeq, LogRead, SegmentId};
@@ -45,7 +45,7 @@ pub enum Event<'a> {
     /// The bytes that the process needs beside its data, without the peaks of single requests.
     MemoryOverhead(u64),
     /// The CPU time used since the last such event. Sent once a second, if the system reports it.
-    Processor(ProcessorTime),
+    Cpu(CpuTime),
     /// The segment requested by `Effect::PrepareSegment` can be written: the file exists in its full size and
     /// its directory entry is durable.
     SegmentReady { segment: SegmentId },

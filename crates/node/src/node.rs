@@ -93,7 +93,7 @@ impl Node {
                 (store.shared.compactor).begin(store.groups.iter().map(|group| group.id));
             }
             Event::MemoryOverhead(bytes) => store.shared.headrooms.overhead_bytes = bytes,
-            Event::Processor(time) => {
+            Event::Cpu(time) => {
                 let activity = self.activity();
                 self.store.measure(time, activity);
             }

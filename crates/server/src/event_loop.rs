@@ -23,6 +23,7 @@ use kvorum_node::{BatchSeq, Control, Effect, Event, Level, Link, Node, Note, Sto
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
+use crate::cpu::Cpu;
 use crate::disk::startup::Started;
 use crate::disk::sync_policy::Turn;
 use crate::disk::{Append, Disk};
@@ -33,7 +34,6 @@ use crate::peers::dial::{PeerAddress, accept_peers};
 use crate::peers::frames::Frames;
 use crate::peers::handshake::Identity;
 use crate::peers::mesh::Mesh;
-use crate::processor::Processor;
 use crate::sockets::accept::{Bound, accept_clients};
 use crate::sockets::{
     Host, Keeper, Options, Sockets, TICK, Wakeup, relay_input, run_driver, runtime, tick,
@@ -108,7 +108,7 @@ pub(crate) struct Core {
     pub(crate) broken_links: Vec<(NodeId, Link, u64, String)>,
     disk: Disk,
     steps: StepThreads,
-    processor: Processor,
+    cpu: Cpu,
     /// The snapshot files to remove once the log has started.
     stale_snapshots: Vec<(GroupId, u64)>,
     mail: Receiver<Mail>,
@@ -167,7 +167,7 @@ impl EventLoop {
             broken_links: Vec::new(),
             disk: parts.disk,
             steps,
-            processor: Processor::new(),
+            cpu: Cpu::new(),
             stale_snapshots: parts.started.stale_snapshots,
             mail: parts.mail,
             inspections: Vec::new(),
@@ -319,8 +319,8 @@ impl Core {
                 .bulk
                 .grant(self.sockets.host.snapshot_rate(), bandwidth);
             self.follow_secrets();
-            if let Some(time) = self.processor.maybe_measure() {
-                self.hand_in(Event::Processor(time));
+            if let Some(time) = self.cpu.maybe_measure() {
+                self.hand_in(Event::Cpu(time));
             }
             if self.published.elapsed() >= PUBLISH_INTERVAL {
                 self.want_status();

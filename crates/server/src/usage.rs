@@ -48,7 +48,7 @@ pub(crate) struct Times {
 
 pub(crate) fn times() -> Times {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
-    let used = |path| processor_times(&read(path)).map_or(0, |(user, system)| user + system);
+    let used = |path| cpu_times(&read(path)).map_or(0, |(user, system)| user + system);
     Times {
         thread_us: used("/proc/thread-self/stat"),
         process_us: used("/proc/self/stat"),
@@ -75,7 +75,7 @@ pub(crate) fn whole() -> DetailedUsage {
         basic: basic(&status, &stat),
         virtual_bytes: kib_of(&status, "VmSize:").unwrap_or_default(),
         threads: number_of(&status, "Threads:").unwrap_or_default(),
-        event_loop_us: processor_times(&first).map_or(0, |(user, system)| user + system),
+        event_loop_us: cpu_times(&first).map_or(0, |(user, system)| user + system),
         // One of the open files was this directory listing itself.
         open_files: files.saturating_sub(1),
         open_files_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
@@ -85,7 +85,7 @@ pub(crate) fn whole() -> DetailedUsage {
 
 fn basic(status: &str, stat: &str) -> Usage {
     let machine = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let (cpu_user_us, cpu_system_us) = processor_times(stat).unwrap_or_default();
+    let (cpu_user_us, cpu_system_us) = cpu_times(stat).unwrap_or_default();
     Usage {
         memory_bytes: kib_of(status, "VmRSS:").unwrap_or_default(),
         anonymous_bytes: kib_of(status, "RssAnon:").unwrap_or_default(),
@@ -117,7 +117,7 @@ fn fields(stat: &str) -> Option<impl Iterator<Item = &str>> {
 }
 
 /// Returns the user and system CPU time in microseconds: fields 14 and 15 of a `stat` file.
-fn processor_times(stat: &str) -> Option<(u64, u64)> {
+fn cpu_times(stat: &str) -> Option<(u64, u64)> {
     let mut fields = fields(stat)?.skip(11);
     let mut time = || Some(fields.next()?.parse::<u64>().ok()? * MICROSECONDS_PER_TICK);
     Some((time()?, time()?))
@@ -146,8 +146,8 @@ mod tests {
         assert_eq!(kib_of(status, "VmRSS:"), Some(1234 * 1024));
         assert_eq!(number_of(status, "Threads:"), Some(3));
         let stat = "7 (a b) c) S 1 7 7 0 -1 4194560 1 2 3 4 250 31 0 0 20 0 1 0 550 6 7";
-        assert_eq!(processor_times(stat), Some((2_500_000, 310_000)));
-        assert_eq!(processor_times("7 (x) S 1"), None);
+        assert_eq!(cpu_times(stat), Some((2_500_000, 310_000)));
+        assert_eq!(cpu_times("7 (x) S 1"), None);
         assert_eq!(idle_time("cpu  9 0 8 70 6 0\ncpu0 1"), Some(760_000));
         assert_eq!(start_seconds("cpu 1\nbtime 1000\n", stat), Some(1005.5));
     }

@@ -11,9 +11,9 @@
 //! One thread generates the load. On a machine that also runs the server, the two compete for CPU time.
 
 mod client;
+mod cpu;
 mod keys;
 mod load;
-mod processor;
 mod report;
 mod run;
 mod scale;

@@ -13,9 +13,9 @@ use tokio::time::sleep;
 
 use super::RunOptions;
 use super::client::{Client, Source, ask_once};
+use super::cpu::Spent;
 use super::keys::Keys;
 use super::load::{Request, SCRIPT};
-use super::processor::Spent;
 use super::report;
 use super::tally::{Tally, Totals};
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use super::processor::Spent;
+use super::cpu::Spent;
 
 /// A histogram of latencies in microseconds, with three significant digits.
 type Latencies = Histogram<u64>;

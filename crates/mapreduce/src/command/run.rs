@@ -138,7 +138,7 @@ pub(crate) struct Options {
 pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result<ExitCode> {
     check_commands(&mut options)?;
     let keys = is_url(&options.output).then(|| folder_of_keys(&mut options.output));
-    let workers = options.workers.unwrap_or_else(processors);
+    let workers = options.workers.unwrap_or_else(cpus);
     let output = options.output.clone();
     let progress = Progress::new(options.json || options.quiet);
     let (json, quiet, skip_bad) = (options.json, options.quiet, options.skip_bad);
@@ -345,7 +345,7 @@ pub(crate) fn put_counters(text: &mut String, counters: &Counters) {
     }
 }
 
-fn processors() -> u32 {
+fn cpus() -> u32 {
     std::thread::available_parallelism().map_or(1, |count| count.get() as u32)
 }
 

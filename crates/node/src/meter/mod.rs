@@ -31,7 +31,7 @@ use kvorum_kv::{Command, Keys, Keyspace, Spec, burst, keys_of};
 use kvorum_resp::Args;
 use kvorum_shard::limits::ENTRY_UNITS_PER_BYTE;
 
-use crate::event::ProcessorTime;
+use crate::event::CpuTime;
 
 /// The fixed costs, in units of about a nanosecond. A socket read includes the write of its replies, and an
 /// entry its frames and its sync.
@@ -92,7 +92,7 @@ struct Sample {
 /// The interval between two of the shell's measurements of CPU time.
 #[derive(Debug)]
 struct Span {
-    time: ProcessorTime,
+    time: CpuTime,
     /// The total work in the interval, according to the cost model.
     units: u64,
     entering_writes: u64,
@@ -286,7 +286,7 @@ impl Meter {
     }
 
     /// Ends the current interval, for which the shell has measured the CPU time `time`.
-    pub(crate) fn end_span(&mut self, time: ProcessorTime, now: Activity) {
+    pub(crate) fn end_span(&mut self, time: CpuTime, now: Activity) {
         let units = self.work_units(&now);
         let (before, units_before) = std::mem::replace(&mut self.before, (now, units));
         let requests = now.requests - before.requests;

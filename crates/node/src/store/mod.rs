@@ -42,7 +42,7 @@ use crate::bugs;
 use crate::config::command_bytes_max;
 use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
-use crate::event::{Control, ProcessorTime};
+use crate::event::{Control, CpuTime};
 use crate::limits::{ENTRY_BYTES_TARGET, LOAN_RETRY_TICKS, PART_TIMEOUT_TICKS, VALUE_BYTES_MAX};
 use crate::log::Durable;
 use crate::long_step::ShardStep;
@@ -181,9 +181,9 @@ impl Store {
     }
 
     /// Computes the node's load and reports it immediately: a node under a CPU quota misses most ticks.
-    pub(crate) fn measure(&mut self, time: ProcessorTime, activity: Activity) {
+    pub(crate) fn measure(&mut self, time: CpuTime, activity: Activity) {
         let (groups, shared) = (&self.groups, &mut self.shared);
-        shared.background.follow_processor(time);
+        shared.background.follow_cpu(time);
         shared.meter.end_span(time, activity);
         self.load = shared.meter.load(|id, slot| match slot {
             Some(slot) => groups.by_slot(slot).is_some_and(|group| group.id == id),

@@ -9,8 +9,8 @@
 //! The disk's misfortunes end the process as the real shell does: after the first failed sync nothing
 //! is reported any more.
 
+mod cpu;
 mod damage;
-mod processor;
 mod storage;
 mod turn;
 
@@ -39,9 +39,9 @@ use super::upgrades;
 use crate::bugs;
 use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
+pub use cpu::Cpu;
+use cpu::Usage;
 pub use damage::Directory;
-pub use processor::Processor;
-use processor::Usage;
 
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -113,7 +113,7 @@ struct State {
     /// Syncs come back no earlier.
     hangs_until: Time,
     wall_offset_ms: i64,
-    processor: Option<Processor>,
+    cpu: Option<Cpu>,
     /// The time that the monotonic clock has missed.
     suspended_us: u64,
     /// A firewall refuses new connections to the port for cluster clients and links.
@@ -175,7 +175,7 @@ impl Host {
                 is_wiped: false,
                 hangs_until: Time(0),
                 wall_offset_ms: 0,
-                processor: None,
+                cpu: None,
                 suspended_us: 0,
                 is_port_blocked: false,
                 remembered: None,
@@ -261,8 +261,8 @@ impl Host {
     }
 
     /// From now on the machine's work takes time on this processor, also after restarts.
-    pub fn set_processor(&self, processor: Processor) {
-        self.state.borrow_mut().processor = Some(processor);
+    pub fn set_cpu(&self, cpu: Cpu) {
+        self.state.borrow_mut().cpu = Some(cpu);
     }
 
     /// Moves the wall clock to this distance from the true time.

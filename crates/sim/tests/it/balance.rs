@@ -11,7 +11,7 @@ use kvorum_base::{GroupId, NodeId};
 use kvorum_cluster::{Action, Cause, State, Step, Verdict};
 use kvorum_sim::cluster::Cluster;
 use kvorum_sim::cluster::client::{Answer, Client};
-use kvorum_sim::cluster::host::{End, Processor};
+use kvorum_sim::cluster::host::{Cpu, End};
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::Ring;
@@ -21,7 +21,7 @@ use kvorum_sim::world::{Joining, ms};
 const SEEDS: u64 = 3;
 
 /// A node serves about 60 of the clients' reads a second.
-const SLOW: Processor = Processor {
+const SLOW: Cpu = Cpu {
     capacity_us: 200_000,
     unit_ns: 20,
 };
@@ -122,7 +122,7 @@ async fn work(
 
 fn slow_down(ring: &Ring) {
     for host in ring.cluster.hosts() {
-        host.set_processor(SLOW);
+        host.set_cpu(SLOW);
     }
 }
 

@@ -114,18 +114,18 @@ fn permitted_slice(options: &ScaleOptions) -> Result<Option<Slice>, String> {
 fn overbooked(options: &ScaleOptions, slice: Option<Slice>) -> Option<String> {
     let most = options.nodes_max();
     let wanted = f64::from(most) * slice?.processors;
-    let processors = std::thread::available_parallelism().map_or(0, usize::from);
-    (wanted + 1.0 > processors as f64).then(|| {
+    let cpus = std::thread::available_parallelism().map_or(0, usize::from);
+    (wanted + 1.0 > cpus as f64).then(|| {
         format!(
             "{most} nodes may use {wanted:.1} CPUs and the clients need one more, but the \
-             machine has {processors}: nodes of the largest clusters get less than their share"
+             machine has {cpus}: nodes of the largest clusters get less than their share"
         )
     })
 }
 
 fn election_ms(slice: Option<Slice>) -> u64 {
-    let processors = slice.map_or(1.0, |slice| slice.processors);
-    ((ELECTION_MS as f64 / processors) as u64).min(ELECTION_MS_MAX)
+    let cpus = slice.map_or(1.0, |slice| slice.processors);
+    ((ELECTION_MS as f64 / cpus) as u64).min(ELECTION_MS_MAX)
 }
 
 /// Measures one size on a new cluster, and removes that cluster afterwards.

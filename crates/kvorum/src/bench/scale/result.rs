@@ -156,7 +156,7 @@ impl Reference {
 impl Machine {
     fn this() -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let (processor, memory) = (read("/proc/cpuinfo"), read("/proc/meminfo"));
+        let (cpu, memory) = (read("/proc/cpuinfo"), read("/proc/meminfo"));
         let value = |text: &str, name: &str| {
             let line = text.lines().find(|line| line.starts_with(name))?;
             Some(line.split_once(':')?.1.trim().to_owned())
@@ -165,7 +165,7 @@ impl Machine {
             value(&memory, "MemTotal").and_then(|line| line.split(' ').next()?.parse::<u64>().ok());
         Self {
             processors: std::thread::available_parallelism().map_or(0, usize::from),
-            model: value(&processor, "model name").unwrap_or_else(|| "unknown".to_owned()),
+            model: value(&cpu, "model name").unwrap_or_else(|| "unknown".to_owned()),
             memory_bytes: kib.unwrap_or(0) * 1024,
             kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
         }

@@ -2,12 +2,12 @@
 
 use kvorum_base::slot::slot_of;
 use kvorum_cluster::{NodeLoad, ShardLoad};
-use kvorum_node::event::ProcessorTime;
+use kvorum_node::event::CpuTime;
 
 use super::*;
 use crate::budget::NODES;
 
-const SECOND: ProcessorTime = ProcessorTime {
+const SECOND: CpuTime = CpuTime {
     elapsed_us: 1_000_000,
     capacity_us: 200_000,
     used_us: 180_000,
@@ -16,7 +16,7 @@ const SECOND: ProcessorTime = ProcessorTime {
 /// Ends so many seconds at all nodes.
 fn measure(bench: &mut Bench, seconds: usize) {
     for id in NODES.repeat(seconds) {
-        bench.event(id, Event::Processor(SECOND));
+        bench.event(id, Event::Cpu(SECOND));
     }
 }
 

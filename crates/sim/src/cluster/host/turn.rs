@@ -43,7 +43,7 @@ impl Host {
         let mut state = self.state.borrow_mut();
         let wall = self.wall(&state, cluster.world.now());
         let now_us = cluster.world.now().0 - state.suspended_us;
-        let processor = state.processor;
+        let cpu = state.cpu;
         let State { process, disk, .. } = &mut *state;
         let Some(process) = process.as_mut().filter(|process| process.life == life) else {
             return;
@@ -54,7 +54,7 @@ impl Host {
         }
         let mut effects = Vec::new();
         process.tell_time(now_us as u32, wall, &mut effects);
-        process.work(processor, cluster.world.now(), &mut effects);
+        process.work(cpu, cluster.world.now(), &mut effects);
         let reads_before = process.counted.reads;
         let counters = *process.node.counters();
         cluster.count(&process.counted, &counters);
@@ -351,13 +351,13 @@ impl Process {
     }
 
     /// Takes in all that waits, ends the turn, and counts its work.
-    fn work(&mut self, processor: Option<super::Processor>, now: Time, effects: &mut Vec<Effect>) {
+    fn work(&mut self, cpu: Option<super::Cpu>, now: Time, effects: &mut Vec<Effect>) {
         for incoming in std::mem::take(&mut self.inbox) {
             self.take_in(incoming, effects);
         }
         self.node.step(Event::EndOfTurn, effects);
-        if let Some(time) = self.usage.count(self.node.work_units(), processor, now) {
-            self.node.step(Event::Processor(time), effects);
+        if let Some(time) = self.usage.count(self.node.work_units(), cpu, now) {
+            self.node.step(Event::Cpu(time), effects);
         }
     }
 

@@ -1,8 +1,8 @@
 //! The processor of a simulated machine. The node's own model of its work stands for processor time.
 //!
-//! Without a [`Processor`], work takes no virtual time, and the node reports a nanosecond for each unit.
+//! Without a [`Cpu`], work takes no virtual time, and the node reports a nanosecond for each unit.
 
-use kvorum_node::event::ProcessorTime;
+use kvorum_node::event::CpuTime;
 
 use crate::world::Time;
 
@@ -10,7 +10,7 @@ const SECOND_US: u64 = 1_000_000;
 
 /// A slow processor, which few requests keep busy. A turn delays the next one by its work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Processor {
+pub struct Cpu {
     /// The microseconds of each second that the node gets.
     pub capacity_us: u64,
     /// The nanoseconds that a unit of work takes.
@@ -42,23 +42,17 @@ impl Usage {
     }
 
     /// Counts a turn, after which the node has done `units` in all. Returns a measurement once a second.
-    pub(super) fn count(
-        &mut self,
-        units: u64,
-        processor: Option<Processor>,
-        now: Time,
-    ) -> Option<ProcessorTime> {
-        let (capacity_us, unit_ns) =
-            processor.map_or((SECOND_US, 1), |it| (it.capacity_us, it.unit_ns));
+    pub(super) fn count(&mut self, units: u64, cpu: Option<Cpu>, now: Time) -> Option<CpuTime> {
+        let (capacity_us, unit_ns) = cpu.map_or((SECOND_US, 1), |it| (it.capacity_us, it.unit_ns));
         let turn_ns = (units - std::mem::replace(&mut self.units, units)) * unit_ns;
         self.used_ns += turn_ns;
-        if processor.is_some() {
+        if cpu.is_some() {
             self.busy_until = Time(now.0 + turn_ns * 1000 / capacity_us);
         }
         let elapsed_us = now.0 - self.since.0;
         (elapsed_us >= SECOND_US).then(|| {
             self.since = now;
-            ProcessorTime {
+            CpuTime {
                 elapsed_us,
                 capacity_us,
                 used_us: std::mem::take(&mut self.used_ns) / 1000,

@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use kvorum_node::event::ProcessorTime;
+use kvorum_node::event::CpuTime;
 
 use crate::cgroups;
 use crate::usage::{self, Times};
@@ -19,11 +19,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const CORE_US: u64 = 1_000_000;
 
 #[derive(Debug)]
-pub(crate) struct Processor {
+pub(crate) struct Cpu {
     before: (Instant, Times),
 }
 
-impl Processor {
+impl Cpu {
     /// Starts measuring. Call it on the event loop's thread, like [`Self::maybe_measure`].
     pub(crate) fn new() -> Self {
         Self {
@@ -32,7 +32,7 @@ impl Processor {
     }
 
     /// Returns the CPU time used since the last result, once a second. Rereads the limits, which may change.
-    pub(crate) fn maybe_measure(&mut self) -> Option<ProcessorTime> {
+    pub(crate) fn maybe_measure(&mut self) -> Option<CpuTime> {
         let elapsed = self.before.0.elapsed();
         if elapsed < INTERVAL {
             return None;
@@ -64,11 +64,11 @@ fn time_of(
     process_us: u64,
     cores: u64,
     quota_us: Option<u64>,
-) -> ProcessorTime {
+) -> CpuTime {
     let quota_us = quota_us.filter(|quota| (1..(cores + 1) * CORE_US).contains(quota));
     let limit_us = quota_us.unwrap_or(cores * CORE_US);
     let capacity_us = limit_us.min(CORE_US);
-    ProcessorTime {
+    CpuTime {
         elapsed_us: elapsed.as_micros() as u64,
         capacity_us,
         used_us: loop_us.max(process_us.saturating_mul(capacity_us) / limit_us),
