@@ -15,7 +15,7 @@ use kvorum_kv::command::table;
 use kvorum_kv::limits::SCRIPT_TEXT_BYTES_MAX;
 use kvorum_kv::spec::{Group, Script};
 use kvorum_kv::{
-    Keys, ScriptCommand, Spec, check_script, digest, without_rights, wrong_subcommand,
+    Keys, ScriptCommand, Spec, check_script, digest, without_permissions, wrong_subcommand,
 };
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -101,7 +101,7 @@ impl Scripts {
         let name: &[u8] = match spec.script? {
             Script::Text => {
                 // A longer script is refused later, so it is not cached.
-                let text = without_rights(args.get(1));
+                let text = without_permissions(args.get(1));
                 if text.len() <= SCRIPT_TEXT_BYTES_MAX {
                     self.learn(text);
                 }

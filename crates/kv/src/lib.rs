@@ -67,14 +67,14 @@ pub use command::keys::object::{NO_LFU, asks_for_frequency, asks_for_usage};
 pub use command::keys::scan::{cursor_in, scan_within};
 pub use command::naming::named;
 pub use command::operation::Operation;
+pub use command::permissions::carried::without_permissions;
 pub use command::polls::Poll;
 pub use command::reach::{REFUSAL, finds_keys, is_about_all, meets_all_locks, names_all_keys};
-pub use command::rights::carried::without_rights;
 pub use command::scripting::script::{REDIS_VERSION, check_script, digest};
 pub use command::scripting::texts::{texts_of_logged, texts_of_request};
 pub use command::search;
 pub use command::{
-    Command, CrossSlot, apply, begin, find, keys_of, keys_of_encoded, read, resolve, rights,
+    Command, CrossSlot, apply, begin, find, keys_of, keys_of_encoded, permissions, read, resolve,
     slot_of_keys, waits_across_slots, waits_ms,
 };
 pub use kvorum_keyspace::catalog::{self, Catalog};

@@ -247,7 +247,7 @@ pub(crate) const CATALOG_AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
 /// The byte limit for the ACL permissions that all scripts of one transaction carry together. Beyond it the
 /// front end refuses the transaction: a small request would become gigabytes.
-pub const CARRIED_RIGHTS_BYTES_MAX: usize = 16 << 20;
+pub const CARRIED_PERMISSIONS_BYTES_MAX: usize = 16 << 20;
 
 /// The default LIMIT of KVORUM.RANGE.
 pub const RANGE_KEYS_DEFAULT: u64 = 1000;

@@ -83,7 +83,7 @@ impl Acl {
         }
         let named = named(spec, request, 0).ok().flatten();
         let request = named.as_ref().map_or(request, ArgsBuf::as_args);
-        let denial = user.rights.check(spec, request).err();
+        let denial = user.permissions.check(spec, request).err();
         Ok(denial.map(|denial| denial.text(user.name(), true)))
     }
 

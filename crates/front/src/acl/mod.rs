@@ -13,7 +13,7 @@ pub(crate) mod first;
 use std::sync::Arc;
 
 use kvorum_base::ConnId;
-use kvorum_kv::rights::Denial;
+use kvorum_kv::permissions::Denial;
 use kvorum_kv::{NodeCommand, Run, Spec};
 use kvorum_resp::Args;
 
@@ -207,7 +207,7 @@ impl Acl {
 
     /// Checks a request against the permissions of a restricted user. `Err` is the error reply.
     #[cold]
-    pub(crate) fn check_rights(
+    pub(crate) fn check_permissions(
         &mut self,
         cx: &mut Context,
         conn: ConnId,
@@ -217,13 +217,13 @@ impl Acl {
         let Some(user) = cx.clients[conn].restricted.clone() else {
             return Ok(());
         };
-        if let Err(denial) = user.rights.check(spec, args) {
+        if let Err(denial) = user.permissions.check(spec, args) {
             let (reason, object) = reason_of(denial);
             self.note_denial(cx, conn, reason, object, user.name());
             return Err([b"NOPERM ", &denial.text(user.name(), false)[..]].concat());
         }
-        user.rights.check_size([(spec, args)].into_iter())?;
-        Ok(user.rights.check_patterns(spec, args)?)
+        user.permissions.check_size([(spec, args)].into_iter())?;
+        Ok(user.permissions.check_patterns(spec, args)?)
     }
 
     fn note_denial(

@@ -55,7 +55,8 @@ impl ClientCommands<'_> {
             }
             (Run::Node(Is::HotKeys), ..) => {
                 if let Some(user) = &self.cx.clients[asked.conn].restricted {
-                    rows.0.retain(|name, _| user.rights.may_read(key_of(name)));
+                    rows.0
+                        .retain(|name, _| user.permissions.may_read(key_of(name)));
                 }
                 hot::tell(&rows.0, replies);
             }

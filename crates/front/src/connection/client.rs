@@ -44,7 +44,7 @@ pub(crate) struct Client {
     pub(crate) restricted: Option<Arc<User>>,
     pub(crate) user_made_ms: u64,
     /// True if the user's permissions have changed since MULTI.
-    pub(super) has_new_rights: bool,
+    pub(super) has_new_permissions: bool,
     /// The hash of the login password, and (`certified`) the name in the client's TLS certificate.
     pub(crate) password_hash: Vec<u8>,
     pub(crate) certified: Option<String>,
@@ -119,7 +119,7 @@ impl Client {
     /// a name or request a challenge, so those identify a tool or front end only together with this check.
     pub(super) fn is_admin(&self) -> bool {
         self.connection.is_authenticated()
-            && (self.restricted.as_ref()).is_none_or(|user| user.rights.is_admin())
+            && (self.restricted.as_ref()).is_none_or(|user| user.permissions.is_admin())
     }
 
     /// Returns true if the client is the tool that restores a backup or feeds a standby.
@@ -252,8 +252,8 @@ impl Client {
     /// Gives the connection the name and the permissions of a user.
     pub(crate) fn act_as(&mut self, user: &Arc<User>) {
         self.profile.user = user.name().to_vec();
-        let restricted = (!user.rights.allows_all()).then(|| Arc::clone(user));
-        self.has_new_rights |= restricted != self.restricted;
+        let restricted = (!user.permissions.allows_all()).then(|| Arc::clone(user));
+        self.has_new_permissions |= restricted != self.restricted;
         (self.restricted, self.user_made_ms) = (restricted, user.made_ms);
     }
 
@@ -273,8 +273,8 @@ impl Client {
 
     /// Returns the request with the user's permissions prefixed to each script; `None` if it needs no change.
     #[inline]
-    pub(crate) fn with_rights(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
-        self.restricted.as_ref()?.rights.carried_by(spec, args)
+    pub(crate) fn with_permissions(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
+        self.restricted.as_ref()?.permissions.carried_by(spec, args)
     }
 
     /// Returns true for an ordinary client of a one-Redis port, as opposed to another front end.

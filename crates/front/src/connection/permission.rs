@@ -110,7 +110,7 @@ impl Client {
         } else if let (Some(user), Some(subcommand)) =
             (users.get(&self.profile.user), request.args.iter().nth(1))
             && request.args.get(0).eq_ignore_ascii_case(b"sentinel")
-            && !user.rights.may_ask_sentinel(subcommand)
+            && !user.permissions.may_ask_sentinel(subcommand)
         {
             Some("NOPERM this user has no permissions to run this subcommand of 'sentinel'")
         } else {

@@ -1,7 +1,7 @@
 //! How replies and pushes get into connections, and are counted.
 
 use kvorum_base::ConnId;
-use kvorum_kv::rights::IN_SCRIPT;
+use kvorum_kv::permissions::IN_SCRIPT;
 use kvorum_resp::{Args, Outcome as ReplyKind, Replies, Version, replay};
 
 use super::Clients;

@@ -489,7 +489,7 @@ impl Clients {
             .filter_map(|conn| self.get(*conn)?.restricted.as_ref())
         {
             keys.iter_mut()
-                .for_each(|keys| keys.retain(|key| user.rights.may_read(key)));
+                .for_each(|keys| keys.retain(|key| user.permissions.may_read(key)));
         }
         keys.take_if(|keys| keys.len() < count && !is_broadcast);
         if keys.as_ref().is_some_and(Vec::is_empty) {

@@ -16,7 +16,7 @@
 //! key is untouched.
 
 use kvorum_kv::command::table;
-use kvorum_kv::rights::Denial;
+use kvorum_kv::permissions::Denial;
 use kvorum_kv::{
     CrossSlot, NodeCommand, Run, ScriptCommand, Spec, Transaction, is_about_all, keys_of,
     slot_of_keys,
@@ -57,7 +57,7 @@ impl Client {
         if !self.connection.begin_transaction() {
             return Err("ERR MULTI calls can not be nested");
         }
-        self.has_new_rights = false;
+        self.has_new_permissions = false;
         Ok(())
     }
 
@@ -82,7 +82,7 @@ impl Client {
 
     /// Returns true if the client's user may still run the queued commands. `Err` says why not.
     pub(crate) fn check_queue(&mut self) -> Result<(), &'static str> {
-        if !self.has_new_rights {
+        if !self.has_new_permissions {
             return Ok(());
         }
         let (Some(user), Some(queue)) = (&self.restricted, self.connection.transaction()) else {
@@ -92,8 +92,8 @@ impl Client {
             let Ok(spec) = Transaction::spec_of(words) else {
                 continue;
             };
-            let denial = user.rights.check(spec, words).err();
-            let of_patterns = user.rights.check_patterns(spec, words).err();
+            let denial = user.permissions.check(spec, words).err();
+            let of_patterns = user.permissions.check_patterns(spec, words).err();
             match denial.or(of_patterns.map(|_| Denial::Key(0, b""))) {
                 Some(Denial::Command(_)) => {
                     return Err("no permission to execute the command or subcommand");
@@ -119,7 +119,7 @@ impl Client {
         }
         if let Some(user) = &self.restricted {
             let queued = commands.queued().iter().map(ArgsBuf::as_args);
-            user.rights.check_size(
+            user.permissions.check_size(
                 queued.filter_map(|args| Some((Transaction::spec_of(args).ok()?, args))),
             )?;
         }

@@ -72,12 +72,14 @@ impl Front {
                 continue;
             };
             let is_in = client.connection.is_authenticated();
-            if is_first && (!is_in || !user.rights.allows_all()) {
+            if is_first && (!is_in || !user.permissions.allows_all()) {
                 self.cx.router.withdraw(conn, &USERS_CHANGED);
                 self.settle();
                 self.refuse_held(conn, |_, _| true);
             }
-            self.refuse_held(conn, |spec, args| user.rights.check(spec, args).is_err());
+            self.refuse_held(conn, |spec, args| {
+                user.permissions.check(spec, args).is_err()
+            });
             let is_passive = self.cx.clients[conn].is_passive() || self.monitors.has(conn);
             if was_in && !is_in && is_passive || !self.may_go_on(conn, &user) {
                 self.expel(conn);
@@ -97,14 +99,14 @@ impl Front {
 
     /// Returns true if a user's permissions still cover its connection's subscriptions and blocking command.
     fn may_go_on(&self, conn: ConnId, user: &User) -> bool {
-        let rights = &user.rights;
+        let permissions = &user.permissions;
         let mut listened = self.pubsub.listeners().names_of(conn).into_iter();
-        rights.allows_all()
+        permissions.allows_all()
             || self.cx.clients[conn].profile.mode == PortMode::Sentinel
             || !self.cx.clients.is_link(conn)
-                && listened.all(|(kind, name)| rights.may_listen(&name, kind == Kind::Pattern))
+                && listened.all(|(kind, name)| permissions.may_listen(&name, kind == Kind::Pattern))
                 && (self.blocking.request_of(conn))
-                    .is_none_or(|(spec, args)| rights.check(spec, args).is_ok())
+                    .is_none_or(|(spec, args)| permissions.check(spec, args).is_ok())
     }
 
     /// Closes a connection that has lost its permissions. It gets no more messages, however slowly it reads.

@@ -168,7 +168,7 @@ impl Front {
         if client.restricted.is_some() && !is_for_all() && !client.is_exempt(spec) {
             let named = named.as_ref().ok().and_then(Option::as_ref);
             let named = named.map_or(args, ArgsBuf::as_args);
-            if let Err(text) = self.acl.check_rights(&mut self.cx, conn, spec, named) {
+            if let Err(text) = self.acl.check_permissions(&mut self.cx, conn, spec, named) {
                 return self.cx.clients.reject(asked, args, &text);
             }
         }
@@ -222,11 +222,11 @@ impl Front {
             // As in Redis, a client gets the reply before the message that it sent to itself.
             (client.awaits, client.late) = (Some(call.asked.seq), Some(Box::default()));
         }
-        let with_rights = client.with_rights(spec, call.args);
+        let with_permissions = client.with_permissions(spec, call.args);
         if client.tracker.is_some() {
             self.cx.clients.track_request(&self.cx.env.config, call);
         }
-        match with_rights {
+        match with_permissions {
             Some(args) => self.run_or_hold(&call.with(spec, &args), groups),
             None => self.run_or_hold(call, groups),
         }

@@ -20,7 +20,7 @@ use crate::request::{Call, Cause, Ran};
 use crate::router::table::Owner;
 
 const TOO_MANY_WATCHED: &str = "ERR too many keys or bytes of keys are watched";
-const RIGHTS_CHANGED: &str = "NOPERM ACLs rules changed between the moment the transaction was accumulated \
+const ACL_CHANGED: &str = "NOPERM ACLs rules changed between the moment the transaction was accumulated \
     and the EXEC call. This command is no longer allowed for the following reason: ";
 const TOO_MUCH_SAID: &str = "EXECABORT Transaction discarded because of: the replies to its commands \
     that are about no key are longer than 16 MiB";
@@ -42,7 +42,7 @@ impl Front {
             NodeCommand::Watch => return self.watch(call),
             NodeCommand::Exec if let Err(why) = client.check_queue() => {
                 client.discard_transaction();
-                let text = [RIGHTS_CHANGED, why].concat();
+                let text = [ACL_CHANGED, why].concat();
                 self.cx.clients.reply_error(call.asked, text);
                 return Ok(());
             }
@@ -99,7 +99,7 @@ impl Front {
         }
         let carry = |args: &ArgsBuf| {
             self.cx.clients[call.asked.conn]
-                .with_rights(Transaction::spec_of(args.as_args()).ok()?, args.as_args())
+                .with_permissions(Transaction::spec_of(args.as_args()).ok()?, args.as_args())
         };
         let carried: Vec<_> = queue.queued().iter().map(carry).collect();
         let parts = queue.queued().iter().zip(&carried).zip(&answers);

@@ -9,7 +9,7 @@ use kvorum_resp::ArgsBuf;
 use kvorum_resp::number::parse_integer;
 
 use super::Order;
-use super::definitions::{Done, check_rights};
+use super::definitions::{Done, check_permissions};
 use crate::context::Context;
 use crate::limits::{CURSORS_BYTES_MAX, CURSORS_MAX};
 use crate::request::{Asked, Call};
@@ -151,7 +151,7 @@ impl Cursors {
         let has_room = self.sizes().sum::<usize>() < bytes_max(cx) / 2;
         let id = number(3).ok_or(SYNTAX)?;
         let open = self.open.get_mut(&id).ok_or(NOT_FOUND)?;
-        check_rights(
+        check_permissions(
             &cx.clients[call.asked.conn],
             (call.spec, args),
             open.index.prefixes(),

@@ -18,7 +18,8 @@ use crate::connection::client::Client;
 pub(super) type Done<T = ()> = Result<T, Vec<u8>>;
 pub(super) type Request<'a> = (&'static Spec, Args<'a>);
 
-const NO_RIGHTS: &str = "NOPERM User does not have the required permissions to query the index";
+const NO_PERMISSIONS: &str =
+    "NOPERM User does not have the required permissions to query the index";
 
 /// Returns an error's reply text. Client libraries match the start of a syntax error, so it has no code.
 pub(super) fn text_of(error: &Error) -> Vec<u8> {
@@ -42,7 +43,7 @@ pub(super) fn unknown(spec: &Spec, name: &[u8]) -> Vec<u8> {
 }
 
 /// Checks that the user may access all keys with these prefixes, since a search names no keys itself.
-pub(super) fn check_rights(
+pub(super) fn check_permissions(
     client: &Client,
     request: Request<'_>,
     prefixes: &[Vec<u8>],
@@ -50,7 +51,9 @@ pub(super) fn check_rights(
 ) -> Done {
     let (spec, args) = request;
     match &client.restricted {
-        Some(user) if !user.rights.covers(spec, args, prefixes, writes) => Err(NO_RIGHTS.into()),
+        Some(user) if !user.permissions.covers(spec, args, prefixes, writes) => {
+            Err(NO_PERMISSIONS.into())
+        }
         _ => Ok(()),
     }
 }
@@ -158,7 +161,7 @@ impl<'a> Draft<'a> {
         let name = rows::alias_in(self.read(given)).unwrap_or(given);
         let definition =
             rows::definition_in(self.read(name)).ok_or_else(|| unknown(self.request.0, given))?;
-        check_rights(self.client, self.request, definition.prefixes(), false)
+        check_permissions(self.client, self.request, definition.prefixes(), false)
             .map(|()| (name, definition))
     }
 
@@ -167,7 +170,7 @@ impl<'a> Draft<'a> {
             return Err("Cannot create index on db != 0".into());
         }
         let definition = Definition::parse(words).map_err(|error| text_of(&error))?;
-        check_rights(self.client, self.request, definition.prefixes(), false)?;
+        check_permissions(self.client, self.request, definition.prefixes(), false)?;
         match self.read(words[0]) {
             [] => Ok(rows::of_definition(&definition)),
             _ => Err("Index already exists".into()),

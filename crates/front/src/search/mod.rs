@@ -38,7 +38,7 @@ use crate::outcome::Outcome;
 use crate::request::{Asked, Call};
 use crate::router::table::{Owner, SubRequest};
 use cursors::{Cursors, Refill};
-use definitions::{Done, check_rights, text_of, unknown};
+use definitions::{Done, check_permissions, text_of, unknown};
 use memory::Memory;
 
 const NO_MEMORY: &str =
@@ -196,7 +196,7 @@ impl Searches {
             .get(order.asked.conn)
             .ok_or("ERR the client is gone")?;
         let writes = matches!(order.command, Is::DropIndex | Is::Del | Is::Add);
-        let permit = |keys: &[Vec<u8>]| check_rights(client, (order.spec, args), keys, writes);
+        let permit = |keys: &[Vec<u8>]| check_permissions(client, (order.spec, args), keys, writes);
         let (command, skipped) = match order.command {
             Is::List => {
                 let all = rows::all(catalog).filter_map(|(_, row)| self.definition(row));

@@ -150,7 +150,7 @@ impl Users {
     pub fn allows(&self, name: &[u8], request: &[&[u8]]) -> bool {
         let request: ArgsBuf = request.iter().collect();
         let asked = self.get(name).zip(kvorum_kv::find(request.as_args()).ok());
-        asked.is_some_and(|(user, spec)| user.rights.check(spec, request.as_args()).is_ok())
+        asked.is_some_and(|(user, spec)| user.permissions.check(spec, request.as_args()).is_ok())
     }
 
     /// Returns true if this is the password of a user who may call INFO, and so read the HTTP interface.

@@ -7,8 +7,8 @@
 //! A row has the hashes of passwords, never a password.
 
 use kvorum_base::cursor::{Reader, put_block, put_varint};
+use kvorum_kv::permissions::{Permissions, Selector, WrongRule};
 use kvorum_kv::printed;
-use kvorum_kv::rights::{Rights, Selector, WrongRule};
 use kvorum_resp::Replies;
 use sha2::{Digest, Sha256};
 
@@ -34,7 +34,7 @@ pub(crate) struct User {
     skips_sanitizing: bool,
     /// The SHA-256 hashes of the passwords, in hexadecimal.
     hashes: Vec<Vec<u8>>,
-    pub(crate) rights: Rights,
+    pub(crate) permissions: Permissions,
 }
 
 /// A user without any permissions.
@@ -73,7 +73,7 @@ impl User {
             needs_no_password: false,
             skips_sanitizing: false,
             hashes: Vec::new(),
-            rights: Rights {
+            permissions: Permissions {
                 user: name.to_vec(),
                 selectors: vec![Selector::default()],
             },
@@ -110,7 +110,7 @@ impl User {
     }
 
     pub(crate) fn name(&self) -> &[u8] {
-        &self.rights.user
+        &self.permissions.user
     }
 
     /// Returns true if a client that gives this password is logged in.
@@ -161,11 +161,11 @@ impl User {
                 Err(NO_SUCH_PASSWORD) if may_be_done => Ok(()),
                 applied => applied,
             };
-            if let [earlier @ .., last] = &self.rights.selectors[1..]
+            if let [earlier @ .., last] = &self.permissions.selectors[1..]
                 && may_be_done
                 && earlier.contains(last)
             {
-                self.rights.selectors.pop();
+                self.permissions.selectors.pop();
             }
             applied.map_err(|why| {
                 [
@@ -193,11 +193,11 @@ impl User {
                 self.needs_no_password = word == b"nopass";
                 self.hashes.clear();
             }
-            (b"clearselectors", _) => self.rights.selectors.truncate(1),
+            (b"clearselectors", _) => self.permissions.selectors.truncate(1),
             (b"reset", _) => {
                 *self = Self {
                     made_ms: self.made_ms,
-                    ..Self::new(&self.rights.user)
+                    ..Self::new(&self.permissions.user)
                 }
             }
             (_, [b'>', password @ ..]) => self.add_hash(hash_of(password)),
@@ -207,9 +207,9 @@ impl User {
             (_, [b'(', rules @ .., b')']) => {
                 let mut selector = Selector::default();
                 words_of(rules).try_for_each(|rule| selector.apply(rule))?;
-                self.rights.selectors.push(selector);
+                self.permissions.selectors.push(selector);
             }
-            _ => self.rights.selectors[0].apply(rule)?,
+            _ => self.permissions.selectors[0].apply(rule)?,
         }
         Ok(())
     }
@@ -241,8 +241,8 @@ impl User {
     fn rules(&self) -> Vec<Vec<u8>> {
         let mut rules: Vec<Vec<u8>> = self.flags().into_iter().map(Vec::from).collect();
         rules.extend(self.hashes.iter().map(|hash| [b"#", &hash[..]].concat()));
-        rules.extend(self.rights.selectors[0].rules());
-        let further = self.rights.selectors[1..].iter();
+        rules.extend(self.permissions.selectors[0].rules());
+        let further = self.permissions.selectors[1..].iter();
         rules.extend(
             further.map(|selector| [b"(", &selector.rules().join(&b' ')[..], b")"].concat()),
         );
@@ -281,10 +281,10 @@ impl User {
         replies.texts(&self.flags());
         replies.bulk(b"passwords");
         replies.bulk_array(self.hashes.iter());
-        describe(&self.rights.selectors[0], replies);
+        describe(&self.permissions.selectors[0], replies);
         replies.bulk(b"selectors");
-        replies.array(self.rights.selectors.len() - 1);
-        for selector in &self.rights.selectors[1..] {
+        replies.array(self.permissions.selectors.len() - 1);
+        for selector in &self.permissions.selectors[1..] {
             replies.map(3);
             describe(selector, replies);
         }

@@ -7,7 +7,7 @@ use crate::command::admin::{ranges, sweep};
 use crate::command::compound::transaction::{self, Transaction};
 use crate::command::compound::{burst, session};
 use crate::command::operation::Operation;
-use crate::command::rights::carried::without_rights;
+use crate::command::permissions::carried::without_permissions;
 use crate::command::{Command, keys_of_applied, table};
 use crate::spec::{Group, Keys, ONE_KEY, Script, Spec, Spread, Traits};
 use crate::state::Keyspace;
@@ -141,7 +141,7 @@ pub fn names_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
         Keys::Wrapped { .. } | Keys::Transaction => parts_name_all_keys(spec, args),
         Keys::Burst => burst::names_all_keys(args),
         _ if matches!(spec.script, Some(Script::Text | Script::Digest)) => {
-            calls_only_named_keys(without_rights(args.get(1)))
+            calls_only_named_keys(without_permissions(args.get(1)))
         }
         _ => !finds_keys(spec),
     }

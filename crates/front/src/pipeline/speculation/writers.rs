@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_kv::command::table;
-use kvorum_kv::{Keys, Transaction, keys_of, without_rights};
+use kvorum_kv::{Keys, Transaction, keys_of, without_permissions};
 
 use crate::limits::{WRITER_SKIPS_MAX, WRITERS_MAX};
 use crate::request::Call;
@@ -43,7 +43,7 @@ pub(super) fn fingerprint(call: &Call<'_>) -> Fingerprint {
         _ => vec![(spec, args)],
     };
     if let Some((_, words)) = commands.iter().find(|(spec, _)| spec.script.is_some()) {
-        return crc32c(without_rights(words.get(1)));
+        return crc32c(without_permissions(words.get(1)));
     }
     match commands.iter().find(|(spec, _)| spec.is_write()) {
         Some((poll, _)) => crc32c_from(call.asked.conn.index, poll.name.as_bytes()),

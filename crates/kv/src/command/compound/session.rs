@@ -20,8 +20,8 @@ use kvorum_resp::{Args, Replies, replay};
 use crate::command::compound::transaction::takes_memory;
 use crate::command::cost::void;
 use crate::command::operation::Operation;
+use crate::command::permissions::carried::without_permissions;
 use crate::command::reach::finds_keys;
-use crate::command::rights::carried::without_rights;
 use crate::command::{KeysOf, find, keys_of, run, table};
 use crate::encode::{Encoder, number};
 use crate::limits::{
@@ -161,7 +161,7 @@ impl Session {
 fn hash_of(command: Args<'_>) -> u64 {
     let name = hash::bytes(&command.get(0).to_ascii_lowercase());
     command.iter().skip(1).fold(name, |state, argument| {
-        hash::numbers([state, hash::bytes(without_rights(argument))])
+        hash::numbers([state, hash::bytes(without_permissions(argument))])
     })
 }
 

@@ -13,7 +13,7 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::compound::speculation::Reader;
-use crate::command::rights::carried::{self, without_rights};
+use crate::command::permissions::carried::{self, without_permissions};
 use crate::command::scripting::script::{self, Access, Asked};
 use crate::command::server::introspect::help;
 use crate::encode::{Encoder, as_it_is};
@@ -175,7 +175,7 @@ pub(super) fn check_named(script: Script, args: Args<'_>) -> Result<(), Refusal>
 }
 
 fn resolve_eval(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    if without_rights(args.get(1)).len() > SCRIPT_TEXT_BYTES_MAX {
+    if without_permissions(args.get(1)).len() > SCRIPT_TEXT_BYTES_MAX {
         return Err(TOO_LONG);
     }
     check_named(Script::Text, args)?;
@@ -188,7 +188,7 @@ pub(crate) fn asked<'a>(
     mut args: impl Iterator<Item = &'a [u8]>,
 ) -> Asked<'a> {
     let word = args.next().unwrap_or_default();
-    let (rights, text) = match keyspace.follows(Rule::Users) {
+    let (permissions, text) = match keyspace.follows(Rule::Users) {
         true => carried::split(word),
         false => (None, word),
     };
@@ -203,7 +203,7 @@ pub(crate) fn asked<'a>(
     };
     Asked {
         text,
-        rights,
+        permissions,
         function: None,
         names,
         arguments: args.collect(),

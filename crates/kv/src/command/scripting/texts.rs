@@ -6,7 +6,7 @@ use kvorum_resp::Args;
 
 use crate::command::compound::transaction::{self, Transaction};
 use crate::command::compound::{burst, session};
-use crate::command::rights::carried::without_rights;
+use crate::command::permissions::carried::without_permissions;
 use crate::command::table;
 use crate::encode::Decoded;
 use crate::spec::{Keys, Spec};
@@ -81,7 +81,7 @@ fn texts_of_decoded(spec: &Spec, args: Args<'_>, each: Each<'_>) {
 }
 
 fn note(word: &[u8], each: Each<'_>) {
-    let text = without_rights(word);
+    let text = without_permissions(word);
     if text.len() >= TEXT_BYTES_MIN {
         each(text);
     }

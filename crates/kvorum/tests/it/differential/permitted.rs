@@ -114,9 +114,9 @@ impl Agree {
 }
 
 fn are_near(left: &Value, right: &Value, distance: i64) -> bool {
-    if let (Value::List(_, lefts), Value::List(_, rights)) = (left, right) {
-        let mut pairs = lefts.iter().zip(rights);
-        return lefts.len() == rights.len()
+    if let (Value::List(_, lefts), Value::List(_, permissions)) = (left, right) {
+        let mut pairs = lefts.iter().zip(permissions);
+        return lefts.len() == permissions.len()
             && pairs.all(|(left, right)| left == right || are_near(left, right, distance));
     }
     match [left, right].map(|value| value.text().parse::<i64>()) {
@@ -128,10 +128,10 @@ fn are_near(left: &Value, right: &Value, distance: i64) -> bool {
 fn same_texts(left: &Value, right: &Value) -> bool {
     match (left, right) {
         (Value::Line(b':', _), Value::Line(b':', _)) => true,
-        (Value::List(left, lefts), Value::List(right, rights)) => {
-            let mut pairs = lefts.iter().zip(rights);
+        (Value::List(left, lefts), Value::List(right, permissions)) => {
+            let mut pairs = lefts.iter().zip(permissions);
             left == right
-                && lefts.len() == rights.len()
+                && lefts.len() == permissions.len()
                 && pairs.all(|(left, right)| same_texts(left, right))
         }
         _ => left == right,
@@ -142,12 +142,12 @@ fn same_shape(left: &Value, right: &Value) -> bool {
     match (left, right) {
         (Value::Line(left, _), Value::Line(right, _))
         | (Value::Bulk(left, _), Value::Bulk(right, _)) => left == right,
-        (Value::List(left, lefts), Value::List(right, rights)) => {
+        (Value::List(left, lefts), Value::List(right, permissions)) => {
             left == right
-                && lefts.len() == rights.len()
+                && lefts.len() == permissions.len()
                 && lefts
                     .iter()
-                    .zip(rights)
+                    .zip(permissions)
                     .all(|(left, right)| same_shape(left, right))
         }
         _ => false,

@@ -97,7 +97,7 @@ fn every_command(admin: &mut Pair, prng: &mut Prng) {
     }
 }
 
-fn use_rights(ann: &mut Pair, prng: &mut Prng) {
+fn use_permissions(ann: &mut Pair, prng: &mut Prng) {
     let request = pick(prng, REQUESTS, ';');
     let words = filled(prng, request);
     match prng.below(4) {
@@ -164,7 +164,7 @@ pub(super) fn differences(servers: &Servers, seed: u64) -> Vec<String> {
         ann.ask(&["AUTH", "ann", "secret"]);
         ann.ask(&["ACL", "WHOAMI"]);
         for _ in 0..25 {
-            use_rights(&mut ann, &mut prng);
+            use_permissions(&mut ann, &mut prng);
         }
         admin.differences.extend(ann.differences);
         if admin.differences.len() > before {

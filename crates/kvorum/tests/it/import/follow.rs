@@ -485,13 +485,13 @@ fn a_replica_is_followed_with_the_rights_that_the_manual_names() {
     wait_for_info(port + 1, "INFO replication", "master_link_status:up");
     script(port, "SELECT 5; INCR n; WAIT 1 0");
     let manual = include_str!("../../../../../docs/operate/import.md");
-    let rights = manual
+    let permissions = manual
         .split('`')
         .find(|code| code.contains("+psync"))
         .expect("rights");
     script(
         port + 1,
-        &format!("ACL SETUSER default -@all resetkeys {rights}"),
+        &format!("ACL SETUSER default -@all resetkeys {permissions}"),
     );
     let nodes = one_node(&dirs[0], 1);
     let mut importer = Importer::start(&dirs[0], port + 1, &nodes);

@@ -49,7 +49,7 @@ fn assert_closed(client: &mut Client) {
 }
 
 /// `ann` may use keys that begin with `a` or `b`, which lie in two shards, and nothing else.
-fn assert_rights_of_ann(port: u16) {
+fn assert_permissions_of_ann(port: u16) {
     const OF_KEY: &str = "NOPERM No permissions to access a key";
     const IN_SCRIPT: &str = "ERR ACL failure in script: No permissions to access a key";
     let ann = &mut logged_in(port, "ann pass");
@@ -137,7 +137,7 @@ fn users_hold_at_every_port_and_after_a_restart() {
     let rules = "on >pass ~a* ~b* &news:* +@all -flushall";
     assert_eq!(say(admin, &format!("ACL SETUSER ann {rules}")), "OK");
     for port in [router.port, nodes[0].redis_port(), nodes[3].redis_port()] {
-        assert_rights_of_ann(port);
+        assert_permissions_of_ann(port);
     }
     assert!(say(admin, "ACL LOG 1").contains("object flushall username ann"));
     assert_log_of_scripts(router.port);
@@ -199,7 +199,7 @@ fn users_hold_at_every_port_and_after_a_restart() {
     nodes.iter_mut().for_each(Node::restart);
     let late = Router::start(&dir, &nodes, &["--password=first"]);
     for port in [router.port, late.port, nodes[3].redis_port()] {
-        assert_rights_of_ann(port);
+        assert_permissions_of_ann(port);
         assert!(say(&mut connect(port), "AUTH first").starts_with("WRONGPASS"));
         assert_eq!(say(&mut logged_in(port, "second"), "GET b"), "2");
     }

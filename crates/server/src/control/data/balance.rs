@@ -223,10 +223,10 @@ pub(super) async fn of_cluster(
     if let Some(state) = shared.cluster() {
         balance.balancing = BalancingInfo::from(&*state);
     }
-    if let Ok(Viewer { rights, .. }) = viewer
-        && rights.allow(&[b"KVORUM.HOTKEYS"])
+    if let Ok(Viewer { permissions, .. }) = viewer
+        && permissions.allow(&[b"KVORUM.HOTKEYS"])
     {
-        balance.name_keys(|name| rights.allow(&[b"MEMORY", b"USAGE", name]));
+        balance.name_keys(|name| permissions.allow(&[b"MEMORY", b"USAGE", name]));
     }
     // `kvorum ctl` sends its credentials only after a challenge.
     let is_redacted = balance.hot_keys.iter().any(|hot| hot.name.is_none());

@@ -111,7 +111,11 @@ pub(super) async fn list(
                 let found = each(reply, Elements::text)?.into_iter();
                 keys.extend(
                     found
-                        .filter(|key| viewer.rights.allow(&[b"TYPE", &name_of(database, key)]))
+                        .filter(|key| {
+                            viewer
+                                .permissions
+                                .allow(&[b"TYPE", &name_of(database, key)])
+                        })
                         .map(<[u8]>::to_vec),
                 );
                 cursor

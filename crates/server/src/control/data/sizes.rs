@@ -20,7 +20,7 @@ use serde::Deserialize;
 
 use super::keys::bytes_of;
 use super::top::{COUNT_MAX, LargeKey, Prefix, Top};
-use super::viewer::{NOT_RUNNING, Rights};
+use super::viewer::{NOT_RUNNING, Permissions};
 use super::{Refusal, shown, unavailable};
 use crate::control::Shared;
 use crate::control::http::blocking::BUSY;
@@ -51,13 +51,13 @@ pub(super) struct Wanted {
 #[derive(Clone)]
 pub(super) struct Filter {
     pub(super) prefix: String,
-    pub(super) rights: Rights,
+    pub(super) permissions: Permissions,
 }
 
 impl Filter {
     pub(super) fn admits(&self, name: &[u8]) -> bool {
         parts_of(name).1.starts_with(self.prefix.as_bytes())
-            && self.rights.allow(&[b"MEMORY", b"USAGE", name])
+            && self.permissions.allow(&[b"MEMORY", b"USAGE", name])
     }
 }
 
@@ -78,7 +78,7 @@ pub(super) async fn for_other_node(
     let user = wanted.user.as_deref().map(bytes_of).transpose()?;
     let filter = Filter {
         prefix: wanted.prefix,
-        rights: Rights { users, user },
+        permissions: Permissions { users, user },
     };
     let shards = wanted.shards.split(',').flat_map(str::parse).collect();
     Ok(Json(measure(&shared, shards, filter).await?).into_response())
@@ -264,7 +264,7 @@ mod tests {
     fn samples_stand_for_the_keys_that_were_passed_over() {
         let filter = Filter {
             prefix: String::new(),
-            rights: Rights {
+            permissions: Permissions {
                 users: Arc::default(),
                 user: None,
             },

@@ -95,13 +95,13 @@ pub(super) async fn of_cluster(
     viewer: Viewer,
     Query(wanted): Query<Wanted>,
 ) -> Result<Json<Top>, Refusal> {
-    if !viewer.rights.allow(&[b"SCAN", b"0"]) {
+    if !viewer.permissions.allow(&[b"SCAN", b"0"]) {
         let reason = "This needs a user who may call SCAN and MEMORY USAGE.\n";
         return Err((StatusCode::FORBIDDEN, reason.to_owned()));
     }
     let filter = Filter {
         prefix: wanted.prefix,
-        rights: viewer.rights.clone(),
+        permissions: viewer.permissions.clone(),
     };
     let mut top = sizes_of_all(&viewer, &filter).await;
     match viewer
@@ -181,7 +181,7 @@ async fn sizes_of_all(viewer: &Viewer, filter: &Filter) -> Top {
 async fn sizes_at(http: String, shards: &[u64], filter: &Filter) -> Result<Top, String> {
     let shards = Vec::from_iter(shards.iter().map(u64::to_string)).join(",");
     let user = filter
-        .rights
+        .permissions
         .user
         .as_ref()
         .map_or_else(String::new, |user| format!("&user={}", to_hex(user)));

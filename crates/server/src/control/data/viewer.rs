@@ -27,12 +27,12 @@ pub(super) const NOT_RUNNING: &str = "this node is starting or stopping: try ano
 
 /// A caller's permissions. A caller with the cluster's secret has no user, and all permissions.
 #[derive(Clone)]
-pub(super) struct Rights {
+pub(super) struct Permissions {
     pub(super) users: Arc<Users>,
     pub(super) user: Option<Vec<u8>>,
 }
 
-impl Rights {
+impl Permissions {
     /// Returns true if the user's ACL permits this request, which has real key names as arguments.
     pub(super) fn allow(&self, request: &[&[u8]]) -> bool {
         self.user
@@ -44,7 +44,7 @@ impl Rights {
 /// A caller who has logged in.
 pub(super) struct Viewer {
     pub(super) shared: Arc<Shared>,
-    pub(super) rights: Rights,
+    pub(super) permissions: Permissions,
     password: Vec<u8>,
     from: SocketAddr,
 }
@@ -68,7 +68,7 @@ impl FromRequestParts<Arc<Shared>> for Viewer {
             }
             _ => Ok(Self {
                 shared: shared.clone(),
-                rights: Rights { users, user },
+                permissions: Permissions { users, user },
                 password,
                 from,
             }),
@@ -99,7 +99,7 @@ impl Viewer {
     ) -> Result<Vec<Vec<u8>>, Refusal> {
         let number = database.to_string();
         let login = self
-            .rights
+            .permissions
             .user
             .as_ref()
             .map(|user| vec![&b"AUTH"[..], user, &self.password]);
@@ -110,7 +110,7 @@ impl Viewer {
             put_words(&mut requests, words);
         }
         let (reply_to, replied) = oneshot::channel();
-        let (address, is_trusted) = (self.from.to_string(), self.rights.user.is_none());
+        let (address, is_trusted) = (self.from.to_string(), self.permissions.user.is_none());
         self.shared.mail(Mail::Pipeline(Pipeline {
             address,
             is_trusted,

@@ -36,8 +36,8 @@ use crate::command::admin::fence::Fence;
 use crate::command::compound::speculation;
 use crate::command::compound::transaction::Transaction;
 use crate::command::keys::object::asks_for_usage;
+use crate::command::permissions::carried::without_permissions;
 use crate::command::reach::{self, calls_only_named_keys, finds_keys};
-use crate::command::rights::carried::without_rights;
 use crate::command::scripting::data::has_overlong_data;
 use crate::command::{find, keys_of, table};
 use crate::encode::{Decoded, Encoder};
@@ -397,7 +397,7 @@ pub(crate) fn scripts(args: Args<'_>) -> impl Iterator<Item = &[u8]> {
 }
 
 pub(crate) fn names_all_keys(args: Args<'_>) -> bool {
-    scripts(args).all(|text| calls_only_named_keys(without_rights(text)))
+    scripts(args).all(|text| calls_only_named_keys(without_permissions(text)))
         && members(args).all(|member| {
             has_text(member.spec) || reach::names_all_keys(member.spec, member.args())
         })

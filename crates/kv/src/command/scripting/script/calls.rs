@@ -17,7 +17,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies, Version};
 use crate::command::compound::speculation::{Reader, Stop};
 use crate::command::keys::listing;
 use crate::command::keys::renaming::parse_database;
-use crate::command::rights::{IN_SCRIPT, Rights};
+use crate::command::permissions::{IN_SCRIPT, Permissions};
 use crate::command::scripting::script::guesses::Guesses;
 use crate::command::scripting::script::{
     Access, Asked, REDIS_VERSION, SHORT_REPLY_BYTES, digest, values,
@@ -114,7 +114,7 @@ pub(super) struct Calls<'a> {
     database: u8,
     only_reads: bool,
     /// The caller's ACL permissions; `None` if the caller is unrestricted.
-    rights: Option<Rights>,
+    permissions: Option<Permissions>,
     version: Version,
     /// The keys that the script's request names, if the script can write.
     named: BTreeSet<&'a [u8]>,
@@ -133,9 +133,9 @@ impl<'a> Calls<'a> {
     /// Creates the state for a script whose keys are in `slot`.
     pub(super) fn new(access: Access<'a>, asked: &Asked<'a>, only_reads: bool, slot: Slot) -> Self {
         let fixed = access.keyspace().fixed();
-        let rights = asked.rights.map(|rights| {
-            access.keyspace().meter().on_bytes(8 * rights.len());
-            Rights::decode(rights)
+        let permissions = asked.permissions.map(|permissions| {
+            access.keyspace().meter().on_bytes(8 * permissions.len());
+            Permissions::decode(permissions)
         });
         let us = access
             .keyspace()
@@ -147,7 +147,7 @@ impl<'a> Calls<'a> {
             Access::Reads(_) => BTreeSet::new(),
         };
         Self {
-            rights,
+            permissions,
             units_max: access.keyspace().units_left(),
             us: us.unwrap_or(access.keyspace().table().slot_version(slot)) % 1000,
             only_reads: only_reads || asked.forbids_writes(&access),
@@ -273,7 +273,7 @@ impl<'a> Calls<'a> {
             .meter()
             .on_bytes(words.as_args().payload_bytes());
         let spec = admitted(words.as_args(), self.keyspace())?;
-        self.check_rights(spec, words.as_args())?;
+        self.check_permissions(spec, words.as_args())?;
         if self.only_reads && (spec.is_write() || spec.is_message()) {
             let text = b"ERR Write commands are not allowed from read-only scripts.";
             return Err(text.to_vec());
@@ -287,21 +287,21 @@ impl<'a> Calls<'a> {
     }
 
     /// Checks that the caller's ACL permissions allow a command.
-    fn check_rights(&self, spec: &'static Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
-        let Some(rights) = &self.rights else {
+    fn check_permissions(&self, spec: &'static Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
+        let Some(permissions) = &self.permissions else {
             return Ok(());
         };
         let named = naming::named(spec, words, self.database)?;
         let words = named.as_ref().map_or(words, ArgsBuf::as_args);
-        let (checked, steps) = rights.check_counted(spec, words);
+        let (checked, steps) = permissions.check_counted(spec, words);
         self.keyspace()
             .meter()
-            .add(4 * steps + 50 * rights.selectors.len() as u64);
+            .add(4 * steps + 50 * permissions.selectors.len() as u64);
         if let Err(denial) = checked {
-            let text = denial.text(&rights.user, false);
+            let text = denial.text(&permissions.user, false);
             return Err([IN_SCRIPT, &text].concat());
         }
-        Ok(rights.check_patterns(spec, words)?)
+        Ok(permissions.check_patterns(spec, words)?)
     }
 
     /// Implements `redis.acl_check_cmd`.
@@ -315,8 +315,8 @@ impl<'a> Calls<'a> {
         }
         // A script carries permissions only for the commands that scripts can call.
         let before = self.keyspace().meter().certain();
-        let is_allowed =
-            self.rights.is_none() || may_call(spec) && self.check_rights(spec, words).is_ok();
+        let is_allowed = self.permissions.is_none()
+            || may_call(spec) && self.check_permissions(spec, words).is_ok();
         *spent += self.keyspace().meter().certain() - before + words.payload_bytes() as u64;
         Ok(is_allowed.into())
     }

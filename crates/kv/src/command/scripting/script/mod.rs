@@ -81,7 +81,7 @@ impl Form {
 pub(crate) struct Asked<'a> {
     pub(crate) text: &'a [u8],
     /// The caller's encoded ACL permissions; `None` if the caller is unrestricted.
-    pub(crate) rights: Option<&'a [u8]>,
+    pub(crate) permissions: Option<&'a [u8]>,
     /// The function to call, if the text is a library.
     pub(crate) function: Option<&'a Function>,
     /// The script's KEYS, as full names (database and key).

@@ -16,9 +16,9 @@ use kvorum_base::cursor::{Reader, put_block, put_varint};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::commands::{Commands, LASTING_BYTES};
-use super::{Rights, Selector, each_command, wrapped};
+use super::{Permissions, Selector, each_command, wrapped};
 use crate::command::compound::transaction::{Part, Transaction};
-use crate::limits::CARRIED_RIGHTS_BYTES_MAX;
+use crate::limits::CARRIED_PERMISSIONS_BYTES_MAX;
 use crate::spec::{Group, Keys, Spec};
 
 const MARK: &[u8] = b"\0rights";
@@ -26,7 +26,7 @@ const MARK: &[u8] = b"\0rights";
 const TOO_MANY: &str = "ERR this transaction has too many scripts for a user with so many rules: each script \
     carries them; nothing was done";
 
-impl Rights {
+impl Permissions {
     /// Checks that the permissions, copied into each script of these requests, stay within the size limit.
     pub fn check_size<'a>(
         &self,
@@ -39,7 +39,7 @@ impl Rights {
                 Ok(())
             })?;
         }
-        match scripts > 1 && scripts * self.encode().len() > CARRIED_RIGHTS_BYTES_MAX {
+        match scripts > 1 && scripts * self.encode().len() > CARRIED_PERMISSIONS_BYTES_MAX {
             true => Err(TOO_MANY),
             false => Ok(()),
         }
@@ -131,7 +131,7 @@ pub(crate) fn split(word: &[u8]) -> (Option<&[u8]>, &[u8]) {
 /// Strips the prefix of encoded permissions from an argument.
 #[must_use]
 #[inline]
-pub fn without_rights(word: &[u8]) -> &[u8] {
+pub fn without_permissions(word: &[u8]) -> &[u8] {
     split(word).1
 }
 

@@ -35,7 +35,7 @@ pub const IN_SCRIPT: &[u8] = b"ERR ACL failure in script: ";
 
 /// The ACL permissions of one user.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Rights {
+pub struct Permissions {
     /// The user's name, for the texts of errors.
     pub user: Vec<u8>,
     /// The user's ACL selectors; never empty.
@@ -88,7 +88,7 @@ impl Denial<'static> {
     }
 }
 
-impl Rights {
+impl Permissions {
     /// Returns true if the user may do everything.
     #[must_use]
     pub fn allows_all(&self) -> bool {
