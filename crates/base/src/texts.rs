@@ -53,7 +53,7 @@ pub struct ShortForm<'a> {
     len: usize,
 }
 
-enum Piece<'a> {
+enum Fragment<'a> {
     Bytes(&'a [u8]),
     New(&'a [u8]),
     Known { number: usize, len: usize },
@@ -108,10 +108,10 @@ impl<'a> ShortForm<'a> {
     /// If the bytes are no short form, or the message would be too long.
     pub fn read(encoded: &'a [u8]) -> Result<Self, Malformed> {
         let (mut len, staying) = (0, Reader::new(encoded).varint("staying texts")? as usize);
-        each_piece(encoded, |piece| {
-            len += match piece {
-                Piece::Bytes(bytes) | Piece::New(bytes) => bytes.len(),
-                Piece::Known { len, .. } => len,
+        each_fragment(encoded, |fragment| {
+            len += match fragment {
+                Fragment::Bytes(bytes) | Fragment::New(bytes) => bytes.len(),
+                Fragment::Known { len, .. } => len,
             };
             len <= MESSAGE_BYTES_MAX
         })?;
@@ -131,10 +131,10 @@ impl<'a> ShortForm<'a> {
     /// Appends the message with zeros in place of known texts, for a reader without the table.
     pub fn outline(&self, out: &mut Vec<u8>) {
         out.reserve(self.len);
-        let walked = each_piece(self.encoded, |piece| {
-            match piece {
-                Piece::Bytes(bytes) | Piece::New(bytes) => out.extend_from_slice(bytes),
-                Piece::Known { len, .. } => out.resize(out.len() + len, 0),
+        let walked = each_fragment(self.encoded, |fragment| {
+            match fragment {
+                Fragment::Bytes(bytes) | Fragment::New(bytes) => out.extend_from_slice(bytes),
+                Fragment::Known { len, .. } => out.resize(out.len() + len, 0),
             }
             true
         });
@@ -154,11 +154,11 @@ impl KeptTexts {
             return Err(Reader::new(short.encoded).malformed("staying texts"));
         }
         out.reserve(short.len);
-        each_piece(short.encoded, |piece| {
-            let bytes = match piece {
-                Piece::Bytes(bytes) => Some(bytes),
-                Piece::New(text) => self.push(text).then_some(text),
-                Piece::Known { number, len } => {
+        each_fragment(short.encoded, |fragment| {
+            let bytes = match fragment {
+                Fragment::Bytes(bytes) => Some(bytes),
+                Fragment::New(text) => self.push(text).then_some(text),
+                Fragment::Known { number, len } => {
                     Some(&*self.texts[number]).filter(|text| text.len() == len)
                 }
             };
@@ -195,14 +195,14 @@ impl KeptTexts {
 }
 
 /// Calls `takes` with each fragment of a short form, and fails if it returns false.
-fn each_piece<'a>(
+fn each_fragment<'a>(
     encoded: &'a [u8],
-    mut takes: impl FnMut(Piece<'a>) -> bool,
+    mut takes: impl FnMut(Fragment<'a>) -> bool,
 ) -> Result<(), Malformed> {
     let mut reader = Reader::new(encoded);
     let mut count = reader.varint("staying texts")?;
     loop {
-        if !takes(Piece::Bytes(reader.block("bytes between texts")?)) {
+        if !takes(Fragment::Bytes(reader.block("bytes between texts")?)) {
             return Err(reader.malformed("bytes between texts"));
         }
         if reader.is_empty() {
@@ -212,15 +212,15 @@ fn each_piece<'a>(
             reader.varint("text")?,
             reader.varint("text length")? as usize,
         );
-        let piece = match number == count {
+        let fragment = match number == count {
             _ if number > count || count > TABLE_BYTES_MAX as u64 || len > TABLE_BYTES_MAX => None,
-            true => Some(Piece::New(reader.take(len, "text")?)),
-            false => Some(Piece::Known {
+            true => Some(Fragment::New(reader.take(len, "text")?)),
+            false => Some(Fragment::Known {
                 number: number as usize,
                 len,
             }),
         };
-        if !piece.is_some_and(&mut takes) {
+        if !fragment.is_some_and(&mut takes) {
             return Err(reader.malformed("text"));
         }
         count += u64::from(number == count);

@@ -433,14 +433,14 @@ impl<'a> Value<'a> {
             return self.item.into();
         }
         let mut out = Vec::new();
-        self.each_piece(&mut |piece| out.extend_from_slice(piece));
+        self.each_fragment(&mut |fragment| out.extend_from_slice(fragment));
         out.into()
     }
 
     #[must_use]
     pub fn text_len(self) -> u64 {
         let mut len = 0;
-        self.each_piece(&mut |piece| len += piece.len() as u64);
+        self.each_fragment(&mut |fragment| len += fragment.len() as u64);
         len
     }
 
@@ -450,7 +450,7 @@ impl<'a> Value<'a> {
     /// If the output has grown too long, or has taken too much work.
     pub fn print(self, out: &mut Vec<u8>) -> Result<(), Error> {
         let before = out.len();
-        self.each_piece(&mut |piece| out.extend_from_slice(piece));
+        self.each_fragment(&mut |fragment| out.extend_from_slice(fragment));
         self.hold((out.len() - before) as u64)?;
         if out.len() > OUTPUT_BYTES_MAX {
             return Err(Error::TooMuchOutput);
@@ -466,7 +466,7 @@ impl<'a> Value<'a> {
             .map_or(Ok(()), |document| document.hold(bytes))
     }
 
-    fn each_piece(self, take: &mut dyn FnMut(&[u8])) {
+    fn each_fragment(self, take: &mut dyn FnMut(&[u8])) {
         let Some(node) = self.node() else {
             return take(self.item);
         };
@@ -484,7 +484,7 @@ impl<'a> Value<'a> {
             while let Some(at) = memchr::memchr(REFERENCE, run) {
                 let (item, rest) = run[at..].split_at(item_len(&run[at..]));
                 take(&run[..at]);
-                Self { item, ..self }.each_piece(take);
+                Self { item, ..self }.each_fragment(take);
                 run = rest;
             }
             take(run);

@@ -35,7 +35,7 @@ pub use borrows::{Borrowed, Phase};
 pub(crate) use borrows::{Borrows, Overdraft, Overgrown};
 pub use locks::Lock;
 pub(crate) use locks::Locks;
-pub use parcel::ParcelPiece;
+pub use parcel::ParcelChunk;
 pub(crate) use parcel::{LentKey, Parcel, ParcelTools, REPLIES};
 pub use remote::{Fixed, RemoteTrial};
 pub(crate) use remote::{RESULTS, Results, TriedCommand};

@@ -88,9 +88,9 @@ impl<'a> Text<'a> {
 
     /// Returns the contiguous bytes from `offset` on; empty past the end.
     #[must_use]
-    pub fn piece_at(self, offset: usize) -> &'a [u8] {
+    pub fn chunk_at(self, offset: usize) -> &'a [u8] {
         match self {
-            Text::Chunked(chunks) => chunks.piece_at(offset),
+            Text::Chunked(chunks) => chunks.chunk_at(offset),
             _ => self
                 .flat()
                 .and_then(|bytes| bytes.get(offset..))
@@ -99,22 +99,22 @@ impl<'a> Text<'a> {
     }
 
     /// Iterates over the bytes in `range` as contiguous slices.
-    pub fn pieces(self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
+    pub fn chunks(self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         std::iter::from_fn(move || {
-            let piece = self.piece_at(range.start);
-            let len = piece.len().min(range.len());
+            let chunk = self.chunk_at(range.start);
+            let len = chunk.len().min(range.len());
             range.start += len;
-            (len > 0).then(|| &piece[..len])
+            (len > 0).then(|| &chunk[..len])
         })
     }
 
     /// Returns the bytes in `range`. They are copied if they span several chunks.
     #[must_use]
     pub fn part(self, range: Range<usize>) -> Cow<'a, [u8]> {
-        let mut pieces = self.pieces(range.clone());
-        match (pieces.next(), pieces.next()) {
+        let mut chunks = self.chunks(range.clone());
+        match (chunks.next(), chunks.next()) {
             (only, None) => only.unwrap_or_default().into(),
-            _ => self.pieces(range).collect::<Vec<_>>().concat().into(),
+            _ => self.chunks(range).collect::<Vec<_>>().concat().into(),
         }
     }
 

@@ -65,15 +65,15 @@ pub enum Effect {
         /// The encoder that produces the file's bytes, chunk by chunk.
         writer: Box<SnapshotWriter>,
     },
-    /// Append a chunk to a snapshot file that arrives from the primary, and answer with `Event::PieceStored`.
+    /// Append a chunk to a snapshot file that arrives from the primary, and answer with `Event::ChunkStored`.
     /// The first chunk creates the file. After the last one, or on any failure, finish as for
     /// `Effect::StoreSnapshot`.
-    StorePiece {
+    StoreChunk {
         group: GroupId,
         /// The number in the snapshot file's name; never reused by this node.
         number: u64,
         /// The next bytes of the file.
-        piece: Bytes,
+        chunk: Bytes,
         /// True if this is the file's last chunk.
         is_last: bool,
     },

@@ -54,13 +54,13 @@ pub enum Event<'a> {
     /// A snapshot file is durable and was read back whole, or could not be written.
     SnapshotStored {
         group: GroupId,
-        /// The number from `Effect::StoreSnapshot` or `Effect::StorePiece`.
+        /// The number from `Effect::StoreSnapshot` or `Effect::StoreChunk`.
         number: u64,
         /// The file's size in bytes, or the error. On a full disk the node continues without the snapshot.
         result: Result<u64, String>,
     },
-    /// The chunk of an `Effect::StorePiece` has been written, and no longer takes memory.
-    PieceStored {
+    /// The chunk of an `Effect::StoreChunk` has been written, and no longer takes memory.
+    ChunkStored {
         group: GroupId,
         /// The number in the snapshot file's name.
         number: u64,

@@ -92,7 +92,7 @@ pub const UNAPPLIED_BYTES_MAX: u64 = 256 << 20;
 
 /// The bytes of changes in one chunk of a slot move. Each chunk is an entry in the target's log, so larger
 /// ones would delay the target's own writes.
-pub const MOVE_PIECE_BYTES: usize = 64 << 10;
+pub const MOVE_CHUNK_BYTES: usize = 64 << 10;
 
 /// The most chunks of a slot move that are sent but not acknowledged.
 pub const MOVE_WINDOW: usize = 8;
@@ -165,7 +165,7 @@ pub(crate) const ROUND_TRIPS_MAX: u64 = 64;
 pub const TRIAL_BYTES: u64 = 1 << 20;
 
 /// The bytes of lent keys in one log entry. Larger chunks would delay the other writes in that entry.
-pub const LOAN_PIECE_BYTES: usize = 1 << 20;
+pub const LOAN_CHUNK_BYTES: usize = 1 << 20;
 
 /// Ticks between scans of all loans, which forget the returned ones together and close the idle ones.
 pub const LOAN_LOOK_TICKS: u64 = 2;
@@ -268,7 +268,7 @@ pub(crate) const INTAKE_MESSAGES_MAX: usize = 80;
 pub(crate) const INTAKE_UNCOMMITTED_TICKS: u64 = 5;
 
 /// The most received snapshot chunks that wait for the disk. Beyond it the sender waits.
-pub(crate) const UNWRITTEN_PIECES_MAX: u64 = 16;
+pub(crate) const UNWRITTEN_CHUNKS_MAX: u64 = 16;
 
 /// A follower abandons an incoming snapshot after this many maximum election timeouts without a chunk.
 pub(crate) const RECEIVER_IDLE_ELECTIONS: u64 = 5;
@@ -317,7 +317,7 @@ pub const FAREWELL_TICKS: u64 = 50;
 pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// The chunk size of a snapshot file: the least that gets its own fsync. The log's fsyncs wait behind it.
-pub const SNAPSHOT_PIECE_BYTES: usize = 256 << 10;
+pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 
 /// A new snapshot starts when this many log bytes have come since the last, or as many as the last
 /// snapshot has, whichever is more: so the bytes written are at most about twice those of the log.
@@ -548,9 +548,9 @@ pub(crate) const SLOW_SYNC_KEEP_MS: u64 = 60_000;
 /// for an election timeout.
 pub(crate) const HAND_OVER_DOUBLINGS_MAX: u32 = 5;
 
-/// The most bytes that one epoch (a joint step of many bursts) has for one shard, plus [`EPOCH_PIECE_COST`]
-/// per command: some milliseconds of work. Further bursts wait for the next epoch.
+/// The most bytes that one epoch (a joint step of many bursts) has for one shard, plus
+/// [`EPOCH_FRAGMENT_COST`] per command: some milliseconds of work. Further bursts wait for the next epoch.
 pub(crate) const EPOCH_COST_MAX: usize = kvorum_front::limits::BURST_COST_MAX;
 
 /// The cost of one command in an epoch, in addition to its bytes: its key is locked and looked up.
-pub(crate) const EPOCH_PIECE_COST: usize = 128;
+pub(crate) const EPOCH_FRAGMENT_COST: usize = 128;

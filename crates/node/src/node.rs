@@ -104,7 +104,7 @@ impl Node {
                 number,
                 result,
             } => store.snapshot_stored(group, number, result, effects),
-            Event::PieceStored { group, number } => store.piece_stored(group, number),
+            Event::ChunkStored { group, number } => store.chunk_stored(group, number),
             Event::LogRead(read) => store.log_read(*read),
             Event::GraphsLoaded(loaded) => store.indexes.graphs_loaded(*loaded),
             Event::StateLoaded { group, result } => store.state_loaded(group, *result, effects),

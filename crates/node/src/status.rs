@@ -150,7 +150,7 @@ pub struct Counters {
     /// Snapshots installed from a leader.
     pub snapshots_installed: u64,
     /// Snapshot chunks received from leaders, not counting the first of each snapshot.
-    pub snapshot_pieces: u64,
+    pub snapshot_chunks: u64,
     /// Snapshots that a leader sent and that could not be read.
     pub snapshots_unreadable: u64,
     /// Entries read from the disk for followers.

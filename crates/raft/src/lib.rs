@@ -107,7 +107,7 @@ pub use check::{FlowName, PeerStatus, RoleName, Status};
 pub use config::{Config, Restored};
 pub use effect::{Effect, Persist, PersistSeq};
 pub use membership::{MembershipRefused, Target};
-pub use message::{AppendOutcome, Body, Chunk, Message, NO_PIECE, SnapshotId};
+pub use message::{AppendOutcome, Body, Chunk, Message, NO_CHUNK, SnapshotId};
 pub use raft::{NotLeader, ProposeRefused, Raft};
 pub use recovery::{RecoveryRefused, TERMS_SKIPPED};
 pub use transfer::TransferRefused;

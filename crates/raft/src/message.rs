@@ -17,7 +17,7 @@ const LIMIT: u64 = 1 << 62;
 /// snapshot's index, and a lost state was replaced or needs a later snapshot. [`AppendOutcome::Matched`]
 /// cannot signal this, since a follower with an intact log may acknowledge that index at any time. This is
 /// the largest number that a message carries.
-pub const NO_PIECE: u64 = LIMIT;
+pub const NO_CHUNK: u64 = LIMIT;
 
 /// A Raft message. Sender and receiver travel in the envelope that the caller adds.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -135,7 +135,7 @@ pub enum Body {
     /// The reply to a [`Body::Chunk`]. The last chunk is answered only once the snapshot is installed.
     ChunkReply {
         snapshot: SnapshotId,
-        /// The chunk wanted next: one past the last staged, 0 to start over, or [`NO_PIECE`] for no more.
+        /// The chunk wanted next: one past the last staged, 0 to start over, or [`NO_CHUNK`] for no more.
         next: u64,
     },
 }

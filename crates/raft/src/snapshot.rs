@@ -11,7 +11,7 @@
 //! 2. C leads and sends its snapshot at 520; B says "I have 9 already".
 //! 3. B ends with a mixture of two states, in which every chunk is valid by itself.
 //!
-//! The follower signals the end of a transfer with [`NO_PIECE`], not by acknowledging the snapshot's index. A
+//! The follower signals the end of a transfer with [`NO_CHUNK`], not by acknowledging the snapshot's index. A
 //! follower that lost its state and kept its log acknowledges entries throughout, including that index.
 //!
 //! The caller defines the contents of the chunks, and verifies the whole snapshot.
@@ -24,7 +24,7 @@ use kvorum_base::{Index, ReplicaId};
 use crate::bugs;
 use crate::effect::{Effect, Persist};
 use crate::membership::{self, History};
-use crate::message::{Body, Chunk, Message, NO_PIECE, SnapshotId};
+use crate::message::{Body, Chunk, Message, NO_CHUNK, SnapshotId};
 use crate::progress::{Flow, Progress};
 use crate::raft::{Raft, Role};
 use crate::types::Membership;
@@ -233,7 +233,7 @@ impl Raft {
     }
 
     pub(crate) fn on_chunk_reply(&mut self, from: ReplicaId, snapshot: SnapshotId, next: u64) {
-        if next == NO_PIECE {
+        if next == NO_CHUNK {
             return self.on_snapshot_taken(from, snapshot);
         }
         let timeout = u64::from(self.config.election_ticks_min);
@@ -348,12 +348,12 @@ impl Raft {
         if !self.wants_state_at(id.index) && self.holds(id) {
             self.incoming = None;
             self.log.commit_to(id.index.max(self.log.commit()));
-            self.decline_pieces(from, id);
+            self.decline_chunks(from, id);
             return;
         }
         if self.wants_state_at(id.index) && id.index < self.log.base_index() {
             // The entries just after this snapshot are compacted here, so a later snapshot is needed.
-            self.decline_pieces(from, id);
+            self.decline_chunks(from, id);
             return;
         }
         let foreign = self.config.planted.has(bugs::FOREIGN_CHUNK_RESUMED);
@@ -413,7 +413,7 @@ impl Raft {
         if let Some(leader) = self.leader
             && leader != self.config.id
         {
-            self.decline_pieces(leader, snapshot);
+            self.decline_chunks(leader, snapshot);
         }
         self.finish();
         taken
@@ -489,9 +489,9 @@ impl Raft {
     }
 
     /// Tells the leader to send no more chunks, once the log is durable up to the snapshot's index.
-    fn decline_pieces(&mut self, to: ReplicaId, snapshot: SnapshotId) {
+    fn decline_chunks(&mut self, to: ReplicaId, snapshot: SnapshotId) {
         let seq = self.log.durable_with(snapshot.index);
-        let next = NO_PIECE;
+        let next = NO_CHUNK;
         let body = Body::ChunkReply { snapshot, next };
         let term = self.hard_state.term;
         self.out.send_after(seq, to, Message { term, body });

@@ -5,7 +5,7 @@
 
 use half::{bf16, f16};
 
-use crate::limits::{DOCUMENT_DEPTH_MAX, PIECE_BYTES_MAX};
+use crate::limits::{CHUNK_BYTES_MAX, DOCUMENT_DEPTH_MAX};
 
 const BFLOAT16_ARRAY: u64 = 0x1_0000;
 
@@ -54,7 +54,7 @@ impl<'a> Converter<'a> {
 
     fn put(&mut self, text: &str) -> Result<(), Failure> {
         self.out.extend_from_slice(text.as_bytes());
-        (self.out.len() as u64 <= PIECE_BYTES_MAX)
+        (self.out.len() as u64 <= CHUNK_BYTES_MAX)
             .then_some(())
             .ok_or(Failure::TooLarge)
     }

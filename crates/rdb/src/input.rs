@@ -12,7 +12,7 @@ use crc::{Digest, Table};
 
 use crate::Error;
 use crate::code::{CHECKSUM, COMPRESSED, NUMBER_32, NUMBER_64};
-use crate::limits::{PIECE_BYTES_MAX, STRING_BYTES_MAX};
+use crate::limits::{CHUNK_BYTES_MAX, STRING_BYTES_MAX};
 use crate::lzf::expand;
 
 pub(crate) struct Input<R> {
@@ -77,7 +77,7 @@ impl<R: BufRead> Input<R> {
         if len > self.bytes_max {
             return self.skip(len).map(|()| None);
         }
-        let mut bytes = Vec::with_capacity(len.min(PIECE_BYTES_MAX) as usize);
+        let mut bytes = Vec::with_capacity(len.min(CHUNK_BYTES_MAX) as usize);
         self.pass(len, |more| bytes.extend_from_slice(more))?;
         Ok(Some(bytes))
     }

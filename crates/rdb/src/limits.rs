@@ -3,7 +3,7 @@
 
 /// The most bytes that are preallocated for a length which the input only claims, and the longest JSON
 /// document that is converted from CBOR.
-pub const PIECE_BYTES_MAX: u64 = 64 << 20;
+pub const CHUNK_BYTES_MAX: u64 = 64 << 20;
 
 /// The longest string, element, packed collection or command that is read into memory, as in Redis.
 pub const STRING_BYTES_MAX: u64 = 512 << 20;

@@ -6,7 +6,7 @@
 //! long copy   111ddddd nnnnnnnn dddddddd    n + 9 bytes
 //! ```
 
-use crate::limits::PIECE_BYTES_MAX;
+use crate::limits::CHUNK_BYTES_MAX;
 
 const LITERALS_MAX: usize = 32;
 const COPY_MIN: usize = 3;
@@ -76,7 +76,7 @@ fn put_copy(out: &mut Vec<u8>, distance: usize, len: usize) {
 
 /// Decompresses `rest` to exactly `len` bytes; `None` if the input is malformed.
 pub(crate) fn expand(mut rest: &[u8], len: usize) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(len.min(PIECE_BYTES_MAX as usize));
+    let mut out = Vec::with_capacity(len.min(CHUNK_BYTES_MAX as usize));
     while let Some(&control) = rest.split_off_first() {
         let (mut count, low) = (usize::from(control >> 5), usize::from(control & 0x1f));
         let room = len - out.len();

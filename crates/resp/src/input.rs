@@ -296,15 +296,15 @@ pub fn fuzz(data: &[u8]) {
         let whole = requests(&limits, authenticated, &mut std::iter::once(stream));
         let mut rest = stream;
         let mut turn = 0;
-        let mut pieces = std::iter::from_fn(|| {
+        let mut chunks = std::iter::from_fn(|| {
             let step = cuts.get(turn % cuts.len().max(1)).copied().unwrap_or(0);
             turn += 1;
             let count = (usize::from(step) % 37 + 1).min(rest.len());
-            let (piece, behind) = rest.split_at(count);
+            let (chunk, behind) = rest.split_at(count);
             rest = behind;
-            (!piece.is_empty()).then_some(piece)
+            (!chunk.is_empty()).then_some(chunk)
         });
-        let cut = requests(&limits, authenticated, &mut pieces);
+        let cut = requests(&limits, authenticated, &mut chunks);
         assert_eq!(whole, cut, "a cut changes what is understood");
     }
 }
@@ -314,10 +314,10 @@ type Understood = (Vec<crate::ArgsBuf>, Option<ProtocolError>);
 fn requests(
     limits: &InputLimits,
     authenticated: bool,
-    pieces: &mut dyn Iterator<Item = &[u8]>,
+    chunks: &mut dyn Iterator<Item = &[u8]>,
 ) -> Understood {
     let (mut input, mut scratch, mut found) = (Input::new(), Scratch::new(), Vec::new());
-    for mut data in pieces {
+    for mut data in chunks {
         loop {
             match input.next(limits, authenticated, &mut data, &mut scratch) {
                 Ok(Some(args)) => found.push(crate::ArgsBuf::from(args)),

@@ -359,9 +359,9 @@ mod tests {
         let end = out.end();
         let mut model = b"kept".to_vec();
         for step in 0..5_000 {
-            let piece = [step as u8; 10_000];
-            out.put(&piece);
-            model.extend(piece);
+            let chunk = [step as u8; 10_000];
+            out.put(&chunk);
+            model.extend(chunk);
             assert!(out.tail.capacity() < 2 * PART_BYTES);
         }
         assert!(out.parts().count() <= model.len().div_ceil(PART_BYTES - 10_000));

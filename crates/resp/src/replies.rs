@@ -419,7 +419,7 @@ impl<'a> Replies<'a> {
     }
 
     /// Like [`Self::bulk_shared`], for a string of `len` bytes that is stored in chunks.
-    pub fn bulk_in_pieces(&mut self, len: usize, pieces: impl Iterator<Item = Bytes>) {
+    pub fn bulk_in_chunks(&mut self, len: usize, chunks: impl Iterator<Item = Bytes>) {
         let shared = if matches!(self.sink, Sink::Client(..)) {
             len
         } else {
@@ -430,10 +430,10 @@ impl<'a> Replies<'a> {
             return;
         };
         put_header(out, b'$', len);
-        for piece in pieces.chain([Bytes::from_static(b"\r\n")]) {
+        for chunk in chunks.chain([Bytes::from_static(b"\r\n")]) {
             match &mut self.sink {
-                Sink::Client(out, _) => out.put_shared(&piece),
-                Sink::Stored(out) => out.extend_from_slice(&piece),
+                Sink::Client(out, _) => out.put_shared(&chunk),
+                Sink::Stored(out) => out.extend_from_slice(&chunk),
                 Sink::Nobody => {}
             }
         }

@@ -80,7 +80,7 @@ pub(crate) struct Snapshot {
 
 /// The memory of a dropped [`Index`], which is freed in steps.
 pub struct Garbage {
-    pieces: Box<dyn Iterator<Item = ()> + Send>,
+    chunks: Box<dyn Iterator<Item = ()> + Send>,
     vectors: Vec<kvorum_vectors::Garbage>,
     readers: Arc<()>,
 }
@@ -217,11 +217,11 @@ impl Index {
             readers,
             ..
         } = self.current;
-        let pieces = (dictionary.into_garbage().chain(records.into_garbage()))
+        let chunks = (dictionary.into_garbage().chain(records.into_garbage()))
             .chain(columns.into_garbage())
             .chain(self.codes.into_garbage());
         Garbage {
-            pieces: Box::new(pieces),
+            chunks: Box::new(chunks),
             vectors: self
                 .vectors
                 .into_values()
@@ -420,7 +420,7 @@ impl Garbage {
     /// Frees memory for about `units`, and returns whether all is freed.
     pub fn free(&mut self, units: u64) -> bool {
         if self.vectors.is_empty() {
-            return (0..=units / FREE_UNITS).any(|_| self.pieces.next().is_none());
+            return (0..=units / FREE_UNITS).any(|_| self.chunks.next().is_none());
         }
         self.vectors.pop_if(|garbage| garbage.free(units));
         false

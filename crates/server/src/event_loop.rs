@@ -370,8 +370,8 @@ impl Core {
                 number,
                 result,
             },
-            Mail::Disk(DiskReport::PieceStored { group, number }) => {
-                Event::PieceStored { group, number }
+            Mail::Disk(DiskReport::ChunkStored { group, number }) => {
+                Event::ChunkStored { group, number }
             }
             Mail::Disk(DiskReport::LogRead(read)) => Event::LogRead(read),
             Mail::Disk(DiskReport::GraphsLoaded(loaded)) => Event::GraphsLoaded(loaded),
@@ -498,13 +498,13 @@ impl Core {
                 number,
                 writer,
             } => self.disk.bulk.store(group, number, writer),
-            Effect::StorePiece {
+            Effect::StoreChunk {
                 group,
                 number,
-                piece,
+                chunk,
                 is_last,
             } => {
-                let started = self.disk.bulk.store_piece((group, number), piece, is_last);
+                let started = self.disk.bulk.store_chunk((group, number), chunk, is_last);
                 self.need_thread("a snapshot", started);
             }
             Effect::AbandonSnapshot { group, number } => self.disk.bulk.abandon(group, number),

@@ -67,7 +67,7 @@ pub enum DiskReport {
         result: Result<u64, String>,
     },
     /// A chunk of an incoming snapshot file is written, and its buffer is freed.
-    PieceStored {
+    ChunkStored {
         group: GroupId,
         /// The snapshot's number in its group.
         number: u64,

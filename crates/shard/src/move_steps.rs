@@ -7,7 +7,7 @@ use kvorum_kv::Keyspace;
 use crate::bugs;
 use crate::format::delta::read_change;
 use crate::format::entry::VARINT_BYTES_MAX;
-use crate::format::moves::{MoveEntry, Piece, StreamSummary};
+use crate::format::moves::{Chunk, MoveEntry, StreamSummary};
 use crate::moves::{Ended, Incoming, Moves, Outgoing, Sealed};
 use crate::rope::Rope;
 use crate::steps::may_seal;
@@ -35,7 +35,7 @@ impl Moves {
                 to,
                 slots,
             } => self.sending(keyspace, id, attempt, to, slots),
-            MoveEntry::Stage(piece) => self.stage(keyspace, piece),
+            MoveEntry::Stage(chunk) => self.stage(keyspace, chunk),
             MoveEntry::Sealed { id, attempt } => self.seal(keyspace, id, attempt),
             MoveEntry::Received(whole) => self.receive(keyspace, whole, planted),
             MoveEntry::Refused { id } => self.refuse(keyspace, id),
@@ -91,14 +91,14 @@ impl Moves {
         true
     }
 
-    fn stage(&mut self, keyspace: &mut Keyspace, piece: Piece<'_>) -> bool {
-        let (id, attempt) = (piece.id, piece.attempt);
-        if self.is_over(id) || piece.level > keyspace.level() {
+    fn stage(&mut self, keyspace: &mut Keyspace, chunk: Chunk<'_>) -> bool {
+        let (id, attempt) = (chunk.id, chunk.attempt);
+        if self.is_over(id) || chunk.level > keyspace.level() {
             return false;
         }
         let is_newer = (self.incoming.get(&id)).is_none_or(|into| into.attempt < attempt);
-        if piece.number == 0 && is_newer {
-            let slots = piece.slots.unwrap_or_default();
+        if chunk.number == 0 && is_newer {
+            let slots = chunk.slots.unwrap_or_default();
             match self.incoming.remove(&id) {
                 Some(old) => drop_all(keyspace, &old.slots),
                 None if self.is_in_a_move(&slots) => return false,
@@ -108,7 +108,7 @@ impl Moves {
             }
             let into = Incoming {
                 slots,
-                from: piece.from,
+                from: chunk.from,
                 attempt,
                 next: 0,
                 partial: Rope::default(),
@@ -119,11 +119,11 @@ impl Moves {
         let Some(into) = self.incoming.get_mut(&id) else {
             return false;
         };
-        if into.attempt != attempt || into.next != piece.number || into.broken {
+        if into.attempt != attempt || into.next != chunk.number || into.broken {
             return false;
         }
         into.next += 1;
-        into.partial.push(Bytes::copy_from_slice(piece.bytes));
+        into.partial.push(Bytes::copy_from_slice(chunk.bytes));
         if lacks_rest(&into.partial) {
             return true;
         }
@@ -147,7 +147,7 @@ impl Moves {
         let Some(into) = self.incoming.get_mut(&id) else {
             return false;
         };
-        let has_all = (into.attempt, into.next) == (whole.attempt, whole.pieces) && !into.broken;
+        let has_all = (into.attempt, into.next) == (whole.attempt, whole.chunks) && !into.broken;
         if !has_all && !planted.has(bugs::RECEIVED_UNCHECKED) {
             return false;
         }
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_piece_of_a_higher_level_is_staged_only_when_the_target_has_that_level() {
-        let stage = MoveEntry::Stage(Piece {
+        let stage = MoveEntry::Stage(Chunk {
             level: 2,
             id: MoveId(5),
             attempt: 1,

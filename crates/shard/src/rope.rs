@@ -9,7 +9,7 @@ use kvorum_base::cursor::put_varint;
 /// A byte string stored as shared chunks, so that it is cheap to clone. Equality ignores chunk boundaries.
 #[derive(Clone, Default, Debug)]
 pub struct Rope {
-    pieces: Vec<Bytes>,
+    chunks: Vec<Bytes>,
     len: usize,
 }
 
@@ -21,9 +21,9 @@ impl Rope {
         rope
     }
 
-    pub(crate) fn push(&mut self, piece: Bytes) {
-        self.len += piece.len();
-        self.pieces.extend((!piece.is_empty()).then_some(piece));
+    pub(crate) fn push(&mut self, chunk: Bytes) {
+        self.len += chunk.len();
+        self.chunks.extend((!chunk.is_empty()).then_some(chunk));
     }
 
     #[inline]
@@ -37,14 +37,14 @@ impl Rope {
     }
 
     pub(crate) fn bytes(&self) -> impl Iterator<Item = u8> {
-        self.pieces.iter().flat_map(|piece| piece.iter().copied())
+        self.chunks.iter().flat_map(|chunk| chunk.iter().copied())
     }
 
     /// Appends the rope's bytes to `out`.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.reserve(self.len);
-        for piece in &self.pieces {
-            out.extend_from_slice(piece);
+        for chunk in &self.chunks {
+            out.extend_from_slice(chunk);
         }
     }
 

@@ -54,9 +54,9 @@ pub(crate) fn apply_step(
         }
         // Ignore a borrow of an earlier term: a later primary has told the lender that the loan is void.
         LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
-        LoanStep::Borrow(id, (lender, since), piece) => keyspace.borrow(id, lender, since, &piece),
+        LoanStep::Borrow(id, (lender, since), chunk) => keyspace.borrow(id, lender, since, &chunk),
         LoanStep::Close(id) => keyspace.close_loan(id),
-        LoanStep::Return(id, since, piece) => keyspace.take_back(id, since, &piece, run_trial),
+        LoanStep::Return(id, since, chunk) => keyspace.take_back(id, since, &chunk, run_trial),
         LoanStep::Forget(ids) => ids.into_iter().for_each(|id| keyspace.forget_loan(id)),
         LoanStep::Epoch(epoch) => return Executed::Epoch(apply_epoch(keyspace, &epoch, entry.0)),
         LoanStep::Reply => return Executed::EpochReply,

@@ -54,14 +54,16 @@ impl Chunks {
 /// chunks of megabytes, often all zeros.
 pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<Item = Words> {
     let mut end = offset_of(cursor, chunk);
-    chunk.chunks(CHUNK_BYTES as usize).filter_map(move |piece| {
-        end = end.map(|start| start + piece.len() as u64);
-        let cursor = text(&(HEADER_CURSOR + end.unwrap_or(0)));
-        piece
-            .iter()
-            .any(|byte| *byte != 0)
-            .then(|| words(&[b"BF.LOADCHUNK", name, &cursor, piece]))
-    })
+    chunk
+        .chunks(CHUNK_BYTES as usize)
+        .filter_map(move |fragment| {
+            end = end.map(|start| start + fragment.len() as u64);
+            let cursor = text(&(HEADER_CURSOR + end.unwrap_or(0)));
+            fragment
+                .iter()
+                .any(|byte| *byte != 0)
+                .then(|| words(&[b"BF.LOADCHUNK", name, &cursor, fragment]))
+        })
 }
 
 /// Returns a chunk's term of a digest that does not depend on the chunk boundaries.

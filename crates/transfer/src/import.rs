@@ -411,8 +411,8 @@ impl Import {
             let [first, last] = [first, first + REQUEST_BYTES - 1].map(|at| at.to_string());
             let words = [b"GETRANGE", key, first.as_bytes(), last.as_bytes()];
             match source.ask(&words).await? {
-                piece if piece != self.target.read(key, &words).await? => return Ok(false),
-                piece if piece.starts_with(b"$0") => break,
+                chunk if chunk != self.target.read(key, &words).await? => return Ok(false),
+                chunk if chunk.starts_with(b"$0") => break,
                 _ => {}
             }
         }

@@ -92,7 +92,7 @@ impl<S: Store> Reading<'_, S> {
             let reply = self.ask(&[b"GETRANGE", self.key, first.as_bytes(), last.as_bytes()])?;
             match Elements::new(&reply).text().ok_or(Error::Protocol)? {
                 [] => return Ok(text),
-                piece => text.extend_from_slice(piece),
+                chunk => text.extend_from_slice(chunk),
             }
         }
     }

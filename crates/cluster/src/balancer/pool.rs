@@ -9,12 +9,12 @@ use super::model::Model;
 use crate::limits::{MAP_RUNS_MAX, NOISE_PERCENT};
 
 /// Slots that move as a unit (one hot slot, or a bundle of co-accessed slots), and their CPU cost.
-type Piece = (Vec<Slot>, f64);
+type Unit = (Vec<Slot>, f64);
 
 /// The slots of one shard that may still move.
 pub(super) struct Pool {
     /// The hot slots and bundles, the hottest first.
-    hot: Vec<Piece>,
+    hot: Vec<Unit>,
     warm: Vec<(Slot, f64)>,
     cold: Vec<Slot>,
 }
@@ -28,13 +28,13 @@ impl Pool {
                 && !state.together().placed.contains(slot)
                 && Some(slot) != hot_key
         };
-        let piece = |slots: Vec<Slot>| {
+        let unit = |slots: Vec<Slot>| {
             let work = model.cost_of(slots.iter().copied()).total();
             (slots, work)
         };
         let bundles = state.together().bundles.iter().map(|bundle| &bundle.slots);
         let bundles = bundles.filter(|slots| slots.slots().all(may_move));
-        let mut hot: Vec<Piece> = bundles.map(|it| piece(it.slots().collect())).collect();
+        let mut hot: Vec<Unit> = bundles.map(|it| unit(it.slots().collect())).collect();
         hot.retain(|(_, work)| *work > 0.0);
 
         let (bundled, slots) = (state.together().bundled_slots(), state.slots_of(group));

@@ -45,7 +45,7 @@ const UNREAD: Rejection = Rejection::unavailable(
 );
 
 /// Replaces a reply missing from an epoch's answer. No node omits one, but a front end must not rely on that.
-const PIECE_LOST: &[u8] = b"-UNKNOWN it may or may not have happened: its reply is missing\r\n";
+const FRAGMENT_LOST: &[u8] = b"-UNKNOWN it may or may not have happened: its reply is missing\r\n";
 
 /// Clients share a burst only if this is equal: their RESP version and the kind of burst.
 type Route = (Version, Sharing);
@@ -338,8 +338,8 @@ impl Pipelines {
             .map(|part| rest.split_off(..part.len as usize).unwrap_or_default())
             .collect();
         let reply_to = |spot: Spot| {
-            let reply = parts[spot.part as usize].get(spot.piece as usize);
-            reply.copied().unwrap_or(PIECE_LOST)
+            let reply = parts[spot.part as usize].get(spot.fragment as usize);
+            reply.copied().unwrap_or(FRAGMENT_LOST)
         };
         let mut numbers = 0..;
         for id in ids {

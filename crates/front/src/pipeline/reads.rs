@@ -145,13 +145,13 @@ impl Reading {
     }
 
     /// Returns a shard's reply and change flag for a key. `at` is the command's index in its client's burst.
-    fn piece(&self, spot: Spot, at: usize) -> Result<(&[u8], Flag), Halt> {
-        let (part, piece) = (&self.parts[spot.part as usize], spot.piece as usize);
+    fn fragment(&self, spot: Spot, at: usize) -> Result<(&[u8], Flag), Halt> {
+        let (part, fragment) = (&self.parts[spot.part as usize], spot.fragment as usize);
         let replies = part.replies.as_ref().ok_or(Halt::Refused)?.as_args();
-        match part.flags.get(piece).copied().map(Flag::of) {
-            _ if piece >= replies.len() => Err(Halt::Missing(at)),
+        match part.flags.get(fragment).copied().map(Flag::of) {
+            _ if fragment >= replies.len() => Err(Halt::Missing(at)),
             Some(Flag::Unavailable) => Err(Halt::Refused),
-            flag => Ok((replies.get(piece), flag.unwrap_or(Flag::Unchanged))),
+            flag => Ok((replies.get(fragment), flag.unwrap_or(Flag::Unchanged))),
         }
     }
 }
@@ -406,14 +406,18 @@ impl Pipelines {
                 let spots = reading.split.spots(number..number + 1);
                 let mut has_changed = false;
                 for spot in spots {
-                    let (_, flag) = reading.piece(*spot, at)?;
+                    let (_, flag) = reading.fragment(*spot, at)?;
                     has_changed |= is_checked && flag == Flag::Changed;
                 }
                 if has_changed && !is_whole(spots) {
                     return Err(Halt::Conflict);
                 }
                 let member = members.pop_front().expect("a member");
-                let reply_to = |spot| reading.piece(spot, at).map_or(&[][..], |(reply, _)| reply);
+                let reply_to = |spot| {
+                    reading
+                        .fragment(spot, at)
+                        .map_or(&[][..], |(reply, _)| reply)
+                };
                 self.answer_member(cx, &member, |replies| {
                     (reading.split).write_reply(number, member.spec, reply_to, replies);
                 });

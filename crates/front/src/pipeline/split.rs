@@ -1,12 +1,12 @@
 //! Splits the commands of a burst into a *part* for each shard, and merges their replies again.
 //!
-//! A command is one *fragment* (`Piece`) of a part if that shard has all of its keys. Otherwise it has a
+//! A command is one *fragment* of a part if that shard has all of its keys. Otherwise it has a
 //! fragment in the part of each shard, with the keys of that shard in their order.
 
 use std::ops::Range;
 
 use kvorum_base::Slot;
-use kvorum_kv::burst::epoch::Piece;
+use kvorum_kv::burst::epoch::Fragment;
 use kvorum_kv::{Keys, Spec};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -33,7 +33,7 @@ pub(super) struct Spot {
     pub(super) slot: Slot,
     pub(super) part: u32,
     /// The index of the key's command, or fragment of a command, within the part.
-    pub(super) piece: u32,
+    pub(super) fragment: u32,
     /// True if this is the placeholder for a command without keys.
     pub(super) is_keyless: bool,
 }
@@ -82,7 +82,7 @@ impl Split {
         member: &Member,
         cx: &Context,
         groups: &dyn Groups,
-        mut put: impl FnMut(usize, Slot, Piece, Args<'_>),
+        mut put: impl FnMut(usize, Slot, Fragment, Args<'_>),
     ) {
         let (start, known_parts) = (self.spots.len(), self.parts.len());
         let args = member.args.as_args();
@@ -105,16 +105,16 @@ impl Split {
                 self.parts
                     .truncate(known_parts.max(first.part as usize + 1));
                 self.spots[start..].iter_mut().for_each(|spot| {
-                    (spot.part, spot.piece) = (first.part, first.piece);
+                    (spot.part, spot.fragment) = (first.part, first.fragment);
                 });
                 self.parts[first.part as usize].len += 1;
-                return put(first.part as usize, first.slot, Piece::Whole, args);
+                return put(first.part as usize, first.slot, Fragment::Whole, args);
             }
         } as usize;
         self.order.clear();
         (self.order).extend(spots.iter().zip(0..).map(|(spot, at)| (spot.part, at)));
         self.order.sort_unstable();
-        let mut piece = Piece::First;
+        let mut fragment = Fragment::First;
         for keys in self.order.chunk_by(|one, next| one.0 == next.0) {
             self.words.clear();
             self.words.push(args.get(0));
@@ -123,8 +123,8 @@ impl Split {
             }
             let (part, slot) = (keys[0].0 as usize, spots[keys[0].1].slot);
             self.parts[part].len += 1;
-            put(part, slot, piece, self.words.as_args());
-            piece = Piece::Further;
+            put(part, slot, fragment, self.words.as_args());
+            fragment = Fragment::Further;
         }
     }
 
@@ -140,7 +140,7 @@ impl Split {
         self.spots.push(Spot {
             slot,
             part: part as u32,
-            piece: self.parts[part].len,
+            fragment: self.parts[part].len,
             is_keyless: false,
         });
     }
@@ -157,10 +157,10 @@ impl Split {
         let Some(how) = merge_of(spec).filter(|_| !is_whole(spots)) else {
             return Outcome::Done(reply_to(spots[0])).tell(replies);
         };
-        let mut pieces: Vec<&[u8]> = vec![&[]; self.parts.len()];
+        let mut fragments: Vec<&[u8]> = vec![&[]; self.parts.len()];
         for spot in spots {
-            pieces[spot.part as usize] = reply_to(*spot);
+            fragments[spot.part as usize] = reply_to(*spot);
         }
-        merge(how, &pieces, spots.iter().map(|spot| spot.part), replies);
+        merge(how, &fragments, spots.iter().map(|spot| spot.part), replies);
     }
 }

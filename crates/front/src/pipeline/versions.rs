@@ -39,7 +39,7 @@ pub(super) fn compare(split: &Split, part: usize, before: &[u8], after: &[u8]) -
         if spot.part as usize == part && !spot.is_keyless {
             let (before, after) = (before.next(), after.next());
             if before.is_none() || before != after {
-                flags[spot.piece as usize] = Flag::Changed as u8;
+                flags[spot.fragment as usize] = Flag::Changed as u8;
             }
         }
     }

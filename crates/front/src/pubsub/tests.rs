@@ -134,16 +134,16 @@ fn a_list_in_pieces_counts_only_when_it_is_whole() {
     {
         pair.subscribe(kind, name);
     }
-    let pieces = pair.take_reports();
-    pair.hear(&pieces[..2]);
-    assert_eq!((pieces.len(), pair.filters()), (3, false));
+    let fragments = pair.take_reports();
+    pair.hear(&fragments[..2]);
+    assert_eq!((fragments.len(), pair.filters()), (3, false));
 
     pair.reporter.list_for(NODE);
-    for piece in 0..3 {
+    for fragment in 0..3 {
         // This name sorts before the position that the full list has reached.
         pair.subscribe(Kind::Channel, "0");
         pair.heartbeat();
-        assert_eq!((pair.filters(), pair.reached("0")), (false, piece + 1));
+        assert_eq!((pair.filters(), pair.reached("0")), (false, fragment + 1));
     }
     pair.heartbeat();
     assert!(pair.filters());

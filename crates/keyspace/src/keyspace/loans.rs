@@ -8,7 +8,7 @@ use super::Keyspace;
 use super::trials::RunTrial;
 use crate::bugs;
 use crate::loans::{
-    Borrowed, LoanId, Lock, LockedAt, Parcel, ParcelPiece, RemoteTrial, StoredLoan, Wants,
+    Borrowed, LoanId, Lock, LockedAt, Parcel, ParcelChunk, RemoteTrial, StoredLoan, Wants,
 };
 use crate::position::Name;
 use crate::storage::Entry;
@@ -59,12 +59,12 @@ impl<D> Keyspace<D> {
     /// Receives a chunk of a lender's parcel; the last opens the loan. Only in apply, in the loan's term.
     ///
     /// A shard without slots borrows nothing: it may be retired at any moment, and changes would be lost.
-    pub fn borrow(&mut self, id: LoanId, lender: GroupId, since: LockedAt, piece: &ParcelPiece) {
+    pub fn borrow(&mut self, id: LoanId, lender: GroupId, since: LockedAt, chunk: &ParcelChunk) {
         let is_serving = !self.served().is_empty();
         let (tools, garbage) = self.access.table.parcel_tools();
         if is_serving
             && self.access.borrows.admit(id, lender, since)
-            && let Some(clock) = self.access.borrows.receive(id, piece, tools, garbage)
+            && let Some(clock) = self.access.borrows.receive(id, chunk, tools, garbage)
         {
             self.follow_clock(clock);
         }
@@ -103,10 +103,10 @@ impl<D> Keyspace<D> {
         &mut self,
         id: LoanId,
         since: LockedAt,
-        piece: &ParcelPiece,
+        chunk: &ParcelChunk,
         run: RunTrial<D>,
     ) {
-        let Some(lock) = self.table_mut().unlock(id, since, piece) else {
+        let Some(lock) = self.table_mut().unlock(id, since, chunk) else {
             return;
         };
         let (wants, tried_at, returning) = (lock.wants, lock.tried.0, lock.returning);

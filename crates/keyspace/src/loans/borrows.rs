@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, Term, UnixMillis};
 
-use super::{ByName, LentKey, LoanId, LockedAt, Parcel, ParcelPiece, ParcelTools, shrink};
+use super::{ByName, LentKey, LoanId, LockedAt, Parcel, ParcelChunk, ParcelTools, shrink};
 use crate::garbage::Garbage;
 use crate::limits::{BORROWED_BYTES_MAX, LOAN_BYTES_MAX, LOANS_AT_ONCE, overdraft_of};
 use crate::ranges::Founding;
@@ -122,12 +122,12 @@ impl Borrows {
     pub(crate) fn receive(
         &mut self,
         id: LoanId,
-        piece: &ParcelPiece,
+        chunk: &ParcelChunk,
         tools: ParcelTools<'_>,
         garbage: &mut Garbage,
     ) -> Option<UnixMillis> {
         let loan = self.by_id.get_mut(&id)?;
-        if !loan.parcel.receive(piece, tools, |_| None) {
+        if !loan.parcel.receive(chunk, tools, |_| None) {
             return None;
         }
         // Only a lender that was recovered without its majority lends a key twice.

@@ -62,7 +62,7 @@ pub(crate) struct ParcelTools<'a> {
 
 /// One chunk of a parcel, which carries the keys of a loan.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ParcelPiece {
+pub struct ParcelChunk {
     /// The term of the primary that packed the parcel.
     pub stream: Term,
     /// The offset of this chunk in the parcel.
@@ -110,7 +110,7 @@ pub(crate) struct Parcel {
     partial: Vec<u8>,
 }
 
-impl ParcelPiece {
+impl ParcelChunk {
     /// Returns true if this is the next chunk for a receiver whose progress is `received`.
     pub fn follows(&self, received: (Term, u64)) -> bool {
         (self.stream, self.offset) == received || self.offset == 0 && self.stream > received.0
@@ -123,7 +123,7 @@ impl LentKey {
         let Some(entry) = &self.entry else { return 0 };
         let size = match entry.value() {
             _ if !self.is_hollow => return entry.weight().bytes,
-            ValueRef::String(text) => text.piece_at(0),
+            ValueRef::String(text) => text.chunk_at(0),
             ValueRef::Collection(hash) => &hash
                 .row()
                 .get(0)
@@ -249,23 +249,23 @@ impl Parcel {
     /// reset.
     pub(crate) fn receive(
         &mut self,
-        piece: &ParcelPiece,
+        chunk: &ParcelChunk,
         tools: ParcelTools<'_>,
         as_lent: impl Fn(&[u8]) -> Option<Entry>,
     ) -> bool {
-        if !piece.follows(self.received) {
+        if !chunk.follows(self.received) {
             return false;
         }
-        if piece.offset == 0 {
+        if chunk.offset == 0 {
             *self = Self::default();
         }
-        self.received = (piece.stream, piece.offset + piece.bytes.len() as u64);
-        if self.unpack(&piece.bytes, tools, &as_lent).is_err() || piece.is_last && !self.is_whole()
+        self.received = (chunk.stream, chunk.offset + chunk.bytes.len() as u64);
+        if self.unpack(&chunk.bytes, tools, &as_lent).is_err() || chunk.is_last && !self.is_whole()
         {
             *self = Self::default();
             return false;
         }
-        piece.is_last
+        chunk.is_last
     }
 
     /// Returns true if no record or collection is incomplete, so that commands may use all keys.

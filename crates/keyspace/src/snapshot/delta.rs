@@ -260,7 +260,7 @@ impl Delta {
         Some(Change::Chunk {
             key: entry.key(),
             offset: offset as u64,
-            bytes: entry.chunks()?.piece_at(offset),
+            bytes: entry.chunks()?.chunk_at(offset),
         })
     }
 

@@ -247,7 +247,7 @@ impl View {
         }
         if let Some(offset) = self.chunks.next() {
             let chunks = self.keys.current()?.chunks()?;
-            return Some(Item::Chunk(offset as u64, chunks.piece_at(offset)));
+            return Some(Item::Chunk(offset as u64, chunks.chunk_at(offset)));
         }
         if self.keys_due > 0 {
             self.keys_due -= 1;

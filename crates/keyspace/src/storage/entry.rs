@@ -696,14 +696,14 @@ mod tests {
             let mut entry = Entry::new(b"k", Fresh::Text(&text), None, 1);
             for _ in 0..200 {
                 let start = prng.below(text.len() as u64 + 1) as usize;
-                let piece = vec![prng.below(256) as u8; prng.below(5000) as usize + 1];
-                let end = start + piece.len();
+                let chunk = vec![prng.below(256) as u8; prng.below(5000) as usize + 1];
+                let end = start + chunk.len();
                 text.resize(text.len().max(end), 0);
-                text[start..end].copy_from_slice(&piece);
+                text[start..end].copy_from_slice(&chunk);
                 entry.edit(start..end, |text| {
                     let len = text.len().max(end);
                     text.resize(len, 0);
-                    text[start..end].copy_from_slice(&piece);
+                    text[start..end].copy_from_slice(&chunk);
                 });
                 let twin = Entry::new(b"k", Fresh::Text(&text), None, 1);
                 assert_eq!(entry.weight(), twin.weight());

@@ -8,7 +8,7 @@ use super::Table;
 use crate::bugs;
 use crate::effects::Effects;
 use crate::loans::{
-    LentKey, LoanId, Lock, LockedAt, ParcelPiece, ParcelTools, Wants, trial_of_burst,
+    LentKey, LoanId, Lock, LockedAt, ParcelChunk, ParcelTools, Wants, trial_of_burst,
 };
 use crate::position::{Located, Name};
 use crate::storage::directory::WARM_KEYS_MAX;
@@ -64,7 +64,7 @@ impl Table {
         &mut self,
         id: LoanId,
         since: LockedAt,
-        piece: &ParcelPiece,
+        chunk: &ParcelChunk,
     ) -> Option<Lock> {
         let as_lent = |name: &[u8]| {
             let at = self.locator.locate(self.ranges.slot_of(name), name);
@@ -72,7 +72,7 @@ impl Table {
         };
         let (locator, meter) = (&self.locator, &self.meter);
         let lock = self.locks.take_back(id, since, |parcel| {
-            let is_complete = parcel.receive(piece, ParcelTools { locator, meter }, as_lent);
+            let is_complete = parcel.receive(chunk, ParcelTools { locator, meter }, as_lent);
             is_complete || self.planted.has(bugs::RETURN_SHOWN_EARLY)
         })?;
         if lock.has_deadlines {

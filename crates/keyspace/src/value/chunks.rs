@@ -38,7 +38,7 @@ impl Chunks {
     }
 
     /// Returns the bytes from `offset` to the end of their chunk.
-    pub(crate) fn piece_at(&self, offset: usize) -> &[u8] {
+    pub(crate) fn chunk_at(&self, offset: usize) -> &[u8] {
         if offset >= self.len {
             return &[];
         }
@@ -49,7 +49,7 @@ impl Chunks {
     }
 
     /// Iterates over the whole string in chunks, without copying.
-    pub fn pieces(&self) -> impl Iterator<Item = Bytes> {
+    pub fn chunks(&self) -> impl Iterator<Item = Bytes> {
         self.chunks.iter().enumerate().map(|(number, chunk)| {
             let len = CHUNK_BYTES.min(self.len - number * CHUNK_BYTES);
             chunk
@@ -82,16 +82,16 @@ impl Chunks {
         self.chunks.resize(self.len.div_ceil(CHUNK_BYTES), None);
         while !bytes.is_empty() {
             let within = offset % CHUNK_BYTES;
-            let (piece, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - within));
-            if !self.piece_at(offset).starts_with(piece) {
+            let (fragment, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - within));
+            if !self.chunk_at(offset).starts_with(fragment) {
                 let place = &mut self.chunks[offset / CHUNK_BYTES];
                 let mut chunk = place
                     .take()
                     .map_or_else(|| BytesMut::zeroed(CHUNK_BYTES), BytesMut::from);
-                chunk[within..][..piece.len()].copy_from_slice(piece);
+                chunk[within..][..fragment.len()].copy_from_slice(fragment);
                 *place = Some(chunk.freeze());
             }
-            (offset, bytes) = (offset + piece.len(), rest);
+            (offset, bytes) = (offset + fragment.len(), rest);
         }
         self.hash = self
             .hash
@@ -103,8 +103,8 @@ impl Chunks {
     fn hash_between(&self, from: usize, end: usize) -> u64 {
         let mut of_zeros = None;
         let shares = (from / BLOCK_BYTES..end.min(self.len).div_ceil(BLOCK_BYTES)).map(|number| {
-            let piece = self.piece_at(number * BLOCK_BYTES);
-            let block = &piece[..piece.len().min(BLOCK_BYTES)];
+            let chunk = self.chunk_at(number * BLOCK_BYTES);
+            let block = &chunk[..chunk.len().min(BLOCK_BYTES)];
             hash::share_of_block(
                 number,
                 match self.chunks[number * BLOCK_BYTES / CHUNK_BYTES] {
@@ -121,7 +121,7 @@ impl Chunks {
 
 impl PartialEq for Chunks {
     fn eq(&self, other: &Self) -> bool {
-        self.hash == other.hash && self.pieces().eq(other.pieces())
+        self.hash == other.hash && self.chunks().eq(other.chunks())
     }
 }
 
@@ -138,18 +138,18 @@ mod tests {
         for round in 1..60 {
             let offset =
                 prng.index(round * 3) * BLOCK_BYTES + prng.index(2) * prng.index(BLOCK_BYTES);
-            let piece = vec![prng.below(3) as u8; [1, BLOCK_BYTES, 70_000][prng.index(3)]];
+            let chunk = vec![prng.below(3) as u8; [1, BLOCK_BYTES, 70_000][prng.index(3)]];
             let old = chunks.clone();
-            chunks.write(offset, &piece);
-            flat.resize(flat.len().max(offset + piece.len()), 0);
-            flat[offset..][..piece.len()].copy_from_slice(&piece);
-            assert!(chunks.pieces().collect::<Vec<_>>().concat() == flat);
+            chunks.write(offset, &chunk);
+            flat.resize(flat.len().max(offset + chunk.len()), 0);
+            flat[offset..][..chunk.len()].copy_from_slice(&chunk);
+            assert!(chunks.chunks().collect::<Vec<_>>().concat() == flat);
             assert_eq!(chunks.hash(), hash::value(&flat));
             let changed = chunks.changed_since(&old);
             assert!(changed.len() <= 4, "{changed:?}");
             changed
                 .into_iter()
-                .for_each(|offset| copy.write(offset, chunks.piece_at(offset)));
+                .for_each(|offset| copy.write(offset, chunks.chunk_at(offset)));
             assert!(copy == chunks);
         }
     }

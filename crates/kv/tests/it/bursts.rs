@@ -75,8 +75,8 @@ fn run_over_shards(cluster: &mut Cluster, home: usize, burst: &[u8]) -> Option<V
         let lender = &mut cluster.shards[group.get() as usize];
         lender.lend(id(number), SINCE, wants.clone(), run_trial);
         let parcel = lender.pack_lent(&lender.loans().locks()[&id(number)], |_| Vec::new());
-        cluster.carry(&parcel, home, |home, piece| {
-            home.borrow(id(number), *group, SINCE, piece);
+        cluster.carry(&parcel, home, |home, fragment| {
+            home.borrow(id(number), *group, SINCE, fragment);
         });
     }
     let (keyspace, mut reply) = (&mut cluster.shards[home], Vec::new());
@@ -103,8 +103,8 @@ fn run_over_shards(cluster: &mut Cluster, home: usize, burst: &[u8]) -> Option<V
         let keyspace = &mut cluster.shards[home];
         let parcel = keyspace.pack_returned(keyspace.loans().borrowed().get(&id(number)));
         keyspace.forget_loan(id(number));
-        cluster.carry(&parcel, group.get() as usize, |lender, piece| {
-            lender.take_back(id(number), SINCE, piece, run_trial);
+        cluster.carry(&parcel, group.get() as usize, |lender, fragment| {
+            lender.take_back(id(number), SINCE, fragment, run_trial);
         });
     }
     has_run.then(|| replies_in(&reply))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{Prng, Reader};
-use kvorum_kv::page::{is_at_part, read_head, read_part, read_piece};
+use kvorum_kv::page::{is_at_part, read_fragment, read_head, read_part};
 use kvorum_kv::{Compaction, Keyspace, find, named};
 use kvorum_rdb::{Kind, Part};
 use kvorum_resp::ArgsBuf;
@@ -57,8 +57,8 @@ fn content(keyspace: &mut Keyspace, view: &str) -> BTreeMap<Vec<u8>, Vec<String>
                 Part::RequestCounters(..) => String::new(),
                 part => format!("{part:?}"),
             };
-            let piece = read_piece(&mut reader).map(hashed);
-            parts.push(piece.unwrap_or_else(|| read_part(&mut reader, show).unwrap()));
+            let chunk = read_fragment(&mut reader).map(hashed);
+            parts.push(chunk.unwrap_or_else(|| read_part(&mut reader, show).unwrap()));
         }
         parts.retain(|part| !part.is_empty());
         // Expired fields decide when a larger hash is sorted.

@@ -29,7 +29,7 @@ fn addresses(keyspace: &Keyspace) -> Vec<*const u8> {
     let mut addresses = Vec::new();
     for name in names.chain(["small", "z"].map(str::to_owned)) {
         match keyspace.get(name.as_bytes()).expect("a key").value {
-            ValueRef::String(text) => addresses.push(text.piece_at(0).as_ptr()),
+            ValueRef::String(text) => addresses.push(text.chunk_at(0).as_ptr()),
             ValueRef::Collection(collection) => {
                 let rows = [collection.row()].into_iter().chain(collection.members());
                 for element in rows.flat_map(|row| row.iter()) {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, Planted, Term};
 use kvorum_kv::burst::Plan;
-use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece, Phase, RemoteTrial, Wants};
+use kvorum_kv::loans::{LoanId, LockedAt, ParcelChunk, Phase, RemoteTrial, Wants};
 use kvorum_kv::{Command, Fixed, Keyspace, Reach};
 use kvorum_resp::Replies;
 
@@ -150,7 +150,7 @@ impl World {
             self.shards.get_disjoint_mut([at, 1 - at]).expect("two"),
             &mut self.loans[at],
         );
-        let whole = |bytes| ParcelPiece {
+        let whole = |bytes| ParcelChunk {
             stream: Term(1),
             offset: 0,
             is_last: true,

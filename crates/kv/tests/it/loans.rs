@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, Index, Prng, SessionId, SlotSet, Term, UnixMillis};
-use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece, Wants};
+use kvorum_kv::loans::{LoanId, LockedAt, ParcelChunk, Wants};
 use kvorum_kv::{
     Command, Delta, Fixed, Keyspace, LEVEL_MAX, Part, Reach, TakenBack, Transaction,
     answer_question, find, resolve,
@@ -103,20 +103,20 @@ impl Cluster {
         &mut self,
         parcel: &Bytes,
         to: usize,
-        receive: impl Fn(&mut Keyspace, &ParcelPiece),
+        receive: impl Fn(&mut Keyspace, &ParcelChunk),
     ) {
         self.sent_bytes += parcel.len();
         let mut offset = 0;
         while offset < parcel.len() {
             let end = parcel.len().min(offset + 1 + self.prng.index(parcel.len()));
             let (is_last, bytes) = (end == parcel.len(), parcel.slice(offset..end));
-            let piece = ParcelPiece {
+            let chunk = ParcelChunk {
                 stream: Term(1),
                 offset: offset as u64,
                 is_last,
                 bytes,
             };
-            (0..2).for_each(|_| receive(&mut self.shards[to], &piece));
+            (0..2).for_each(|_| receive(&mut self.shards[to], &chunk));
             self.maybe_restart(to);
             offset = end;
         }
@@ -148,8 +148,8 @@ impl Cluster {
                 let parcel = lender.pack_lent(lock, |question| {
                     answer_question(lender, &lock.wants, question)
                 });
-                self.carry(&parcel, home, |home, piece| {
-                    home.borrow(id(at), GroupId(at as u64), SINCE, piece);
+                self.carry(&parcel, home, |home, chunk| {
+                    home.borrow(id(at), GroupId(at as u64), SINCE, chunk);
                 });
             }
             self.runs += 1;
@@ -163,8 +163,8 @@ impl Cluster {
             for at in (0..3).filter(|at| *at != home) {
                 let parcel = self.shards[home]
                     .pack_returned(self.shards[home].loans().borrowed().get(&id(at)));
-                self.carry(&parcel, at, |lender, piece| {
-                    lender.take_back(id(at), SINCE, piece, kvorum_kv::run_trial);
+                self.carry(&parcel, at, |lender, chunk| {
+                    lender.take_back(id(at), SINCE, chunk, kvorum_kv::run_trial);
                 });
                 self.shards[home].forget_loan(id(at));
             }
@@ -400,8 +400,8 @@ fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
         lender.advance_clock(UnixMillis(1100));
         run(lender, "SET {a}neighbour 1");
         let parcel = lender.pack_lent(&lender.loans().locks()[&id], |_| Vec::new());
-        cluster.carry(&parcel, 0, |home, piece| {
-            home.borrow(id, GroupId(2), SINCE, piece);
+        cluster.carry(&parcel, 0, |home, chunk| {
+            home.borrow(id, GroupId(2), SINCE, chunk);
         });
         let home = &mut cluster.shards[0];
         let replies = kvorum_base::Reader::new(home.loans().trial_replies(id).expect("replies"));
@@ -412,8 +412,8 @@ fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
         home.end_trial(id);
         [0, 2].into_iter().for_each(|at| cluster.maybe_restart(at));
         let parcel = cluster.shards[0].pack_returned(cluster.shards[0].loans().borrowed().get(&id));
-        cluster.carry(&parcel, 2, |lender, piece| {
-            lender.take_back(id, SINCE, piece, kvorum_kv::run_trial);
+        cluster.carry(&parcel, 2, |lender, chunk| {
+            lender.take_back(id, SINCE, chunk, kvorum_kv::run_trial);
         });
         let popped = reply.lines().last().expect("a line");
         let after = step(

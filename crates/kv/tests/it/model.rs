@@ -142,9 +142,9 @@ impl Model {
             "SETRANGE" => {
                 let deadline = old.as_ref().and_then(|held| held.deadline);
                 let mut value = old.map_or_else(Vec::new, |held| held.value);
-                let (start, piece) = (number(2) as usize, words[3].as_bytes());
-                value.resize(value.len().max(start + piece.len()), 0);
-                value[start..start + piece.len()].copy_from_slice(piece);
+                let (start, chunk) = (number(2) as usize, words[3].as_bytes());
+                value.resize(value.len().max(start + chunk.len()), 0);
+                value[start..start + chunk.len()].copy_from_slice(chunk);
                 self.write(key, &value, deadline);
                 integer(value.len() as i64)
             }

@@ -76,8 +76,8 @@ impl Request {
                 run_trial,
             );
             let parcel = lender.pack_lent(&lender.loans().locks()[&id], |_| Vec::new());
-            cluster.carry(&parcel, 0, |home, piece| {
-                home.borrow(id, GroupId(at as u64), SINCE, piece);
+            cluster.carry(&parcel, 0, |home, chunk| {
+                home.borrow(id, GroupId(at as u64), SINCE, chunk);
             });
         }
         pass(cluster, delay_ms);
@@ -114,8 +114,8 @@ impl Request {
         for (id, at) in loans {
             let home = &cluster.shards[0];
             let parcel = home.pack_returned(home.loans().borrowed().get(&id));
-            cluster.carry(&parcel, at, |lender, piece| {
-                lender.take_back(id, SINCE, piece, run_trial);
+            cluster.carry(&parcel, at, |lender, chunk| {
+                lender.take_back(id, SINCE, chunk, run_trial);
             });
             cluster.shards[0].forget_loan(id);
         }

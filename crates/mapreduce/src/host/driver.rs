@@ -13,7 +13,7 @@ use crate::host::progress::Progress;
 use crate::host::results::Results;
 use crate::host::workers::{Recipe, Workers};
 use crate::host::{Begun, Report, resume};
-use crate::input::split::{Piece, Split};
+use crate::input::split::{Chunk, Split};
 use crate::job::Job;
 use crate::keys::view::Keeper;
 use crate::keys::write::Exporter;
@@ -345,10 +345,10 @@ impl Driver {
     /// Adds the task's input to an error, unless the error already names a position in it.
     fn name_input(&self, attempt: AttemptId, error: &str) -> String {
         let split = self.splits.get(attempt.task.index as usize);
-        let names = |piece: &Piece| {
+        let names = |chunk: &Chunk| {
             [", line ", ", byte ", " is ", " changed "]
                 .iter()
-                .any(|behind| error.contains(&(piece.name() + behind)))
+                .any(|behind| error.contains(&(chunk.name() + behind)))
         };
         let split = split.filter(|split| !split.0.iter().any(names));
         match (attempt.task.phase, split) {

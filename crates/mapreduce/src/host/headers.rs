@@ -25,9 +25,9 @@ pub(super) fn compare(job: &Job, reads_values: bool) -> Result<()> {
     let is_used =
         |at: &usize| *at == key || (reads_values && value.is_none_or(|value| *at == value));
     let (cutter, mut first, mut renamed) = (job.cutter(), None, None);
-    let pieces = job.splits.iter().flat_map(|split| &split.0);
-    for piece in pieces.filter(|piece| piece.start == 0) {
-        let (_, line) = header(piece, &cutter)?;
+    let chunks = job.splits.iter().flat_map(|split| &split.0);
+    for chunk in chunks.filter(|chunk| chunk.start == 0) {
+        let (_, line) = header(chunk, &cutter)?;
         if line.is_empty() {
             continue;
         }
@@ -35,13 +35,13 @@ pub(super) fn compare(job: &Job, reads_values: bool) -> Result<()> {
         let Some(titles) = titles.filter(|titles| titles.len() > 1) else {
             continue;
         };
-        let (file, expected) = first.get_or_insert_with(|| (piece.name(), titles.clone()));
+        let (file, expected) = first.get_or_insert_with(|| (chunk.name(), titles.clone()));
         for at in (0..titles.len().min(expected.len())).filter(is_used) {
             let (one, other) = (&expected[at], &titles[at]);
             if names::same(one, other) {
                 continue;
             }
-            let (number, name) = (at + 1, piece.name());
+            let (number, name) = (at + 1, chunk.name());
             let difference =
                 format!("column {number} is {one:?} in {file}, but {other:?} in {name}");
             let has = |titles: &[String], title: &str| {

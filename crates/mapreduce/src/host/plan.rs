@@ -9,7 +9,7 @@ use crate::function::{Emit, Setup, Sink, split_pair};
 use crate::host::{Request, headers};
 use crate::input::format::{Format, column_index};
 use crate::input::read::records;
-use crate::input::split::{self, Packing, Piece, Split};
+use crate::input::split::{self, Chunk, Packing, Split};
 use crate::input::{list, name, table};
 use crate::job::{Job, Origin, Program};
 use crate::keys::url::is_url;
@@ -223,21 +223,21 @@ fn maybe_check_tables(request: &Request, app: Option<&App>, job: &Job) -> Result
             .splits
             .iter()
             .flat_map(|split| &split.0)
-            .filter(|piece| piece.start == 0);
+            .filter(|chunk| chunk.start == 0);
         fronts
             .take(TABLES_CHECKED)
-            .try_for_each(|piece| check_table(piece, request, job))?;
+            .try_for_each(|chunk| check_table(chunk, request, job))?;
     }
     Ok(())
 }
 
 /// Detects a table whose separator or header the user has not named. Other apps fail at its first row, but to
 /// `count` every line is a good record.
-fn check_table(piece: &Piece, request: &Request, job: &Job) -> Result<()> {
+fn check_table(chunk: &Chunk, request: &Request, job: &Job) -> Result<()> {
     let (mut lines, mut values, mut numbers) = (Vec::new(), Vec::new(), Vec::new());
     // Ignore errors: the map will meet them again.
     let _ = records(
-        &Split(vec![place(piece, 0)]),
+        &Split(vec![place(chunk, 0)]),
         &mut job.cutter(),
         MEMORY_BYTES_MIN as usize,
         &mut |place, record| {
@@ -251,7 +251,7 @@ fn check_table(piece: &Piece, request: &Request, job: &Job) -> Result<()> {
             }
         },
     );
-    let name = piece.name();
+    let name = chunk.name();
     let file = name.rsplit('/').next().unwrap_or_default();
     let is_csv = file
         .split('.')
@@ -333,8 +333,8 @@ impl Sink for Keys {
 
 /// Samples the keys that the map emits across the input. Skips bad records, which the maps will meet again.
 fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
-    let pieces: Vec<&Piece> = job.splits.iter().flat_map(|split| &split.0).collect();
-    let total: u64 = pieces.iter().map(|piece| piece.end - piece.start).sum();
+    let chunks: Vec<&Chunk> = job.splits.iter().flat_map(|split| &split.0).collect();
+    let total: u64 = chunks.iter().map(|chunk| chunk.end - chunk.start).sum();
     let step = (total / SAMPLES).max(SAMPLE_BYTES);
     let mut keys = Keys::default();
     let mut counters = Counters::new();
@@ -345,10 +345,10 @@ fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
     };
     let mut next = 0;
     let mut before = 0;
-    for piece in pieces {
-        let len = piece.end - piece.start;
+    for chunk in chunks {
+        let len = chunk.end - chunk.start;
         while next < before + len {
-            let place = Split(vec![place(piece, next - before)]);
+            let place = Split(vec![place(chunk, next - before)]);
             let mut cutter = job.cutter();
             let mut left = SAMPLE_BYTES as i64;
             let read = records(&place, &mut cutter, 64 << 20, &mut |_, record| match record
@@ -373,15 +373,15 @@ fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
 }
 
 /// Returns a short sample of a piece from `offset` on. A compressed file is read from its start.
-fn place(piece: &Piece, offset: u64) -> Piece {
-    if piece.packing != Packing::Plain {
-        return piece.clone();
+fn place(chunk: &Chunk, offset: u64) -> Chunk {
+    if chunk.packing != Packing::Plain {
+        return chunk.clone();
     }
-    let start = piece.start + offset;
-    Piece {
+    let start = chunk.start + offset;
+    Chunk {
         start,
-        end: (start + SAMPLE_BYTES).min(piece.end),
-        ..piece.clone()
+        end: (start + SAMPLE_BYTES).min(chunk.end),
+        ..chunk.clone()
     }
 }
 

@@ -159,10 +159,10 @@ pub(crate) fn checksums(job: &Job) -> BTreeMap<String, u32> {
         return BTreeMap::new();
     }
     let mut flags = Given::of(job).flags();
-    let pieces = job.splits.iter().flat_map(|split| &split.0);
+    let chunks = job.splits.iter().flat_map(|split| &split.0);
     flags.insert(
         "an input",
-        text_of_stamps(pieces.filter_map(|piece| piece.stamp.as_ref())),
+        text_of_stamps(chunks.filter_map(|chunk| chunk.stamp.as_ref())),
     );
     let scripts = job.origin.scripts.iter();
     flags
@@ -229,10 +229,10 @@ fn stamps_now(inputs: &[PathBuf], output: &Path) -> Result<BTreeMap<PathBuf, Sta
 }
 
 fn changed_files(job: &Job, now: &BTreeMap<PathBuf, Stamp>) -> Vec<String> {
-    let pieces = job.splits.iter().flat_map(|split| &split.0);
-    let before: BTreeMap<_, _> = pieces
-        .filter(|piece| !is_url(&piece.path))
-        .map(|piece| (full(&piece.path), &piece.stamp))
+    let chunks = job.splits.iter().flat_map(|split| &split.0);
+    let before: BTreeMap<_, _> = chunks
+        .filter(|chunk| !is_url(&chunk.path))
+        .map(|chunk| (full(&chunk.path), &chunk.stamp))
         .collect();
     let change = |path: &PathBuf| {
         let change = match (before.get(path), now.get(path)) {

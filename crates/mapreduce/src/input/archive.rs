@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::input::kind::refusal;
 use crate::input::name::is_hidden;
 use crate::input::source;
-use crate::input::split::Piece;
+use crate::input::split::Chunk;
 
 /// The members that identify an office document, which is a zip archive too.
 const OFFICE: [&str; 2] = ["[Content_Types].xml", "META-INF/manifest.xml"];
@@ -29,11 +29,11 @@ pub(crate) struct Member {
 }
 
 /// Returns a piece for each member that is not hidden.
-pub(crate) fn members(archive: &Piece) -> Result<Vec<Piece>> {
+pub(crate) fn members(archive: &Chunk) -> Result<Vec<Chunk>> {
     let refuse = |why: &str| Error::new(format!("the zip archive {}: {why}", archive.name()));
     let damaged = |error: zip::result::ZipError| refuse(&error.to_string());
     let mut zip = ZipArchive::new(BufReader::new(source::open(archive, 0, 0)?)).map_err(damaged)?;
-    let mut pieces = Vec::new();
+    let mut chunks = Vec::new();
     for index in 0..zip.len() {
         let file = zip.by_index_raw(index).map_err(damaged)?;
         let name = file.name().map_err(damaged)?.into_owned();
@@ -55,7 +55,7 @@ pub(crate) fn members(archive: &Piece) -> Result<Vec<Piece>> {
                 "{name} is encrypted, or not packed by deflate: unpack it first"
             )));
         };
-        pieces.push(Piece {
+        chunks.push(Chunk {
             end: file.compressed_size(),
             member: Some(Member {
                 name,
@@ -66,15 +66,15 @@ pub(crate) fn members(archive: &Piece) -> Result<Vec<Piece>> {
             ..archive.clone()
         });
     }
-    if pieces.is_empty() {
+    if chunks.is_empty() {
         return Err(refuse("it holds no file"));
     }
-    Ok(pieces)
+    Ok(chunks)
 }
 
 /// Opens the archive member of this piece, decompressed and checked against its CRC.
-pub(crate) fn open(piece: &Piece, member: &Member) -> Result<Box<dyn Read>> {
-    let stored = source::open(piece, member.at, member.at + piece.end)?.take(piece.end);
+pub(crate) fn open(chunk: &Chunk, member: &Member) -> Result<Box<dyn Read>> {
+    let stored = source::open(chunk, member.at, member.at + chunk.end)?.take(chunk.end);
     let bytes: Box<dyn Read> = if member.deflated {
         Box::new(DeflateDecoder::new(stored))
     } else {

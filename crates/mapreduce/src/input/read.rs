@@ -13,7 +13,7 @@ use crate::input::format::{Cutter, Dialect, Format};
 use crate::input::kind::MARK;
 use crate::input::rows::Body;
 use crate::input::source::{self, failure};
-use crate::input::split::{Packing, Piece, Split};
+use crate::input::split::{Chunk, Packing, Split};
 use crate::input::window::Window;
 use crate::input::{archive, decode};
 use crate::keys;
@@ -78,46 +78,46 @@ pub(crate) fn records(
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
     let mut bytes = 0;
-    for piece in &split.0 {
+    for chunk in &split.0 {
         bytes += match (cutter.format, cutter.dialect.separator) {
-            _ if keys::url::is_url(&piece.path) => {
-                keys::read::records(piece, memory_bytes / 2, cutter, each)?
+            _ if keys::url::is_url(&chunk.path) => {
+                keys::read::records(chunk, memory_bytes / 2, cutter, each)?
             }
-            (Format::Kv, Some(separator)) => rows(piece, separator, memory_bytes, cutter, each)?,
-            (Format::Whole, _) => whole_file(piece, memory_bytes / 2, cutter, each)?,
-            _ => lines(piece, memory_bytes, cutter, each)?,
+            (Format::Kv, Some(separator)) => rows(chunk, separator, memory_bytes, cutter, each)?,
+            (Format::Whole, _) => whole_file(chunk, memory_bytes / 2, cutter, each)?,
+            _ => lines(chunk, memory_bytes, cutter, each)?,
         };
     }
     Ok(bytes)
 }
 
-pub(crate) fn open(piece: &Piece, dialect: &Dialect) -> Result<Box<dyn Read>> {
-    let bytes: Box<dyn Read> = match &piece.member {
-        Some(member) => archive::open(piece, member)?,
-        None => source::open(piece, piece.start.saturating_sub(1), piece.end)?,
+pub(crate) fn open(chunk: &Chunk, dialect: &Dialect) -> Result<Box<dyn Read>> {
+    let bytes: Box<dyn Read> = match &chunk.member {
+        Some(member) => archive::open(chunk, member)?,
+        None => source::open(chunk, chunk.start.saturating_sub(1), chunk.end)?,
     };
-    if piece.packing == Packing::Plain {
+    if chunk.packing == Packing::Plain {
         return Ok(bytes);
     }
-    let name = piece.name();
+    let name = chunk.name();
     decode::content(bytes, &name, dialect).map_err(|error| failure(&name, 0, error))
 }
 
 /// Returns the offset of the first line after the header, and the header's last line with text. The header
 /// may reach into any piece. If it is all blank, it extends to the first line with text.
-pub(crate) fn header(piece: &Piece, cutter: &Cutter) -> Result<(u64, Vec<u8>)> {
+pub(crate) fn header(chunk: &Chunk, cutter: &Cutter) -> Result<(u64, Vec<u8>)> {
     let dialect = &cutter.dialect;
     let Some(lines @ 1..) = dialect.header else {
         return Ok((0, Vec::new()));
     };
-    let mut front = piece.clone();
-    if piece.packing == Packing::Plain {
+    let mut front = chunk.clone();
+    if chunk.packing == Packing::Plain {
         (front.start, front.end) = (0, 0);
     }
     let (mut text, mut end) = (BufReader::new(open(&front, dialect)?), 0);
     let (mut left, mut titles) = (lines, Vec::new());
     while left > 0 || titles.is_empty() {
-        let failed = |error| failure(&piece.name(), end, error);
+        let failed = |error| failure(&chunk.name(), end, error);
         let mut line = Vec::new();
         let mut len = text
             .by_ref()
@@ -151,14 +151,14 @@ pub(crate) fn clean(line: &[u8]) -> &[u8] {
 }
 
 fn whole_file(
-    piece: &Piece,
+    chunk: &Chunk,
     bytes_max: usize,
     cutter: &mut Cutter,
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
     let mut content = Vec::new();
-    let source = &piece.name();
-    let read = open(piece, &cutter.dialect)?
+    let source = &chunk.name();
+    let read = open(chunk, &cutter.dialect)?
         .take(bytes_max as u64 + 1)
         .read_to_end(&mut content);
     let read = read.map_err(|error| failure(source, content.len() as u64, error))?;
@@ -190,19 +190,19 @@ fn whole_file(
 
 /// Calls `each` for the records of a piece of CSV.
 fn rows(
-    piece: &Piece,
+    chunk: &Chunk,
     separator: u8,
     memory_bytes: usize,
     cutter: &mut Cutter,
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
-    let (source, dialect) = (&piece.name(), &cutter.dialect.clone());
+    let (source, dialect) = (&chunk.name(), &cutter.dialect.clone());
     let body = Body {
         dialect,
         separator,
-        start: header(piece, cutter)?.0,
+        start: header(chunk, cutter)?.0,
     };
-    body.read(piece, memory_bytes, |rows| {
+    body.read(chunk, memory_bytes, |rows| {
         let place = rows.origin(source);
         if cutter.is_blank(place.text) {
             return Ok(());
@@ -215,13 +215,13 @@ fn rows(
 }
 
 /// Returns the number of the line at an offset of a plain file.
-pub(crate) fn line_at(piece: &Piece, offset: u64) -> Result<u64> {
-    let mut reader = source::open(piece, 0, offset)?.take(offset);
+pub(crate) fn line_at(chunk: &Chunk, offset: u64) -> Result<u64> {
+    let mut reader = source::open(chunk, 0, offset)?.take(offset);
     let (mut block, mut line) = (vec![0; READ_BYTES_MAX], 1);
     loop {
         match reader
             .read(&mut block)
-            .map_err(|error| failure(&piece.name(), 0, error))?
+            .map_err(|error| failure(&chunk.name(), 0, error))?
         {
             0 => return Ok(line),
             read => line += memchr::memchr_iter(b'\n', &block[..read]).count() as u64,
@@ -229,29 +229,29 @@ pub(crate) fn line_at(piece: &Piece, offset: u64) -> Result<u64> {
     }
 }
 
-fn window(piece: &Piece, dialect: &Dialect, memory_bytes: usize) -> Result<Window> {
+fn window(chunk: &Chunk, dialect: &Dialect, memory_bytes: usize) -> Result<Window> {
     let block = (memory_bytes / 16).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-    let (reader, offset) = (open(piece, dialect)?, piece.start.saturating_sub(1));
+    let (reader, offset) = (open(chunk, dialect)?, chunk.start.saturating_sub(1));
     Ok(Window::new(reader, offset, block, memory_bytes / 4))
 }
 
 pub(crate) fn lines(
-    piece: &Piece,
+    chunk: &Chunk,
     memory_bytes: usize,
     cutter: &mut Cutter,
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
-    let source = &piece.name();
-    let (header_end, _) = header(piece, cutter)?;
+    let source = &chunk.name();
+    let (header_end, _) = header(chunk, cutter)?;
     let is_bytes = cutter.dialect.is_bytes();
-    let mut window = window(piece, &cutter.dialect, memory_bytes)?;
-    let mut line = (piece.start == 0).then_some(1);
-    let is_plain = piece.packing == Packing::Plain;
-    let end = if is_plain { piece.end } else { u64::MAX };
+    let mut window = window(chunk, &cutter.dialect, memory_bytes)?;
+    let mut line = (chunk.start == 0).then_some(1);
+    let is_plain = chunk.packing == Packing::Plain;
+    let end = if is_plain { chunk.end } else { u64::MAX };
     // The bytes before the first line end belong to the previous piece, as does the rest of an overlong line.
-    let mut inside_foreign_line = piece.start > 0;
+    let mut inside_foreign_line = chunk.start > 0;
     // Where the piece's own lines begin.
-    let mut from = if piece.start > 0 { u64::MAX } else { 0 };
+    let mut from = if chunk.start > 0 { u64::MAX } else { 0 };
     while inside_foreign_line || window.offset() < end {
         let offset = window.offset();
         match window
@@ -417,7 +417,7 @@ mod tests {
         content.extend_from_slice(b"\nshort\n");
         let path = scratch.file("long", &content);
         let mut cutter = Cutter::new(Format::Lines, Dialect::default(), &[].into());
-        let splits = Split(vec![Piece::plain(path, content.len() as u64)]);
+        let splits = Split(vec![Chunk::plain(path, content.len() as u64)]);
         let (mut bad, mut good) = (0, Vec::new());
         records(&splits, &mut cutter, 4 << 20, &mut |_, record| {
             match record {

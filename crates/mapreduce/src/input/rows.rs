@@ -19,7 +19,7 @@ use crate::input::format::Dialect;
 use crate::input::kind::MARK;
 use crate::input::read::{self, RecordOrigin};
 use crate::input::source::{self, failure};
-use crate::input::split::{Packing, Piece};
+use crate::input::split::{Chunk, Packing};
 use crate::input::window::Window;
 
 /// A longer row of several lines counts as a quote that is not closed.
@@ -194,18 +194,18 @@ impl Body<'_> {
     /// Calls `each` for every row that begins in a piece. Returns how many bytes were read.
     pub(crate) fn read(
         &self,
-        piece: &Piece,
+        chunk: &Chunk,
         memory_bytes: usize,
         mut each: impl FnMut(&Rows) -> Result<()>,
     ) -> Result<u64> {
-        let failed = |offset, error| failure(&piece.name(), offset, error);
-        let (reader, from): (Box<dyn Read>, _) = if piece.start == 0 {
-            (read::open(piece, self.dialect)?, 0)
+        let failed = |offset, error| failure(&chunk.name(), offset, error);
+        let (reader, from): (Box<dyn Read>, _) = if chunk.start == 0 {
+            (read::open(chunk, self.dialect)?, 0)
         } else {
             let from = self
-                .first_row(piece)
-                .map_err(|error| failed(piece.start, error))?;
-            (source::open(piece, from, piece.end)?, from)
+                .first_row(chunk)
+                .map_err(|error| failed(chunk.start, error))?;
+            (source::open(chunk, from, chunk.end)?, from)
         };
         let mut rows = self.rows(reader, from, memory_bytes);
         while rows.end() < self.start
@@ -214,8 +214,8 @@ impl Body<'_> {
             rows.window.skip_line().map_err(|error| failed(0, error))?;
             rows.lines += 1;
         }
-        let end = if piece.packing == Packing::Plain {
-            piece.end
+        let end = if chunk.packing == Packing::Plain {
+            chunk.end
         } else {
             u64::MAX
         };
@@ -236,9 +236,9 @@ impl Body<'_> {
     }
 
     /// Returns the offset of the first row that begins at the start of a piece or later.
-    fn first_row(&self, piece: &Piece) -> io::Result<u64> {
-        let border = piece.start;
-        let open = |from, until| source::open(piece, from, until).map_err(io::Error::other);
+    fn first_row(&self, chunk: &Chunk) -> io::Result<u64> {
+        let border = chunk.start;
+        let open = |from, until| source::open(chunk, from, until).map_err(io::Error::other);
         let mut back = 0;
         while self.start + back < border {
             let from = border - back - 1;
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     /// The offset of each row, with its cells unless it is bad, when the file is read in pieces of a size.
-    fn read(name: &str, text: &str, piece_bytes: usize) -> Vec<(u64, Option<Vec<String>>)> {
+    fn read(name: &str, text: &str, chunk_bytes: usize) -> Vec<(u64, Option<Vec<String>>)> {
         let path = std::env::temp_dir().join(format!("kvorum-rows-{name}-{}", std::process::id()));
         std::fs::write(&path, text).expect("a file");
         let body = Body {
@@ -275,10 +275,10 @@ mod tests {
             start: 0,
         };
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for start in (0..text.len()).step_by(piece_bytes) {
-            let mut piece = Piece::plain(path.clone(), text.len().min(start + piece_bytes) as u64);
-            piece.start = start as u64;
-            let read = body.read(&piece, 64 << 20, |rows| {
+        for start in (0..text.len()).step_by(chunk_bytes) {
+            let mut chunk = Chunk::plain(path.clone(), text.len().min(start + chunk_bytes) as u64);
+            chunk.start = start as u64;
+            let read = body.read(&chunk, 64 << 20, |rows| {
                 found.push((
                     rows.origin("").offset,
                     rows.cells().ok().map(Cells::to_strings),
@@ -314,8 +314,8 @@ mod tests {
                 .collect();
             let text = text.replace(',', [",", "\t"][case % 2]);
             let whole = read("cuts", &text, text.len());
-            for piece_bytes in [3, 41] {
-                assert_eq!(read("cuts", &text, piece_bytes), whole, "{text:?}");
+            for chunk_bytes in [3, 41] {
+                assert_eq!(read("cuts", &text, chunk_bytes), whole, "{text:?}");
             }
         }
     }

@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags};
 use crate::error::{Error, Result};
 use crate::input::kind::HEAD_BYTES;
 use crate::input::name::shown;
-use crate::input::split::Piece;
+use crate::input::split::Chunk;
 use crate::input::stamp::{Stamp, changed};
 use crate::objects;
 use crate::objects::read::ObjectReader;
@@ -65,10 +65,10 @@ fn open_file(path: &Path) -> io::Result<File> {
 }
 
 /// Opens the input of a piece at `from`. The caller expects to read up to `until`.
-pub(crate) fn open(piece: &Piece, from: u64, until: u64) -> Result<Box<dyn Source>> {
-    let path = &piece.path;
+pub(crate) fn open(chunk: &Chunk, from: u64, until: u64) -> Result<Box<dyn Source>> {
+    let path = &chunk.path;
     if objects::is_url(path) {
-        return Ok(Box::new(ObjectReader::open(piece, from, until)?));
+        return Ok(Box::new(ObjectReader::open(chunk, from, until)?));
     }
     let what = || Error::io(format!("read {}", shown(path)));
     let file = open_file(path).map_err(|error| {
@@ -82,7 +82,7 @@ pub(crate) fn open(piece: &Piece, from: u64, until: u64) -> Result<Box<dyn Sourc
     let mut file = Watched {
         file,
         path: path.clone(),
-        stamp: piece.stamp.clone(),
+        stamp: chunk.stamp.clone(),
     };
     file.check()?;
     file.seek(SeekFrom::Start(from)).map_err(what())?;

@@ -40,7 +40,7 @@ pub(crate) enum Packing {
 
 /// A part of a file: the records that start in `start..end`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     /// The file, as it was named.
     #[serde(with = "name")]
     pub(crate) path: PathBuf,
@@ -61,7 +61,7 @@ pub(crate) struct Piece {
     pub(crate) layout: Option<Layout>,
 }
 
-impl Piece {
+impl Chunk {
     /// Creates a piece for all of an uncompressed input of this size.
     pub(crate) fn plain(path: PathBuf, size: u64) -> Self {
         Self {
@@ -101,14 +101,14 @@ impl Piece {
 /// The input of one map task.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Split(pub(crate) Vec<Piece>);
+pub(crate) struct Split(pub(crate) Vec<Chunk>);
 
 impl Split {
     /// Returns true if the split is keys of a store, not files.
     pub(crate) fn reads_keys(&self) -> bool {
         self.0
             .iter()
-            .any(|piece| crate::keys::url::is_url(&piece.path))
+            .any(|chunk| crate::keys::url::is_url(&chunk.path))
     }
 
     /// Describes the split's files for a message.
@@ -142,7 +142,7 @@ pub(crate) fn plan(files: &[PathBuf], dialect: &Dialect, plan: Plan) -> Result<V
 }
 
 /// Returns a piece for each file, and for each member of an archive.
-pub(crate) fn wholes(files: &[PathBuf], dialect: &Dialect) -> Result<Vec<Piece>> {
+pub(crate) fn wholes(files: &[PathBuf], dialect: &Dialect) -> Result<Vec<Chunk>> {
     let mut wholes = Vec::new();
     source::heads(files, |path, head| {
         wholes.extend(inspect(path, head, dialect)?);
@@ -152,15 +152,15 @@ pub(crate) fn wholes(files: &[PathBuf], dialect: &Dialect) -> Result<Vec<Piece>>
 }
 
 /// Cuts large pieces, and packs small ones together.
-pub(crate) fn divide(wholes: Vec<Piece>, plan: Plan) -> Vec<Split> {
-    let total: u64 = wholes.iter().map(|piece| piece.end).sum();
+pub(crate) fn divide(wholes: Vec<Chunk>, plan: Plan) -> Vec<Split> {
+    let total: u64 = wholes.iter().map(|chunk| chunk.end).sum();
     let share = total / (u64::from(plan.workers.max(1)) * SPLITS_PER_WORKER);
     let target = plan
         .split_bytes
         .unwrap_or(share.clamp(SPLIT_BYTES_MIN, SPLIT_BYTES_MAX));
     let target = target.max(1);
     let mut splits = Vec::new();
-    let mut pack: Vec<Piece> = Vec::new();
+    let mut pack: Vec<Chunk> = Vec::new();
     let mut packed = 0;
     for whole in wholes {
         let divisible = whole.packing == Packing::Plain && plan.format != Format::Whole;
@@ -179,7 +179,7 @@ pub(crate) fn divide(wholes: Vec<Piece>, plan: Plan) -> Vec<Split> {
     splits
 }
 
-fn close(pack: &mut Vec<Piece>, packed: &mut u64, splits: &mut Vec<Split>) {
+fn close(pack: &mut Vec<Chunk>, packed: &mut u64, splits: &mut Vec<Split>) {
     if !pack.is_empty() {
         splits.push(Split(std::mem::take(pack)));
     }
@@ -187,13 +187,13 @@ fn close(pack: &mut Vec<Piece>, packed: &mut u64, splits: &mut Vec<Split>) {
 }
 
 /// Equal parts of at most about `target` bytes.
-fn cut(whole: &Piece, target: u64) -> impl Iterator<Item = Split> {
+fn cut(whole: &Chunk, target: u64) -> impl Iterator<Item = Split> {
     let parts = whole.end.div_ceil(target);
     let size = whole.end;
     let at = move |part: u64| (u128::from(size) * u128::from(part) / u128::from(parts)) as u64;
     (0..parts).map(move |part| {
         let (start, end) = (at(part), at(part + 1));
-        Split(vec![Piece {
+        Split(vec![Chunk {
             start,
             end,
             ..whole.clone()
@@ -202,11 +202,11 @@ fn cut(whole: &Piece, target: u64) -> impl Iterator<Item = Split> {
 }
 
 /// Returns all of a file as one piece; of an archive, a piece for each member.
-fn inspect(path: &Path, head: Head, dialect: &Dialect) -> Result<Vec<Piece>> {
-    let mut piece = Piece::plain(path.to_owned(), head.stamp.size);
-    piece.stamp = Some(head.stamp);
+fn inspect(path: &Path, head: Head, dialect: &Dialect) -> Result<Vec<Chunk>> {
+    let mut chunk = Chunk::plain(path.to_owned(), head.stamp.size);
+    chunk.stamp = Some(head.stamp);
     let is_recoded = dialect.foreign_encoding().is_some() || ends_lines_with_return(&head.bytes);
-    piece.packing = match Kind::of(&head.bytes) {
+    chunk.packing = match Kind::of(&head.bytes) {
         Kind::Gzip => Packing::Gzip,
         Kind::Zstd => Packing::Zstd,
         Kind::Bzip2 | Kind::Xz | Kind::Lz4 => Packing::Other,
@@ -219,19 +219,19 @@ fn inspect(path: &Path, head: Head, dialect: &Dialect) -> Result<Vec<Piece>> {
             warn(&format!(
                 "{} is read as UTF-16 because of its zero bytes: say --encoding {} if that is right, \
                  --encoding bytes if not",
-                piece.name(),
+                chunk.name(),
                 encoding.name()
             ));
             Packing::Other
         }
         Kind::Text | Kind::Utf16(_) => Packing::Other,
         Kind::Zip => {
-            return archive::members(&Piece {
+            return archive::members(&Chunk {
                 packing: Packing::Other,
-                ..piece
+                ..chunk
             });
         }
-        Kind::Foreign(what) => return Err(refusal(&piece.name(), what)),
+        Kind::Foreign(what) => return Err(refusal(&chunk.name(), what)),
     };
-    Ok(vec![piece])
+    Ok(vec![chunk])
 }

@@ -9,7 +9,7 @@ use super::view::part_of;
 use crate::error::{Error, Result};
 use crate::input::format::{Cutter, Format};
 use crate::input::read::{EachRecord, RecordOrigin};
-use crate::input::split::Piece;
+use crate::input::split::Chunk;
 use crate::store::client::{Reply, Store, Try};
 use crate::store::{BRIEFLY, TIMEOUT};
 
@@ -45,13 +45,13 @@ impl Entry<'_> {
 /// Calls `each` for every key of a part, in the order of the store. The key also serves as the record's
 /// source, which an inverted index refers to. Returns how many bytes were read.
 pub(crate) fn records(
-    piece: &Piece,
+    chunk: &Chunk,
     bytes_max: usize,
     cutter: &mut Cutter,
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
     let mut bytes = 0;
-    entries(piece, |entry| {
+    entries(chunk, |entry| {
         let is_shown = *entry.value != Reply::Bulk(None);
         let (key, value) = (entry.key, entry.text());
         bytes += (key.len() + value.len()) as u64;
@@ -82,10 +82,10 @@ pub(crate) fn records(
 }
 
 /// Calls `each` for every key of a part, with its value as the store has it.
-pub(crate) fn entries(piece: &Piece, mut each: impl FnMut(&Entry<'_>) -> Result<()>) -> Result<()> {
-    let url = part_of(piece)?;
+pub(crate) fn entries(chunk: &Chunk, mut each: impl FnMut(&Entry<'_>) -> Result<()>) -> Result<()> {
+    let url = part_of(chunk)?;
     let (first, last) = ends_of(&url)
-        .ok_or_else(|| Error::new(format!("{} is no part of a view", piece.path.display())))?;
+        .ok_or_else(|| Error::new(format!("{} is no part of a view", chunk.path.display())))?;
     let view = url.get("view").unwrap_or_default();
     let pattern = url.get("match").unwrap_or(b"*");
     let (mut store, mut nodes) = (open(&url.nodes), url.nodes.clone());

@@ -17,7 +17,7 @@ use kvorum_secret::{random, to_hex};
 use super::url::Url;
 use super::{PAUSE, cover, look, open};
 use crate::error::{Error, Result};
-use crate::input::split::{Piece, Split};
+use crate::input::split::{Chunk, Split};
 use crate::store::BRIEFLY;
 use crate::store::client::{Reply, Store, Try};
 
@@ -67,7 +67,7 @@ pub(super) fn splits_of(
                 .with("view", view.as_bytes())
                 .with("slots", slots.as_bytes())
                 .with("match", &pattern);
-            splits.push(Split(vec![Piece::plain(
+            splits.push(Split(vec![Chunk::plain(
                 PathBuf::from(part.to_string()),
                 SAMPLE_BYTES,
             )]));
@@ -106,8 +106,8 @@ fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Views> {
 
 /// Checks that the pattern matches some key. One that matches none is usually a typo.
 fn find_a_key(splits: &[Split], url: &Url) -> Result<()> {
-    for piece in splits.iter().flat_map(|split| &split.0) {
-        match super::read::entries(piece, |_| Err(Error::Abandoned)) {
+    for chunk in splits.iter().flat_map(|split| &split.0) {
+        match super::read::entries(chunk, |_| Err(Error::Abandoned)) {
             Err(Error::Abandoned) => return Ok(()),
             other => other?,
         }
@@ -133,8 +133,8 @@ pub(crate) struct Keeper {
 impl Keeper {
     /// Starts renewing the views that these splits read; `None` if they read none.
     pub(crate) fn start(splits: &[Split]) -> Option<Self> {
-        let pieces = splits.iter().flat_map(|split| &split.0);
-        let urls = pieces.filter_map(|piece| part_of(piece).ok());
+        let chunks = splits.iter().flat_map(|split| &split.0);
+        let urls = chunks.filter_map(|chunk| part_of(chunk).ok());
         let views: BTreeMap<_, _> = urls
             .filter_map(|url| {
                 Some((
@@ -178,9 +178,9 @@ impl Keeper {
 }
 
 /// Returns the parts of the URL of a piece of a view.
-pub(crate) fn part_of(piece: &Piece) -> Result<Url> {
+pub(crate) fn part_of(chunk: &Chunk) -> Result<Url> {
     Url::parse(
-        piece.path.to_str().unwrap_or_default(),
+        chunk.path.to_str().unwrap_or_default(),
         &["view", "slots", "match"],
     )
 }

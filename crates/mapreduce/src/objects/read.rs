@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use kvorum_objects::{Bucket, Coming, Version, open};
 
 use crate::error::{Error, Result};
-use crate::input::split::Piece;
+use crate::input::split::Chunk;
 use crate::input::stamp::Stamp;
 
 /// The bytes per request: enough that the round trip costs little.
@@ -35,22 +35,22 @@ pub(crate) struct ObjectReader {
 
 impl ObjectReader {
     /// Opens an object at `from`, and sends the first request. `wanted` is where the piece ends.
-    pub(crate) fn open(piece: &Piece, from: u64, wanted: u64) -> Result<Self> {
-        let (bucket, key) = open(piece.path.to_str().unwrap_or_default())?;
+    pub(crate) fn open(chunk: &Chunk, from: u64, wanted: u64) -> Result<Self> {
+        let (bucket, key) = open(chunk.path.to_str().unwrap_or_default())?;
         let mut this = Self {
             bucket,
             key,
-            url: piece.path.clone(),
-            stamp: piece.stamp.clone(),
+            url: chunk.path.clone(),
+            stamp: chunk.stamp.clone(),
             at: from,
             next: from,
             wanted,
             // An empty object needs no request.
-            size: piece
+            size: chunk
                 .stamp
                 .as_ref()
                 .map(|stamp| stamp.size)
-                .or((piece.end == 0).then_some(0)),
+                .or((chunk.end == 0).then_some(0)),
             coming: None,
             block: Vec::new(),
             used: 0,

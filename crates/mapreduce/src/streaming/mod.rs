@@ -73,10 +73,10 @@ fn environment(job: &Job, attempt: AttemptId, split: Option<&Split>) -> Environm
         .map(|(name, value)| (name.into(), value.into()))
         .into();
     // Any one name would be wrong for most records of a split of several files.
-    if let Some([piece]) = split.map(|split| &split.0[..]) {
-        let file = piece.full_path().into_os_string();
+    if let Some([chunk]) = split.map(|split| &split.0[..]) {
+        let file = chunk.full_path().into_os_string();
         let [start, len] =
-            [piece.start, piece.end - piece.start].map(|bytes| bytes.to_string().into());
+            [chunk.start, chunk.end - chunk.start].map(|bytes| bytes.to_string().into());
         environment.extend(FILE_VARIABLES.map(str::to_owned).into_iter().zip([
             file.clone(),
             file,

@@ -13,7 +13,7 @@ use crate::input::format::Dialect;
 use crate::input::read::{self, clean};
 use crate::input::rows::{MULTILINE_BYTES_MAX, Rows};
 use crate::input::source::failure;
-use crate::input::split::{Packing, Piece};
+use crate::input::split::{Chunk, Packing};
 use crate::table::names;
 use crate::table::read::{CsvShape, Syntax, checksum};
 use crate::table::row::Column;
@@ -70,18 +70,18 @@ struct Score {
     fitting_rows: usize,
 }
 
-/// Detects the layout of a file. One that turns out to need decoding is marked so in `piece`.
-pub(super) fn detect(piece: &mut Piece, dialect: &Dialect, wanted: &[Column]) -> Result<Detected> {
-    let (name, mut dialect) = (piece.name(), dialect.clone());
-    let mut text = front(piece, &dialect)?;
+/// Detects the layout of a file. One that turns out to need decoding is marked so in `chunk`.
+pub(super) fn detect(chunk: &mut Chunk, dialect: &Dialect, wanted: &[Column]) -> Result<Detected> {
+    let (name, mut dialect) = (chunk.name(), dialect.clone());
+    let mut text = front(chunk, &dialect)?;
     if dialect.encoding.is_none()
         && let Some(guess) = guess_encoding(&text)
     {
         warn(&format!(
             "{name} is not UTF-8, and is read as {guess}: if that is wrong, give --encoding"
         ));
-        (dialect.encoding, piece.packing) = (Some(guess.to_owned()), Packing::Other);
-        text = front(piece, &dialect)?;
+        (dialect.encoding, chunk.packing) = (Some(guess.to_owned()), Packing::Other);
+        text = front(chunk, &dialect)?;
     }
     let (syntax, names) = if is_json(&text, &name)? {
         (Syntax::Json, Vec::new())
@@ -96,8 +96,8 @@ pub(super) fn detect(piece: &mut Piece, dialect: &Dialect, wanted: &[Column]) ->
 }
 
 /// Returns the first whole lines of a file.
-fn front(piece: &Piece, dialect: &Dialect) -> Result<Vec<u8>> {
-    let mut reader = BufReader::new(read::open(&piece.front(FRONT_BYTES), dialect)?);
+fn front(chunk: &Chunk, dialect: &Dialect) -> Result<Vec<u8>> {
+    let mut reader = BufReader::new(read::open(&chunk.front(FRONT_BYTES), dialect)?);
     let mut text = Vec::new();
     (reader.by_ref().take(FRONT_BYTES).read_to_end(&mut text))
         .and_then(|_| {
@@ -105,7 +105,7 @@ fn front(piece: &Piece, dialect: &Dialect) -> Result<Vec<u8>> {
                 .take(MULTILINE_BYTES_MAX as u64)
                 .read_until(b'\n', &mut text)
         })
-        .map_err(|error| failure(&piece.name(), text.len() as u64, error))?;
+        .map_err(|error| failure(&chunk.name(), text.len() as u64, error))?;
     Ok(text)
 }
 

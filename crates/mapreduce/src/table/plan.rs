@@ -9,7 +9,7 @@ use crate::error::{Error, Result, warn};
 use crate::host::Request;
 use crate::host::plan::{TASKS_PER_WORKER, files};
 use crate::input::csv;
-use crate::input::split::{self, Piece, Split};
+use crate::input::split::{self, Chunk, Split};
 use crate::job::Job;
 use crate::keys::moment::Moments;
 use crate::keys::url::is_url;
@@ -50,8 +50,8 @@ impl TableJob {
         });
         let mut arguments = self.query.on.iter().chain(&self.query.conditions);
         let has_quotes = arguments.any(|text| text.contains(['"', '\'']));
-        let pieces = splits.iter().flat_map(|split| &split.0);
-        let has_bare_quotes = pieces.flat_map(|piece| &piece.layout).any(
+        let chunks = splits.iter().flat_map(|split| &split.0);
+        let has_bare_quotes = chunks.flat_map(|chunk| &chunk.layout).any(
             |layout| matches!(&layout.syntax, Syntax::Csv(shape) if csv::allows_bare_quotes(shape.separator)),
         );
         u32::from(has_new_cells || has_quotes || has_bare_quotes || self.query.skip_totals)
@@ -68,8 +68,8 @@ pub(crate) fn plan(operation: Operation, request: &Request, job: &mut Job) -> Re
     };
     let planned = planner.plan(operation);
     let (table, splits) = planned.inspect_err(|_| planner.moments.let_go())?;
-    let pieces = splits.iter().flat_map(|split| &split.0);
-    let is_small = pieces.map(|piece| piece.end - piece.start).sum::<u64>() <= ONE_FILE_BYTES_MAX;
+    let chunks = splits.iter().flat_map(|split| &split.0);
+    let is_small = chunks.map(|chunk| chunk.end - chunk.start).sum::<u64>() <= ONE_FILE_BYTES_MAX;
     let reducers = request
         .reducers
         .unwrap_or(if is_small { 1 } else { request.workers });
@@ -218,9 +218,9 @@ impl<'a> Planner<'a> {
 
     /// Samples each input of a table, and checks that the table has the wanted columns.
     fn sample(&mut self, sampler: &Sampler<'_>, inputs: &[PathBuf]) -> Result<Vec<Sample>> {
-        let pieces = self.pieces(inputs)?;
-        let take = |piece: &Piece| {
-            let mut sample = sampler.take(piece.clone())?;
+        let chunks = self.chunks(inputs)?;
+        let take = |chunk: &Chunk| {
+            let mut sample = sampler.take(chunk.clone())?;
             // A join copies all fields, and the last document may have a new one.
             if sample.has_documents() && sampler.query.is_join() {
                 sampler.read(&mut sample, Extent::All)?;
@@ -229,7 +229,7 @@ impl<'a> Planner<'a> {
         };
         let mut samples = Vec::new();
         std::thread::scope(|scope| -> Result<()> {
-            let shares = pieces.chunks(pieces.len().div_ceil(SAMPLERS));
+            let shares = chunks.chunks(chunks.len().div_ceil(SAMPLERS));
             let threads = shares
                 .map(|share| scope.spawn(|| share.iter().map(take).collect::<Result<Vec<_>>>()));
             for thread in threads.collect::<Vec<_>>() {
@@ -243,34 +243,34 @@ impl<'a> Planner<'a> {
         Ok(samples)
     }
 
-    fn pieces(&mut self, inputs: &[PathBuf]) -> Result<Vec<Piece>> {
+    fn chunks(&mut self, inputs: &[PathBuf]) -> Result<Vec<Chunk>> {
         let (urls, paths): (Vec<_>, Vec<_>) =
             inputs.iter().cloned().partition(|input| is_url(input));
-        let mut pieces = Vec::new();
+        let mut chunks = Vec::new();
         if !paths.is_empty() {
-            pieces = split::wholes(&files(&paths, &self.request.output)?, &self.job.dialect)?;
+            chunks = split::wholes(&files(&paths, &self.request.output)?, &self.job.dialect)?;
         }
         for url in urls {
             let splits = self.moments.splits(
                 &url.to_string_lossy(),
                 self.request.workers * TASKS_PER_WORKER,
             )?;
-            pieces.extend(splits.into_iter().flat_map(|split| split.0));
+            chunks.extend(splits.into_iter().flat_map(|split| split.0));
         }
-        Ok(pieces)
+        Ok(chunks)
     }
 
     fn splits(&self, samples: Vec<Sample>, columns: &[Column]) -> Vec<Split> {
-        let pieces = samples.into_iter().map(|mut sample| {
+        let chunks = samples.into_iter().map(|mut sample| {
             sample.locate(columns);
-            Piece {
+            Chunk {
                 layout: Some(sample.layout),
-                ..sample.piece
+                ..sample.chunk
             }
         });
-        let (keys, files): (Vec<_>, Vec<_>) = pieces.partition(|piece| is_url(&piece.path));
+        let (keys, files): (Vec<_>, Vec<_>) = chunks.partition(|chunk| is_url(&chunk.path));
         let mut splits = split::divide(files, self.request.cut(self.job.format));
-        splits.extend(keys.into_iter().map(|piece| Split(vec![piece])));
+        splits.extend(keys.into_iter().map(|chunk| Split(vec![chunk])));
         splits
     }
 }
@@ -285,7 +285,7 @@ fn find_column(sampler: &Sampler<'_>, samples: &mut [Sample], column: usize) -> 
         if let Some(sample) = samples.iter().find(lacks) {
             warn(&format!(
                 "the first rows of {} have no field {name:?}: it counts as empty",
-                sample.piece.name()
+                sample.chunk.name()
             ));
         }
         return Ok(());
@@ -305,7 +305,7 @@ fn find_column(sampler: &Sampler<'_>, samples: &mut [Sample], column: usize) -> 
         names::unite(&mut choices, &[ID]);
         "the keys of the store".to_owned()
     } else {
-        format!("{}, line 1 to the end", first.piece.name())
+        format!("{}, line 1 to the end", first.chunk.name())
     };
     Err(Error::new(format!(
         "{place}: {}",

@@ -11,7 +11,7 @@ use crate::input::cells::Cells;
 use crate::input::format::{Cutter, Dialect, Format};
 use crate::input::read::{RecordOrigin, lines};
 use crate::input::rows::{Body, Rows};
-use crate::input::split::Piece;
+use crate::input::split::Chunk;
 use crate::keys;
 use crate::table::dates::DateOrder;
 use crate::table::fields::Fields;
@@ -194,7 +194,7 @@ impl<'a> TableReader<'a> {
     /// Passes the rows of a piece to `visitor`. Returns how many bytes were read.
     pub(crate) fn read(
         &mut self,
-        piece: &Piece,
+        chunk: &Chunk,
         layout: &Layout,
         visitor: &mut impl Visitor,
     ) -> Result<u64> {
@@ -205,13 +205,13 @@ impl<'a> TableReader<'a> {
         let (columns, fields, placeholders) = (self.columns, &mut self.fields, &self.placeholders);
         match &layout.syntax {
             Syntax::Csv(shape) => {
-                let source = piece.name();
+                let source = chunk.name();
                 let body = Body {
                     dialect: &dialect,
                     separator: shape.separator,
                     start: shape.body,
                 };
-                body.read(piece, self.memory_bytes, |rows| {
+                body.read(chunk, self.memory_bytes, |rows| {
                     let visited = rows.cells().and_then(|cells| {
                         if (rows.is_near_end() || !shape.is_ordinary(cells))
                             && !shape.is_data(rows, &source, &mut self.extras)?
@@ -226,7 +226,7 @@ impl<'a> TableReader<'a> {
             Syntax::Json => {
                 let mut cutter = Cutter::new(Format::Lines, dialect, &[].into());
                 lines(
-                    piece,
+                    chunk,
                     self.memory_bytes,
                     &mut cutter,
                     &mut |place, record| {
@@ -244,7 +244,7 @@ impl<'a> TableReader<'a> {
             }
             Syntax::Keys => {
                 let mut bytes = 0;
-                keys::read::entries(piece, |entry| {
+                keys::read::entries(chunk, |entry| {
                     bytes += entry.bytes();
                     let read = fields.read_key(entry);
                     read.and_then(|()| {

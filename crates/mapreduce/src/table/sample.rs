@@ -4,7 +4,7 @@ use indicatif::ProgressBar;
 
 use crate::error::{Error, Result};
 use crate::input::read::RecordOrigin;
-use crate::input::split::Piece;
+use crate::input::split::Chunk;
 use crate::job::Job;
 use crate::keys::url::is_url;
 use crate::table::dates::Timestamp;
@@ -23,7 +23,7 @@ const ROWS: u64 = 1000;
 
 /// The sample of one input: a whole file, or a part of a view of the store.
 pub(super) struct Sample {
-    pub(super) piece: Piece,
+    pub(super) chunk: Chunk,
     pub(super) layout: Layout,
     /// All columns of CSV; the fields of the documents that were read.
     pub(super) names: Vec<String>,
@@ -50,7 +50,7 @@ impl Sample {
     ) -> Result<()> {
         let mut run = DryRun { grouping, rows: 0 };
         match TableReader::new(columns, memory_bytes).read(
-            &self.piece.front(FRONT_BYTES),
+            &self.chunk.front(FRONT_BYTES),
             &self.layout,
             &mut run,
         ) {
@@ -92,25 +92,25 @@ pub(super) struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    pub(super) fn take(&self, mut piece: Piece) -> Result<Sample> {
+    pub(super) fn take(&self, mut chunk: Chunk) -> Result<Sample> {
         let Detected {
             mut syntax,
             encoding,
             names,
-        } = if is_url(&piece.path) {
+        } = if is_url(&chunk.path) {
             Detected {
                 syntax: Syntax::Keys,
                 encoding: None,
                 names: vec![KEY.to_owned()],
             }
         } else {
-            detect(&mut piece, &self.job.dialect, self.wanted)?
+            detect(&mut chunk, &self.job.dialect, self.wanted)?
         };
         if let Syntax::Csv(shape) = &mut syntax {
             shape.skips_totals = self.query.skip_totals;
         }
         let mut sample = Sample {
-            piece,
+            chunk,
             layout: Layout {
                 table: self.table,
                 syntax,
@@ -142,12 +142,12 @@ impl Sampler<'_> {
             evidence: Evidence::default(),
             fault: None,
         };
-        let piece = sample.piece.front(if extent == Extent::FirstRows {
+        let chunk = sample.chunk.front(if extent == Extent::FirstRows {
             FRONT_BYTES
         } else {
             u64::MAX
         });
-        match reader.read(&piece, &sample.layout, &mut tally) {
+        match reader.read(&chunk, &sample.layout, &mut tally) {
             Ok(_) | Err(Error::Abandoned) => {}
             Err(error) => return Err(error),
         }

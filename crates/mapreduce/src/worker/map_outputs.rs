@@ -98,10 +98,10 @@ fn serve(stream: TcpStream, secret: &Secret, dir: &Path) -> io::Result<()> {
         for segment in segments {
             let (mut at, end) = (segment.offset, segment.offset + segment.len);
             while at < end {
-                let piece = &mut bytes[..(end - at).min(COPY_BYTES as u64) as usize];
-                run.read_at(piece, at)?;
-                stream.write_all(piece)?;
-                at += piece.len() as u64;
+                let chunk = &mut bytes[..(end - at).min(COPY_BYTES as u64) as usize];
+                run.read_at(chunk, at)?;
+                stream.write_all(chunk)?;
+                at += chunk.len() as u64;
             }
         }
     }
@@ -177,12 +177,12 @@ impl<'a> Fetcher<'a> {
             let mut left = len;
             while left > 0 {
                 pulse.advance(1)?;
-                let piece = &mut self.bytes[..left.min(COPY_BYTES as u64) as usize];
-                link.read_exact(piece).map_err(gone)?;
+                let chunk = &mut self.bytes[..left.min(COPY_BYTES as u64) as usize];
+                link.read_exact(chunk).map_err(gone)?;
                 (&*file)
-                    .write_all(piece)
+                    .write_all(chunk)
                     .map_err(Error::io("write what was fetched"))?;
-                left -= piece.len() as u64;
+                left -= chunk.len() as u64;
             }
             self.len += len;
             let segment = Segment { offset, len, pairs };

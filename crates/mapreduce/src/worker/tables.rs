@@ -4,7 +4,7 @@ use crate::counters::Counters;
 use crate::error::{Error, Result};
 use crate::function::{Emit, Reduce};
 use crate::input::read::{RecordOrigin, line_at};
-use crate::input::split::{Piece, Split};
+use crate::input::split::{Chunk, Split};
 use crate::table::group::map::GroupMap;
 use crate::table::group::reduce::GroupReduce;
 use crate::table::join::{JoinMap, JoinReduce};
@@ -47,16 +47,16 @@ impl Task<'_> {
         let mut reader = TableReader::new(columns, self.job.memory_bytes as usize);
         self.with_map_output(|out, skipped| {
             let (mut rows, mut bytes) = (0, 0);
-            for piece in &split.0 {
+            for chunk in &split.0 {
                 let mut mapper = Mapper {
                     map: &mut map,
                     out,
                     skipped,
-                    piece,
+                    chunk,
                     pulse: self.pulse,
                     rows: 0,
                 };
-                bytes += reader.read(piece, layout_of(piece)?, &mut mapper)?;
+                bytes += reader.read(chunk, layout_of(chunk)?, &mut mapper)?;
                 rows += mapper.rows;
             }
             for warning in reader.warnings() {
@@ -78,14 +78,14 @@ impl Task<'_> {
     }
 }
 
-fn layout_of(piece: &Piece) -> Result<&Layout> {
+fn layout_of(chunk: &Chunk) -> Result<&Layout> {
     let missing = || {
         Error::new(format!(
             "the job's record has no layout of {}",
-            piece.name()
+            chunk.name()
         ))
     };
-    piece.layout.as_ref().ok_or_else(missing)
+    chunk.layout.as_ref().ok_or_else(missing)
 }
 
 /// Gives the rows of one piece to a map.
@@ -93,7 +93,7 @@ struct Mapper<'a, 'b, M> {
     map: &'a mut M,
     out: &'a mut Emit<'b>,
     skipped: &'a mut Skipped,
-    piece: &'a Piece,
+    chunk: &'a Chunk,
     pulse: &'a Pulse,
     rows: u64,
 }
@@ -109,8 +109,8 @@ impl<M: RowMap> Visitor for Mapper<'_, '_, M> {
     fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()> {
         let mut place = *place;
         // Counting lines rereads the file up to here, so do it only for the record that ends the job.
-        if matches!(error, Error::BadRecord(_)) && self.skipped.is_full() && self.piece.start > 0 {
-            place.line = line_at(self.piece, place.offset).ok();
+        if matches!(error, Error::BadRecord(_)) && self.skipped.is_full() && self.chunk.start > 0 {
+            place.line = line_at(self.chunk, place.offset).ok();
         }
         self.rows += 1;
         self.skipped.skip_or_fail(&place, error)?;

@@ -260,7 +260,7 @@ pub fn encode(header: &PeerHeader, messages: &[PeerMessage]) -> Vec<Bytes> {
     // Enough capacity for most frames, which would otherwise reallocate three times.
     let mut head = Vec::with_capacity(192);
     head.resize(PREFIX_BYTES + FIXED_BYTES, 0);
-    let mut pieces = vec![Bytes::new()];
+    let mut chunks = vec![Bytes::new()];
     let (limit, used) = (header.memory_limit, header.memory_used);
     for number in [header.wall.get(), limit, used, header.incarnation] {
         head.extend_from_slice(&number.to_le_bytes());
@@ -270,9 +270,9 @@ pub fn encode(header: &PeerHeader, messages: &[PeerMessage]) -> Vec<Bytes> {
         report.put(&mut head);
     }
     for message in messages {
-        put_message(&mut head, &mut pieces, message);
+        put_message(&mut head, &mut chunks, message);
     }
-    let body: usize = pieces.iter().map(Bytes::len).sum();
+    let body: usize = chunks.iter().map(Bytes::len).sum();
     let total = head.len() + body - PREFIX_BYTES;
     let len = u32::try_from(total).unwrap_or_else(|_| panic!("a frame of {total} bytes"));
     let head_len = (head.len() - PREFIX_BYTES - FIXED_BYTES) as u32;
@@ -288,8 +288,8 @@ pub fn encode(header: &PeerHeader, messages: &[PeerMessage]) -> Vec<Bytes> {
     head[12..16].copy_from_slice(&head_len.to_le_bytes());
     let checksum = crc32c(&head[8..]);
     head[4..8].copy_from_slice(&checksum.to_le_bytes());
-    pieces[0] = Bytes::from(head);
-    pieces
+    chunks[0] = Bytes::from(head);
+    chunks
 }
 
 fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage) {
@@ -384,7 +384,7 @@ fn put_ask(head: &mut Vec<u8>, kind: u8, kind_with_term: u8, ask: &Ask) {
     }
 }
 
-fn put_body(head: &mut Vec<u8>, pieces: &mut Vec<Bytes>, body: &Body) {
+fn put_body(head: &mut Vec<u8>, chunks: &mut Vec<Bytes>, body: &Body) {
     match body {
         Body::PreVote {
             last_index,
@@ -407,7 +407,7 @@ fn put_body(head: &mut Vec<u8>, pieces: &mut Vec<Bytes>, body: &Body) {
             put_varint(head, entries.len() as u64);
             for entry in entries {
                 put_varint(head, entry.data.len() as u64);
-                pieces.push(entry.data.clone());
+                chunks.push(entry.data.clone());
             }
         }
         Body::AppendReply {
@@ -427,7 +427,7 @@ fn put_body(head: &mut Vec<u8>, pieces: &mut Vec<Bytes>, body: &Body) {
             put_snapshot(head, &chunk.snapshot);
             put_numbers(head, &[chunk.seq, chunk.data.len() as u64]);
             put_membership(head, &chunk.membership);
-            pieces.push(chunk.data.clone());
+            chunks.push(chunk.data.clone());
         }
         Body::ChunkReply { snapshot, next } => {
             head.push(16);

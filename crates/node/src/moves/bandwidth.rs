@@ -4,7 +4,7 @@
 //! The overdraft is a debt, which later ticks pay back. So the limit holds on average.
 
 use crate::config::Config;
-use crate::limits::MOVE_PIECE_BYTES;
+use crate::limits::MOVE_CHUNK_BYTES;
 
 /// The most ticks' worth of unused bandwidth that is saved up.
 const SAVED_TICKS: u64 = 10;
@@ -45,8 +45,8 @@ impl Bandwidth {
     }
 
     /// Returns the size limit of a chunk. Under a low rate limit, a full chunk would be a second's worth.
-    pub(crate) fn piece_bytes_max(&self) -> usize {
-        self.saved_max().min(MOVE_PIECE_BYTES as i64) as usize
+    pub(crate) fn chunk_bytes_max(&self) -> usize {
+        self.saved_max().min(MOVE_CHUNK_BYTES as i64) as usize
     }
 
     /// Charges sent bytes to the balance.

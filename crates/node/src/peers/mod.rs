@@ -576,7 +576,7 @@ pub(crate) fn level_of(message: &PeerMessage) -> u32 {
             ask.term.map(|_| LEVEL_FIRST + 2)
         }
         PeerMessage::Move(message) => match message.note {
-            MoveNote::Piece { level, .. } => Some(level),
+            MoveNote::Chunk { level, .. } => Some(level),
             _ => None,
         },
         _ => None,

@@ -98,7 +98,7 @@ impl Replica {
                 && self
                     .raft
                     .may_hold_leader_up(&self.executor, env, &shared.peers),
-            pieces: self.snapshots.pieces_must_wait(&self.executor, env),
+            chunks: self.snapshots.chunks_must_wait(&self.executor, env),
         }
     }
 
@@ -110,9 +110,9 @@ impl Replica {
         shared: &mut Shared,
     ) {
         let (raft, out) = (&mut self.raft, &mut shared.out);
-        if (self.snapshots).load_piece(&chunk, raft, env, &mut shared.schedule, out) {
+        if (self.snapshots).load_chunk(&chunk, raft, env, &mut shared.schedule, out) {
             shared.background.spend(Chore::CatchUp, 0);
-            self.snapshots.store_piece(chunk, effects, raft, env, out);
+            self.snapshots.store_chunk(chunk, effects, raft, env, out);
         }
     }
 

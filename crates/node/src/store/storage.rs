@@ -121,9 +121,9 @@ impl Store {
         }
     }
 
-    pub(crate) fn piece_stored(&mut self, id: GroupId, number: u64) {
+    pub(crate) fn chunk_stored(&mut self, id: GroupId, number: u64) {
         if let Some(group) = self.groups.by_id_mut(id) {
-            group.snapshots.piece_stored(number, self.env.now_tick);
+            group.snapshots.chunk_stored(number, self.env.now_tick);
         }
     }
 

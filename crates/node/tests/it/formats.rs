@@ -747,21 +747,21 @@ fn a_report_comes_before_the_messages() {
 #[test]
 fn a_peer_frame_is_golden() {
     let (messages, golden): (Vec<_>, Vec<_>) = messages().into_iter().unzip();
-    let pieces = peer::encode(&HEADER, &messages);
-    let frame = Bytes::from(pieces.concat());
-    let head = pieces[0].len() - 16;
+    let chunks = peer::encode(&HEADER, &messages);
+    let frame = Bytes::from(chunks.concat());
+    let head = chunks[0].len() - 16;
     let golden = golden.concat();
     assert_eq!(frame[..4], (frame.len() as u32 - 4).to_le_bytes());
     assert_golden(
         "head",
-        &pieces[0][8..],
+        &chunks[0][8..],
         &format!(
             "01 01 0200 {} 0300000000000000 0400000000000000 0600000000000000 \
              0500000000000000 {golden}",
             hex(&(head as u32).to_le_bytes())
         ),
     );
-    assert_eq!(pieces.len(), 1 + 2 + 2, "entries and pieces are shared");
+    assert_eq!(chunks.len(), 1 + 2 + 2, "entries and pieces are shared");
     let read = peer::decode(&frame.slice(4..)).expect("a valid frame");
     assert_eq!(read, (HEADER, messages));
 }

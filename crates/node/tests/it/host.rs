@@ -55,7 +55,7 @@ struct Disk {
     /// Snapshot files that lack their last pieces.
     arriving: BTreeMap<(GroupId, u64), Vec<u8>>,
     /// Pieces of those files are never reported as stored.
-    withholds_pieces: bool,
+    withholds_chunks: bool,
 }
 
 struct Host {
@@ -220,7 +220,7 @@ impl Disk {
                 let mut bytes = Vec::new();
                 loop {
                     match writer.progress().expect("an intact base") {
-                        Progress::Piece(piece) => bytes.extend(piece),
+                        Progress::Chunk(chunk) => bytes.extend(chunk),
                         Progress::WantsBase(base) => {
                             writer
                                 .feed_base(&self.snapshots[&(group, base)])
@@ -230,19 +230,19 @@ impl Disk {
                     }
                 }
             }
-            Effect::StorePiece { .. } if self.withholds_pieces => {}
-            Effect::StorePiece {
+            Effect::StoreChunk { .. } if self.withholds_chunks => {}
+            Effect::StoreChunk {
                 group,
                 number,
-                piece,
+                chunk,
                 is_last,
             } => {
                 self.arriving
                     .entry((group, number))
                     .or_default()
-                    .extend(piece);
+                    .extend(chunk);
                 if !is_last {
-                    return Some(Event::PieceStored { group, number });
+                    return Some(Event::ChunkStored { group, number });
                 }
                 let bytes = self.arriving.remove(&(group, number))?;
                 return Some(self.keep(group, number, bytes));
@@ -464,7 +464,7 @@ impl Bench {
                 }
                 Effect::Discard(discarded) => drop(discarded),
                 Effect::StoreSnapshot { .. }
-                | Effect::StorePiece { .. }
+                | Effect::StoreChunk { .. }
                 | Effect::AbandonSnapshot { .. }
                 | Effect::DropSnapshot { .. }
                 | Effect::ReadLog(_)
@@ -553,16 +553,16 @@ impl Bench {
 
     /// Takes the next frame off the network, and ends no turn. Gives the node that got it, if one did.
     fn hand_in_frame(&mut self) -> Option<NodeId> {
-        let (from, to, _, pieces) = self.network.pop_front()?;
+        let (from, to, _, chunks) = self.network.pop_front()?;
         if self.cut.contains(&(from, to)) || self.hosts[&to].node.is_none() {
             return None;
         }
-        let mut frame = Bytes::from(pieces.concat()).slice(peer::PREFIX_BYTES..);
+        let mut frame = Bytes::from(chunks.concat()).slice(peer::PREFIX_BYTES..);
         if self.loses_hints {
             let (header, mut messages) = peer::decode(&frame).expect("a frame");
             messages.retain(|message| !matches!(message, PeerMessage::Hint(_)));
-            let pieces = peer::encode(&header, &messages);
-            frame = Bytes::from(pieces.concat()).slice(peer::PREFIX_BYTES..);
+            let chunks = peer::encode(&header, &messages);
+            frame = Bytes::from(chunks.concat()).slice(peer::PREFIX_BYTES..);
         }
         self.event(to, Event::Peer { from, frame });
         Some(to)

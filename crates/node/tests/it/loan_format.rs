@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use kvorum_base::{GroupId, Index, Term, UnixMillis};
-use kvorum_kv::loans::{LoanId, ParcelPiece, Wants};
+use kvorum_kv::loans::{LoanId, ParcelChunk, Wants};
 use kvorum_kv::{Fixed, Keyspace};
 use kvorum_node::format::loans::{EpochBurst, EpochStep, LoanStep, fuzz, put_step, read_step};
 
@@ -22,8 +22,8 @@ fn wants() -> Wants {
     wants
 }
 
-fn piece(bytes: &[u8]) -> ParcelPiece {
-    ParcelPiece {
+fn chunk(bytes: &[u8]) -> ParcelChunk {
+    ParcelChunk {
         stream: Term(6),
         offset: 0,
         is_last: true,
@@ -55,12 +55,12 @@ fn steps_have_their_bytes_and_survive_noise() {
             b"\x02\x01\x02\x03\x01\x01k\x01\0\0",
         ),
         (
-            LoanStep::Borrow(ID, (GroupId(9), SINCE), piece(b"p")),
+            LoanStep::Borrow(ID, (GroupId(9), SINCE), chunk(b"p")),
             b"\x03\x01\x02\x03\x09\x04\x05\x06\0\x01\x01p",
         ),
         (LoanStep::Close(ID), b"\x04\x01\x02\x03"),
         (
-            LoanStep::Return(ID, SINCE, piece(b"p")),
+            LoanStep::Return(ID, SINCE, chunk(b"p")),
             b"\x05\x01\x02\x03\x04\x05\x06\0\x01\x01p",
         ),
         (LoanStep::Forget(vec![ID]), b"\x06\x01\x02\x03"),
@@ -94,7 +94,7 @@ fn a_parcel_has_its_bytes_and_survives_noise() {
         let mut lender = Keyspace::new([7; 16]);
         lender.set_ceiling(Some(0));
         lender.lend(ID, SINCE, wants(), kvorum_kv::run_trial);
-        lender.take_back(ID, SINCE, &piece(bytes), kvorum_kv::run_trial);
+        lender.take_back(ID, SINCE, &chunk(bytes), kvorum_kv::run_trial);
         lender
     }
     let mut lender = returned(PARCEL);

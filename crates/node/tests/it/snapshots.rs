@@ -7,8 +7,8 @@ use kvorum_cluster::OrderNumber;
 use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::{Keyspace, Versions, apply, find, resolve};
 use kvorum_node::format::chunk::{self, ChunkReader, ChunkWriter, Loaded, SnapshotHeader};
+use kvorum_node::format::framing::{ChunkChecker, ChunkError, chunk_len};
 use kvorum_node::format::patch::{PatchWriter, Progress};
-use kvorum_node::format::pieces::{ChunkError, PieceChecker, piece_len};
 use kvorum_raft::Membership;
 use kvorum_resp::{ArgsBuf, Replies};
 use kvorum_shard::Taken;
@@ -117,15 +117,15 @@ pub(crate) fn random_keyspace(prng: &mut Prng, writes: u64) -> Keyspace {
     keyspace
 }
 
-fn pieces(keyspace: &Keyspace, piece_bytes: usize) -> Vec<Vec<u8>> {
-    let mut writer = ChunkWriter::new(header(), keyspace.view(), piece_bytes);
-    std::iter::from_fn(|| writer.next_piece()).collect()
+fn chunks(keyspace: &Keyspace, chunk_bytes: usize) -> Vec<Vec<u8>> {
+    let mut writer = ChunkWriter::new(header(), keyspace.view(), chunk_bytes);
+    std::iter::from_fn(|| writer.next_chunk()).collect()
 }
 
-fn read<'a>(pieces: impl IntoIterator<Item = &'a Vec<u8>>) -> Result<Loaded, ChunkError> {
+fn read<'a>(chunks: impl IntoIterator<Item = &'a Vec<u8>>) -> Result<Loaded, ChunkError> {
     let mut reader = ChunkReader::new(GroupId(1), SECRET);
-    for piece in pieces {
-        reader.feed(piece)?;
+    for chunk in chunks {
+        reader.feed(chunk)?;
     }
     reader.finish()
 }
@@ -141,9 +141,9 @@ fn what_goes_in_comes_out() {
             1 => 4096,
             _ => 256 << 10,
         };
-        let sent = pieces(&keyspace, size);
+        let sent = chunks(&keyspace, size);
         let (last, others) = sent.split_last().expect("there is always a piece");
-        assert!(others.iter().all(|piece| piece.len() == size));
+        assert!(others.iter().all(|chunk| chunk.len() == size));
         assert!(last.len() <= size);
         let Loaded {
             header: found,
@@ -154,13 +154,13 @@ fn what_goes_in_comes_out() {
         loaded.check();
         assert_eq!(
             bytes,
-            sent.iter().map(|piece| piece.len() as u64).sum::<u64>()
+            sent.iter().map(|chunk| chunk.len() as u64).sum::<u64>()
         );
         assert_eq!(found, header());
         assert_eq!(loaded.state_hash(), keyspace.state_hash());
         assert_eq!(loaded.len(), keyspace.len());
         assert_eq!(
-            pieces(&loaded, size),
+            chunks(&loaded, size),
             sent,
             "all that a view shows is there"
         );
@@ -174,10 +174,10 @@ fn a_view_is_of_its_moment() {
     let mut writer = ChunkWriter::new(header(), keyspace.view(), 1000);
     let mut reader = ChunkReader::new(GroupId(1), SECRET);
     let mut n = 0;
-    while let Some(piece) = writer.next_piece() {
+    while let Some(chunk) = writer.next_chunk() {
         write(&mut keyspace, &[b"SET", format!("{n}").as_bytes(), b"x"]);
         n += 1;
-        assert_eq!(reader.feed(&piece), Ok(()));
+        assert_eq!(reader.feed(&chunk), Ok(()));
     }
     let loaded = reader.finish().expect("nothing is wrong");
     assert_eq!(loaded.keyspace.state_hash(), before);
@@ -185,14 +185,14 @@ fn a_view_is_of_its_moment() {
 
 #[test]
 fn a_file_falls_into_its_pieces() {
-    let sent = pieces(&random_keyspace(&mut Prng::new(3), 100), 500);
+    let sent = chunks(&random_keyspace(&mut Prng::new(3), 100), 500);
     let file = sent.concat();
     let mut rest = &file[..];
-    let mut checker = PieceChecker::new();
+    let mut checker = ChunkChecker::new();
     while !rest.is_empty() {
         assert!(!checker.is_finished());
-        assert_eq!(piece_len(&rest[..11]), Ok(None));
-        let len = piece_len(rest).expect("a piece").expect("its length");
+        assert_eq!(chunk_len(&rest[..11]), Ok(None));
+        let len = chunk_len(rest).expect("a piece").expect("its length");
         checker.check(&rest[..len]).expect("the next piece");
         rest = &rest[len..];
     }
@@ -213,7 +213,7 @@ fn a_file_falls_into_its_pieces() {
 #[test]
 fn what_is_not_the_next_piece_is_refused() {
     let keyspace = random_keyspace(&mut Prng::new(4), 100);
-    let sent = pieces(&keyspace, 200);
+    let sent = chunks(&keyspace, 200);
     assert!(sent.len() > 10);
     for at in 0..sent.len() - 1 {
         let mut swapped = sent.clone();
@@ -237,9 +237,9 @@ fn what_is_not_the_next_piece_is_refused() {
 #[test]
 fn pieces_of_two_snapshots_do_not_mix() {
     let mut keyspace = random_keyspace(&mut Prng::new(5), 100);
-    let first = pieces(&keyspace, 200);
+    let first = chunks(&keyspace, 200);
     keyspace.advance_clock(UnixMillis(2_000_000));
-    let second = pieces(&keyspace, 200);
+    let second = chunks(&keyspace, 200);
     for cut in 1..first.len() {
         let mixed: Vec<Vec<u8>> = first[..cut].iter().chain(&second[cut..]).cloned().collect();
         assert!(read(&mixed).is_err(), "{cut} pieces of the first one");
@@ -248,7 +248,7 @@ fn pieces_of_two_snapshots_do_not_mix() {
 
 #[test]
 fn every_bit_of_a_piece_is_checked() {
-    let sent = pieces(&random_keyspace(&mut Prng::new(6), 20), 300);
+    let sent = chunks(&random_keyspace(&mut Prng::new(6), 20), 300);
     for at in 0..sent.len() {
         for bit in 0..sent[at].len() * 8 {
             let mut flipped = sent.clone();
@@ -275,7 +275,7 @@ fn patch_of(
     let (mut patch, mut parts) = (Vec::new(), base.chunks(1 + prng.index(50_000)));
     loop {
         match writer.progress()? {
-            Progress::Piece(piece) => patch.extend(piece),
+            Progress::Chunk(chunk) => patch.extend(chunk),
             Progress::WantsBase(_) => writer.feed_base(parts.next().unwrap_or_default())?,
             Progress::Done => return Ok(patch),
         }
@@ -302,7 +302,7 @@ fn a_patch_and_its_base_are_the_state() {
         let mut prng = Prng::new(seed);
         let old = random_keyspace(&mut Prng::new(seed), prng.below(200));
         let new = random_keyspace(&mut Prng::new(seed + seed % 2), prng.below(300));
-        let base = pieces(&old, 3000).concat();
+        let base = chunks(&old, 3000).concat();
         let patch =
             patch_of(&new, &base, old.table().versions(), &mut prng).expect("an intact base");
         let loaded = read_patch(&patch, &base, &mut prng).expect("nothing is wrong");
@@ -324,7 +324,7 @@ fn a_patch_holds_what_changed_and_needs_its_base() {
         write(&mut keyspace, &[b"RPUSH", b"list", &key(number)]);
     }
     let (base, versions) = (
-        pieces(&keyspace, 4000).concat(),
+        chunks(&keyspace, 4000).concat(),
         keyspace.table().versions(),
     );
     assert_eq!(keyspace.table().percent_older_than(&versions), 100);
@@ -355,7 +355,7 @@ fn a_patch_holds_what_changed_and_needs_its_base() {
         assert!(read_patch(&patch, damaged, prng).is_err());
     }
     assert!(
-        read_patch(&patch, &pieces(&keyspace, 4000).concat(), prng).is_err(),
+        read_patch(&patch, &chunks(&keyspace, 4000).concat(), prng).is_err(),
         "another base"
     );
     assert_eq!(read([&patch]).map(|_| ()), Err(ChunkError::Truncated));
@@ -371,7 +371,7 @@ fn a_snapshot_is_golden() {
         &[b"KVORUM.ONCE", &token, b"1", b"SET", b"k", b"v"],
     );
     write(&mut keyspace, &[b"SET", b"t", b"w", b"PX", b"5"]);
-    let sent = pieces(&keyspace, 1 << 20);
+    let sent = chunks(&keyspace, 1 << 20);
     assert_eq!(sent.len(), 1);
     // The hashes are the keyspace's affair, and the checksum follows from them.
     let (one, other) = (
@@ -407,9 +407,9 @@ fn any_bytes_as_a_snapshot() {
     let samples: Vec<Vec<u8>> = (0..8)
         .map(|seed| {
             let keyspace = random_keyspace(&mut Prng::new(seed), seed * 3);
-            pieces(&keyspace, 1 << 20).remove(0)
+            chunks(&keyspace, 1 << 20).remove(0)
         })
-        .flat_map(|piece| [piece[28..].to_vec(), piece])
+        .flat_map(|chunk| [chunk[28..].to_vec(), chunk])
         .collect();
     drive(6, &samples, chunk::fuzz);
 }
@@ -432,6 +432,6 @@ fn the_longest_replies_of_a_session_are_read_back() {
         ];
         assert!(write(&mut keyspace, &once).len() > VALUE_BYTES_MAX);
     }
-    let loaded = read(&pieces(&keyspace, 1 << 20)).expect("a snapshot");
+    let loaded = read(&chunks(&keyspace, 1 << 20)).expect("a snapshot");
     assert_eq!(loaded.keyspace.state_hash(), keyspace.state_hash());
 }

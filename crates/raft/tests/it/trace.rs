@@ -2,7 +2,7 @@
 
 use kvorum_base::{Index, ReplicaId, Term};
 use kvorum_raft::{
-    AppendOutcome, Body, Chunk, Effect, Entry, Membership, Message, NO_PIECE, Payload, Persist,
+    AppendOutcome, Body, Chunk, Effect, Entry, Membership, Message, NO_CHUNK, Payload, Persist,
 };
 
 use crate::cluster::{Envelope, Happened};
@@ -83,7 +83,7 @@ fn said(message: &Message) -> String {
         Body::ChunkReply { snapshot, next } => {
             let of = place(snapshot.index, snapshot.term);
             let next = match *next {
-                NO_PIECE => "no more".to_owned(),
+                NO_CHUNK => "no more".to_owned(),
                 next => format!("next {next}"),
             };
             format!("of {of} by {}: {next}", snapshot.sender)

@@ -54,7 +54,7 @@ const ACTIONS: [Weighted; 20] = [
     (10, Walk::campaign),
     (2, Walk::change_weather),
     (2, Walk::lose_or_send_state),
-    (2, Walk::spoil_a_piece),
+    (2, Walk::spoil_a_chunk),
     (1, Walk::be_busy),
 ];
 
@@ -282,7 +282,7 @@ impl Walk {
         }
     }
 
-    fn spoil_a_piece(&mut self) {
+    fn spoil_a_chunk(&mut self) {
         let id = self.any();
         self.cluster.with(id, |host| host.staging_fails = true);
     }

@@ -50,9 +50,9 @@ fn a_request_that_is_too_large_is_dropped_wherever_it_is_cut() {
         connection.set_authenticated(true);
         assert!(connection.begin_transaction());
         let mut run = Vec::new();
-        for mut piece in stream.chunks(step) {
+        for mut chunk in stream.chunks(step) {
             while let Some(request) =
-                connection.next_request_or_reply(&limits, &mut piece, &mut scratch)
+                connection.next_request_or_reply(&limits, &mut chunk, &mut scratch)
             {
                 run.push((request.seq, request.args.get(0).to_vec()));
             }
@@ -133,9 +133,9 @@ fn an_idle_connection_holds_nothing_after_anything() {
         let mut stream = format!("PING\r\n*2\r\n$3\r\nSET\r\n${}\r\n", value.len()).into_bytes();
         stream.extend_from_slice(&value);
         stream.extend_from_slice(b"\r\nPING\n");
-        for mut piece in stream.chunks(prng.range(1000, 50_000) as usize) {
+        for mut chunk in stream.chunks(prng.range(1000, 50_000) as usize) {
             while connection
-                .next_request_or_reply(&limits, &mut piece, &mut scratch)
+                .next_request_or_reply(&limits, &mut chunk, &mut scratch)
                 .is_some()
             {}
         }

@@ -6,10 +6,10 @@ use kvorum_resp::{ArgsBuf, Input, InputLimits, ProtocolError, Scratch};
 /// What a stream holds: its requests, and the error that ends it.
 type Understood = (Vec<ArgsBuf>, Option<ProtocolError>);
 
-fn understand(limits: &InputLimits, pieces: &[&[u8]]) -> Understood {
+fn understand(limits: &InputLimits, chunks: &[&[u8]]) -> Understood {
     let (mut input, mut scratch, mut requests) = (Input::new(), Scratch::new(), Vec::new());
-    for piece in pieces {
-        let mut data = *piece;
+    for chunk in chunks {
+        let mut data = *chunk;
         loop {
             match input.next(limits, true, &mut data, &mut scratch) {
                 Ok(Some(args)) => requests.push(ArgsBuf::from(args)),
@@ -22,8 +22,8 @@ fn understand(limits: &InputLimits, pieces: &[&[u8]]) -> Understood {
     (requests, None)
 }
 
-fn cut<'a>(prng: &mut Prng, stream: &'a [u8], pieces_max: u64) -> Vec<&'a [u8]> {
-    let mut cuts: Vec<usize> = (0..prng.below(pieces_max))
+fn cut<'a>(prng: &mut Prng, stream: &'a [u8], chunks_max: u64) -> Vec<&'a [u8]> {
+    let mut cuts: Vec<usize> = (0..prng.below(chunks_max))
         .map(|_| prng.index(stream.len() + 1))
         .collect();
     cuts.extend([0, stream.len()]);
@@ -86,9 +86,9 @@ fn valid_streams_give_their_requests_however_cut() {
             "seed {seed}"
         );
         for _ in 0..5 {
-            let pieces = cut(&mut prng, &stream, 30);
+            let chunks = cut(&mut prng, &stream, 30);
             assert_eq!(
-                understand(&limits, &pieces),
+                understand(&limits, &chunks),
                 (expected.clone(), None),
                 "seed {seed}"
             );
@@ -201,11 +201,11 @@ fn lines_are_too_long_at_the_same_byte_however_cut() {
             let closed = [before, &line, end].concat();
             let is_too_long = len > MAX;
             for _ in 0..4 {
-                let pieces = cut(&mut prng, &open, 8);
-                let (_, error) = understand(&limits, &pieces);
+                let chunks = cut(&mut prng, &open, 8);
+                let (_, error) = understand(&limits, &chunks);
                 assert_eq!(error, is_too_long.then_some(too_long), "{len} open");
-                let pieces = cut(&mut prng, &closed, 8);
-                let (requests, error) = understand(&limits, &pieces);
+                let chunks = cut(&mut prng, &closed, 8);
+                let (requests, error) = understand(&limits, &chunks);
                 let expected = if is_too_long { Some(too_long) } else { ended };
                 assert_eq!(error, expected, "{len} closed");
                 assert_eq!(requests.len(), usize::from(error.is_none()));
@@ -223,9 +223,9 @@ fn a_stream_out_of_step_ends_in_an_error_and_not_in_memory() {
         let (mut input, mut scratch) = (Input::new(), Scratch::new());
         let mut fed = 0;
         let error = loop {
-            let piece = if fed == 0 { start } else { &payload };
-            fed += piece.len();
-            let mut data = piece;
+            let chunk = if fed == 0 { start } else { &payload };
+            fed += chunk.len();
+            let mut data = chunk;
             match input.next(&limits, true, &mut data, &mut scratch) {
                 Ok(_) => assert!(fed < 100_000 && input.held_bytes() < 200_000),
                 Err(error) => break error,

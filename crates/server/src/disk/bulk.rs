@@ -25,9 +25,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kvorum_base::GroupId;
 use kvorum_base::crc::{crc32c, crc32c_from};
+use kvorum_node::format::framing::ChunkError;
 use kvorum_node::format::patch::Progress;
 use kvorum_node::format::patch::SnapshotWriter;
-use kvorum_node::format::pieces::ChunkError;
 
 use super::direct::{Aligned, PAGE_BYTES, READ_BYTES, Reading, uncache};
 use super::faults::Faults;
@@ -56,7 +56,7 @@ struct Job {
 }
 
 /// A chunk of an incoming snapshot file, and whether it is the last.
-type Piece = (Bytes, bool);
+type Chunk = (Bytes, bool);
 
 /// The handle on the threads that write and remove snapshot files.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub struct Bulk {
     removals: Sender<(GroupId, u64)>,
     /// The channels of the incoming files. A thread whose channel closes before the last chunk removes its
     /// file.
-    arriving: BTreeMap<(GroupId, u64), Sender<Piece>>,
+    arriving: BTreeMap<(GroupId, u64), Sender<Chunk>>,
     /// The number of each group's newest local snapshot, and the token that keeps its job running.
     wanted: BTreeMap<GroupId, (u64, Arc<()>)>,
     worker: Worker,
@@ -140,26 +140,26 @@ impl Bulk {
     }
 
     /// Appends a chunk to an incoming snapshot file. A `DiskReport` follows.
-    pub(crate) fn store_piece(
+    pub(crate) fn store_chunk(
         &mut self,
         file: (GroupId, u64),
-        piece: Bytes,
+        chunk: Bytes,
         is_last: bool,
     ) -> io::Result<()> {
         if !self.arriving.contains_key(&file) {
-            let (sender, pieces) = channel();
+            let (sender, chunks) = channel();
             let worker = Worker {
                 yields: false,
                 ..self.worker.clone()
             };
             let (group, number) = file;
             spawn("kvorum-receive", move || {
-                worker.receive(group, number, &pieces);
+                worker.receive(group, number, &chunks);
             })?;
             self.arriving.insert(file, sender);
         }
         // Sending fails only if the thread has ended, and then it has reported its error.
-        let _ = self.arriving[&file].send((piece, is_last));
+        let _ = self.arriving[&file].send((chunk, is_last));
         if is_last {
             self.arriving.remove(&file);
         }
@@ -290,27 +290,27 @@ impl Worker {
     fn run(&self, jobs: &Receiver<Job>) {
         keep_ballast(&self.dir);
         for mut job in jobs {
-            let mut pieces = self.pieces_of(job.group, &mut job.writer);
+            let mut chunks = self.chunks_of(job.group, &mut job.writer);
             self.store_and_report(job.group, job.number, || match job.wanted.upgrade() {
-                Some(_) => pieces(),
+                Some(_) => chunks(),
                 None => Err(io::Error::other("the node has abandoned it")),
             });
         }
     }
 
-    fn receive(&self, group: GroupId, number: u64, pieces: &Receiver<Piece>) {
+    fn receive(&self, group: GroupId, number: u64, chunks: &Receiver<Chunk>) {
         let mut is_complete = false;
         self.store_and_report(group, number, || {
             if is_complete {
                 return Ok(None);
             }
-            let (piece, is_last) = pieces
+            let (chunk, is_last) = chunks
                 .recv()
                 .map_err(|_| io::Error::other("its transfer broke off"))?;
             is_complete = is_last;
             self.mailbox
-                .send(Mail::Disk(DiskReport::PieceStored { group, number }));
-            Ok(Some(piece))
+                .send(Mail::Disk(DiskReport::ChunkStored { group, number }));
+            Ok(Some(chunk))
         });
     }
 
@@ -318,11 +318,11 @@ impl Worker {
         &self,
         group: GroupId,
         number: u64,
-        pieces: impl FnMut() -> io::Result<Option<Bytes>>,
+        chunks: impl FnMut() -> io::Result<Option<Bytes>>,
     ) {
         self.writing.fetch_add(1, Ordering::Relaxed);
         maybe_drop_ballast(&self.dir);
-        let result = self.store(group, number, pieces);
+        let result = self.store(group, number, chunks);
         keep_ballast(&self.dir);
         self.writing.fetch_sub(1, Ordering::Relaxed);
         if let Ok(bytes) = result {
@@ -336,14 +336,14 @@ impl Worker {
     }
 
     /// Returns a function that yields the file's chunks; an empty one while it reads a patch's base.
-    fn pieces_of<'a>(
+    fn chunks_of<'a>(
         &'a self,
         group: GroupId,
         writer: &'a mut SnapshotWriter,
     ) -> impl FnMut() -> io::Result<Option<Bytes>> + 'a {
         let mut base = None;
         move || match writer.progress().map_err(io::Error::other)? {
-            Progress::Piece(piece) => Ok(Some(piece.into())),
+            Progress::Chunk(chunk) => Ok(Some(chunk.into())),
             Progress::WantsBase(number) => {
                 let base = base.get_or_insert_with(|| SnapshotFile::new(&self.dir, group, number));
                 base.feed(|bytes| writer.feed_base(bytes))
@@ -358,13 +358,13 @@ impl Worker {
         &self,
         group: GroupId,
         number: u64,
-        pieces: impl FnMut() -> io::Result<Option<Bytes>>,
+        chunks: impl FnMut() -> io::Result<Option<Bytes>>,
     ) -> io::Result<u64> {
         let path = path_of(&self.dir, group, number);
         let temporary = path.with_extension("tmp");
         let mut room = 0;
         let result = self
-            .write_paced(&temporary, &mut room, pieces)
+            .write_paced(&temporary, &mut room, chunks)
             .and_then(|(bytes, crc)| {
                 read_back(&temporary, bytes, crc, self.pace())?;
                 std::fs::rename(&temporary, &path)?;
@@ -384,7 +384,7 @@ impl Worker {
         &self,
         path: &Path,
         room: &mut u64,
-        mut pieces: impl FnMut() -> io::Result<Option<Bytes>>,
+        mut chunks: impl FnMut() -> io::Result<Option<Bytes>>,
     ) -> io::Result<(u64, u32)> {
         let file = Arc::new(super::private_file().truncate(true).open(path)?);
         let mut pages = Pages::of(file.clone(), path, u64::MAX);
@@ -393,19 +393,19 @@ impl Worker {
         let (mut unsynced, mut took) = (0, Duration::ZERO);
         loop {
             let asked = Instant::now();
-            let Some(piece) = pieces()? else { break };
+            let Some(chunk) = chunks()? else { break };
             // Time spent encoding a chunk counts as work; time spent waiting for the primary does not.
             let begin = if self.yields { asked } else { Instant::now() };
-            if piece.is_empty() {
+            if chunk.is_empty() {
                 pace.give_way(READ_BYTES as u64 / READ_PER_WRITTEN, begin.elapsed());
                 continue;
             }
-            self.faults.take_room(piece.len() as u64)?;
-            *room += piece.len() as u64;
-            pages.write(&piece, bytes)?;
-            bytes += piece.len() as u64;
-            unsynced += piece.len() as u64;
-            crc = crc32c_from(crc, &piece);
+            self.faults.take_room(chunk.len() as u64)?;
+            *room += chunk.len() as u64;
+            pages.write(&chunk, bytes)?;
+            bytes += chunk.len() as u64;
+            unsynced += chunk.len() as u64;
+            crc = crc32c_from(crc, &chunk);
             if unsynced < pace.step_bytes() {
                 took += begin.elapsed();
                 continue;
@@ -437,13 +437,13 @@ fn read_back(path: &Path, bytes: u64, crc: u32, mut pace: Pace<'_>) -> io::Resul
     let (mut read, mut read_crc) = (0, crc32c(b""));
     loop {
         let begin = Instant::now();
-        let piece = file.next(&mut buffer)?;
-        if piece.is_empty() {
+        let chunk = file.next(&mut buffer)?;
+        if chunk.is_empty() {
             break;
         }
-        read += piece.len() as u64;
-        read_crc = crc32c_from(read_crc, piece);
-        pace.give_way(piece.len() as u64 / READ_PER_WRITTEN, begin.elapsed());
+        read += chunk.len() as u64;
+        read_crc = crc32c_from(read_crc, chunk);
+        pace.give_way(chunk.len() as u64 / READ_PER_WRITTEN, begin.elapsed());
     }
     if (read, read_crc) == (bytes, crc) {
         return Ok(());
@@ -475,7 +475,7 @@ mod tests {
         (worker, mail)
     }
 
-    fn three_pieces() -> impl FnMut() -> io::Result<Option<Bytes>> {
+    fn three_chunks() -> impl FnMut() -> io::Result<Option<Bytes>> {
         let mut left = (0..3u8).rev();
         move || Ok(left.next().map(|byte| vec![byte; 1000].into()))
     }
@@ -485,7 +485,7 @@ mod tests {
         let dir = TempDir::new("bulk");
         let (worker, _mail) = worker(&dir, Faults::default());
         assert_eq!(
-            worker.store(GroupId(1), 7, three_pieces()).expect("stored"),
+            worker.store(GroupId(1), 7, three_chunks()).expect("stored"),
             3000
         );
         assert_eq!(list(dir.path()).expect("listed"), [(GroupId(1), 7)]);
@@ -497,7 +497,7 @@ mod tests {
     fn a_full_disk_leaves_nothing() {
         let dir = TempDir::new("bulk");
         let (worker, _mail) = worker(&dir, Faults::with_room(2500));
-        assert!(worker.store(GroupId(1), 7, three_pieces()).is_err());
+        assert!(worker.store(GroupId(1), 7, three_chunks()).is_err());
         assert_eq!(
             std::fs::read_dir(dir.path()).expect("a directory").count(),
             0
@@ -530,12 +530,12 @@ mod tests {
                 ..worker
             };
             make_dir(&worker.dir).expect("made");
-            let (sender, pieces) = channel();
+            let (sender, chunks) = channel();
             for is_last in [false, is_last] {
                 sender.send((vec![7; 1000].into(), is_last)).expect("sent");
             }
             drop(sender);
-            worker.receive(GroupId(1), 7, &pieces);
+            worker.receive(GroupId(1), 7, &chunks);
             let reports: Vec<Mail> = mail.try_iter().collect();
             let [_, _, Mail::Disk(DiskReport::SnapshotStored { result, .. })] = &reports[..] else {
                 panic!("{reports:?}");

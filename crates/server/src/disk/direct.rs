@@ -159,8 +159,8 @@ mod tests {
             for is_direct in [true, false] {
                 let (mut reading, mut read) = (Reading::open(&path).expect("open"), Vec::new());
                 reading.direct.take_if(|_| !is_direct);
-                while let piece @ [_, ..] = reading.next(buffer).expect("read") {
-                    read.extend_from_slice(piece);
+                while let chunk @ [_, ..] = reading.next(buffer).expect("read") {
+                    read.extend_from_slice(chunk);
                 }
                 assert!(read == bytes, "{len}, {is_direct}");
             }

@@ -17,7 +17,7 @@ use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::threads::spawn;
 
 /// The work budget for encoding one chunk of under a megabyte. Each is synced, so the log never waits long.
-const PIECE_UNITS: u64 = 1 << 20;
+const CHUNK_UNITS: u64 = 1 << 20;
 
 pub(super) fn start(data_dir: &Path, mailbox: Mailbox) -> io::Result<Sender<GraphFiles>> {
     let (dir, (sender, jobs)) = (data_dir.join("graphs"), channel());
@@ -51,8 +51,8 @@ fn run(dir: &Path, GraphFiles { group, job, hosted }: GraphFiles) -> Option<Load
         GraphTask::Store(encoders) => {
             for (field, encoder) in encoders.into_iter().enumerate() {
                 if let Some(mut encoder) = encoder
-                    && let Err(error) = store(dir, path_of(field), |piece| {
-                        encoder.encode(PIECE_UNITS, piece)
+                    && let Err(error) = store(dir, path_of(field), |chunk| {
+                        encoder.encode(CHUNK_UNITS, chunk)
                     })
                 {
                     tracing::warn!(
@@ -76,11 +76,11 @@ fn store(
     mut encode: impl FnMut(&mut Vec<u8>) -> bool,
 ) -> io::Result<()> {
     make_dir(dir)?;
-    let (unfinished, mut piece) = (dir.join("unfinished"), Vec::new());
+    let (unfinished, mut chunk) = (dir.join("unfinished"), Vec::new());
     let mut file = private_file().truncate(true).open(&unfinished)?;
     loop {
-        let is_last = encode(&mut piece);
-        file.write_all(&std::mem::take(&mut piece))?;
+        let is_last = encode(&mut chunk);
+        file.write_all(&std::mem::take(&mut chunk))?;
         file.sync_data()?;
         if is_last {
             return fs::rename(unfinished, path);

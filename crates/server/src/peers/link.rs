@@ -80,8 +80,8 @@ impl LinkOut {
             return self.socket.try_write(&self.queue[0]);
         }
         let mut slices = [IoSlice::new(&[]); SLICES];
-        for (slice, piece) in slices.iter_mut().zip(&self.queue) {
-            *slice = IoSlice::new(piece);
+        for (slice, chunk) in slices.iter_mut().zip(&self.queue) {
+            *slice = IoSlice::new(chunk);
         }
         let count = self.queue.len().min(SLICES);
         self.socket.try_write_vectored(&slices[..count])
@@ -278,7 +278,7 @@ impl Core {
             return;
         }
         out.queue
-            .extend(frame.into_iter().filter(|piece| !piece.is_empty()));
+            .extend(frame.into_iter().filter(|chunk| !chunk.is_empty()));
         out.queue_bytes += len;
         self.metrics.peer_frames_out.one();
         self.metrics.peer_bytes_out.add(len as u64);

@@ -134,11 +134,11 @@ fn who_does_not_read_his_answer_loses_it() {
         let watched = Arc::new(Mutex::new(Some(watched)));
         let endless = move || async move {
             let watched = lock(&watched).take();
-            let pieces = stream::repeat_with(move || {
+            let chunks = stream::repeat_with(move || {
                 let _ = &watched;
                 Ok::<_, Infallible>(Bytes::from_static(&[0; 4096]))
             });
-            Body::from_stream(pieces)
+            Body::from_stream(chunks)
         };
         let limits = Limits {
             unread: Duration::from_millis(200),

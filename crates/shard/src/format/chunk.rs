@@ -2,7 +2,7 @@
 //! other consistent copy.
 //!
 //! The state is a header and a sequence of items, in the order in which a view of the keyspace yields them.
-//! The chunks of [`pieces`](super::pieces) carry them. Each item is a kind and its fields.
+//! The chunks of [`chunks`](super::chunks) carry them. Each item is a kind and its fields.
 //!
 //! | kind | item | fields |
 //! |---|---|---|
@@ -50,11 +50,11 @@ use kvorum_kv::{
 use kvorum_raft::Membership;
 
 use super::entry::{put_taken, read_taken};
+use super::framing::{ChunkCutter, ChunkError, ItemReader};
 use super::jobs::{put_fences, put_pinned, read_fences, read_pinned};
 use super::membership::{put_membership, read_membership};
 use super::moves::{put_moves, read_moves};
 use super::patch::Patching;
-use super::pieces::{ChunkError, ItemReader, PieceWriter};
 use super::{put_numbers, put_slots, put_version, read_slots, read_version};
 use crate::moves::Moves;
 use crate::orders::Taken;
@@ -157,18 +157,18 @@ impl ItemWriter {
 #[derive(Debug)]
 pub struct ChunkWriter {
     items: ItemWriter,
-    pieces: PieceWriter,
+    chunks: ChunkCutter,
 }
 
 impl ChunkWriter {
-    /// Creates a writer that cuts this view into chunks of `piece_bytes`. The last chunk may be shorter.
+    /// Creates a writer that cuts this view into chunks of `chunk_bytes`. The last chunk may be shorter.
     ///
     /// # Panics
     /// If a chunk of that size has no room beyond its header.
     #[must_use]
-    pub fn new(header: SnapshotHeader, view: View, piece_bytes: usize) -> Self {
+    pub fn new(header: SnapshotHeader, view: View, chunk_bytes: usize) -> Self {
         Self {
-            pieces: PieceWriter::new(view.meta().level, piece_bytes),
+            chunks: ChunkCutter::new(view.meta().level, chunk_bytes),
             items: ItemWriter::new(header, view),
         }
     }
@@ -176,16 +176,16 @@ impl ChunkWriter {
     /// Returns whether the last chunk has been produced.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.pieces.is_done()
+        self.chunks.is_done()
     }
 
     /// Returns the next chunk, or `None` after the last.
-    pub fn next_piece(&mut self) -> Option<Vec<u8>> {
-        while !self.items.is_ended && !self.pieces.is_full() {
+    pub fn next_chunk(&mut self) -> Option<Vec<u8>> {
+        while !self.items.is_ended && !self.chunks.is_full() {
             self.items.advance();
-            self.pieces.push(&self.items.item);
+            self.chunks.push(&self.items.item);
         }
-        self.pieces.take(self.items.is_ended)
+        self.chunks.take(self.items.is_ended)
     }
 }
 
@@ -430,7 +430,7 @@ impl ChunkReader {
     /// # Errors
     /// If chunks are missing, or their contents are inconsistent.
     pub fn finish(self) -> Result<Loaded, ChunkError> {
-        let is_whole = self.items.has_all_pieces() && self.wanted_base().is_none();
+        let is_whole = self.items.has_all_chunks() && self.wanted_base().is_none();
         let Some(header) = self.state.header.filter(|_| is_whole) else {
             return Err(ChunkError::Truncated);
         };
@@ -615,8 +615,8 @@ pub(super) fn read_collection<'a>(
 pub fn fuzz(bytes: &[u8]) {
     const SECRET: [u8; 16] = [3; 16];
     // The checksum would reject nearly all inputs, so also try the bytes wrapped in one valid chunk.
-    let piece = PieceWriter::only_piece(LEVEL_FIRST, bytes);
-    for input in [bytes, &piece] {
+    let chunk = ChunkCutter::only_chunk(LEVEL_FIRST, bytes);
+    for input in [bytes, &chunk] {
         let mut reader = ChunkReader::new(GroupId(1), SECRET);
         if reader.feed(input).is_err() {
             continue;
@@ -628,8 +628,8 @@ pub fn fuzz(bytes: &[u8]) {
             keyspace.check();
             let mut writer = ChunkWriter::new(header.clone(), keyspace.view(), 100);
             let mut reader = ChunkReader::new(GroupId(1), SECRET);
-            while let Some(piece) = writer.next_piece() {
-                assert_eq!(reader.feed(&piece), Ok(()));
+            while let Some(chunk) = writer.next_chunk() {
+                assert_eq!(reader.feed(&chunk), Ok(()));
             }
             let again = reader.finish().expect("what was just written");
             assert_eq!(again.header, header);

@@ -39,7 +39,7 @@ use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::receipt::{Question, ReceiptId};
 use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
 use kvorum_kv::Fixed;
-use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants};
+use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelChunk, Wants};
 
 use super::{put_numbers, read_count, read_flag};
 
@@ -54,11 +54,11 @@ pub enum LoanStep<'a> {
     /// The lender locks the wanted keys for the home shard.
     Lend(LoanId, Cow<'a, Wants>),
     /// The home shard stores a chunk of the keys that it borrows from this lender.
-    Borrow(LoanId, (GroupId, LockedAt), ParcelPiece),
+    Borrow(LoanId, (GroupId, LockedAt), ParcelChunk),
     /// The home shard stops using the borrowed keys.
     Close(LoanId),
     /// The lender applies a chunk of the home shard's changes to the lent keys.
-    Return(LoanId, LockedAt, ParcelPiece),
+    Return(LoanId, LockedAt, ParcelChunk),
     /// The home shard forgets these loans, whose return the lenders have confirmed.
     Forget(Vec<LoanId>),
     /// The home shard runs the pipelined commands (bursts) of several front ends, all or none.
@@ -112,11 +112,11 @@ pub enum LoanNote {
     /// The wanted keys or values exceed the size limit of a loan.
     TooLarge,
     /// The lender has locked the keys, and sends a chunk of them. A repeat asks for the loan's outcome.
-    Offer(LockedAt, ParcelPiece),
+    Offer(LockedAt, ParcelChunk),
     /// The lender wants its keys back, because a request of this age waits for them there.
     Recall(Age),
     /// The home shard returns the keys, with a chunk of its changes.
-    Return(LockedAt, ParcelPiece),
+    Return(LockedAt, ParcelChunk),
     /// The lender has applied the return.
     Returned(LockedAt),
     /// Requests the next chunk of keys: the sender has applied this number of bytes of this stream.
@@ -135,11 +135,11 @@ fn read_id(reader: &mut Reader<'_>) -> Result<LoanId, Malformed> {
     })
 }
 
-fn put_piece(out: &mut Vec<u8>, since: LockedAt, piece: &ParcelPiece) {
+fn put_chunk(out: &mut Vec<u8>, since: LockedAt, chunk: &ParcelChunk) {
     let (term, index) = since;
-    put_numbers(out, &[term.0, index.0, piece.stream.0, piece.offset]);
-    out.push(piece.is_last.into());
-    put_block(out, &piece.bytes);
+    put_numbers(out, &[term.0, index.0, chunk.stream.0, chunk.offset]);
+    out.push(chunk.is_last.into());
+    put_block(out, &chunk.bytes);
 }
 
 fn read_lock(reader: &mut Reader<'_>) -> Result<LockedAt, Malformed> {
@@ -149,8 +149,8 @@ fn read_lock(reader: &mut Reader<'_>) -> Result<LockedAt, Malformed> {
     ))
 }
 
-fn read_piece(reader: &mut Reader<'_>) -> Result<ParcelPiece, Malformed> {
-    Ok(ParcelPiece {
+fn read_chunk(reader: &mut Reader<'_>) -> Result<ParcelChunk, Malformed> {
+    Ok(ParcelChunk {
         stream: Term(read_count(reader, "stream")?),
         offset: read_count(reader, "offset")?,
         is_last: read_flag(reader, "last piece")?,
@@ -223,20 +223,20 @@ pub fn put_step(out: &mut Vec<u8>, step: &LoanStep<'_>) {
             put_id(out, *id);
             wants.put(out);
         }
-        LoanStep::Borrow(id, (lender, since), piece) => {
+        LoanStep::Borrow(id, (lender, since), chunk) => {
             out.push(3);
             put_id(out, *id);
             put_varint(out, lender.0);
-            put_piece(out, *since, piece);
+            put_chunk(out, *since, chunk);
         }
         LoanStep::Close(id) => {
             out.push(4);
             put_id(out, *id);
         }
-        LoanStep::Return(id, since, piece) => {
+        LoanStep::Return(id, since, chunk) => {
             out.push(5);
             put_id(out, *id);
-            put_piece(out, *since, piece);
+            put_chunk(out, *since, chunk);
         }
         LoanStep::Forget(ids) => {
             out.push(6);
@@ -292,10 +292,10 @@ pub fn read_step(bytes: &[u8]) -> Result<LoanStep<'_>, Malformed> {
         (true, 2) => LoanStep::Lend(read_id(reader)?, Cow::Owned(Wants::read(reader)?)),
         (true, 3) => {
             let (id, lender) = (read_id(reader)?, GroupId(reader.varint("lender")?));
-            LoanStep::Borrow(id, (lender, read_lock(reader)?), read_piece(reader)?)
+            LoanStep::Borrow(id, (lender, read_lock(reader)?), read_chunk(reader)?)
         }
         (true, 4) => LoanStep::Close(read_id(reader)?),
-        (true, 5) => LoanStep::Return(read_id(reader)?, read_lock(reader)?, read_piece(reader)?),
+        (true, 5) => LoanStep::Return(read_id(reader)?, read_lock(reader)?, read_chunk(reader)?),
         (true, 6) => {
             let ids = std::iter::from_fn(|| (!reader.is_empty()).then(|| read_id(reader)));
             LoanStep::Forget(ids.collect::<Result<_, _>>()?)
@@ -314,7 +314,7 @@ pub fn message_bytes(message: &LoanMessage) -> usize {
         + match &message.note {
             LoanNote::Ask(.., wants) => wants.bytes(),
             LoanNote::Large(keys) => keys.iter().map(|(name, _)| name.len() + 20).sum(),
-            LoanNote::Offer(_, piece) | LoanNote::Return(_, piece) => piece.bytes.len(),
+            LoanNote::Offer(_, chunk) | LoanNote::Return(_, chunk) => chunk.bytes.len(),
             _ => 0,
         }
 }
@@ -336,14 +336,14 @@ pub fn put_message(out: &mut Vec<u8>, message: &LoanMessage) {
         }
         LoanNote::NotHere => out.push(2),
         LoanNote::TooLarge => out.push(3),
-        LoanNote::Offer(since, piece) => {
+        LoanNote::Offer(since, chunk) => {
             out.push(4);
-            put_piece(out, *since, piece);
+            put_chunk(out, *since, chunk);
         }
         LoanNote::Recall((stamp, group)) => put_numbers(out, &[5, *stamp, group.0]),
-        LoanNote::Return(since, piece) => {
+        LoanNote::Return(since, chunk) => {
             out.push(6);
-            put_piece(out, *since, piece);
+            put_chunk(out, *since, chunk);
         }
         LoanNote::Returned((term, index)) => put_numbers(out, &[7, term.0, index.0]),
         LoanNote::More(stream, offset) => put_numbers(out, &[8, stream.0, *offset]),
@@ -362,9 +362,9 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malformed> {
         ),
         2 => LoanNote::NotHere,
         3 => LoanNote::TooLarge,
-        4 => LoanNote::Offer(read_lock(reader)?, read_piece(reader)?),
+        4 => LoanNote::Offer(read_lock(reader)?, read_chunk(reader)?),
         5 => LoanNote::Recall(read_age(reader)?),
-        6 => LoanNote::Return(read_lock(reader)?, read_piece(reader)?),
+        6 => LoanNote::Return(read_lock(reader)?, read_chunk(reader)?),
         7 => LoanNote::Returned(read_lock(reader)?),
         8 => LoanNote::More(
             Term(read_count(reader, "stream")?),

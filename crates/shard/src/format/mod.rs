@@ -2,7 +2,7 @@
 //!
 //! - [`entry`]: one entry of a group's log. Its proposer encodes it once; the same bytes serve in memory, on
 //!   disk, on the wire and for apply;
-//! - [`chunk`]: a group's whole state, in [`pieces`]; `jobs` has its pinned views and fences;
+//! - [`chunk`]: a group's whole state, in [`framing`]; `jobs` has its pinned views and fences;
 //! - [`patch`]: a state as its changes since an earlier file;
 //! - [`moves`]: slots that go to another group; [`delta`]: one change in such a slot;
 //! - [`loans`]: keys that one shard lends to another; [`eviction`]: keys evicted for lack of memory;
@@ -20,12 +20,12 @@ pub mod chunk;
 pub mod delta;
 pub mod entry;
 pub mod eviction;
+pub mod framing;
 mod jobs;
 pub mod loans;
 pub mod membership;
 pub mod moves;
 pub mod patch;
-pub mod pieces;
 pub mod short;
 
 use kvorum_base::cursor::put_varint;

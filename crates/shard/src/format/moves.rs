@@ -56,7 +56,7 @@ use crate::rope::Rope;
 
 /// A chunk of the data stream from the source of a slot move to its target.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Piece<'a> {
+pub struct Chunk<'a> {
     /// The source's level (feature version) when it made the chunk. A target below it cannot read the chunk.
     pub level: u32,
     pub id: MoveId,
@@ -76,7 +76,7 @@ pub struct StreamSummary {
     pub id: MoveId,
     pub attempt: u32,
     /// The number of chunks in the stream.
-    pub pieces: u64,
+    pub chunks: u64,
     /// The hash of the slots at the source.
     pub hash: u64,
     /// The clock of the source when it sealed the slots.
@@ -94,7 +94,7 @@ pub enum MoveEntry<'a> {
         slots: SlotSet,
     },
     /// The target stages a chunk.
-    Stage(Piece<'a>),
+    Stage(Chunk<'a>),
     /// The source stops serving the slots.
     Sealed { id: MoveId, attempt: u32 },
     /// The target starts serving the slots, if it has staged the whole stream. This commits the move.
@@ -125,9 +125,9 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
             put_numbers(out, &[1, id.0, u64::from(*attempt), to.0]);
             put_slots(out, slots);
         }
-        MoveEntry::Stage(piece) => {
-            put_kind_and_level(out, 2, 10, piece.level);
-            put_piece(out, piece);
+        MoveEntry::Stage(chunk) => {
+            put_kind_and_level(out, 2, 10, chunk.level);
+            put_chunk(out, chunk);
         }
         MoveEntry::Sealed { id, attempt } => put_numbers(out, &[3, id.0, u64::from(*attempt)]),
         MoveEntry::Received(whole) => {
@@ -155,11 +155,11 @@ fn put_whole(out: &mut Vec<u8>, whole: &StreamSummary) {
     let StreamSummary {
         id,
         attempt,
-        pieces,
+        chunks,
         hash,
         clock,
     } = whole;
-    put_numbers(out, &[id.0, u64::from(*attempt), *pieces]);
+    put_numbers(out, &[id.0, u64::from(*attempt), *chunks]);
     out.extend_from_slice(&hash.to_le_bytes());
     out.extend_from_slice(&clock.get().to_le_bytes());
 }
@@ -168,15 +168,15 @@ fn read_whole(reader: &mut Reader<'_>) -> Result<StreamSummary, Malformed> {
     Ok(StreamSummary {
         id: read_move(reader)?,
         attempt: read_attempt(reader)?,
-        pieces: super::read_count(reader, "pieces")?,
+        chunks: super::read_count(reader, "pieces")?,
         hash: reader.u64("hash")?,
         clock: read_clock(reader)?,
     })
 }
 
 /// Appends a chunk to an entry or a message. The caller encodes the level before it.
-pub fn put_piece(out: &mut Vec<u8>, piece: &Piece<'_>) {
-    let Piece {
+pub fn put_chunk(out: &mut Vec<u8>, chunk: &Chunk<'_>) {
+    let Chunk {
         level: _,
         id,
         attempt,
@@ -184,7 +184,7 @@ pub fn put_piece(out: &mut Vec<u8>, piece: &Piece<'_>) {
         from,
         slots,
         bytes,
-    } = piece;
+    } = chunk;
     put_numbers(out, &[id.0, u64::from(*attempt), *number, from.0]);
     if let Some(slots) = slots {
         put_slots(out, slots);
@@ -193,7 +193,7 @@ pub fn put_piece(out: &mut Vec<u8>, piece: &Piece<'_>) {
 }
 
 /// Reads a chunk up to the reader's end. `level` is its source's feature version, which the caller has read.
-pub fn read_piece<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Piece<'a>, Malformed> {
+pub fn read_chunk<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Chunk<'a>, Malformed> {
     let id = read_move(reader)?;
     let attempt = read_attempt(reader)?;
     let number = super::read_count(reader, "number of the piece")?;
@@ -203,7 +203,7 @@ pub fn read_piece<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Piece<'a>, 
         _ => None,
     };
     let bytes = reader.take(reader.remaining(), "bytes of the piece")?;
-    Ok(Piece {
+    Ok(Chunk {
         level,
         id,
         attempt,
@@ -240,10 +240,10 @@ pub fn read_entry<'a>(reader: &mut Reader<'a>) -> Result<MoveEntry<'a>, Malforme
             to: GroupId(reader.varint("target group")?),
             slots: read_slots(reader)?,
         },
-        2 => MoveEntry::Stage(read_piece(reader, LEVEL_FIRST)?),
+        2 => MoveEntry::Stage(read_chunk(reader, LEVEL_FIRST)?),
         10 => {
             let level = read_level(reader)?;
-            MoveEntry::Stage(read_piece(reader, level)?)
+            MoveEntry::Stage(read_chunk(reader, level)?)
         }
         3 => MoveEntry::Sealed {
             id: read_move(reader)?,
@@ -276,7 +276,7 @@ pub struct MoveMessage {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MoveNote {
     /// The next chunk of the stream.
-    Piece {
+    Chunk {
         /// The source's level (feature version).
         level: u32,
         /// The total size of the move's slots, for which the target needs free memory.
@@ -324,7 +324,7 @@ pub enum Progress {
 pub fn message_bytes(message: &MoveMessage) -> usize {
     const NUMBERS_BYTES: usize = 64;
     match &message.note {
-        MoveNote::Piece { bytes, .. } => NUMBERS_BYTES + bytes.len(),
+        MoveNote::Chunk { bytes, .. } => NUMBERS_BYTES + bytes.len(),
         _ => NUMBERS_BYTES,
     }
 }
@@ -332,7 +332,7 @@ pub fn message_bytes(message: &MoveMessage) -> usize {
 pub fn put_message(out: &mut Vec<u8>, message: &MoveMessage) {
     put_numbers(out, &[message.from.0, message.to.0]);
     match &message.note {
-        MoveNote::Piece { level, room, bytes } => {
+        MoveNote::Chunk { level, room, bytes } => {
             put_kind_and_level(out, 1, 5, *level);
             put_varint(out, *room);
             put_block(out, bytes);
@@ -361,7 +361,7 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<MoveMessage, Malformed> {
     let from = GroupId(reader.varint("source of the message")?);
     let to = GroupId(reader.varint("target of the message")?);
     let note = match reader.u8("kind of a move's message")? {
-        kind @ (1 | 5) => MoveNote::Piece {
+        kind @ (1 | 5) => MoveNote::Chunk {
             level: match kind {
                 1 => LEVEL_FIRST,
                 _ => read_level(reader)?,

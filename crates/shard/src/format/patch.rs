@@ -16,7 +16,7 @@ use kvorum_base::{Malformed, Reader, Slot};
 use kvorum_kv::{Versions, View};
 
 use super::chunk::{ChunkWriter, ItemWriter, SnapshotHeader, Subject};
-use super::pieces::{ChunkError, ItemReader, PieceWriter};
+use super::framing::{ChunkCutter, ChunkError, ItemReader};
 
 const BASE: u8 = 64;
 const KEPT: u8 = 65;
@@ -27,7 +27,7 @@ const SLOT: u8 = 3;
 #[derive(Debug)]
 pub enum Progress {
     /// The next bytes of the file.
-    Piece(Vec<u8>),
+    Chunk(Vec<u8>),
     /// The writer needs the next bytes of the base snapshot, the group's file with this number.
     WantsBase(u64),
     /// The file is complete.
@@ -47,7 +47,7 @@ pub struct PatchWriter {
     items: ItemWriter,
     /// Whether the current item is still to be looked up in the base.
     is_seeking: bool,
-    pieces: PieceWriter,
+    chunks: ChunkCutter,
     base_number: u64,
     base: ItemReader,
     /// The versions of the slots in the base.
@@ -62,17 +62,17 @@ impl PatchWriter {
     pub fn new(
         header: SnapshotHeader,
         view: View,
-        piece_bytes: usize,
+        chunk_bytes: usize,
         base_number: u64,
         versions: Versions,
     ) -> Self {
-        let mut pieces = PieceWriter::new(view.meta().level, piece_bytes);
-        pieces.push(&item_of(BASE, &[base_number]));
+        let mut chunks = ChunkCutter::new(view.meta().level, chunk_bytes);
+        chunks.push(&item_of(BASE, &[base_number]));
         let (items, base) = (ItemWriter::new(header, view), ItemReader::default());
         Self {
             items,
             is_seeking: false,
-            pieces,
+            chunks,
             base_number,
             base,
             versions,
@@ -85,7 +85,7 @@ impl PatchWriter {
     /// # Errors
     /// If the base is malformed.
     pub fn progress(&mut self) -> Result<Progress, ChunkError> {
-        while self.is_seeking || !self.items.is_ended && !self.pieces.is_full() {
+        while self.is_seeking || !self.items.is_ended && !self.chunks.is_full() {
             if !std::mem::replace(&mut self.is_seeking, true) {
                 self.items.advance();
             }
@@ -94,15 +94,15 @@ impl PatchWriter {
                 Some(true) => self.run.kept += 1,
                 Some(false) => {
                     self.close_run();
-                    self.pieces.push(&self.items.item);
+                    self.chunks.push(&self.items.item);
                 }
             }
             self.is_seeking = false;
         }
         Ok(self
-            .pieces
+            .chunks
             .take(self.items.is_ended)
-            .map_or(Progress::Done, Progress::Piece))
+            .map_or(Progress::Done, Progress::Chunk))
     }
 
     /// Supplies the next bytes of the base snapshot.
@@ -133,13 +133,13 @@ impl PatchWriter {
             self.close_run();
             self.run.passed += 1;
         }
-        Ok(self.base.has_all_pieces().then_some(false))
+        Ok(self.base.has_all_chunks().then_some(false))
     }
 
     fn close_run(&mut self) {
         if self.run.kept > 0 {
             let Run { passed, kept } = std::mem::take(&mut self.run);
-            self.pieces.push(&item_of(KEPT, &[passed, kept]));
+            self.chunks.push(&item_of(KEPT, &[passed, kept]));
         }
     }
 }
@@ -231,7 +231,7 @@ impl SnapshotWriter {
     /// If the base of a patch is damaged.
     pub fn progress(&mut self) -> Result<Progress, ChunkError> {
         match self {
-            Self::Whole(writer) => Ok(writer.next_piece().map_or(Progress::Done, Progress::Piece)),
+            Self::Whole(writer) => Ok(writer.next_chunk().map_or(Progress::Done, Progress::Chunk)),
             Self::Patch(writer) => writer.progress(),
         }
     }

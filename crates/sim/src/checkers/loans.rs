@@ -204,7 +204,7 @@ fn look_at_locks(group: &mut Group, term: Term, keyspace: &Keyspace) -> Result<(
 mod tests {
     use kvorum_base::{SessionId, SlotSet};
     use kvorum_kv::LEVEL_MAX;
-    use kvorum_kv::loans::{ParcelPiece, Wants};
+    use kvorum_kv::loans::{ParcelChunk, Wants};
 
     use super::*;
 
@@ -226,13 +226,13 @@ mod tests {
         let mut wants = Wants::default();
         wants.add(b"b", true);
         lender.lend(id, since, wants, kvorum_kv::run_trial);
-        let piece = ParcelPiece {
+        let chunk = ParcelChunk {
             stream: Term(1),
             offset: 0,
             is_last: true,
             bytes: lender.pack_lent(&lender.loans().locks()[&id], |_| Vec::new()),
         };
-        home.borrow(id, GroupId(1), since, &piece);
+        home.borrow(id, GroupId(1), since, &chunk);
 
         for (newest, is_open, is_right) in [(0, false, false), (9, true, false), (9, false, true)] {
             let mut loans = Loans::default();

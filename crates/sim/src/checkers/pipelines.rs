@@ -27,8 +27,8 @@ impl OwnKey {
                 self.value = Some(value.to_vec());
                 Output::Ok
             }
-            Input::Append(piece) => {
-                let whole = [&bytes[..], piece].concat();
+            Input::Append(fragment) => {
+                let whole = [&bytes[..], fragment].concat();
                 let len = whole.len() as i64;
                 self.value = Some(whole);
                 Output::Int(len)

@@ -145,12 +145,12 @@ impl Connection {
                 _ => bytes.len(),
             };
             drop(prng);
-            let (piece, rest) = bytes.split_at(len);
+            let (chunk, rest) = bytes.split_at(len);
             bytes = rest;
-            let (connection, piece) = (Rc::clone(self), piece.to_vec());
+            let (connection, chunk) = (Rc::clone(self), chunk.to_vec());
             self.world.after(self.arrival(&self.to_node), move || {
                 if let Some(server) = connection.server.upgrade() {
-                    server.arrived(connection.life, Arrival::Bytes(connection.id, piece));
+                    server.arrived(connection.life, Arrival::Bytes(connection.id, chunk));
                 }
             });
         }

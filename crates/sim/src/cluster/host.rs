@@ -63,7 +63,7 @@ pub(super) enum Incoming {
     SegmentReady(SegmentId),
     SegmentRefused(SegmentId),
     SnapshotStored(GroupId, u64, Result<u64, String>),
-    PieceStored(GroupId, u64),
+    ChunkStored(GroupId, u64),
     LogRead(Box<kvorum_node::log::LogRead>),
     StateLoaded(GroupId, Box<Result<Loaded, String>>),
     LongStepEnded(Box<kvorum_node::LongStep>),

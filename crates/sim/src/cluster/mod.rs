@@ -356,7 +356,7 @@ impl Cluster {
         const COUNTS: &[(Mark, Count)] = &[
             (Mark::SnapshotsStored, |of| of.snapshots_stored),
             (Mark::SnapshotInstalls, |of| of.snapshots_installed),
-            (Mark::SnapshotPieces, |of| of.snapshot_pieces),
+            (Mark::SnapshotPieces, |of| of.snapshot_chunks),
             (Mark::EntriesRead, |of| of.entries_read),
             (Mark::Unloads, |of| of.states_unloaded),
             (Mark::Expired, |of| of.expired_keys),

@@ -208,7 +208,7 @@ pub struct Options {
     /// Bytes of a snapshot in one message.
     pub chunk_bytes: usize,
     /// The longest time that a disk takes for a piece of a snapshot from a primary.
-    pub piece_write_max: Duration,
+    pub chunk_write_max: Duration,
     /// The longest time that a disk takes to read old entries.
     pub log_read_max: Duration,
     /// Whether the seed is about replicas that catch up beside writers that never stop.
@@ -290,7 +290,7 @@ impl Options {
             append_bytes: *prng.pick(&[1, 2 << 10, 64 << 10]).expect("one"),
             chunk_bytes: *prng.pick(&[600, 4 << 10, 256 << 10]).expect("one"),
             log_cache_bytes: *prng.pick(&[512, 8 << 10, 64 << 10, 1 << 20]).expect("one"),
-            piece_write_max: ms(3),
+            chunk_write_max: ms(3),
             log_read_max: ms(10),
             is_healing: false,
             has_workers: false,
@@ -515,7 +515,7 @@ impl Options {
             storm: ms(8_000),
             themes: &[],
             chunk_bytes: 600,
-            piece_write_max: ms(40),
+            chunk_write_max: ms(40),
             // A read takes a part of a segment. In some seeds the reads are only about as fast as the
             // writers.
             log_read_max: ms(

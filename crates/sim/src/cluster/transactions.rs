@@ -145,8 +145,8 @@ impl Worker {
         if !self.client.is_connected() {
             return;
         }
-        let piece = format!("{};", self.unique());
-        let more: Value = piece.as_bytes().into();
+        let chunk = format!("{};", self.unique());
+        let more: Value = chunk.as_bytes().into();
         let inputs = [
             (key, Input::AppendTo(before.clone(), Rc::clone(&more))),
             (twin.as_bytes().into(), Input::Append(more)),
@@ -156,7 +156,7 @@ impl Worker {
             let mut history = cluster.history.borrow_mut();
             history.called(number, KeyInput { key, input }, begun)
         });
-        let append = |key: &str| request(&["APPEND", key, &piece]);
+        let append = |key: &str| request(&["APPEND", key, &chunk]);
         let exec = self.exec(&[append(&name), append(&twin)]).await;
         for (part, id) in ids.into_iter().enumerate() {
             let outcome = match &exec {

@@ -190,10 +190,10 @@ impl Worker {
             17 => call(&["EXISTS", &key], Input::Exists),
             18 => call(&["STRLEN", &key], Input::StrLen),
             _ => {
-                let piece = format!("{value};");
+                let chunk = format!("{value};");
                 call(
-                    &["APPEND", &key, &piece],
-                    Input::Append(piece.as_bytes().into()),
+                    &["APPEND", &key, &chunk],
+                    Input::Append(chunk.as_bytes().into()),
                 )
             }
         }

@@ -485,13 +485,13 @@ impl Host {
             .find(|view| view.to == to && view.id == snapshot);
         let view = view.expect("a piece is wanted of a view that was made");
         let count = view.commands.len().div_ceil(CHUNK_COMMANDS).max(1);
-        let piece = view
+        let chunk = view
             .commands
             .chunks(CHUNK_COMMANDS)
             .nth(seq as usize)
             .unwrap_or_default();
         let mut data = Vec::new();
-        for command in piece {
+        for command in chunk {
             kvorum_base::cursor::put_block(&mut data, command);
         }
         let last = seq as usize + 1 == count;
@@ -505,26 +505,26 @@ impl Host {
         let fresh = || Staged {
             id,
             membership,
-            pieces: Vec::new(),
+            chunks: Vec::new(),
         };
         let staged = self.staged.get_or_insert_with(fresh);
         assert_eq!(
-            staged.pieces.len() as u64,
+            staged.chunks.len() as u64,
             seq,
             "pieces of {id:?} come in order"
         );
-        staged.pieces.push(data);
+        staged.chunks.push(data);
     }
 
     fn install(&mut self) {
         let Staged {
             id,
             membership,
-            pieces,
+            chunks,
         } = self.staged.take().expect("all of it was staged");
         let mut commands = Commands::new();
-        for piece in &pieces {
-            let mut reader = kvorum_base::Reader::new(piece);
+        for chunk in &chunks {
+            let mut reader = kvorum_base::Reader::new(chunk);
             while !reader.is_empty() {
                 let command = reader.block("command").expect("made by another host");
                 commands.push(Bytes::copy_from_slice(command));
@@ -544,7 +544,7 @@ impl Host {
 struct Staged {
     id: SnapshotId,
     membership: Arc<Membership>,
-    pieces: Vec<Bytes>,
+    chunks: Vec<Bytes>,
 }
 
 fn is_request(body: &Body) -> bool {

@@ -63,11 +63,11 @@ impl Folder {
 
 /// Returns a message for the first file of `backup` that is not among the sorted `names`.
 fn missing_file(place: &Place, backup: &Backup, names: &[String]) -> Option<String> {
-    let mut pieces = backup.pieces();
-    let piece = pieces.find(|piece| names.binary_search(&piece.name).is_err())?;
+    let mut rdb_files = backup.rdb_files();
+    let rdb_file = rdb_files.find(|rdb_file| names.binary_search(&rdb_file.name).is_err())?;
     Some(format!(
         "the file {place}/{}/{} is missing",
         backup.name(),
-        piece.name
+        rdb_file.name
     ))
 }

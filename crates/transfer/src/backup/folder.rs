@@ -60,16 +60,16 @@ pub struct Backup {
     pub(crate) journal: Option<BatchId>,
     /// The views that the backup was read from, unless they belong to the journal.
     pub(super) views: Vec<View>,
-    pub(super) functions: Piece,
+    pub(super) functions: RdbFile,
     /// The RDB files with the keys. Each slot that is not missing is in exactly one of them.
-    pub(crate) files: Vec<Piece>,
+    pub(crate) files: Vec<RdbFile>,
     /// The names and values of the catalog's rows for users and settings.
     pub(super) rows: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 /// An RDB file of a backup.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Piece {
+pub(crate) struct RdbFile {
     pub(super) name: String,
     pub(super) slots: Vec<(u16, u16)>,
     /// True if the file has only the keys that differ from the parent backup.
@@ -95,15 +95,15 @@ impl Backup {
 
     /// Returns the total size of the backup's files.
     pub fn bytes(&self) -> u64 {
-        self.pieces().map(|piece| piece.bytes).sum()
+        self.rdb_files().map(|rdb_file| rdb_file.bytes).sum()
     }
 
     /// Returns the number of keys in the backup's own files.
     pub fn keys_written(&self) -> u64 {
-        self.files.iter().map(|piece| piece.keys).sum()
+        self.files.iter().map(|rdb_file| rdb_file.keys).sum()
     }
 
-    pub(super) fn pieces(&self) -> impl Iterator<Item = &Piece> {
+    pub(super) fn rdb_files(&self) -> impl Iterator<Item = &RdbFile> {
         self.files.iter().chain([&self.functions])
     }
 
@@ -153,14 +153,15 @@ impl Backup {
         let mut runs = backup
             .files
             .iter()
-            .flat_map(|piece| &piece.slots)
+            .flat_map(|rdb_file| &rdb_file.slots)
             .chain(of_views)
             .chain(&backup.missing)
             .chain(&backup.uncertain);
-        let is_plain =
-            |piece: &Piece| Path::new(&piece.name).file_name() == Some(piece.name.as_ref());
+        let is_plain = |rdb_file: &RdbFile| {
+            Path::new(&rdb_file.name).file_name() == Some(rdb_file.name.as_ref())
+        };
         let is_sound = runs.all(|(first, last)| first <= last && *last < SLOT_COUNT)
-            && backup.pieces().all(is_plain)
+            && backup.rdb_files().all(is_plain)
             && backup.moment_ms <= MOMENT_MS_MAX;
         drop(runs);
         is_sound
@@ -169,7 +170,7 @@ impl Backup {
     }
 }
 
-impl Piece {
+impl RdbFile {
     pub(super) fn slots(&self) -> SlotSet {
         SlotSet::of_runs(self.slots.iter().copied())
     }
@@ -306,16 +307,16 @@ impl Folder {
     }
 
     /// Opens a file of a backup, and checks its length and its trailing checksum against the manifest.
-    pub(crate) fn open(&self, backup: &Backup, piece: &Piece) -> Result<Opened> {
+    pub(crate) fn open(&self, backup: &Backup, rdb_file: &RdbFile) -> Result<Opened> {
         let opened = match self.copies.get() {
-            Some(copies) => copies.open(&self.place, &backup.name(), &piece.name)?,
-            None => self.place.open(&backup.name(), &piece.name)?,
+            Some(copies) => copies.open(&self.place, &backup.name(), &rdb_file.name)?,
+            None => self.place.open(&backup.name(), &rdb_file.name)?,
         };
         let (path, mut checksum) = (opened.path.display(), Vec::new());
         let mut end = opened.rest(opened.len.saturating_sub(CHECKSUM_BYTES as u64));
         end.read_to_end(&mut checksum)
             .map_err(|error| format!("cannot read {path}: {error}"))?;
-        if opened.len != piece.bytes || to_hex(&checksum) != piece.checksum {
+        if opened.len != rdb_file.bytes || to_hex(&checksum) != rdb_file.checksum {
             return Err(failed!(
                 "{path} is damaged: it is not the file that {LIST} names"
             ));
@@ -327,9 +328,9 @@ impl Folder {
     pub(super) fn has_files_of(&self, backups: &[&Backup]) -> bool {
         let files = backups
             .iter()
-            .flat_map(|backup| backup.pieces().map(move |piece| (backup, piece)));
-        let opened = concurrently(&Vec::from_iter(files), |(backup, piece)| {
-            self.open(backup, piece).is_ok()
+            .flat_map(|backup| backup.rdb_files().map(move |rdb_file| (backup, rdb_file)));
+        let opened = concurrently(&Vec::from_iter(files), |(backup, rdb_file)| {
+            self.open(backup, rdb_file).is_ok()
         });
         !opened.contains(&false)
     }

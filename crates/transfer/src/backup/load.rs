@@ -16,7 +16,7 @@ use kvorum_client::Runtime;
 use kvorum_rdb::Key;
 
 use super::check;
-use super::folder::{Backup, Folder, Piece};
+use super::folder::{Backup, Folder, RdbFile};
 use super::restore::Options;
 use crate::dump::GONE;
 use crate::error::Result;
@@ -76,9 +76,9 @@ pub(super) fn check_all(folder: &Folder, chain: &[&Backup], readers: usize) -> R
     let mut parts = Vec::from_iter(Progress::new("checked", None).into_parts().take(readers));
     let files = chain
         .iter()
-        .flat_map(|backup| backup.pieces().map(move |piece| (backup, piece)));
-    pool.run(&mut parts, files, |progress, (backup, piece)| {
-        check(folder, backup, piece, |keys, bytes| {
+        .flat_map(|backup| backup.rdb_files().map(move |rdb_file| (backup, rdb_file)));
+    pool.run(&mut parts, files, |progress, (backup, rdb_file)| {
+        check(folder, backup, rdb_file, |keys, bytes| {
             progress.add(keys, bytes);
         })
     });
@@ -151,12 +151,12 @@ pub(super) fn load(
             let wants = |key: &Key| {
                 selection.has(backup, key) && !named.as_ref().is_some_and(|named| named.has(key))
             };
-            pool.run(readers, files, |worker, piece| {
+            pool.run(readers, files, |worker, rdb_file| {
                 read(
                     worker,
-                    &folder.open(backup, piece)?,
+                    &folder.open(backup, rdb_file)?,
                     &wants,
-                    piece.is_difference,
+                    rdb_file.is_difference,
                 )
             });
             selection.pass(backup, readers);
@@ -248,15 +248,15 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns the files to read, interleaved: neighbouring files mostly go to the same shard.
-    fn files<'b>(&self, backup: &'b Backup, readers: usize) -> impl Iterator<Item = &'b Piece> {
+    fn files<'b>(&self, backup: &'b Backup, readers: usize) -> impl Iterator<Item = &'b RdbFile> {
         let needed = backup
             .files
             .iter()
-            .filter(|piece| piece.slots().meets(&self.open));
+            .filter(|rdb_file| rdb_file.slots().meets(&self.open));
         let mut files = Vec::from_iter(needed.enumerate());
         let stride = files.len().div_ceil(readers);
         files.sort_by_key(|(at, _)| at % stride);
-        files.into_iter().map(|(_, piece)| piece)
+        files.into_iter().map(|(_, rdb_file)| rdb_file)
     }
 
     fn has(&self, backup: &Backup, key: &Key) -> bool {
@@ -271,8 +271,12 @@ impl<'a> Selection<'a> {
         for reader in readers {
             self.met.extend(std::mem::take(&mut reader.met));
         }
-        for piece in backup.files.iter().filter(|piece| !piece.is_difference) {
-            self.open.remove_all(&piece.slots());
+        for rdb_file in backup
+            .files
+            .iter()
+            .filter(|rdb_file| !rdb_file.is_difference)
+        {
+            self.open.remove_all(&rdb_file.slots());
         }
     }
 }

@@ -23,7 +23,7 @@ mod write;
 use kvorum_rdb::Item;
 
 pub use self::audit::{Audit, audit};
-use self::folder::Piece;
+use self::folder::RdbFile;
 pub use self::folder::{Backup, Folder};
 pub use self::place::check_place;
 pub(crate) use self::retention::is_sharp_drop;
@@ -57,8 +57,8 @@ pub fn verify(
     for name in &names {
         let checked = folder.chain(name).and_then(|chain| match &chain[0].parent {
             Some(parent) if wrong.contains(&parent) => Err(failed!("it depends on {parent}")),
-            _ => chain[0].pieces().try_for_each(|piece| {
-                check(folder, chain[0], piece, |keys, bytes| {
+            _ => chain[0].rdb_files().try_for_each(|rdb_file| {
+                check(folder, chain[0], rdb_file, |keys, bytes| {
                     progress.add(keys, bytes);
                 })
             }),
@@ -74,10 +74,10 @@ pub fn verify(
 pub(crate) fn check(
     folder: &Folder,
     backup: &Backup,
-    piece: &Piece,
+    rdb_file: &RdbFile,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<()> {
-    let file = folder.open(backup, piece)?;
+    let file = folder.open(backup, rdb_file)?;
     let mut read = || {
         let (mut reader, mut keys, mut offset) = (file.reader()?, 0, 0);
         while let Some(item) = reader.item()? {

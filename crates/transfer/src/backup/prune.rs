@@ -76,9 +76,11 @@ impl Folder {
     fn read_back(&self, newest: &Backup) -> Result<()> {
         let (name, mut progress) = (newest.name(), Progress::new("checked", None));
         let read = self.chain(&name)?.into_iter().try_for_each(|backup| {
-            let mut pieces = backup.pieces();
-            pieces.try_for_each(|piece| {
-                check(self, backup, piece, |keys, bytes| progress.add(keys, bytes))
+            let mut rdb_files = backup.rdb_files();
+            rdb_files.try_for_each(|rdb_file| {
+                check(self, backup, rdb_file, |keys, bytes| {
+                    progress.add(keys, bytes)
+                })
             })
         });
         progress.end();

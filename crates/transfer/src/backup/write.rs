@@ -18,7 +18,7 @@ use kvorum_rdb::Version;
 use kvorum_secret::to_hex;
 
 use super::clusters::Claim;
-use super::folder::{Backup, CHECKSUM_BYTES, FORMAT, Folder, Piece};
+use super::folder::{Backup, CHECKSUM_BYTES, FORMAT, Folder, RdbFile};
 use super::place::Place;
 use super::record::{Failure, Good, Record, for_all_to_read};
 use super::restore::{MS_PER_SESSION, advice_after_drop};
@@ -335,10 +335,10 @@ fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &O
 fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
     folder.chain(&last.name()).is_ok_and(|chain| {
         let files = chain.iter().flat_map(|backup| &backup.files);
-        let differences = files.filter(|piece| piece.is_difference);
+        let differences = files.filter(|rdb_file| rdb_file.is_difference);
         last.ordered.is_empty()
             && chain.len() <= DIFFERENCES_MAX
-            && differences.map(|piece| piece.keys).sum::<u64>() <= last.keys / 2
+            && differences.map(|rdb_file| rdb_file.keys).sum::<u64>() <= last.keys / 2
             && folder.has_files_of(&chain)
     })
 }
@@ -383,22 +383,22 @@ fn fill(
                 }
                 let (part, name) = (view.of(&slots), format!("{}.rdb", backup.files.len() + 1));
                 let earlier = earlier.map(|view| view.name.as_str());
-                let piece = match files.write(name, |dump| {
+                let rdb_file = match files.write(name, |dump| {
                     dump.add_pages(Pages::new(nodes, &part, earlier, b"*"))
                 }) {
                     Err(Error::ViewLost) if earlier.is_some() => continue,
                     written => written.inspect_err(|_| files.progress.end())?,
                 };
-                backup.files.push(Piece {
+                backup.files.push(RdbFile {
                     slots: part.slots,
                     is_difference: earlier.is_some(),
-                    ..piece
+                    ..rdb_file
                 });
                 left.remove_all(&slots);
             }
         }
     }
-    let has_differences = backup.files.iter().any(|piece| piece.is_difference);
+    let has_differences = backup.files.iter().any(|rdb_file| rdb_file.is_difference);
     backup.parent = parent.filter(|_| has_differences).map(Backup::name);
     Ok(())
 }
@@ -417,7 +417,7 @@ impl Files<'_> {
         &mut self,
         name: String,
         add: impl FnOnce(&mut Dump<'_>) -> Result<()>,
-    ) -> Result<Piece> {
+    ) -> Result<RdbFile> {
         let keys_before = self.progress.keys;
         let server = Server {
             version: Some(Version::Redis74),
@@ -435,12 +435,12 @@ impl Files<'_> {
                     Ok((bytes, to_hex(&checksum)))
                 })?;
         let keys = self.progress.keys - keys_before;
-        Ok(Piece {
+        Ok(RdbFile {
             name,
             keys,
             bytes,
             checksum,
-            ..Piece::default()
+            ..RdbFile::default()
         })
     }
 }

@@ -69,7 +69,7 @@ impl<'a> Builder<'a> {
             Part::Text(text) if self.kind.is_some_and(PlainType::is_string) => {
                 return text
                     .chunks(PART_BYTES as usize)
-                    .try_for_each(|piece| self.hold(&[piece]));
+                    .try_for_each(|fragment| self.hold(&[fragment]));
             }
             Part::Text(text) => return self.hold(&[text]),
             Part::Field(field, value, end) => {

@@ -72,13 +72,13 @@ mod tests {
     #[test]
     fn bytes_keep_their_order_and_read_files_are_freed() {
         let (mut spool, mut out) = (Spool::default(), Vec::new());
-        let pieces = Vec::from_iter((0..70).map(|number| vec![number; 1_000_001]));
-        for piece in &pieces {
-            spool.push(piece).expect("written");
+        let chunks = Vec::from_iter((0..70).map(|number| vec![number; 1_000_001]));
+        for chunk in &chunks {
+            spool.push(chunk).expect("written");
             assert!(spool.pop_into(&mut out).expect("read"));
         }
         assert_eq!(spool.0.len(), 2);
         while spool.pop_into(&mut out).expect("read") {}
-        assert!(out == pieces.concat() && spool.0.len() == 1);
+        assert!(out == chunks.concat() && spool.0.len() == 1);
     }
 }

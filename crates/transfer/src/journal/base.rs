@@ -20,8 +20,8 @@ pub(crate) fn each_command(
     wants: impl Fn(&Key) -> bool,
     mut take: impl FnMut(&Command<'_>) -> Result<()>,
 ) -> Result<()> {
-    base.files.iter().try_for_each(|piece| {
-        let file = &folder.open(base, piece)?;
+    base.files.iter().try_for_each(|chunk| {
+        let file = &folder.open(base, chunk)?;
         let read = each_key(file, |key, reader| match wants(&key) {
             true => put_key(&key, file, reader, &mut take),
             false => Ok(()),
@@ -64,9 +64,9 @@ fn put_key(
                     file.path.display()
                 ));
             };
-            let mut pieces = value.chunks(PART_BYTES as usize);
-            put(&[b"SET", key, pieces.next().unwrap_or_default()])?;
-            pieces.try_for_each(|piece| put(&[b"APPEND", key, piece]))
+            let mut chunks = value.chunks(PART_BYTES as usize);
+            put(&[b"SET", key, chunks.next().unwrap_or_default()])?;
+            chunks.try_for_each(|chunk| put(&[b"APPEND", key, chunk]))
         })?;
     } else {
         let mut outline = Outline::new(Some(kind), i64::MIN);

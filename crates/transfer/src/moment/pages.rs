@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvorum_base::Reader;
 use kvorum_client::pager::{NoPage, Pager};
-use kvorum_kv::page::{Head, is_at_part, read_head, read_part, read_piece};
+use kvorum_kv::page::{Head, is_at_part, read_fragment, read_head, read_part};
 use kvorum_rdb::Part;
 use kvorum_resp::answer::Elements;
 
@@ -76,8 +76,8 @@ impl<'a, 'r> Pages<'a, 'r> {
             if !is_at_part(reader.rest()) {
                 return Ok(());
             }
-            match read_piece(&mut reader) {
-                Some(piece) => begun.extend_from_slice(piece),
+            match read_fragment(&mut reader) {
+                Some(chunk) => begun.extend_from_slice(chunk),
                 None => read_part(&mut reader, |part| match part {
                     Part::Text(last) if !begun.is_empty() => {
                         begun.extend_from_slice(last);

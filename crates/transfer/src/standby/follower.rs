@@ -301,7 +301,7 @@ impl Term<'_, '_> {
         self.check_base(&header)?;
         self.follower.tell(|status| status.base = Some(base.name()));
         let step = || self.follower.tell(|status| status.steps += 1);
-        let check = |piece| crate::backup::check(&folder, base, piece, |_, _| step());
+        let check = |rdb_file| crate::backup::check(&folder, base, rdb_file, |_, _| step());
         let loaded = base.files.iter().try_for_each(check).and_then(|()| {
             self.replace(&header, |put| {
                 let mut frame = Frame::default();

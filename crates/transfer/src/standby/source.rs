@@ -100,8 +100,8 @@ pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>)
     let refusal = |why: &dyn std::fmt::Display| {
         failed!("nothing was done: {why}. For a new base, {FORCE_BASE}")
     };
-    for piece in &base.files {
-        folder.open(base, piece).map_err(|why| refusal(&why))?;
+    for rdb_file in &base.files {
+        folder.open(base, rdb_file).map_err(|why| refusal(&why))?;
     }
     let last = last.ok_or_else(|| refusal(&"the journal's last batch is missing or damaged"))?;
     let spans = verify(folder, Some(last.moment_ms))?;

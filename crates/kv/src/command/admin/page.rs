@@ -42,7 +42,7 @@ const COUNTERS: u8 = 20;
 const GROUP: u8 = 21;
 const CONSUMER: u8 = 22;
 const PENDING: u8 = 23;
-const PIECE: u8 = 24;
+const FRAGMENT: u8 = 24;
 const CHUNK: u8 = 25;
 const RELEASED: u8 = 26;
 const RETENTION: u8 = 27;
@@ -116,7 +116,7 @@ impl Filling<'_> {
         }
         let (mut place, out) = (begun.unwrap_or_default(), &mut self.bytes);
         if let ValueRef::String(text @ Text::Chunked(_)) = key.value() {
-            return put_pieces(out, text, place);
+            return put_fragments(out, text, place);
         }
         let told = rdb::save(key.value(), self.clock, &mut place, &mut |part| {
             (out.len() < PAGE_BYTES).then(|| put_part(out, part))
@@ -178,18 +178,18 @@ pub fn each_part(
 }
 
 /// Writes a string in chunks, from the byte offset in `place`. `Err` is where the next page resumes.
-fn put_pieces(out: &mut Vec<u8>, text: Text<'_>, mut place: Place) -> Result<(), Place> {
-    for piece in text.pieces(place.step as usize..text.len()) {
+fn put_fragments(out: &mut Vec<u8>, text: Text<'_>, mut place: Place) -> Result<(), Place> {
+    for fragment in text.chunks(place.step as usize..text.len()) {
         if out.len() >= PAGE_BYTES {
             return Err(place);
         }
-        place.step += piece.len() as u64;
+        place.step += fragment.len() as u64;
         out.push(if place.step == text.len() as u64 {
             TEXT
         } else {
-            PIECE
+            FRAGMENT
         });
-        put_block(out, piece);
+        put_block(out, fragment);
     }
     Ok(())
 }
@@ -270,11 +270,11 @@ pub fn is_at_part(page: &[u8]) -> bool {
 }
 
 /// Reads a chunk of a long string, if the next record is one.
-pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
+pub fn read_fragment<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     let mut behind = reader.clone();
-    let piece = (behind.u8("piece") == Ok(PIECE)).then(|| behind.block("piece").ok())??;
+    let fragment = (behind.u8("piece") == Ok(FRAGMENT)).then(|| behind.block("piece").ok())??;
     *reader = behind;
-    Some(piece)
+    Some(fragment)
 }
 
 pub fn read_head(reader: &mut Reader<'_>) -> Result<Head, Malformed> {

@@ -102,7 +102,7 @@ fn encoding(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
         return replies.null();
     };
     let text = match found.value {
-        ValueRef::String(text) => text.piece_at(0),
+        ValueRef::String(text) => text.chunk_at(0),
         ValueRef::Collection(collection) => {
             let encoding = CollectionType::of(collection).encoding;
             return replies.bulk(encoding(collection).as_bytes());

@@ -122,7 +122,7 @@ fn block_at(stored: CollectionRef<'_>, offset: u64) -> (u64, &[u8]) {
 }
 
 /// Splits a byte range at block boundaries. Yields each block's offset, and the range within it.
-fn pieces(range: Range<u64>) -> impl Iterator<Item = (u64, Range<usize>)> {
+fn chunks(range: Range<u64>) -> impl Iterator<Item = (u64, Range<usize>)> {
     let starts = (range.start - range.start % BLOCK_BYTES..range.end).step_by(BLOCK_BYTES as usize);
     starts.map(move |at| {
         (
@@ -140,15 +140,15 @@ pub(super) fn padded(block: &[u8]) -> [u8; BLOCK_BYTES as usize] {
 
 pub(super) fn read_bytes(stored: CollectionRef<'_>, range: Range<u64>) -> Vec<u8> {
     let mut out = Vec::new();
-    pieces(range)
+    chunks(range)
         .for_each(|(at, within)| out.extend_from_slice(&padded(block_at(stored, at).1)[within]));
     out
 }
 
 pub(super) fn write_bytes(edit: &mut Edit<'_>, offset: u64, mut bytes: &[u8]) {
-    for (at, within) in pieces(offset..offset + bytes.len() as u64) {
-        let (piece, rest) = bytes.split_at(within.len());
-        change_block(edit, at, |block| block[within].copy_from_slice(piece));
+    for (at, within) in chunks(offset..offset + bytes.len() as u64) {
+        let (chunk, rest) = bytes.split_at(within.len());
+        change_block(edit, at, |block| block[within].copy_from_slice(chunk));
         bytes = rest;
     }
 }

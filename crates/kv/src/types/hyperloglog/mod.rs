@@ -190,7 +190,7 @@ fn counted(keyspace: &Keyspace, key: &[u8]) -> Result<i64, Refusal> {
 
 fn apply_pfmerge(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let at = keyspace.locate(args.get(0));
-    let old = text(keyspace.settled(at))?.map(|text| text.piece_at(0).to_vec());
+    let old = text(keyspace.settled(at))?.map(|text| text.chunk_at(0).to_vec());
     let (highest, is_dense) = merged(keyspace, args.iter())?;
     let raises = highest.iter().filter(|count| **count > 0).count();
     let mut counter = match old.as_deref().and_then(Registers::of) {

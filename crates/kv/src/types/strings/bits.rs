@@ -105,7 +105,7 @@ fn apply_setbit(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
     };
-    let byte = old.unwrap_or_default().piece_at(place).first().copied();
+    let byte = old.unwrap_or_default().chunk_at(place).first().copied();
     let changed = byte.unwrap_or(0) & !mask | if is_set { mask } else { 0 };
     if byte != Some(changed) {
         keyspace.write(at, place, &[changed]);
@@ -119,8 +119,8 @@ fn getbit(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
         Err(refusal) => return refusal.reply(replies),
     };
     if let Some(text) = text_or_reply(keyspace.get(args.get(1)), replies) {
-        let piece = text.unwrap_or_default().piece_at((offset / 8) as usize);
-        let byte = piece.first().copied().unwrap_or(0);
+        let chunk = text.unwrap_or_default().chunk_at((offset / 8) as usize);
+        let byte = chunk.first().copied().unwrap_or(0);
         replies.integer(i64::from(byte & 0x80 >> (offset % 8) != 0));
     }
 }
@@ -227,7 +227,7 @@ impl Look {
             };
             let outside = edges
                 .iter()
-                .map(|at| look.string.text().piece_at(*at)[0] & !look.mask(*at));
+                .map(|at| look.string.text().chunk_at(*at)[0] & !look.mask(*at));
             look.result -= ones(&outside.collect::<Vec<u8>>());
         }
         look
@@ -259,7 +259,7 @@ impl Look {
             let block = self
                 .string
                 .text()
-                .pieces(self.at..end.min(self.at + BLOCK))
+                .chunks(self.at..end.min(self.at + BLOCK))
                 .next()?;
             if !is_plain(block) {
                 for at in self.at..self.at + block.len() {
@@ -296,7 +296,7 @@ impl Work for Look {
                 self.result += self
                     .string
                     .text()
-                    .pieces(self.at..end)
+                    .chunks(self.at..end)
                     .map(ones)
                     .sum::<i64>();
                 self.at = end;

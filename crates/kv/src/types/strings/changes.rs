@@ -8,7 +8,7 @@ use kvorum_keyspace::Text;
 use crate::types::changes::{Changes, Steps, Stop, digits};
 
 /// A string is compared in chunks of this size. A shorter string is always set whole.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// The granularity of a change within a chunk.
 const BLOCK_BYTES: usize = 128;
 /// The longest string that is ever sent whole with SET, since the consumer's transaction has a limited size.
@@ -32,7 +32,7 @@ pub(crate) fn changes(
                     .into_iter()
                     .map(|range| range.len())
             };
-            whole.len() >= PIECE_BYTES && changed().sum::<usize>() < whole.len() / 2
+            whole.len() >= CHUNK_BYTES && changed().sum::<usize>() < whole.len() / 2
         };
         out.count((whole.len() / (8 * BLOCK_BYTES)) as u64);
         match old.and_then(|(old, deadline)| Some((old.flat()?, deadline))) {
@@ -52,13 +52,13 @@ pub(crate) fn changes(
     }
     let (old, old_deadline) = old.unwrap_or((Text::Inline(b""), None));
     steps.run(|(done, _)| {
-        for offset in (*done as usize..new.len()).step_by(PIECE_BYTES) {
+        for offset in (*done as usize..new.len()).step_by(CHUNK_BYTES) {
             out.look()?;
-            let end = (offset + PIECE_BYTES).min(new.len());
+            let end = (offset + CHUNK_BYTES).min(new.len());
             let before = old.part(offset.min(old.len())..end.min(old.len()));
             let after = new.part(offset..end);
             if !std::ptr::eq(&*before, &*after) {
-                out.count((PIECE_BYTES / (8 * BLOCK_BYTES)) as u64);
+                out.count((CHUNK_BYTES / (8 * BLOCK_BYTES)) as u64);
                 for range in changed_ranges(&before, &after, end == new.len()) {
                     out.command(
                         "SETRANGE",

@@ -127,8 +127,8 @@ impl Comparison {
 fn digest_of(keyspace: &KeyAccess, text: Text<'_>) -> String {
     keyspace.meter().on_bytes(text.len());
     let mut hasher = Xxh3Default::new();
-    text.pieces(0..text.len())
-        .for_each(|piece| hasher.update(piece));
+    text.chunks(0..text.len())
+        .for_each(|chunk| hasher.update(chunk));
     format!("{:0DIGEST_DIGITS$x}", hasher.digest())
 }
 

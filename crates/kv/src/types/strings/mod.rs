@@ -211,7 +211,7 @@ pub(crate) fn reply_text(text: Option<Text<'_>>, replies: &mut Replies<'_>) {
         None => replies.null(),
         Some(Text::Inline(bytes)) => replies.bulk(bytes),
         Some(Text::Counted(bytes)) => replies.bulk_shared(bytes),
-        Some(text @ Text::Chunked(chunks)) => replies.bulk_in_pieces(text.len(), chunks.pieces()),
+        Some(text @ Text::Chunked(chunks)) => replies.bulk_in_chunks(text.len(), chunks.chunks()),
     }
 }
 
@@ -657,19 +657,19 @@ fn resolve_setrange(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal
 }
 
 fn apply_setrange(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (at, piece) = (keyspace.locate(args.get(0)), args.get(2));
+    let (at, chunk) = (keyspace.locate(args.get(0)), args.get(2));
     let offset = usize::try_from(number(args.get(1))).unwrap_or(usize::MAX);
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
     };
     let old_len = old.map(Text::len);
-    if piece.is_empty() {
+    if chunk.is_empty() {
         return replies.integer(old_len.unwrap_or(0) as i64);
     }
-    let end = offset.saturating_add(piece.len());
+    let end = offset.saturating_add(chunk.len());
     if end > string_bytes_max(keyspace.follows(Rule::LongStrings)) {
         return STRING_TOO_LONG.reply(replies);
     }
-    keyspace.write(at, offset, piece);
+    keyspace.write(at, offset, chunk);
     replies.integer(end.max(old_len.unwrap_or(0)) as i64);
 }

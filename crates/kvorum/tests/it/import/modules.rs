@@ -90,9 +90,9 @@ fn hiding_ef_runtime(port: u16) -> u16 {
             let mut ends = (near.try_clone().unwrap(), far.try_clone().unwrap());
             thread::spawn(move || std::io::copy(&mut ends.0, &mut ends.1));
             thread::spawn(move || {
-                let mut piece = vec![0; 1 << 16];
-                while let Ok(len @ 1..) = far.read(&mut piece) {
-                    let reply = String::from_utf8_lossy(&piece[..len])
+                let mut chunk = vec![0; 1 << 16];
+                while let Ok(len @ 1..) = far.read(&mut chunk) {
+                    let reply = String::from_utf8_lossy(&chunk[..len])
                         .replace("*20\r\n+identifier", "*18\r\n+identifier")
                         .replace("+ef_runtime\r\n:10\r\n", "");
                     drop(near.write_all(reply.as_bytes()));

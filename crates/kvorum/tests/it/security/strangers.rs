@@ -14,7 +14,7 @@ use crate::support::resp::{ask, bulk, ok};
 const ROUNDS: u64 = 150;
 
 /// What looks like the protocol for a while.
-const PIECES: [&[u8]; 20] = [
+const FRAGMENTS: [&[u8]; 20] = [
     b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nb\r\n",
     b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n",
     b"*-1\r\n",
@@ -41,7 +41,7 @@ fn garbage(prng: &mut Prng) -> Vec<u8> {
     let mut bytes = Vec::new();
     for _ in 0..prng.range(1, 12) {
         if prng.chance(2, 3) {
-            bytes.extend_from_slice(prng.pick(&PIECES).expect("there are some"));
+            bytes.extend_from_slice(prng.pick(&FRAGMENTS).expect("there are some"));
         } else {
             let len = prng.below(200);
             bytes.extend((0..len).map(|_| prng.next_u64() as u8));
@@ -63,8 +63,8 @@ fn send(prng: &mut Prng, port: u16) {
         .expect("set");
     let bytes = garbage(prng);
     let middle = prng.index(bytes.len() + 1);
-    for piece in [&bytes[..middle], &bytes[middle..]] {
-        if stream.write_all(piece).is_err() {
+    for fragment in [&bytes[..middle], &bytes[middle..]] {
+        if stream.write_all(fragment).is_err() {
             return;
         }
         std::thread::yield_now();

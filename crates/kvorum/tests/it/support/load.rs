@@ -226,7 +226,7 @@ fn operation_of(record: &Record) -> Operation<KeyInput, Output> {
     let input = match &record.ask {
         Ask::Get => Input::Get,
         Ask::Set(value) => Input::set(value.as_bytes()),
-        Ask::Append(piece) => Input::Append(piece.as_bytes().into()),
+        Ask::Append(chunk) => Input::Append(chunk.as_bytes().into()),
         Ask::Delete => Input::Del,
         Ask::Increment(by) => Input::IncrBy(*by),
     };
@@ -340,7 +340,7 @@ impl Worker {
         let reply = match &ask {
             Ask::Get => self.exchange(&["GET", &key]),
             Ask::Set(value) => self.exchange(&["SET", &key, value]),
-            Ask::Append(piece) => self.exchange(&["APPEND", &key, piece]),
+            Ask::Append(chunk) => self.exchange(&["APPEND", &key, chunk]),
             Ask::Delete => self.exchange(&["DEL", &key]),
             Ask::Increment(by) => self.exchange(&["INCRBY", &key, &by.to_string()]),
         };

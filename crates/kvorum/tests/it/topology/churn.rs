@@ -53,7 +53,7 @@ impl Sessions {
         self.stop.store(true, Ordering::Relaxed);
         for (number, thread) in self.threads.into_iter().enumerate() {
             let count = thread.join().expect("a client that does not panic");
-            let expected: String = (1..=count).map(|piece| format!("{piece} ")).collect();
+            let expected: String = (1..=count).map(|chunk| format!("{chunk} ")).collect();
             let found = persistently(&[port], 0, &["GET", &key_of(number)]);
             assert_eq!(found, Reply::Bulk(Some(expected)), "of session {number}");
             assert!(count > 0, "session {number} got nothing done");
@@ -73,9 +73,9 @@ fn append_until(stop: &AtomicBool, ports: &[u16], number: usize) -> u64 {
     let mut count = 0u64;
     while !stop.load(Ordering::Relaxed) {
         count += 1;
-        let (seq, piece) = (count.to_string(), format!("{count} "));
+        let (seq, chunk) = (count.to_string(), format!("{count} "));
         let key = key_of(number);
-        let words = ["KVORUM.ONCE", &token, &seq, "APPEND", &key, &piece];
+        let words = ["KVORUM.ONCE", &token, &seq, "APPEND", &key, &chunk];
         let reply = persistently(ports, number + count as usize, &words);
         assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
         std::thread::sleep(PAUSE);

@@ -41,7 +41,7 @@ pub(in crate::table) fn settle_order(
         if given.is_none() && own.is_open() {
             guessed.get_or_insert_with(|| {
                 if is_file {
-                    sample.piece.name()
+                    sample.chunk.name()
                 } else {
                     "the store".to_owned()
                 }

@@ -20,7 +20,7 @@ pub(crate) struct Pressure {
     /// True if too many entries wait to be applied.
     pub(crate) entries: bool,
     /// True if snapshot chunks wait for the disk, or for memory.
-    pub(crate) pieces: bool,
+    pub(crate) chunks: bool,
 }
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ struct Waiting {
 #[derive(Default, Debug)]
 pub(crate) struct Intake {
     appends: VecDeque<Waiting>,
-    pieces: VecDeque<Waiting>,
+    chunks: VecDeque<Waiting>,
     /// The highest commit index in any AppendEntries from the leader.
     leader_commit: Index,
 }
@@ -57,7 +57,7 @@ impl Intake {
                 self.leader_commit = self.leader_commit.max(*commit);
                 (&mut self.appends, !entries.is_empty(), pressure.entries)
             }
-            Body::Chunk(_) => (&mut self.pieces, true, pressure.pieces),
+            Body::Chunk(_) => (&mut self.chunks, true, pressure.chunks),
             _ => return Some(message),
         };
         if queue.is_empty() && !(is_pressed && has_data) {
@@ -88,16 +88,16 @@ impl Intake {
         };
         self.appends
             .pop_front_if(|waiting| !pressure.entries || holds_up_commit(waiting))
-            .or_else(|| self.pieces.pop_front_if(|_| !pressure.pieces))
+            .or_else(|| self.chunks.pop_front_if(|_| !pressure.chunks))
             .map(|waiting| (waiting.from, waiting.message))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.appends.is_empty() && self.pieces.is_empty()
+        self.appends.is_empty() && self.chunks.is_empty()
     }
 
-    pub(crate) fn has_pieces(&self) -> bool {
-        !self.pieces.is_empty()
+    pub(crate) fn has_chunks(&self) -> bool {
+        !self.chunks.is_empty()
     }
 }
 
@@ -111,7 +111,7 @@ mod tests {
     const LEADER: ReplicaId = ReplicaId(1);
     const PRESSED: Pressure = Pressure {
         entries: true,
-        pieces: false,
+        chunks: false,
     };
 
     fn append(index: u64, commit: u64) -> Message {

@@ -9,7 +9,7 @@ use kvorum_kv::{Keyspace, LEVEL_FIRST, Versions};
 use crate::config::Config;
 use crate::format::chunk::{ChunkWriter, SnapshotHeader};
 use crate::format::patch::{PatchWriter, SnapshotWriter};
-use crate::limits::{PATCH_OLD_PERCENT_MIN, SNAPSHOT_PIECE_BYTES};
+use crate::limits::{PATCH_OLD_PERCENT_MIN, SNAPSHOT_CHUNK_BYTES};
 
 #[derive(Debug)]
 pub(super) enum Form {
@@ -78,13 +78,13 @@ impl Files {
             Some(base) => {
                 let (view, versions) = (keyspace.view(), base.content.versions.clone());
                 let writer =
-                    PatchWriter::new(header, view, SNAPSHOT_PIECE_BYTES, base.number, versions);
+                    PatchWriter::new(header, view, SNAPSHOT_CHUNK_BYTES, base.number, versions);
                 let form = Form::Patch(base.number, base.bytes);
                 (form, SnapshotWriter::Patch(writer))
             }
             None => {
                 let form = Form::Whole(Some(Content::of(keyspace)));
-                let writer = ChunkWriter::new(header, keyspace.view(), SNAPSHOT_PIECE_BYTES);
+                let writer = ChunkWriter::new(header, keyspace.view(), SNAPSHOT_CHUNK_BYTES);
                 (form, SnapshotWriter::Whole(writer))
             }
         }

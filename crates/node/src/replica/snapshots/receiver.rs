@@ -11,8 +11,8 @@ use kvorum_raft::{Chunk, SnapshotId};
 
 use crate::effect::Effect;
 use crate::format::chunk::{ChunkReader, Loaded};
-use crate::format::pieces::ChunkError;
-use crate::limits::UNWRITTEN_PIECES_MAX;
+use crate::format::framing::ChunkError;
+use crate::limits::UNWRITTEN_CHUNKS_MAX;
 
 /// The reason why received chunks do not form a valid snapshot for this replica.
 #[derive(Debug)]
@@ -42,8 +42,8 @@ pub(crate) struct Receiver {
     group: GroupId,
     file_number: u64,
     reader: ChunkReader,
-    pieces: u64,
-    stored_pieces: u64,
+    chunks: u64,
+    stored_chunks: u64,
     /// When a chunk last arrived, or was written to the disk.
     progress_tick: u64,
 }
@@ -60,29 +60,29 @@ impl Receiver {
             group,
             file_number,
             reader: ChunkReader::new(group, hash_key),
-            pieces: 0,
-            stored_pieces: 0,
+            chunks: 0,
+            stored_chunks: 0,
             progress_tick: 0,
         }
     }
 
     /// Decodes the next chunk of a snapshot into the new state.
     pub(crate) fn load(&mut self, chunk: &Chunk, now_tick: u64) -> Result<(), Unreadable> {
-        if (chunk.snapshot, chunk.seq) != (self.id, self.pieces) {
+        if (chunk.snapshot, chunk.seq) != (self.id, self.chunks) {
             return Err(Unreadable::Mixed);
         }
         self.reader.feed(&chunk.data).map_err(Unreadable::Damaged)?;
-        self.pieces += 1;
+        self.chunks += 1;
         self.progress_tick = now_tick;
         Ok(())
     }
 
     /// Returns the effect that appends a chunk to the snapshot file.
-    pub(crate) fn store(&self, piece: Bytes, is_last: bool) -> Effect {
-        Effect::StorePiece {
+    pub(crate) fn store(&self, chunk: Bytes, is_last: bool) -> Effect {
+        Effect::StoreChunk {
             group: self.group,
             number: self.file_number,
-            piece,
+            chunk,
             is_last,
         }
     }
@@ -94,8 +94,8 @@ impl Receiver {
         }
     }
 
-    pub(crate) fn piece_stored(&mut self, now_tick: u64) {
-        self.stored_pieces += 1;
+    pub(crate) fn chunk_stored(&mut self, now_tick: u64) {
+        self.stored_chunks += 1;
         self.progress_tick = now_tick;
     }
 
@@ -125,7 +125,7 @@ impl Receiver {
 
     /// Returns whether too many chunks are unwritten, so that further ones should wait for the disk.
     pub(crate) fn is_disk_behind(&self) -> bool {
-        self.pieces - self.stored_pieces >= UNWRITTEN_PIECES_MAX
+        self.chunks - self.stored_chunks >= UNWRITTEN_CHUNKS_MAX
     }
 
     pub(crate) fn idle_ticks(&self, now_tick: u64) -> u64 {

@@ -100,7 +100,7 @@ impl Snapshots {
     }
 
     /// Decodes a snapshot chunk into the new state. Returns whether the chunk should be written to the file.
-    pub(crate) fn load_piece(
+    pub(crate) fn load_chunk(
         &mut self,
         chunk: &Chunk,
         raft: &mut Consensus,
@@ -123,12 +123,12 @@ impl Snapshots {
             self.refuse_received(id, &reason, raft, out);
             return false;
         }
-        out.counters.snapshot_pieces += u64::from(seq > 0);
+        out.counters.snapshot_chunks += u64::from(seq > 0);
         true
     }
 
     /// Appends a decoded chunk to the file. After the last one, the install waits for the file's fsync.
-    pub(crate) fn store_piece(
+    pub(crate) fn store_chunk(
         &mut self,
         chunk: Chunk,
         effects: &mut Vec<Effect>,
@@ -156,10 +156,10 @@ impl Snapshots {
         effects.push(store);
     }
 
-    pub(crate) fn piece_stored(&mut self, number: u64, now_tick: u64) {
+    pub(crate) fn chunk_stored(&mut self, number: u64, now_tick: u64) {
         let receiver = self.receiver.as_mut();
         if let Some(receiver) = receiver.filter(|receiver| receiver.file_number() == number) {
-            receiver.piece_stored(now_tick);
+            receiver.chunk_stored(now_tick);
         }
     }
 
@@ -226,7 +226,7 @@ impl Snapshots {
     }
 
     /// Returns whether further snapshot chunks must wait: for the disk, or until the old state is unloaded.
-    pub(crate) fn pieces_must_wait(&self, executor: &Executor, env: &Env) -> bool {
+    pub(crate) fn chunks_must_wait(&self, executor: &Executor, env: &Env) -> bool {
         self.receiver.as_ref().is_some_and(|receiver| {
             receiver.is_disk_behind()
                 || env.lacks_room_for_received && executor.has_state_to_unload()
@@ -243,7 +243,7 @@ impl Snapshots {
         if let Some(receiver) = &self.receiver {
             let idle_ticks_max = RECEIVER_IDLE_ELECTIONS * u64::from(env.config.election_ticks_max);
             let is_idle =
-                receiver.idle_ticks(env.now_tick) > idle_ticks_max && !raft.intake().has_pieces();
+                receiver.idle_ticks(env.now_tick) > idle_ticks_max && !raft.intake().has_chunks();
             if is_idle || raft.is_leader() {
                 self.abandon_received(raft, out);
             }

@@ -44,11 +44,11 @@ pub(crate) struct Sending {
 
 impl Sending {
     /// Returns chunk `seq` and whether it is the last; `None` if it is no longer buffered or does not exist.
-    fn piece(&mut self, seq: u64) -> Option<(Bytes, bool)> {
+    fn chunk(&mut self, seq: u64) -> Option<(Bytes, bool)> {
         /// The number of chunks kept for retransmission: more than are ever in flight.
         const KEPT: usize = 16;
         while seq >= self.first + self.made.len() as u64 {
-            let bytes = Bytes::from(self.chunks.next_piece()?);
+            let bytes = Bytes::from(self.chunks.next_chunk()?);
             self.made_bytes += bytes.len() as u64;
             self.made.push_back((bytes, self.chunks.is_done()));
             if self.made.len() > KEPT {
@@ -211,12 +211,12 @@ impl Snapshots {
         let Some(seq) = sending.wanted.take_if(|_| may_send) else {
             return;
         };
-        match sending.piece(seq) {
-            Some((piece, last)) => {
-                let credited = sending.credit_bytes.min(piece.len() as u64);
+        match sending.chunk(seq) {
+            Some((chunk, last)) => {
+                let credited = sending.credit_bytes.min(chunk.len() as u64);
                 sending.credit_bytes -= credited;
-                background.spend(chore, (piece.len() as u64 - credited) * factor);
-                raft.chunk_ready(to, sending.id, seq, last, piece);
+                background.spend(chore, (chunk.len() as u64 - credited) * factor);
+                raft.chunk_ready(to, sending.id, seq, last, chunk);
             }
             // The follower has started over and the first chunks are gone, so a new snapshot is needed.
             None => self.give_up_sending(to, raft, out),

@@ -92,14 +92,14 @@ impl Bench {
     }
 
     /// Delivers frames until a follower has received so many pieces of a snapshot, and no further ones.
-    fn receive_pieces(&mut self, id: NodeId, pieces: u64) {
+    fn receive_chunks(&mut self, id: NodeId, chunks: u64) {
         for _ in 0..100 {
             for node in self.running() {
                 self.event(node, Event::Tick);
                 self.turn(node);
             }
             while self.sync_all() | self.deliver_one() {
-                if self.status_of(id).counters.snapshot_pieces + 1 >= pieces {
+                if self.status_of(id).counters.snapshot_chunks + 1 >= chunks {
                     return;
                 }
             }
@@ -196,7 +196,7 @@ fn a_state_that_made_room_for_a_snapshot_is_loaded_again_when_that_breaks_off() 
     let before = bench.status_of(receiver).groups[0].keys;
     bench.leave_behind(receiver, KEYS + 200);
     bench.start(receiver);
-    bench.receive_pieces(receiver, 20);
+    bench.receive_chunks(receiver, 20);
     let others = NODES.into_iter().filter(|id| *id != receiver);
     others.clone().for_each(|id| bench.stop(id, true));
     bench.tick(2);
@@ -222,7 +222,7 @@ fn a_replica_without_a_state_asks_again_when_its_sender_falls() {
         disk.snapshots.values_mut().for_each(|file| file[2000] ^= 1);
         bench.planted = planted;
         bench.start(receiver);
-        bench.receive_pieces(receiver, 5);
+        bench.receive_chunks(receiver, 5);
         bench.stop(sender, true);
         bench.start(sender);
         bench.tick(400);
@@ -242,7 +242,7 @@ fn a_receiver_whose_disk_hangs_does_not_keep_the_log_of_its_primary() {
         .get_mut(&receiver)
         .expect("a host")
         .disk
-        .withholds_pieces = true;
+        .withholds_chunks = true;
     bench.tick(200);
     bench.overwrite(KEYS + 200);
     bench.store_snapshots();

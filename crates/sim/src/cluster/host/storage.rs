@@ -163,8 +163,8 @@ impl Host {
         drop(cluster.world.spawn(async move {
             let mut bytes = Vec::new();
             loop {
-                match host.next_piece(&mut writer, group) {
-                    Ok(Some(piece)) => bytes.extend_from_slice(&piece),
+                match host.next_chunk(&mut writer, group) {
+                    Ok(Some(chunk)) => bytes.extend_from_slice(&chunk),
                     Ok(None) => break,
                     Err(error) => {
                         return host
@@ -183,11 +183,11 @@ impl Host {
     }
 
     /// Writes a piece behind the earlier ones of its file.
-    pub(super) fn store_piece(
+    pub(super) fn store_chunk(
         self: &Rc<Self>,
         state: &mut State,
         file: (GroupId, u64),
-        piece: &[u8],
+        chunk: &[u8],
         is_last: bool,
     ) {
         let cluster = self.cluster();
@@ -202,15 +202,15 @@ impl Host {
         let took = Duration::from_micros(
             state
                 .prng
-                .range(100, cluster.options.piece_write_max.as_micros() as u64),
+                .range(100, cluster.options.chunk_write_max.as_micros() as u64),
         );
-        arriving.bytes.extend_from_slice(piece);
+        arriving.bytes.extend_from_slice(chunk);
         arriving.written_at = arriving.written_at.max(now) + took;
         let (host, life, delay) = (Rc::clone(self), state.lives, arriving.written_at - now);
         if !is_last {
             process.arriving.insert(file, arriving);
             return world.after(delay, move || {
-                host.deliver(life, Incoming::PieceStored(file.0, file.1));
+                host.deliver(life, Incoming::ChunkStored(file.0, file.1));
             });
         }
         let prng = state.prng.fork();
@@ -297,14 +297,14 @@ impl Host {
         });
     }
 
-    fn next_piece(
+    fn next_chunk(
         &self,
         writer: &mut SnapshotWriter,
         group: GroupId,
     ) -> Result<Option<Vec<u8>>, String> {
         loop {
             match writer.progress().map_err(|error| error.to_string())? {
-                Progress::Piece(piece) => return Ok(Some(piece)),
+                Progress::Chunk(chunk) => return Ok(Some(chunk)),
                 Progress::Done => return Ok(None),
                 Progress::WantsBase(number) => {
                     let state = self.state.borrow();

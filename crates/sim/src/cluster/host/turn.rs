@@ -185,13 +185,13 @@ impl Host {
                     number,
                     writer,
                 } => self.store_snapshot(state, group, number, writer),
-                Effect::StorePiece {
+                Effect::StoreChunk {
                     group,
                     number,
-                    piece,
+                    chunk,
                     is_last,
                 } => {
-                    self.store_piece(state, (group, number), &piece, is_last);
+                    self.store_chunk(state, (group, number), &chunk, is_last);
                 }
                 Effect::AbandonSnapshot { group, number } => state.abandon(group, number),
                 Effect::ReadLog(read) => self.read_log(state, read),
@@ -290,9 +290,9 @@ impl Host {
         }
     }
 
-    fn send(&self, state: &State, to: NodeId, pieces: &[Bytes]) {
+    fn send(&self, state: &State, to: NodeId, chunks: &[Bytes]) {
         let cluster = self.cluster();
-        let frame = Bytes::from(pieces.concat());
+        let frame = Bytes::from(chunks.concat());
         let (_, messages) = peer::decode(&frame.slice(peer::PREFIX_BYTES..))
             .expect("a node's own frame can be read");
         cluster.judge.borrow_mut().said(&messages);
@@ -379,7 +379,7 @@ impl Process {
                 number,
                 result,
             },
-            Incoming::PieceStored(group, number) => Event::PieceStored { group, number },
+            Incoming::ChunkStored(group, number) => Event::ChunkStored { group, number },
             Incoming::LogRead(read) => Event::LogRead(read),
             Incoming::StateLoaded(group, result) => Event::StateLoaded { group, result },
             Incoming::LongStepEnded(step) => Event::LongStepEnded(step),

@@ -229,13 +229,13 @@ impl Manager {
             let evidence = host
                 .with_node(kvorum_node::Node::evidence)
                 .unwrap_or_default();
-            for piece in evidence {
+            for chunk in evidence {
                 let mut prng = self.prng.borrow_mut();
                 if prng.chance(1, 5) {
-                    self.late.borrow_mut().push(piece.clone());
+                    self.late.borrow_mut().push(chunk.clone());
                 }
                 if prng.chance(4, 5) {
-                    told.push(piece);
+                    told.push(chunk);
                 }
             }
         }

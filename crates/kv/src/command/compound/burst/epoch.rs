@@ -48,7 +48,7 @@ pub static EPOCH: Spec = Spec::shard_write(
 
 /// Which share of a command a piece is, when the command is split by shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Piece {
+pub enum Fragment {
     /// The whole command.
     Whole = 0,
     /// The command for its keys in the first shard. This piece counts as the client's request.
@@ -63,7 +63,7 @@ pub struct Part<'a> {
     /// A slot that the front end believes the shard to serve.
     pub slot: Slot,
     /// The encoded commands. Those of several parts may be concatenated.
-    pub pieces: &'a [u8],
+    pub fragments: &'a [u8],
 }
 
 #[must_use]
@@ -95,9 +95,9 @@ pub fn begin_part(slot: Slot) -> Vec<u8> {
 }
 
 /// Appends one whole or split command (a piece) to a shard's part.
-pub fn put_piece(part: &mut Vec<u8>, piece: Piece, spec: &Spec, args: Args<'_>) {
+pub fn put_fragment(part: &mut Vec<u8>, fragment: Fragment, spec: &Spec, args: Args<'_>) {
     let start = part.len();
-    part.extend_from_slice(&[0, 0, 0, 0, piece as u8]);
+    part.extend_from_slice(&[0, 0, 0, 0, fragment as u8]);
     let mut encoder = Encoder::new(part);
     encoder.begin(spec.operation, args.len()).arguments(args, 0);
     let len = (part.len() - start - 4) as u32;
@@ -122,8 +122,8 @@ pub fn is_well_formed(args: Args<'_>) -> bool {
         (word.first_chunk()).is_some_and(|slot| u16::from_le_bytes(*slot) < SLOT_COUNT)
     };
     let is_whole = |part: Part<'_>| {
-        let lens = pieces_in(part.pieces).map(|(_, member)| 5 + member.len());
-        lens.sum::<usize>() == part.pieces.len()
+        let lens = fragments_in(part.fragments).map(|(_, member)| 5 + member.len());
+        lens.sum::<usize>() == part.fragments.len()
     };
     EPOCH.takes(args.len())
         && (FIRST_PART - 1..args.len() - 1).all(|at| has_slot(args.get(at)))
@@ -144,7 +144,7 @@ pub fn home_of(args: Args<'_>) -> Slot {
 pub fn parts(args: Args<'_>) -> impl Iterator<Item = Part<'_>> {
     (FIRST_PART..args.len() - 1).map(move |at| Part {
         slot: slot_in(args.get(at)),
-        pieces: &args.get(at)[2..],
+        fragments: &args.get(at)[2..],
     })
 }
 
@@ -155,12 +155,12 @@ pub fn meetings(args: Args<'_>) -> impl Iterator<Item = impl Iterator<Item = Slo
 }
 
 /// Iterates over the pieces of a shard's part, yielding each one's kind and encoded command.
-fn pieces_in(mut pieces: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+fn fragments_in(mut fragments: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
-        let (len, rest) = pieces.split_first_chunk()?;
-        let (piece, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
-        let (kind, member) = piece.split_first()?;
-        pieces = rest;
+        let (len, rest) = fragments.split_first_chunk()?;
+        let (fragment, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+        let (kind, member) = fragment.split_first()?;
+        fragments = rest;
         Some((*kind, member))
     })
 }
@@ -169,21 +169,21 @@ impl Part<'_> {
     /// Returns the number of the part's pieces, which is also its number of replies.
     #[must_use]
     pub fn count(self) -> usize {
-        pieces_in(self.pieces).count()
+        fragments_in(self.fragments).count()
     }
 }
 
 /// Iterates over the specs of the clients' requests in a burst, once per request even if it is split.
 pub fn specs(args: Args<'_>) -> impl Iterator<Item = &'static Spec> {
-    let pieces = parts(args).flat_map(|part| pieces_in(part.pieces));
-    let requests = pieces.filter(|(kind, _)| *kind != Piece::Further as u8);
+    let fragments = parts(args).flat_map(|part| fragments_in(part.fragments));
+    let requests = fragments.filter(|(kind, _)| *kind != Fragment::Further as u8);
     requests.filter_map(|(_, member)| spec_of(member))
 }
 
 /// Iterates over the valid commands in all parts of an epoch request.
 pub fn members(args: Args<'_>) -> impl Iterator<Item = Member<'_>> {
-    let pieces = parts(args).flat_map(|part| pieces_in(part.pieces));
-    let members = pieces.filter_map(|(_, member)| checked(member));
+    let fragments = parts(args).flat_map(|part| fragments_in(part.fragments));
+    let members = fragments.filter_map(|(_, member)| checked(member));
     members.filter(|member| member.spec.script.is_none())
 }
 
@@ -194,12 +194,16 @@ fn checked(member: &[u8]) -> Option<Member<'_>> {
     Some(Member { spec, decoded })
 }
 
-/// Builds a lender's trial from `pieces`, and lists its keys. `count` is called for each client request.
+/// Builds a lender's trial from `fragments`, and lists its keys. `count` is called for each client request.
 /// Returns `None` if a piece is invalid, or if refusing it would leave half of a command.
-pub fn resolve(pieces: &[u8], keyspace: &Keyspace, mut count: impl FnMut(&Spec)) -> Option<Wants> {
+pub fn resolve(
+    fragments: &[u8],
+    keyspace: &Keyspace,
+    mut count: impl FnMut(&Spec),
+) -> Option<Wants> {
     let (mut wants, mut logged) = (Wants::for_burst(), Vec::new());
-    wants.trial.reserve(pieces.len());
-    for (kind, member) in pieces_in(pieces) {
+    wants.trial.reserve(fragments.len());
+    for (kind, member) in fragments_in(fragments) {
         let member = checked(member)?;
         let (spec, args) = (member.spec, member.args());
         let is_member = may_join(spec, args, Role::of(spec, args)?)
@@ -207,15 +211,15 @@ pub fn resolve(pieces: &[u8], keyspace: &Keyspace, mut count: impl FnMut(&Spec))
         (is_member && Operation::plain(spec, args).is_known_at(keyspace.level())).then_some(())?;
         logged.clear();
         if let Err(refusal) = crate::command::resolve(spec, args, &mut logged) {
-            (kind == Piece::Whole as u8).then_some(())?;
+            (kind == Fragment::Whole as u8).then_some(())?;
             let mut reply = Vec::new();
             refusal.reply(&mut Replies::stored(&mut reply));
             put_answer(&reply, &[], &mut logged);
-        } else if kind != Piece::Whole as u8 && !overwrites(&Logged::of(&logged)) {
+        } else if kind != Fragment::Whole as u8 && !overwrites(&Logged::of(&logged)) {
             Marker::put_deadlines(&mut wants.trial);
         }
         put_block(&mut wants.trial, &logged);
-        if kind != Piece::Further as u8 {
+        if kind != Fragment::Further as u8 {
             count(spec);
         }
     }

@@ -186,10 +186,10 @@ fn a_replica_with_modules_gets_their_commands_and_no_path_with_an_escape() {
         request(&["JSON.SET", "e", r#"$["long"][7]"#, "0"]),
         b"BF.LOADCHUNK".to_vec(),
     ];
-    let (mut stream, mut piece) = (Vec::new(), vec![0; 1 << 20]);
+    let (mut stream, mut chunk) = (Vec::new(), vec![0; 1 << 20]);
     wait_for("the changes", || {
-        let len = socket.read(&mut piece).unwrap();
-        stream.extend_from_slice(&piece[..len]);
+        let len = socket.read(&mut chunk).unwrap();
+        stream.extend_from_slice(&chunk[..len]);
         let has = |part: &Vec<u8>| stream.windows(part.len()).any(|window| window == part);
         assert!(!has(&br#"$["a"#.to_vec()));
         wanted.iter().all(has).then_some(())

@@ -39,7 +39,7 @@ use super::requests::WaitingRequests;
 use crate::bugs;
 use crate::clients::DISSOLVED;
 use crate::format::loans::{Age, EpochBurst, EpochStep, LoanStep, put_step};
-use crate::limits::{EPOCH_COST_MAX, EPOCH_PIECE_COST};
+use crate::limits::{EPOCH_COST_MAX, EPOCH_FRAGMENT_COST};
 use crate::replica::requests::batch::BatchNumber;
 use crate::turn::Outbox;
 
@@ -195,31 +195,32 @@ impl Primary<'_> {
                 dissolve([burst.to], &NOT_NOW, self.out);
                 continue;
             };
-            let cost_of = |count: usize, pieces: &[u8]| count * EPOCH_PIECE_COST + pieces.len();
-            let fits = parts.iter().all(|(group, count, pieces)| {
+            let cost_of =
+                |count: usize, fragments: &[u8]| count * EPOCH_FRAGMENT_COST + fragments.len();
+            let fits = parts.iter().all(|(group, count, fragments)| {
                 let cost = places.get(group).map_or(0, |at| shares[*at].cost);
-                cost + cost_of(*count, pieces) <= cost_max
+                cost + cost_of(*count, fragments) <= cost_max
             });
             if !(fits && shares[0].cost <= cost_max || bursts.is_empty()) {
                 self.work.requests.epochs.waiting.push_front(burst);
                 break;
             }
             let mut layout = Vec::with_capacity(parts.len());
-            for (group, count, pieces) in parts {
+            for (group, count, fragments) in parts {
                 let at = *places.entry(group).or_insert_with(|| {
                     shares.push(Share::new(group));
                     shares.len() - 1
                 });
                 let trial = &mut shares[at].wants.trial;
                 match at == 1 && self.env.config.planted.has(bugs::EPOCH_ORDER_DIFFERS) {
-                    true => drop(trial.splice(1..1, pieces.iter().copied())),
-                    false => trial.extend_from_slice(pieces),
+                    true => drop(trial.splice(1..1, fragments.iter().copied())),
+                    false => trial.extend_from_slice(fragments),
                 }
-                shares[at].cost += cost_of(count, pieces);
+                shares[at].cost += cost_of(count, fragments);
                 layout.push((at as u64, count as u64));
             }
             // The home's step has a few bytes for each burst and each part.
-            shares[0].cost += EPOCH_PIECE_COST + 4 * layout.len();
+            shares[0].cost += EPOCH_FRAGMENT_COST + 4 * layout.len();
             layouts.push(EpochBurst {
                 id: burst.id,
                 parts: layout,
@@ -257,15 +258,15 @@ impl Primary<'_> {
                 }
             };
             groups.insert(group).then_some(())?;
-            parts.push((group, part.count(), part.pieces));
+            parts.push((group, part.count(), part.fragments));
         }
         Some(parts)
     }
 
     /// Validates and encodes this shard's commands of an epoch, lists their keys, and counts the requests.
     pub(super) fn resolve_parts(&mut self, wants: &Wants) -> Option<Wants> {
-        let pieces = (wants.parts()).filter(|_| self.keyspace.follows(Rule::Epochs))?;
-        epoch::resolve(pieces, self.keyspace, |spec| {
+        let fragments = (wants.parts()).filter(|_| self.keyspace.follows(Rule::Epochs))?;
+        epoch::resolve(fragments, self.keyspace, |spec| {
             self.out.counters.count_request(spec.is_write());
         })
     }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::GroupId;
-use kvorum_kv::loans::{ByName, LoanId, LockedAt, Name, ParcelPiece, Phase, Wants, shrink};
+use kvorum_kv::loans::{ByName, LoanId, LockedAt, Name, ParcelChunk, Phase, Wants, shrink};
 
 use super::primary::{Primary, Proposed};
 use super::requests::{Obstacle, Request};
@@ -63,7 +63,7 @@ pub(super) struct Loan {
     made_for: Age,
     is_shared: bool,
     /// The lender's lock position and the received data, at [`Stage::Offered`].
-    offer: Option<(LockedAt, ParcelPiece)>,
+    offer: Option<(LockedAt, ParcelChunk)>,
     /// The bytes of lent data received so far.
     pub(super) parcel_bytes: u64,
     /// True if the loan request had to be resent.
@@ -287,8 +287,8 @@ impl Primary<'_> {
         self.work.home.loans = loans;
         for (id, stage, lender, offer) in ended {
             self.work.home.remove(id);
-            if let Some((since, piece)) = offer {
-                self.offered(id, lender, since, piece);
+            if let Some((since, chunk)) = offer {
+                self.offered(id, lender, since, chunk);
             } else if matches!(stage, Stage::Arriving | Stage::AwaitsMore | Stage::Held) {
                 self.close(id);
             }
@@ -301,7 +301,7 @@ impl Primary<'_> {
         id: LoanId,
         lender: GroupId,
         since: LockedAt,
-        piece: ParcelPiece,
+        chunk: ParcelChunk,
     ) {
         if id.term > self.work.term || self.work.home.closing.contains(&id) {
             return;
@@ -321,20 +321,20 @@ impl Primary<'_> {
                 ..
             })
             | None => {}
-            Some(_) if !piece.follows(received) => {
+            Some(_) if !chunk.follows(received) => {
                 self.tell(lender, id, LoanNote::More(received.0, received.1));
             }
             Some(_)
-                if piece.bytes.len() as u64 >= KEPT_LARGE_BYTES
+                if chunk.bytes.len() as u64 >= KEPT_LARGE_BYTES
                     && self.keyspace.loans().borrowed_bytes() > bytes_max =>
             {
                 self.refuse_if_alone_too_large(id, bytes_max);
             }
             Some(loan) => {
                 let may_wait = loan.stage == Stage::Asked
-                    && piece.is_last
-                    && (piece.bytes.len() as u64) < KEPT_LARGE_BYTES;
-                (loan.stage, loan.offer) = (Stage::Offered, Some((since, piece)));
+                    && chunk.is_last
+                    && (chunk.bytes.len() as u64) < KEPT_LARGE_BYTES;
+                (loan.stage, loan.offer) = (Stage::Offered, Some((since, chunk)));
                 if !may_wait {
                     self.borrow(id);
                 }
@@ -345,15 +345,15 @@ impl Primary<'_> {
     /// Proposes the chunk of data that the lender has offered for a loan, if there is one.
     pub(super) fn borrow(&mut self, id: LoanId) {
         if let Some(loan) = self.work.home.loans.get_mut(&id)
-            && let Some((since, piece)) = loan.offer.take()
+            && let Some((since, chunk)) = loan.offer.take()
         {
-            loan.stage = match piece.is_last {
+            loan.stage = match chunk.is_last {
                 true => Stage::Held,
                 false => Stage::Arriving,
             };
-            loan.parcel_bytes = piece.offset + piece.bytes.len() as u64;
+            loan.parcel_bytes = chunk.offset + chunk.bytes.len() as u64;
             loan.held_tick = self.env.now_tick;
-            let step = LoanStep::Borrow(id, (loan.lender, since), piece);
+            let step = LoanStep::Borrow(id, (loan.lender, since), chunk);
             self.propose(Proposed::Borrow, id, &step);
         }
     }

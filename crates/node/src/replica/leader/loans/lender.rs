@@ -11,7 +11,7 @@ use std::sync::Arc;
 use kvorum_base::{SlotSet, Term, UnixMillis};
 use kvorum_kv::Rule;
 use kvorum_kv::loans::{
-    ByName, LoanId, LockedAt, Name, ParcelPiece, RemoteTrial, Wants, remove_all, trial_of_burst,
+    ByName, LoanId, LockedAt, Name, ParcelChunk, RemoteTrial, Wants, remove_all, trial_of_burst,
 };
 use kvorum_shard::Summary;
 
@@ -276,13 +276,13 @@ impl Primary<'_> {
     }
 
     /// Handles a chunk of the changes that a borrower sends back at the end of a loan.
-    pub(super) fn comes_back(&mut self, id: LoanId, since: LockedAt, piece: ParcelPiece) {
+    pub(super) fn comes_back(&mut self, id: LoanId, since: LockedAt, chunk: ParcelChunk) {
         if self.work.lender.returning.contains_key(&id) {
             return;
         }
         match self.lock(id) {
-            Some(lock) if lock.since == since && piece.follows(lock.received()) => {
-                self.work.lender.returning.insert(id, piece.is_last);
+            Some(lock) if lock.since == since && chunk.follows(lock.received()) => {
+                self.work.lender.returning.insert(id, chunk.is_last);
                 // If several shards borrow here, the next loan request comes soon; let it share the entry.
                 let is_of_other_home = |other: &LoanId| {
                     other.home != id.home
@@ -290,8 +290,8 @@ impl Primary<'_> {
                         && self.is_reachable(other.home)
                 };
                 let may_wait =
-                    piece.is_last && self.keyspace.loans().locks().keys().any(is_of_other_home);
-                let step = LoanStep::Return(id, since, piece);
+                    chunk.is_last && self.keyspace.loans().locks().keys().any(is_of_other_home);
+                let step = LoanStep::Return(id, since, chunk);
                 match may_wait {
                     true => self.defer(Proposed::Return(since), id, &step),
                     false => self.propose(Proposed::Return(since), id, &step),

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, Slot, Term};
 use kvorum_front::ReplyTo;
 use kvorum_kv::Keyspace;
-use kvorum_kv::loans::{Borrowed, LoanId, Lock, LockedAt, ParcelPiece};
+use kvorum_kv::loans::{Borrowed, LoanId, Lock, LockedAt, ParcelChunk};
 use kvorum_shard::moves::{Moves, Whereabouts};
 use kvorum_shard::pack;
 
@@ -20,7 +20,7 @@ use crate::config::command_bytes_max;
 use crate::env::Env;
 use crate::format::loans::{LoanMessage, LoanNote, LoanStep, put_step};
 use crate::headroom::Headrooms;
-use crate::limits::{LOAN_LOOK_TICKS, LOAN_PIECE_BYTES, LOAN_RETRY_TICKS};
+use crate::limits::{LOAN_CHUNK_BYTES, LOAN_LOOK_TICKS, LOAN_RETRY_TICKS};
 use crate::log::Log;
 use crate::moves::Moving;
 use crate::peers::Peers;
@@ -138,9 +138,9 @@ impl<'a> Primary<'a> {
             LoanNote::Large(keys) => self.work.home.found_large(id, keys),
             LoanNote::NotHere => self.work.home.refused(id, home::Stage::NotHere),
             LoanNote::TooLarge => self.work.home.refused(id, home::Stage::TooLarge),
-            LoanNote::Offer(since, piece) => self.offered(id, from, since, piece),
+            LoanNote::Offer(since, chunk) => self.offered(id, from, since, chunk),
             LoanNote::Recall(age) => self.work.home.recalled(id, age),
-            LoanNote::Return(since, piece) => self.comes_back(id, since, piece),
+            LoanNote::Return(since, chunk) => self.comes_back(id, since, chunk),
             LoanNote::Returned(since) => self.returned(id, since),
             LoanNote::More(stream, offset) => self.send_more(id, stream, offset),
         }
@@ -214,7 +214,7 @@ impl<'a> Primary<'a> {
                 self.work.outgoing.insert(id, parcel);
             }
         }
-        self.send_piece(id);
+        self.send_chunk(id);
     }
 
     fn send_more(&mut self, id: LoanId, stream: Term, offset: u64) {
@@ -229,18 +229,18 @@ impl<'a> Primary<'a> {
             && std::mem::replace(&mut parcel.offset, offset) != offset
         {
             *self.hauling_tick = Some(self.env.now_tick);
-            self.send_piece(id);
+            self.send_chunk(id);
         }
     }
 
-    fn send_piece(&mut self, id: LoanId) {
-        let bytes_max = LOAN_PIECE_BYTES.min(self.step_bytes_max());
+    fn send_chunk(&mut self, id: LoanId) {
+        let bytes_max = LOAN_CHUNK_BYTES.min(self.step_bytes_max());
         let Some(parcel) = self.work.outgoing.get_mut(&id) else {
             return;
         };
         parcel.sent_tick = self.env.now_tick;
         let end = parcel.bytes.len().min(parcel.offset + bytes_max);
-        let piece = ParcelPiece {
+        let chunk = ParcelChunk {
             stream: self.work.term,
             offset: parcel.offset as u64,
             is_last: end == parcel.bytes.len(),
@@ -252,12 +252,12 @@ impl<'a> Primary<'a> {
             LoanNote::Offer
         };
         let (to, since) = (parcel.to, parcel.since);
-        self.tell(to, id, note(since, piece));
+        self.tell(to, id, note(since, chunk));
     }
 
     /// Returns the data with which a borrower gives keys back unchanged, as a single chunk.
-    pub(super) fn no_changes(&self, stream: Term) -> ParcelPiece {
-        ParcelPiece {
+    pub(super) fn no_changes(&self, stream: Term) -> ParcelChunk {
+        ParcelChunk {
             stream,
             offset: 0,
             is_last: true,

@@ -210,8 +210,8 @@ impl Mover<'_> {
             return;
         }
         match &message.note {
-            MoveNote::Piece { level, room, bytes } => {
-                self.piece_arrived(from, message.from, *level, *room, bytes);
+            MoveNote::Chunk { level, room, bytes } => {
+                self.chunk_arrived(from, message.from, *level, *room, bytes);
             }
             MoveNote::Finish(whole) => self.finish_arrived(from, message.from, *whole),
             MoveNote::Ask { id, refuse } => {

@@ -23,9 +23,9 @@ use crate::background::{BALANCING_FACTOR, Background, Chore, work_of};
 use crate::bugs;
 use crate::env::Env;
 use crate::format::delta::put_change;
-use crate::format::moves::{MoveEntry, MoveNote, Piece, Progress, StreamSummary, put_piece};
+use crate::format::moves::{Chunk, MoveEntry, MoveNote, Progress, StreamSummary, put_chunk};
 use crate::limits::{
-    MOVE_ASK_TICKS, MOVE_HEARD_TICKS, MOVE_PASSES_FREE, MOVE_PIECE_BYTES, MOVE_RETRY_TICKS,
+    MOVE_ASK_TICKS, MOVE_CHUNK_BYTES, MOVE_HEARD_TICKS, MOVE_PASSES_FREE, MOVE_RETRY_TICKS,
     MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW, PART_TIMEOUT_TICKS,
     STALL_NOTICE_TICKS, VALUE_BYTES_MAX,
 };
@@ -135,7 +135,7 @@ impl OutgoingStream {
     /// Returns whether the final phase may begin: the remaining changes are few, and the target is ready.
     fn may_seal(&self, now_tick: u64) -> bool {
         let is_small = self.pass_bytes <= MOVE_SEAL_BYTES
-            && self.unconfirmed.len() * MOVE_PIECE_BYTES <= MOVE_SEAL_BYTES;
+            && self.unconfirmed.len() * MOVE_CHUNK_BYTES <= MOVE_SEAL_BYTES;
         // The older the last pass, the more changes have accumulated.
         let is_fresh = now_tick - self.pass_tick <= MOVE_HEARD_TICKS;
         // Require an acknowledged chunk of this feature level: a target below it answers but stores nothing.
@@ -145,7 +145,7 @@ impl OutgoingStream {
     }
 
     /// Encodes the next chunk of the stream, if there is anything to send.
-    fn next_piece(
+    fn next_chunk(
         &mut self,
         id: MoveId,
         out: &Outgoing,
@@ -182,7 +182,7 @@ impl OutgoingStream {
         if bytes.is_empty() && self.next > self.level_from {
             return None;
         }
-        let piece = Piece {
+        let chunk = Chunk {
             level: self.level,
             id,
             attempt: self.attempt,
@@ -192,7 +192,7 @@ impl OutgoingStream {
             bytes,
         };
         let mut encoded = Vec::with_capacity(bytes.len() + 64);
-        put_piece(&mut encoded, &piece);
+        put_chunk(&mut encoded, &chunk);
         self.next += 1;
         Some(Bytes::from(encoded))
     }
@@ -371,12 +371,12 @@ impl Mover<'_> {
         // Never throttle a pass that writers wait for.
         let somebody_waits = is_last || source.passes >= MOVE_PASSES_FREE;
         let bytes_max = match somebody_waits {
-            true => MOVE_PIECE_BYTES,
-            false => self.moving.bandwidth.piece_bytes_max(),
+            true => MOVE_CHUNK_BYTES,
+            false => self.moving.bandwidth.chunk_bytes_max(),
         };
         // Leave space in the entry for the chunk's header, which in the first chunk has the slot set.
         let bytes_max = bytes_max.min(self.env.config.log.entry_bytes_max as usize / 2);
-        let mut pieces = source.overdue(somebody_waits, self.env.now_tick, self.moving);
+        let mut chunks = source.overdue(somebody_waits, self.env.now_tick, self.moving);
         while source.unconfirmed.len() < MOVE_WINDOW
             && !source.is_made
             && (somebody_waits || self.moving.bandwidth.has_room() && source.fits(self.background))
@@ -395,23 +395,23 @@ impl Mover<'_> {
                 source.pass_tick = self.env.now_tick;
             }
             let yields = source.yields();
-            let piece = source.next_piece(id, out, self.raft.group(), bytes_max);
+            let chunk = source.next_chunk(id, out, self.raft.group(), bytes_max);
             if let Some(outdated) = source.outdated.take() {
                 keyspace.let_go(outdated);
             }
-            if let Some(bytes) = piece {
+            if let Some(bytes) = chunk {
                 source.sent_bytes += bytes.len() as u64;
                 self.moving.bandwidth.spend(bytes.len());
                 let factor = yields.then(|| factor_of(out, self.env.cluster()));
                 source.pay(bytes.len(), factor, self.background);
                 source.unconfirmed.push_back(bytes.clone());
-                pieces.push(bytes);
+                chunks.push(bytes);
             }
         }
         // Send the current feature level: a chunk encoded at a lower level is valid at this one too.
-        for bytes in pieces {
+        for bytes in chunks {
             self.out.counters.move_bytes += bytes.len() as u64;
-            self.tell(node, out.to, MoveNote::Piece { level, room, bytes });
+            self.tell(node, out.to, MoveNote::Chunk { level, room, bytes });
         }
     }
 
@@ -430,7 +430,7 @@ impl Mover<'_> {
             let finish = MoveNote::Finish(StreamSummary {
                 id,
                 attempt: out.attempt,
-                pieces: source.next,
+                chunks: source.next,
                 hash: sealed.hash,
                 clock: sealed.clock,
             });
@@ -545,7 +545,7 @@ mod tests {
             };
             let mut source = OutgoingStream::new(1, SlotSet::all(), 0);
             source.pass = Some(Delta::new(None, keyspace.freeze(&out.slots)));
-            while (source.next_piece(MoveId(1), &out, GroupId(1), MOVE_PIECE_BYTES)).is_some() {}
+            while (source.next_chunk(MoveId(1), &out, GroupId(1), MOVE_CHUNK_BYTES)).is_some() {}
             1 + source.unpaid_work / source.pass_bytes as u64
         };
         assert!(work_per_byte(10) >= 8, "{}", work_per_byte(10));

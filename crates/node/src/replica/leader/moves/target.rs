@@ -9,7 +9,7 @@ use kvorum_cluster::limits::MOVE_OVERDRAFT_DIVISOR;
 
 use super::Mover;
 use crate::bugs;
-use crate::format::moves::{MoveEntry, MoveNote, Progress, StreamSummary, read_piece};
+use crate::format::moves::{MoveEntry, MoveNote, Progress, StreamSummary, read_chunk};
 use crate::limits::MOVE_UNCOMMITTED_BYTES;
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct IncomingStream {
 }
 
 impl Mover<'_> {
-    pub(crate) fn piece_arrived(
+    pub(crate) fn chunk_arrived(
         &mut self,
         node: NodeId,
         source: GroupId,
@@ -34,11 +34,11 @@ impl Mover<'_> {
         room: u64,
         bytes: &Bytes,
     ) {
-        let Ok(piece) = read_piece(&mut Reader::new(bytes), level) else {
+        let Ok(chunk) = read_chunk(&mut Reader::new(bytes), level) else {
             self.out.counters.frames_malformed += 1;
             return;
         };
-        let (id, attempt, number) = (piece.id, piece.attempt, piece.number);
+        let (id, attempt, number) = (chunk.id, chunk.attempt, chunk.number);
         let progress = self.progress_of(id);
         let applied = self.raft.applied();
         let staged = match progress {
@@ -73,7 +73,7 @@ impl Mover<'_> {
         let needed = if number == 0 { room } else { 0 };
         let has_room = self.has_room_for(needed, source);
         let entry = match has_room {
-            true => MoveEntry::Stage(piece),
+            true => MoveEntry::Stage(chunk),
             false => MoveEntry::Refused { id },
         };
         if !self.propose_move(&entry) {
@@ -107,10 +107,10 @@ impl Mover<'_> {
     pub(crate) fn finish_arrived(&mut self, node: NodeId, source: GroupId, stream: StreamSummary) {
         let whole = Progress::Staging {
             attempt: stream.attempt,
-            next: stream.pieces,
+            next: stream.chunks,
         };
-        let lacks_pieces = self.progress_of(stream.id) != whole;
-        if lacks_pieces && !self.env.config.planted.has(bugs::RECEIVED_UNCHECKED) {
+        let lacks_chunks = self.progress_of(stream.id) != whole;
+        if lacks_chunks && !self.env.config.planted.has(bugs::RECEIVED_UNCHECKED) {
             return self.tell_progress(node, source, stream.id);
         }
         let received = MoveEntry::Received(stream);

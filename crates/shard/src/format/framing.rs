@@ -34,7 +34,7 @@ fn version_at(level: u32) -> u8 {
 }
 
 /// The size of a snapshot chunk's header.
-pub const PIECE_HEADER_BYTES: usize = 28;
+pub const CHUNK_HEADER_BYTES: usize = 28;
 
 /// The maximum size of an item: a session's row with all the replies that it may keep, with room to spare.
 const ITEM_BYTES_MAX: u64 = (SESSION_WINDOW + 1) * (KEPT_REPLY_BYTES_MAX as u64 + (1 << 20));
@@ -80,7 +80,7 @@ impl From<Malformed> for ChunkError {
 
 /// Cuts a snapshot's items into checksummed chunks.
 #[derive(Debug)]
-pub(super) struct PieceWriter {
+pub(super) struct ChunkCutter {
     version: u8,
     /// The number of payload bytes in a full chunk.
     room: usize,
@@ -92,15 +92,15 @@ pub(super) struct PieceWriter {
     finished: bool,
 }
 
-impl PieceWriter {
-    pub(super) fn new(level: u32, piece_bytes: usize) -> Self {
+impl ChunkCutter {
+    pub(super) fn new(level: u32, chunk_bytes: usize) -> Self {
         assert!(
-            piece_bytes > PIECE_HEADER_BYTES && u32::try_from(piece_bytes).is_ok(),
-            "pieces of {piece_bytes} bytes"
+            chunk_bytes > CHUNK_HEADER_BYTES && u32::try_from(chunk_bytes).is_ok(),
+            "pieces of {chunk_bytes} bytes"
         );
         Self {
             version: version_at(level),
-            room: piece_bytes - PIECE_HEADER_BYTES,
+            room: chunk_bytes - CHUNK_HEADER_BYTES,
             stream: Vec::new(),
             given: 0,
             number: 0,
@@ -110,7 +110,7 @@ impl PieceWriter {
     }
 
     /// Wraps arbitrary bytes in a single valid chunk, for fuzzing.
-    pub(super) fn only_piece(level: u32, stream: &[u8]) -> Vec<u8> {
+    pub(super) fn only_chunk(level: u32, stream: &[u8]) -> Vec<u8> {
         let mut writer = Self {
             stream: stream.to_vec(),
             ..Self::new(level, u32::MAX as usize)
@@ -140,24 +140,24 @@ impl PieceWriter {
         let waiting = self.stream.len() - self.given;
         let taken = waiting.min(self.room);
         self.finished = is_ended && taken == waiting;
-        let mut piece = Vec::with_capacity(PIECE_HEADER_BYTES + taken);
-        piece.extend_from_slice(MAGIC);
-        piece.extend_from_slice(&[self.version, self.version, u8::from(self.finished), 0]);
-        piece.extend_from_slice(&((PIECE_HEADER_BYTES + taken) as u32).to_le_bytes());
-        piece.extend_from_slice(&[0; 4]);
-        piece.extend_from_slice(&self.number.to_le_bytes());
-        piece.extend_from_slice(&self.previous.to_le_bytes());
-        piece.extend_from_slice(&self.stream[self.given..self.given + taken]);
-        self.previous = checksum(&piece);
-        piece[12..16].copy_from_slice(&self.previous.to_le_bytes());
+        let mut chunk = Vec::with_capacity(CHUNK_HEADER_BYTES + taken);
+        chunk.extend_from_slice(MAGIC);
+        chunk.extend_from_slice(&[self.version, self.version, u8::from(self.finished), 0]);
+        chunk.extend_from_slice(&((CHUNK_HEADER_BYTES + taken) as u32).to_le_bytes());
+        chunk.extend_from_slice(&[0; 4]);
+        chunk.extend_from_slice(&self.number.to_le_bytes());
+        chunk.extend_from_slice(&self.previous.to_le_bytes());
+        chunk.extend_from_slice(&self.stream[self.given..self.given + taken]);
+        self.previous = checksum(&chunk);
+        chunk[12..16].copy_from_slice(&self.previous.to_le_bytes());
         self.given += taken;
         self.number += 1;
-        Some(piece)
+        Some(chunk)
     }
 }
 
-fn checksum(piece: &[u8]) -> u32 {
-    crc32c_from(crc32c(&piece[..12]), &piece[16..])
+fn checksum(chunk: &[u8]) -> u32 {
+    crc32c_from(crc32c(&chunk[..12]), &chunk[16..])
 }
 
 /// Returns the length of the chunk at the start of `bytes`, or `None` if more bytes are needed. Used to split
@@ -165,7 +165,7 @@ fn checksum(piece: &[u8]) -> u32 {
 ///
 /// # Errors
 /// If the magic or the length is invalid.
-pub fn piece_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
+pub fn chunk_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     if bytes.len() < 12 {
         return Ok(None);
     }
@@ -175,7 +175,7 @@ pub fn piece_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     }
     reader.take(4, "piece version")?;
     let len = reader.u32("piece length")? as usize;
-    if len < PIECE_HEADER_BYTES {
+    if len < CHUNK_HEADER_BYTES {
         return Err(reader.malformed("piece length"));
     }
     Ok(Some(len))
@@ -183,13 +183,13 @@ pub fn piece_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
 
 /// Checks that chunks are intact and in order, without decoding their items. Used to verify a written file.
 #[derive(Debug, Default)]
-pub struct PieceChecker {
+pub struct ChunkChecker {
     next: u64,
     previous: u32,
     finished: bool,
 }
 
-impl PieceChecker {
+impl ChunkChecker {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -205,9 +205,9 @@ impl PieceChecker {
     ///
     /// # Errors
     /// If the bytes are not exactly one chunk, or not the next one.
-    pub fn check<'a>(&mut self, piece: &'a [u8]) -> Result<&'a [u8], ChunkError> {
-        let mut reader = Reader::new(piece);
-        if piece_len(piece)? != Some(piece.len()) {
+    pub fn check<'a>(&mut self, chunk: &'a [u8]) -> Result<&'a [u8], ChunkError> {
+        let mut reader = Reader::new(chunk);
+        if chunk_len(chunk)? != Some(chunk.len()) {
             return Err(reader.malformed("piece length").into());
         }
         reader.take(4, "piece magic")?;
@@ -221,7 +221,7 @@ impl PieceChecker {
         };
         reader.u32("piece length")?;
         let found = reader.u32("piece checksum")?;
-        if found != checksum(piece) {
+        if found != checksum(chunk) {
             return Err(reader.malformed("piece checksum").into());
         }
         let number = reader.u64("piece number")?;
@@ -242,7 +242,7 @@ impl PieceChecker {
 /// Verifies a snapshot's chunks and extracts the items from them.
 #[derive(Debug, Default)]
 pub(super) struct ItemReader {
-    checker: PieceChecker,
+    checker: ChunkChecker,
     /// The bytes of an incomplete chunk.
     partial: Vec<u8>,
     /// The payload of the verified chunks. The items before `at` have been consumed.
@@ -261,10 +261,10 @@ impl ItemReader {
             joined = std::mem::take(&mut self.partial);
             bytes = &joined;
         }
-        while let Some((piece, rest)) =
-            piece_len(bytes)?.and_then(|len| bytes.split_at_checked(len))
+        while let Some((chunk, rest)) =
+            chunk_len(bytes)?.and_then(|len| bytes.split_at_checked(len))
         {
-            self.stream.extend_from_slice(self.checker.check(piece)?);
+            self.stream.extend_from_slice(self.checker.check(chunk)?);
             bytes = rest;
         }
         self.partial = bytes.to_vec();
@@ -296,7 +296,7 @@ impl ItemReader {
         Ok((len <= reader.remaining()).then_some(start..start + len))
     }
 
-    pub(super) fn has_all_pieces(&self) -> bool {
+    pub(super) fn has_all_chunks(&self) -> bool {
         self.checker.is_finished() && self.partial.is_empty()
     }
 
