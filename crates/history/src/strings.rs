@@ -87,7 +87,7 @@ pub enum Output {
 pub struct State {
     value: Option<Value>,
     /// The earliest and the latest moment at which the key can expire.
-    deadline: Option<(Time, Time)>,
+    expiry: Option<(Time, Time)>,
 }
 
 impl State {
@@ -107,7 +107,7 @@ impl Hash for State {
                 hasher.write(value);
             }
         }
-        if let Some((low, high)) = self.deadline {
+        if let Some((low, high)) = self.expiry {
             hasher.write_u64(low.0);
             hasher.write_u64(high.0);
         }
@@ -116,7 +116,7 @@ impl Hash for State {
 
 const ABSENT: State = State {
     value: None,
-    deadline: None,
+    expiry: None,
 };
 
 /// The model of a key.
@@ -219,10 +219,10 @@ impl Model for Strings {
             }
         }
         let Some(wanted) = wanted else {
-            return state.value.is_none() || state.deadline.is_some();
+            return state.value.is_none() || state.expiry.is_some();
         };
         starts.push(held);
-        state.deadline.is_some()
+        state.expiry.is_some()
             || starts
                 .iter()
                 .any(|start| is_made_of(wanted, start, &pieces))
@@ -257,7 +257,7 @@ fn value_read(read: &Operation<Input, Output>) -> Option<Option<&Value>> {
 
 /// Returns whether the key can be alive, and whether it can have expired, during the operation.
 fn fate(state: &State, operation: &Operation<Input, Output>) -> (bool, bool) {
-    match state.deadline {
+    match state.expiry {
         None => (true, false),
         Some((low, high)) => (operation.called <= high, operation.returned >= low),
     }
@@ -301,19 +301,13 @@ impl Strings {
                 (with(whole), Output::Int(len))
             }
             Input::Expire(ttl) if old.is_some() => {
-                let deadline = Some(self.deadline(operation, *ttl));
-                (
-                    State {
-                        value: old,
-                        deadline,
-                    },
-                    Output::Int(1),
-                )
+                let expiry = Some(self.expiry(operation, *ttl));
+                (State { value: old, expiry }, Output::Int(1))
             }
-            Input::Persist if before.deadline.is_some() => (
+            Input::Persist if before.expiry.is_some() => (
                 State {
                     value: old,
-                    deadline: None,
+                    expiry: None,
                 },
                 Output::Int(1),
             ),
@@ -338,19 +332,19 @@ impl Strings {
             (false, true) => Output::Ok,
             (false, false) => Output::Value(None),
         };
-        let deadline = match ttl {
+        let expiry = match ttl {
             Ttl::None => None,
-            Ttl::Keep => before.deadline,
-            Ttl::Set(ttl) => Some(self.deadline(operation, *ttl)),
+            Ttl::Keep => before.expiry,
+            Ttl::Set(ttl) => Some(self.expiry(operation, *ttl)),
         };
         let after = State {
             value: Some(Rc::clone(value)),
-            deadline,
+            expiry,
         };
         (if wanted { after } else { before.clone() }, output)
     }
 
-    fn deadline(&self, operation: &Operation<Input, Output>, ttl: Duration) -> (Time, Time) {
+    fn expiry(&self, operation: &Operation<Input, Output>, ttl: Duration) -> (Time, Time) {
         let low = operation.called + ttl;
         let low = Time(low.0.saturating_sub(self.early.as_micros() as u64));
         (low, operation.returned + ttl + self.late)

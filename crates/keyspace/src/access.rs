@@ -39,7 +39,7 @@ const EXPIRED_VERSION: u64 = 1 << 62;
 
 /// Flag in the version of a hash with fields that have expired but are not removed yet. More fields may
 /// expire with any log entry, so the rest of that version depends on the clock.
-const FIELDS_ENDED_VERSION: u64 = 1 << 61;
+const FIELDS_EXPIRED_VERSION: u64 = 1 << 61;
 
 /// The keys of a shard as a command sees them. Loans, slot moves and snapshots cannot be driven through it.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ pub struct KeyAccess {
 #[derive(Clone, Copy, Debug)]
 pub struct Found<'a> {
     pub value: ValueRef<'a>,
-    pub deadline: Option<UnixMillis>,
+    pub expiry: Option<UnixMillis>,
     pub version: u64,
 }
 
@@ -136,7 +136,7 @@ impl KeyAccess {
         let entry = self.entry(at)?;
         (!self.is_expired(entry)).then(|| Found {
             value: entry.value(),
-            deadline: entry.deadline(),
+            expiry: entry.expiry(),
             version: entry.version(),
         })
     }
@@ -179,15 +179,15 @@ impl KeyAccess {
         self.version_of_entry(at, self.entry(at))
     }
 
-    /// Returns both [`Self::version_of`] and [`crate::Keyspace::next_deadline_of`], with one lookup.
+    /// Returns both [`Self::version_of`] and [`crate::Keyspace::next_expiry_of`], with one lookup.
     #[must_use]
-    pub fn version_and_deadline(&self, at: Located<'_>) -> (u64, Option<UnixMillis>) {
+    pub fn version_and_expiry(&self, at: Located<'_>) -> (u64, Option<UnixMillis>) {
         let entry = self.entry(at);
-        let deadline = entry.and_then(|entry| self.next_deadline_of_entry(entry));
-        (self.version_of_entry(at, entry), deadline)
+        let expiry = entry.and_then(|entry| self.next_expiry_of_entry(entry));
+        (self.version_of_entry(at, entry), expiry)
     }
 
-    pub(crate) fn next_deadline_of_entry(&self, entry: &Entry) -> Option<UnixMillis> {
+    pub(crate) fn next_expiry_of_entry(&self, entry: &Entry) -> Option<UnixMillis> {
         let due = entry.due();
         let first = due.key.into_iter().chain(due.first_field).min();
         first.filter(|first| *first >= self.clock())
@@ -198,7 +198,7 @@ impl KeyAccess {
         match entry {
             Some(entry) if self.is_expired(entry) => EXPIRED_VERSION | entry.version(),
             Some(entry) if entry.due().first_field.is_some_and(|first| first < clock) => {
-                FIELDS_ENDED_VERSION | hash::numbers([entry.version(), clock.get()]) >> 3
+                FIELDS_EXPIRED_VERSION | hash::numbers([entry.version(), clock.get()]) >> 3
             }
             Some(entry) => entry.version(),
             None => self.version_of_absent(at),

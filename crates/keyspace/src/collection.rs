@@ -172,7 +172,7 @@ impl Collection {
         let is_by_hash = matches!(self.kind, Kind::Hash | Kind::Set) && !view.is_listed();
         assert!(!is_by_hash || self.elements.form().has_hashes());
         self.index.iter().for_each(|index| index.check(locator));
-        view.check_deadlines(locator);
+        view.check_expiries(locator);
         if let Some(members) = view.members() {
             assert_eq!(members.len(), view.len());
             for element in view.row().iter() {
@@ -279,7 +279,7 @@ impl<'a> CollectionRef<'a> {
     pub(crate) fn weight(self) -> Weight {
         let sums = self.row().sums();
         let has_members = self.kind == Kind::SortedSet && !self.is_small();
-        let bytes = sums.bytes * if has_members { 2 } else { 1 } + self.deadlines().bytes();
+        let bytes = sums.bytes * if has_members { 2 } else { 1 } + self.expiries().bytes();
         let memory_bytes = match self.stored {
             Stored::Inline(inline) => inline.len() as u64,
             Stored::Trees(trees) => {
@@ -367,7 +367,7 @@ impl fmt::Debug for CollectionRef<'_> {
                 Rank::Hash(_) => Rank::None,
                 rank => rank,
             };
-            format!("{rank:?} {name:?} {value:?} {:?}", one.deadline)
+            format!("{rank:?} {name:?} {value:?} {:?}", one.expiry)
         };
         f.debug_list()
             .entries(self.row().iter().map(shown))

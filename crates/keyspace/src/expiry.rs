@@ -72,15 +72,15 @@ impl Clock {
         fixed != UnixMillis::ZERO && self.logged - fixed <= FIXED_CLOCK_MS_MAX
     }
 
-    /// Chooses the clock for a request whose keys have the expiry times `deadlines`: its pinned time `fixed`,
+    /// Chooses the clock for a request whose keys have the expiry times `expiries`: its pinned time `fixed`,
     /// or the logged clock if `fixed` is too old or would revive a key or field that has expired since.
     pub(crate) fn for_request(
         &self,
         fixed: UnixMillis,
-        mut deadlines: impl Iterator<Item = Due>,
+        mut expiries: impl Iterator<Item = Due>,
         planted: Planted,
     ) -> UnixMillis {
-        let mut revives = deadlines.any(|due| due.may_end_in(fixed..self.logged));
+        let mut revives = expiries.any(|due| due.may_end_in(fixed..self.logged));
         revives &= !planted.has(bugs::FIXED_CLOCK_REVIVES);
         match revives || !self.is_recent(fixed) {
             true => self.logged,
@@ -91,7 +91,7 @@ impl Clock {
 
 /// The index of expiry times of served, unlocked keys. It is derived, so snapshots omit it.
 #[derive(Default, PartialEq, Eq, Debug)]
-pub(crate) struct Deadlines {
+pub(crate) struct ExpiryIndex {
     /// The times at which keys expire: [`Due::end`].
     at: Moments,
     /// For each hash with field TTLs, the time at which its first field expires.
@@ -100,7 +100,7 @@ pub(crate) struct Deadlines {
     by_database: [u64; DATABASES as usize],
 }
 
-impl Deadlines {
+impl ExpiryIndex {
     pub(crate) fn by_database(&self) -> &[u64; DATABASES as usize] {
         &self.by_database
     }
@@ -121,7 +121,7 @@ impl Deadlines {
 
     #[inline]
     pub(crate) fn any_expired(&self, clock: UnixMillis) -> bool {
-        (self.at.first()).is_some_and(|(deadline, _)| deadline < clock)
+        (self.at.first()).is_some_and(|(expiry, _)| expiry < clock)
     }
 
     pub(crate) fn expired_key<'a>(
@@ -159,8 +159,8 @@ impl Deadlines {
     pub(crate) fn next_from(&self, moment: UnixMillis) -> Due {
         let next = self.at.first_from((moment, Position(0)));
         Due {
-            key: next.map(|(deadline, _)| deadline),
-            first_field: self.fields.first().map(|(deadline, _)| deadline),
+            key: next.map(|(expiry, _)| expiry),
+            first_field: self.fields.first().map(|(expiry, _)| expiry),
             last_field: None,
         }
     }
@@ -194,12 +194,12 @@ fn shift(moments: &mut Moments, at: Position, old: Option<UnixMillis>, new: Opti
     if old == new {
         return;
     }
-    if let Some(deadline) = old {
-        let was_there = moments.remove((deadline, at));
-        assert!(was_there, "{deadline} at {at:?} is not in the index");
+    if let Some(expiry) = old {
+        let was_there = moments.remove((expiry, at));
+        assert!(was_there, "{expiry} at {at:?} is not in the index");
     }
-    if let Some(deadline) = new {
-        moments.insert((deadline, at));
+    if let Some(expiry) = new {
+        moments.insert((expiry, at));
     }
 }
 
@@ -208,10 +208,10 @@ fn first_due<'a>(
     moments: &Moments,
     keys: &'a Directory<Entry>,
     clock: UnixMillis,
-    deadline_of: fn(Due) -> Option<UnixMillis>,
+    expiry_of: fn(Due) -> Option<UnixMillis>,
 ) -> Option<StoredKey<'a>> {
-    let (deadline, at) = moments.first().filter(|(end, _)| *end < clock)?;
-    let found = (keys.between(at, at)).find(|item| deadline_of(item.value.due()) == Some(deadline));
+    let (expiry, at) = moments.first().filter(|(end, _)| *end < clock)?;
+    let found = (keys.between(at, at)).find(|item| expiry_of(item.value.due()) == Some(expiry));
     assert!(found.is_some(), "no key at {at:?} is due");
     found.map(StoredKey)
 }

@@ -106,7 +106,7 @@ impl FenceTable {
         self.0.first_key_value().map(|((end, _), _)| *end)
     }
 
-    pub(crate) fn remove_ended(&mut self, clock: UnixMillis, limit: usize) {
+    pub(crate) fn remove_expired(&mut self, clock: UnixMillis, limit: usize) {
         for _ in 0..limit {
             if self.next_end().is_none_or(|end| end >= clock) {
                 return;

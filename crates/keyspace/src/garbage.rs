@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::collection::tree;
 use crate::collection::tree::Node;
-use crate::expiry::Deadlines;
+use crate::expiry::ExpiryIndex;
 use crate::limits::{
     BUCKET_ITEMS_MAX, GARBAGE_NODES_AT_ONCE, GARBAGE_STEPS_MAX, UNITS_PER_GARBAGE_STEP,
 };
@@ -26,7 +26,7 @@ pub(crate) struct Garbage {
 #[derive(Default, Debug)]
 struct Batch {
     keys: Vec<Walk<Entry>>,
-    deadlines: Deadlines,
+    expiries: ExpiryIndex,
     /// The nodes of large collections.
     nodes: Vec<Node>,
 }
@@ -37,11 +37,11 @@ impl Garbage {
         self.batches.is_empty() && self.names.is_empty()
     }
 
-    pub(crate) fn add_keys(&mut self, keys: Vec<Walk<Entry>>, deadlines: Deadlines) {
+    pub(crate) fn add_keys(&mut self, keys: Vec<Walk<Entry>>, expiries: ExpiryIndex) {
         if !keys.is_empty() {
             self.batches.push(Batch {
                 keys,
-                deadlines,
+                expiries,
                 nodes: Vec::new(),
             });
         }
@@ -116,7 +116,7 @@ impl Batch {
             }
             left -= 1;
         }
-        self.deadlines.discard(buckets * 256);
-        !self.keys.is_empty() || !self.deadlines.is_empty() || !self.nodes.is_empty()
+        self.expiries.discard(buckets * 256);
+        !self.keys.is_empty() || !self.expiries.is_empty() || !self.nodes.is_empty()
     }
 }

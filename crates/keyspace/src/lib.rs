@@ -8,7 +8,7 @@
 //!
 //! - read a key ([`KeyAccess::get`]);
 //! - write a key: [`KeyAccess::locate`] and [`KeyAccess::settled`] first, then [`KeyAccess::put`],
-//!   [`KeyAccess::write`], [`KeyAccess::edit_collection`], [`KeyAccess::set_deadline`] or
+//!   [`KeyAccess::write`], [`KeyAccess::edit_collection`], [`KeyAccess::set_expiry`] or
 //!   [`KeyAccess::remove`]. Only an applied command may write, or replicas would differ;
 //! - work on a [`collection`]: a hash, list, set, sorted set or stream;
 //! - count their work ([`Meter`]), draw random numbers, and check which [`Rule`] applies.

@@ -33,7 +33,7 @@ pub enum NotRun {
     /// The number is below the session's window.
     Forgotten,
     /// The session has expired.
-    Ended,
+    Expired,
     /// The session predates a restore from backup, which does not restore stored replies.
     BeforeRestore,
     /// No shard issued this token.
@@ -63,7 +63,7 @@ pub(crate) struct Sessions {
     /// The number of sessions that expire at each whole second. Past seconds may linger.
     open: BTreeMap<UnixMillis, u64>,
     /// The rows of served slots, sorted by expiry time. Derived.
-    ends: BTreeSet<(UnixMillis, Position, SessionId)>,
+    expiries: BTreeSet<(UnixMillis, Position, SessionId)>,
     /// The logical bytes of all rows. Derived.
     bytes: u64,
 }
@@ -79,7 +79,7 @@ impl Sessions {
             rows: Directory::default(),
             next_id,
             open,
-            ends: BTreeSet::new(),
+            expiries: BTreeSet::new(),
             bytes: 0,
         }
     }
@@ -101,7 +101,7 @@ impl Sessions {
             open,
             locator: _,
             rows: _,
-            ends: _,
+            expiries: _,
             bytes: _,
         } = self;
         (*next_id, open)
@@ -117,7 +117,7 @@ impl Sessions {
     }
 
     pub(crate) fn next_end(&self) -> Option<UnixMillis> {
-        self.ends.first().map(|&(end, _, _)| end)
+        self.expiries.first().map(|&(end, _, _)| end)
     }
 
     pub(crate) fn row(&self, slot: Slot, session: SessionId) -> Option<&SessionRow> {
@@ -158,7 +158,7 @@ impl Sessions {
             return Err(NotRun::WrongToken);
         }
         if once.token.end < logged_clock {
-            return Err(NotRun::Ended);
+            return Err(NotRun::Expired);
         }
         if lead_of_restore(catalog, once.token.session) > 0 {
             return Err(NotRun::BeforeRestore);
@@ -203,7 +203,7 @@ impl Sessions {
         self.weigh(slots.get_mut(slot), Weight::default(), row.weight(slot));
         slots.get_mut(slot).rows += 1;
         if served.contains(slot) {
-            self.ends.insert((row.end, at, session));
+            self.expiries.insert((row.end, at, session));
         }
         let is_new = (self.rows).insert(at, Arc::new(row), |other| other.session.cmp(&session));
         assert!(is_new, "session {session} has a row in slot {slot} already");
@@ -251,7 +251,7 @@ impl Sessions {
         let Some(row) = self.rows.remove(at, |row| row.session.cmp(&session)) else {
             return false;
         };
-        self.ends.remove(&(row.end, at, session));
+        self.expiries.remove(&(row.end, at, session));
         self.weigh(slots.get_mut(slot), row.weight(slot), Weight::default());
         slots.get_mut(slot).rows -= 1;
         true
@@ -261,7 +261,7 @@ impl Sessions {
     pub(crate) fn expire(&mut self, clock: UnixMillis, limit: usize, slots: &mut Slots) -> usize {
         let mut removed = 0;
         while removed < limit
-            && let Some(&(end, at, session)) = self.ends.first()
+            && let Some(&(end, at, session)) = self.expiries.first()
             && end < clock
         {
             let was_there = self.remove(at.slot(), session, slots);
@@ -276,8 +276,8 @@ impl Sessions {
         for item in self.rows.in_slot(slot) {
             let end = (item.value.end, item.position, item.value.session);
             match is_served {
-                true => self.ends.insert(end),
-                false => self.ends.remove(&end),
+                true => self.expiries.insert(end),
+                false => self.expiries.remove(&end),
             };
         }
     }
@@ -312,7 +312,7 @@ impl Sessions {
             state.row_bytes += weight.bytes;
             state.rows_hash = state.rows_hash.wrapping_add(weight.hash);
         }
-        assert_eq!((bytes, &ends), (self.bytes, &self.ends));
+        assert_eq!((bytes, &ends), (self.bytes, &self.expiries));
     }
 
     fn position(&self, slot: Slot, session: SessionId) -> Position {

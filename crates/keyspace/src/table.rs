@@ -20,7 +20,7 @@ use std::sync::Arc;
 use kvorum_base::{Bug, Planted, SessionId, Slot, SlotSet};
 
 use crate::budget::Meter;
-use crate::expiry::Deadlines;
+use crate::expiry::ExpiryIndex;
 use crate::garbage::Garbage;
 use crate::indexing::Indexing;
 use crate::limits::BUCKET_COPY_UNITS;
@@ -50,7 +50,7 @@ pub struct Table {
     locks: Locks,
     // The remaining fields are not replicated.
     counts: KeyCounts,
-    deadlines: Deadlines,
+    expiries: ExpiryIndex,
     indexing: Indexing,
     pub(crate) stamps: Stamps,
     garbage: Garbage,
@@ -72,7 +72,7 @@ impl Table {
             ranges: Ranges::default(),
             locks: Locks::default(),
             counts: KeyCounts::default(),
-            deadlines: Deadlines::default(),
+            expiries: ExpiryIndex::default(),
             indexing: Indexing::default(),
             stamps: Stamps::default(),
             garbage: Garbage::default(),
@@ -97,7 +97,7 @@ impl Table {
             ranges: self.ranges.clone(),
             locks: self.locks.outline(),
             counts: self.counts.clone(),
-            deadlines: self.deadlines.count_only(),
+            expiries: self.expiries.count_only(),
             planted: self.planted,
             ..Self::new([0; 16], SlotSet::all(), SessionId(1))
         };
@@ -165,8 +165,8 @@ impl Table {
         &self.locks
     }
 
-    pub(crate) fn deadlines(&self) -> &Deadlines {
-        &self.deadlines
+    pub(crate) fn expiries(&self) -> &ExpiryIndex {
+        &self.expiries
     }
 
     #[inline]

@@ -19,7 +19,7 @@ use kvorum_base::{Slot, SlotSet, UnixMillis};
 
 use crate::catalog::Catalog;
 use crate::collection::Pair;
-use crate::expiry::Deadlines;
+use crate::expiry::ExpiryIndex;
 use crate::garbage::Garbage;
 use crate::hash;
 use crate::limits::{VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX};
@@ -220,7 +220,7 @@ impl Views {
             return false;
         };
         if let Some(content) = pinned.content {
-            garbage.add_keys(vec![content.keys.into_walk()], Deadlines::default());
+            garbage.add_keys(vec![content.keys.into_walk()], ExpiryIndex::default());
         }
         true
     }
@@ -236,7 +236,7 @@ impl Views {
         contents.flatten().collect::<Vec<_>>()
     }
 
-    pub(crate) fn remove_ended(&mut self, clock: UnixMillis, garbage: &mut Garbage) {
+    pub(crate) fn remove_expired(&mut self, clock: UnixMillis, garbage: &mut Garbage) {
         while let Some(ended) = self.pinned.values().find(|pinned| pinned.item.end < clock) {
             self.unpin(&ended.item.name.clone(), garbage);
         }

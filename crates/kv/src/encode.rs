@@ -172,9 +172,9 @@ pub fn fuzz(data: &[u8]) {
         encoder.arguments(args, 0);
         assert_eq!(again, data, "a command has one encoding");
     }
-    if let Ok(ends) = Ends::take(&mut Reader::new(data)) {
+    if let Ok(expiry) = LoggedExpiry::take(&mut Reader::new(data)) {
         let mut again = Vec::new();
-        ends.put(&mut again);
+        expiry.put(&mut again);
         assert!(data.starts_with(&again), "an end has one encoding");
     }
 }
@@ -182,7 +182,7 @@ pub fn fuzz(data: &[u8]) {
 /// A key's expiry as the log encodes it. A relative time stays relative, and starts at the clock of its log
 /// entry, which is not known yet when the command is encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ends {
+pub(crate) enum LoggedExpiry {
     /// The key does not expire.
     Never,
     /// The key keeps its current expiry time (KEEPTTL).
@@ -199,15 +199,15 @@ pub(crate) enum Ends {
 /// `i64`, which is what Redis checks against the actual clock.
 pub(crate) const RELATIVE_MS_MAX: i64 = i64::MAX - (1 << 42);
 
-impl Ends {
+impl LoggedExpiry {
     /// Appends the encoded expiry: at most nine bytes, and none for `Never`.
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         let (kind, number) = match self {
-            Ends::Never => return,
-            Ends::AsBefore => (1, None),
-            Ends::After(ms) => (2, Some(ms)),
-            Ends::At(ms) => (3, Some(ms)),
-            Ends::Invalid => (4, None),
+            LoggedExpiry::Never => return,
+            LoggedExpiry::AsBefore => (1, None),
+            LoggedExpiry::After(ms) => (2, Some(ms)),
+            LoggedExpiry::At(ms) => (3, Some(ms)),
+            LoggedExpiry::Invalid => (4, None),
         };
         out.push(kind);
         if let Some(number) = number {
@@ -217,13 +217,13 @@ impl Ends {
 
     pub(crate) fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         if reader.is_empty() {
-            return Ok(Ends::Never);
+            return Ok(LoggedExpiry::Never);
         }
         Ok(match reader.u8("kind of end")? {
-            1 => Ends::AsBefore,
-            2 => Ends::After(reader.u64("relative end")? as i64),
-            3 => Ends::At(reader.u64("absolute end")? as i64),
-            4 => Ends::Invalid,
+            1 => LoggedExpiry::AsBefore,
+            2 => LoggedExpiry::After(reader.u64("relative end")? as i64),
+            3 => LoggedExpiry::At(reader.u64("absolute end")? as i64),
+            4 => LoggedExpiry::Invalid,
             _ => return Err(reader.malformed("kind of end")),
         })
     }
@@ -234,19 +234,19 @@ impl Ends {
     /// If it is malformed: the argument was encoded here.
     pub(crate) fn logged(reader: &mut Reader<'_>) -> Self {
         match Self::take(reader) {
-            Ok(ends) => ends,
+            Ok(expiry) => expiry,
             Err(error) => panic!("a logged end: {error}"),
         }
     }
 
     /// Returns the absolute expiry time in a log entry with this `clock`, if there is one. Times before 1970
     /// give 0.
-    pub(crate) fn deadline(self, clock: UnixMillis) -> Option<UnixMillis> {
+    pub(crate) fn expiry(self, clock: UnixMillis) -> Option<UnixMillis> {
         let clock = i64::try_from(clock.get()).unwrap_or(i64::MAX);
         let ms = match self {
-            Ends::After(ms) => clock.saturating_add(ms),
-            Ends::At(ms) => ms,
-            Ends::Never | Ends::AsBefore | Ends::Invalid => return None,
+            LoggedExpiry::After(ms) => clock.saturating_add(ms),
+            LoggedExpiry::At(ms) => ms,
+            LoggedExpiry::Never | LoggedExpiry::AsBefore | LoggedExpiry::Invalid => return None,
         };
         Some(UnixMillis(ms.max(0) as u64))
     }
@@ -335,26 +335,26 @@ mod tests {
 
     #[test]
     fn ends_come_back() {
-        for ends in [
-            Ends::Never,
-            Ends::AsBefore,
-            Ends::After(-5),
-            Ends::At(i64::MAX),
-            Ends::Invalid,
+        for expiry in [
+            LoggedExpiry::Never,
+            LoggedExpiry::AsBefore,
+            LoggedExpiry::After(-5),
+            LoggedExpiry::At(i64::MAX),
+            LoggedExpiry::Invalid,
         ] {
             let mut out = Vec::new();
-            ends.put(&mut out);
-            assert_eq!(Ends::take(&mut Reader::new(&out)), Ok(ends));
+            expiry.put(&mut out);
+            assert_eq!(LoggedExpiry::take(&mut Reader::new(&out)), Ok(expiry));
         }
-        assert!(Ends::take(&mut Reader::new(&[9])).is_err());
+        assert!(LoggedExpiry::take(&mut Reader::new(&[9])).is_err());
         assert_eq!(
-            Ends::After(5).deadline(UnixMillis(10)),
+            LoggedExpiry::After(5).expiry(UnixMillis(10)),
             Some(UnixMillis(15))
         );
         assert_eq!(
-            Ends::After(-50).deadline(UnixMillis(10)),
+            LoggedExpiry::After(-50).expiry(UnixMillis(10)),
             Some(UnixMillis(0))
         );
-        assert_eq!(Ends::AsBefore.deadline(UnixMillis(10)), None);
+        assert_eq!(LoggedExpiry::AsBefore.expiry(UnixMillis(10)), None);
     }
 }

@@ -29,8 +29,8 @@ pub(crate) const STREAM_COUNTED: u8 = 19;
 pub(crate) const SET_LISTPACK: u8 = 20;
 pub(crate) const STREAM_ACTIVE: u8 = 21;
 /// Valkey and the release candidates of Redis 7.4 give this number different layouts.
-pub(crate) const HASH_ENDS: u8 = 22;
-pub(crate) const HASH_LISTPACK_ENDS: u8 = 23;
+pub(crate) const HASH_EXPIRIES: u8 = 22;
+pub(crate) const HASH_LISTPACK_EXPIRIES: u8 = 23;
 pub(crate) const HASH_EARLIEST: u8 = 24;
 pub(crate) const HASH_LISTPACK_EARLIEST: u8 = 25;
 pub(crate) const STREAM_PRODUCERS: u8 = 26;

@@ -22,7 +22,7 @@ enum Layout {
     Row(Element),
     Packed(Packing),
     /// A listpack of fields, values and expiry times, optionally preceded by the earliest expiry time.
-    PackedEnds {
+    PackedExpiries {
         has_earliest: bool,
     },
     /// A stream with this type byte. Each later type extends the one before.
@@ -37,12 +37,12 @@ enum Element {
     Ziplist,
     ListpackOrText,
     Scored { is_binary: bool },
-    Field(Ends),
+    Field(ExpiryLayout),
 }
 
 /// The position of a hash field's expiry time in the encoding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Ends {
+enum ExpiryLayout {
     Nowhere,
     /// Before the field; 0 for none.
     Before,
@@ -56,13 +56,13 @@ impl Encoding {
     /// Returns the encoding that a type byte means in this RDB version; `None` if it is unknown.
     pub(crate) fn of(code: u8, version: u16) -> Option<Self> {
         let is_valkey = version == code::VERSION_VALKEY;
-        let fields = |ends| (Kind::Hash, Layout::Row(Element::Field(ends)));
+        let fields = |expiries| (Kind::Hash, Layout::Row(Element::Field(expiries)));
         let scored = |is_binary| (Kind::SortedSet, Layout::Row(Element::Scored { is_binary }));
-        let packed_ends = |has_earliest| (Kind::Hash, Layout::PackedEnds { has_earliest });
+        let packed_expiries = |has_earliest| (Kind::Hash, Layout::PackedExpiries { has_earliest });
         let foreign = |layout| Some(Self { kind: None, layout });
         let (kind, layout) = match code {
-            code::HASH_ENDS if is_valkey => fields(Ends::Behind),
-            code::HASH_ENDS.. if is_valkey => return None,
+            code::HASH_EXPIRIES if is_valkey => fields(ExpiryLayout::Behind),
+            code::HASH_EXPIRIES.. if is_valkey => return None,
             code::STRING => (Kind::String, Layout::String),
             code::LIST => (Kind::List, Layout::Row(Element::Text)),
             code::LIST_ZIPLIST => (Kind::List, Layout::Packed(Packing::Ziplist)),
@@ -75,14 +75,14 @@ impl Encoding {
             code::SORTED => scored(true),
             code::SORTED_ZIPLIST => (Kind::SortedSet, Layout::Packed(Packing::Ziplist)),
             code::SORTED_LISTPACK => (Kind::SortedSet, Layout::Packed(Packing::Listpack)),
-            code::HASH => fields(Ends::Nowhere),
-            code::HASH_ENDS => fields(Ends::Before),
-            code::HASH_EARLIEST => fields(Ends::FromEarliest),
+            code::HASH => fields(ExpiryLayout::Nowhere),
+            code::HASH_EXPIRIES => fields(ExpiryLayout::Before),
+            code::HASH_EARLIEST => fields(ExpiryLayout::FromEarliest),
             code::HASH_ZIPMAP => (Kind::Hash, Layout::Packed(Packing::Zipmap)),
             code::HASH_ZIPLIST => (Kind::Hash, Layout::Packed(Packing::Ziplist)),
             code::HASH_LISTPACK => (Kind::Hash, Layout::Packed(Packing::Listpack)),
-            code::HASH_LISTPACK_ENDS => packed_ends(false),
-            code::HASH_LISTPACK_EARLIEST => packed_ends(true),
+            code::HASH_LISTPACK_EXPIRIES => packed_expiries(false),
+            code::HASH_LISTPACK_EARLIEST => packed_expiries(true),
             code::STREAM
             | code::STREAM_COUNTED
             | code::STREAM_ACTIVE
@@ -130,7 +130,7 @@ impl Encoding {
             ),
             Layout::Row(element) => self.row(input, element, visit),
             Layout::Packed(packing) => self.packed(input, packing, visit),
-            Layout::PackedEnds { has_earliest } => {
+            Layout::PackedExpiries { has_earliest } => {
                 if has_earliest {
                     input.time()?;
                 }
@@ -152,7 +152,7 @@ impl Encoding {
         visit: Visit<'_, E>,
     ) -> Result<(), E> {
         let zero_ms = match element {
-            Element::Field(Ends::FromEarliest) => input.time()?.saturating_sub(1),
+            Element::Field(ExpiryLayout::FromEarliest) => input.time()?.saturating_sub(1),
             _ => 0,
         };
         for _ in 0..input.number()? {
@@ -172,14 +172,14 @@ impl Encoding {
                             .map_or(Part::TooLarge, |member| Part::Scored(member, score)),
                     )?;
                 }
-                Element::Field(ends) => {
-                    let before = match ends {
-                        Ends::Before | Ends::FromEarliest => input.number()?,
-                        Ends::Nowhere | Ends::Behind => 0,
+                Element::Field(expiries) => {
+                    let before = match expiries {
+                        ExpiryLayout::Before | ExpiryLayout::FromEarliest => input.number()?,
+                        ExpiryLayout::Nowhere | ExpiryLayout::Behind => 0,
                     };
                     let pair = input.string()?.zip(input.string()?);
-                    let end = match ends {
-                        Ends::Behind => Some(input.time()?).filter(|end| *end != -1),
+                    let end = match expiries {
+                        ExpiryLayout::Behind => Some(input.time()?).filter(|end| *end != -1),
                         _ => (before != 0).then(|| zero_ms.saturating_add_unsigned(before)),
                     };
                     visit(pair.as_ref().map_or(Part::TooLarge, |(field, value)| {
@@ -207,7 +207,7 @@ impl Encoding {
                 Some(Kind::Hash) => {
                     let value = packed.text()?;
                     let end = match self.layout {
-                        Layout::PackedEnds { .. } => {
+                        Layout::PackedExpiries { .. } => {
                             Some(packed.integer()?).filter(|end| *end != 0)
                         }
                         _ => None,

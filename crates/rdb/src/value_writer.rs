@@ -81,7 +81,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
             Kind::List => code::LIST,
             Kind::Set => code::SET,
             Kind::Hash if version == Version::Redis74 => code::HASH_EARLIEST,
-            Kind::Hash if version == Version::Valkey9 => code::HASH_ENDS,
+            Kind::Hash if version == Version::Valkey9 => code::HASH_EXPIRIES,
             Kind::Hash => code::HASH,
             Kind::SortedSet => code::SORTED,
             Kind::Stream if is_extended => code::STREAM_RELEASED,

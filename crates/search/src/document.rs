@@ -50,9 +50,9 @@ const POSITION: u64 = 3;
 pub(crate) struct Document {
     buffer: Arc<[u8]>,
     slot: Slot,
-    deadline: Deadline,
+    expiry: Expiry,
     /// The next expiry time of a hash field. After it, the record is out of date without any write.
-    field_deadline: Deadline,
+    field_expiry: Expiry,
     /// The number of words, each times the weight of its field.
     length: u32,
     /// Whether the buffer has an error text in place of the fields. Such a document matches no query.
@@ -61,7 +61,7 @@ pub(crate) struct Document {
 
 /// An optional expiry time in 8 bytes, stored as its complement. The greatest time means no expiry.
 #[derive(Clone, Copy, Debug)]
-struct Deadline(Option<NonZeroU64>);
+struct Expiry(Option<NonZeroU64>);
 
 /// A record that was just extracted from a key, with the vectors of each field.
 pub(crate) struct Extracted {
@@ -127,8 +127,8 @@ impl Extracted {
         let document = Document {
             buffer: buffer.into(),
             slot: stored.slot,
-            deadline: Deadline::new(stored.deadline),
-            field_deadline: Deadline::new(content.field_deadline()),
+            expiry: Expiry::new(stored.expiry),
+            field_expiry: Expiry::new(content.field_expiry()),
             length: extractor.length.ceil() as u32,
             has_failed: fields.is_err(),
         };
@@ -284,12 +284,12 @@ impl Document {
         self.slot
     }
 
-    pub(crate) fn deadline(&self) -> Option<UnixMillis> {
-        self.deadline.get()
+    pub(crate) fn expiry(&self) -> Option<UnixMillis> {
+        self.expiry.get()
     }
 
-    pub(crate) fn field_deadline(&self) -> Option<UnixMillis> {
-        self.field_deadline.get()
+    pub(crate) fn field_expiry(&self) -> Option<UnixMillis> {
+        self.field_expiry.get()
     }
 
     pub(crate) fn length(&self) -> u64 {
@@ -317,7 +317,7 @@ impl Document {
     }
 }
 
-impl Deadline {
+impl Expiry {
     fn new(time: Option<UnixMillis>) -> Self {
         Self(time.and_then(|time| NonZeroU64::new(!time.get())))
     }

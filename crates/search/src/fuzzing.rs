@@ -53,7 +53,7 @@ pub fn fuzz(data: &[u8]) {
         key: at.key(),
         slot: at.slot(),
         value,
-        deadline: None,
+        expiry: None,
         locator,
     };
     let mut index = Index::new(definition.clone(), 0);

@@ -31,7 +31,7 @@ pub struct Stored<'a> {
     /// The key's value. It is no document unless it has the type of the index.
     pub value: CollectionRef<'a>,
     /// The key's expiry time. The key has expired when this is before the clock.
-    pub deadline: Option<UnixMillis>,
+    pub expiry: Option<UnixMillis>,
     /// The keyspace's keyed hash, which finds fields.
     pub locator: &'a Locator,
 }
@@ -59,7 +59,7 @@ impl<'a> Content<'a> {
         definition: &Definition,
         clock: UnixMillis,
     ) -> Option<Self> {
-        let has_expired = stored.deadline.is_some_and(|deadline| deadline < clock);
+        let has_expired = stored.expiry.is_some_and(|expiry| expiry < clock);
         if has_expired || stored.value.kind() != definition.kind() || !definition.covers(stored.key)
         {
             return None;
@@ -88,7 +88,7 @@ impl<'a> Content<'a> {
 
     /// Whether FILTER excludes the key until its next write. An expiring field may end that sooner.
     pub(crate) fn stays_left_out(&self) -> bool {
-        self.is_left_out && self.field_deadline().is_none()
+        self.is_left_out && self.field_expiry().is_none()
     }
 
     pub(crate) fn stored(&self) -> Stored<'a> {
@@ -100,9 +100,9 @@ impl<'a> Content<'a> {
     }
 
     /// Returns the expiry time of the hash field that expires next.
-    pub(crate) fn field_deadline(&self) -> Option<UnixMillis> {
-        let hash = Some(self.stored.value).filter(|hash| hash.has_deadlines())?;
-        hash.fields(self.clock).next_deadline()
+    pub(crate) fn field_expiry(&self) -> Option<UnixMillis> {
+        let hash = Some(self.stored.value).filter(|hash| hash.has_expiries())?;
+        hash.fields(self.clock).next_expiry()
     }
 
     pub(crate) fn select<'s>(&'s self, identifier: &'s Identifier) -> Result<Vec<Item<'s>>> {
@@ -118,7 +118,7 @@ impl<'a> Content<'a> {
             (None, _) => {
                 let hash = || self.stored.locator.member_hash(&identifier.text);
                 let field = Finder::default().find(self.stored.value, &identifier.text, hash);
-                let field = field.filter(|field| !field.has_ended(self.clock));
+                let field = field.filter(|field| !field.has_expired(self.clock));
                 Ok(Vec::from_iter(
                     field.map(|field| Item::Bytes(field.value.bytes())),
                 ))

@@ -137,8 +137,8 @@ impl Summary {
 
     /// Returns the next expiry time. While another thread has the shard, only those of pinned views are
     /// known.
-    pub fn next_known_deadline(&self) -> Option<UnixMillis> {
-        self.keyspace.next_deadline()
+    pub fn next_known_expiry(&self) -> Option<UnixMillis> {
+        self.keyspace.next_expiry()
     }
 
     /// Samples about every `spacing`th key. Returns none while the keys are hidden from this summary.

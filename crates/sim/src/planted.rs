@@ -289,7 +289,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
         bugs::MESSAGE_OVERTAKES => &[Theme::Messages],
         bugs::HAND_OVER_LEAVES_TRACE => &[Theme::Limits],
         bugs::MARK_SURVIVES_WRITES | bugs::MARK_PASSES_LOCKS => &[Theme::Marks],
-        bugs::LOCKED_KEY_EXPIRES | bugs::LOAN_WITHOUT_CLOCK => &[Theme::Deadlines],
+        bugs::LOCKED_KEY_EXPIRES | bugs::LOAN_WITHOUT_CLOCK => &[Theme::Expiries],
         bugs::RETURN_KEEPS_VERSION | bugs::SCAN_PASSES_LOCKS => &[Theme::OwnKeys],
         bugs::QUEUED_BY_RANGE
         | bugs::CURSOR_HAS_SLOT

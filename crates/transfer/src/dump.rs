@@ -159,7 +159,7 @@ impl<'a> Dump<'a> {
             let is_extended = head.is_extended
                 && match head.kind {
                     Some(kvorum_rdb::Kind::Stream) => self.has_extended_streams,
-                    _ => self.holds_deadlines(key)?,
+                    _ => self.holds_expiries(key)?,
                 };
             let (kind, end) = head
                 .kind
@@ -256,18 +256,18 @@ impl<'a> Dump<'a> {
             let value = end_in(store, &replies[0])?.zip(words_of(&replies[1]));
             values.extend(value.map(|(end, words)| (key, kind, end, words)));
         }
-        let hashes = values.iter().filter(|(_, kind, ..)| kind.has_deadlines());
+        let hashes = values.iter().filter(|(_, kind, ..)| kind.has_expiries());
         let asks = hashes
             .map(|(key, .., words)| Request::with(key, |out| fields::put_ask(key, words, out)));
         let mut told = store.exchange(&asks.collect::<Vec<_>>())?.into_iter();
         for (key, kind, end, words) in values {
-            let told = (kind.has_deadlines()).then(|| told.next()).flatten();
-            let ends = told.map_or(Ok(Vec::new()), |reply| store.field_ends_in(&reply))?;
-            if !ends.is_empty() && ends.iter().all(|end| *end == NO_KEY) {
+            let told = (kind.has_expiries()).then(|| told.next()).flatten();
+            let expiries = told.map_or(Ok(Vec::new()), |reply| store.field_expiries_in(&reply))?;
+            if !expiries.is_empty() && expiries.iter().all(|end| *end == NO_KEY) {
                 self.again.push(key.to_vec());
                 continue;
             }
-            let is_timed = ends.iter().any(|end| *end >= 0) && self.holds_deadlines(key)?;
+            let is_timed = expiries.iter().any(|end| *end >= 0) && self.holds_expiries(key)?;
             let mut value = begin(
                 &mut self.writer,
                 self.database,
@@ -276,7 +276,7 @@ impl<'a> Dump<'a> {
                 kind.in_file(),
                 is_timed,
             );
-            parts::visit_words(kind, &words, &ends, &mut |part| {
+            parts::visit_words(kind, &words, &expiries, &mut |part| {
                 put(&mut value, part, is_timed).map_err(unwritten(self.path))
             })?;
             value.finish().map_err(unwritten(self.path))?;
@@ -298,7 +298,7 @@ impl<'a> Dump<'a> {
     }
 
     /// Returns true if the file can hold the expiry times of this hash's fields. Reports the key otherwise.
-    fn holds_deadlines(&mut self, key: &[u8]) -> Result<bool> {
+    fn holds_expiries(&mut self, key: &[u8]) -> Result<bool> {
         let name = name_in(self.database, key);
         let version = self.version.ok_or_else(|| needs_server(&name))?;
         if version == Version::Common {
@@ -310,9 +310,9 @@ impl<'a> Dump<'a> {
     fn large(&mut self, store: &mut impl Store, large: LargeKey<'_>, time: u32) -> Result<()> {
         // An RDB file states at the start of a hash whether its fields expire, so such a hash is rewritten.
         match self.in_parts(store, large, time, None) {
-            Err(Error::FieldDeadline) => {
+            Err(Error::FieldExpiry) => {
                 self.writer.take_back();
-                let is_timed = self.holds_deadlines(large.key)?;
+                let is_timed = self.holds_expiries(large.key)?;
                 self.in_parts(store, large, time, Some(is_timed))
             }
             done => done,
@@ -344,7 +344,7 @@ impl<'a> Dump<'a> {
         let mut has_parts = false;
         let has_changed = parts::read(store, large, &mut |part| {
             if is_timed.is_none() && matches!(part, Part::Field(.., Some(_))) {
-                return Err(Error::FieldDeadline);
+                return Err(Error::FieldExpiry);
             }
             has_parts = true;
             self.progress.add(0, 0);
@@ -354,7 +354,7 @@ impl<'a> Dump<'a> {
             Ok(true) if !has_parts || kind == kvorum_rdb::Kind::List && time < LIST_TIMES_AGAIN => {
                 self.again.push(key.to_vec());
             }
-            Err(error @ Error::FieldDeadline) => return Err(error),
+            Err(error @ Error::FieldExpiry) => return Err(error),
             Err(error) => self.maybe_again(key, error)?,
             Ok(has_changed) => {
                 if value.needs_dialect() {

@@ -57,7 +57,7 @@ pub enum Error {
     Replaced,
     /// A hash that was begun in the file as one without expiring fields turns out to have some.
     #[error("a field has a TTL")]
-    FieldDeadline,
+    FieldExpiry,
     /// The source's stream cannot be followed from the stored position, for this reason.
     #[error("{0}")]
     NeedsSnapshot(String),

@@ -22,20 +22,20 @@ pub(crate) fn put_ask(key: &[u8], pairs: &[&[u8]], out: &mut Vec<u8>) {
 
 /// Parses the reply to HPEXPIRETIME. Returns no times if the server lacks the command, or the key is no
 /// longer a hash.
-pub(crate) fn ends_in(reply: &[u8]) -> Result<Vec<i64>> {
-    let no_ends = [&b"-ERR unknown command"[..], b"-WRONGTYPE"];
-    if no_ends.iter().any(|text| reply.starts_with(text)) {
+pub(crate) fn expiries_in(reply: &[u8]) -> Result<Vec<i64>> {
+    let no_expiries = [&b"-ERR unknown command"[..], b"-WRONGTYPE"];
+    if no_expiries.iter().any(|text| reply.starts_with(text)) {
         return Ok(Vec::new());
     }
     let mut elements = Elements::new(reply);
     let count = elements.array();
-    let ends: Option<Vec<i64>> =
+    let expiries: Option<Vec<i64>> =
         count.and_then(|count| (0..count).map(|_| elements.integer()).collect());
-    let mut ends = ends.ok_or_else(|| Error::of_reply(reply))?;
-    if ends.iter().all(|end| *end == NO_END) {
-        ends.clear();
+    let mut expiries = expiries.ok_or_else(|| Error::of_reply(reply))?;
+    if expiries.iter().all(|end| *end == NO_END) {
+        expiries.clear();
     }
-    Ok(ends)
+    Ok(expiries)
 }
 
 /// Returns true if two servers report the same expiry times, within a tolerance.
@@ -48,28 +48,30 @@ pub(crate) fn are_same(found: &[i64], wanted: &[i64]) -> bool {
 
 /// Returns the commands that add elements to a collection: one, or one for each run of fields with the same
 /// expiry time. Fields that are gone are left out.
-pub(crate) fn adding(name: &[u8], kind: PlainType, all: &[&[u8]], ends: &[i64]) -> Vec<Words> {
-    if ends.is_empty() {
+pub(crate) fn adding(name: &[u8], kind: PlainType, all: &[&[u8]], expiries: &[i64]) -> Vec<Words> {
+    if expiries.is_empty() {
         return vec![words(&kind.add(name, all))];
     }
     let mut rest = all;
-    let runs = ends.chunk_by(|one, next| one == next).filter_map(|run| {
-        let pairs = rest.split_off(..2 * run.len())?;
-        let (end, count) = (run[0].max(0).to_string(), run.len().to_string());
-        let head = [
-            b"HSETEX",
-            name,
-            b"PXAT",
-            end.as_bytes(),
-            b"FIELDS",
-            count.as_bytes(),
-        ];
-        match run[0] {
-            NO_KEY => None,
-            NO_END => Some(words(&kind.add(name, pairs))),
-            _ => Some(words(&[&head, pairs].concat())),
-        }
-    });
+    let runs = expiries
+        .chunk_by(|one, next| one == next)
+        .filter_map(|run| {
+            let pairs = rest.split_off(..2 * run.len())?;
+            let (end, count) = (run[0].max(0).to_string(), run.len().to_string());
+            let head = [
+                b"HSETEX",
+                name,
+                b"PXAT",
+                end.as_bytes(),
+                b"FIELDS",
+                count.as_bytes(),
+            ];
+            match run[0] {
+                NO_KEY => None,
+                NO_END => Some(words(&kind.add(name, pairs))),
+                _ => Some(words(&[&head, pairs].concat())),
+            }
+        });
     runs.collect()
 }
 
@@ -91,12 +93,15 @@ mod tests {
 
     #[test]
     fn only_a_server_without_deadlines_may_refuse_to_tell_them() {
-        assert_eq!(ends_in(b"*2\r\n:-1\r\n:5\r\n").ok(), Some(vec![NO_END, 5]));
-        assert_eq!(ends_in(b"*1\r\n:-1\r\n").ok(), Some(vec![]));
         assert_eq!(
-            ends_in(b"-ERR unknown command 'HPEXPIRETIME'\r\n").ok(),
+            expiries_in(b"*2\r\n:-1\r\n:5\r\n").ok(),
+            Some(vec![NO_END, 5])
+        );
+        assert_eq!(expiries_in(b"*1\r\n:-1\r\n").ok(), Some(vec![]));
+        assert_eq!(
+            expiries_in(b"-ERR unknown command 'HPEXPIRETIME'\r\n").ok(),
             Some(vec![])
         );
-        assert!(ends_in(b"-NOPERM no\r\n").is_err());
+        assert!(expiries_in(b"-NOPERM no\r\n").is_err());
     }
 }

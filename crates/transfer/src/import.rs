@@ -378,8 +378,10 @@ impl Import {
                 return self.target.abandon(&name).await.map(|()| true);
             }
             for words in requests_of(&words, head.kind.width()) {
-                let ends = source.field_ends(head, words).await?;
-                if let Put::Refused(why) = self.target.add(&name, head.kind, words, &ends).await? {
+                let expiries = source.field_expiries(head, words).await?;
+                if let Put::Refused(why) =
+                    self.target.add(&name, head.kind, words, &expiries).await?
+                {
                     self.refused(&head.key, why);
                     return self.target.abandon(&name).await.map(|()| true);
                 }
@@ -416,7 +418,7 @@ impl Import {
                 _ => {}
             }
         }
-        self.target.ends(key, source.end(key).await?).await
+        self.target.expiries(key, source.end(key).await?).await
     }
 
     /// Returns true if a large collection is the same at the target.
@@ -430,8 +432,8 @@ impl Import {
         let mut index = 0;
         while let Some(part) = source.part(head, &mut walk).await? {
             let words = words_of(&part).unwrap_or_default();
-            let ends = source.field_ends(head, &words).await?;
-            if !self.target.has(key, kind, &words, &ends, index).await? {
+            let expiries = source.field_expiries(head, &words).await?;
+            if !self.target.has(key, kind, &words, &expiries, index).await? {
                 return Ok(false);
             }
             index += words.len();

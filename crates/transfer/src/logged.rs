@@ -15,11 +15,11 @@ const MALFORMED: &str = "its arguments are malformed";
 pub(crate) fn translate(words: &[&[u8]], delay_ms: i64) -> Result<Vec<ArgsBuf>> {
     match words {
         [b"XADD" | b"XTRIM", _, ..] => add_or_trim(words),
-        _ => Ok(vec![with_absolute_deadlines(words, delay_ms)?]),
+        _ => Ok(vec![with_absolute_expiries(words, delay_ms)?]),
     }
 }
 
-fn with_absolute_deadlines(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
+fn with_absolute_expiries(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
     let join = |parts: &[&[&[u8]]]| parts.iter().copied().flatten().collect::<ArgsBuf>();
     // Avoid zero: some commands refuse it, and to others it means no expiry.
     let text = |end: i64| {
@@ -37,7 +37,7 @@ fn with_absolute_deadlines(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
         })
     };
     let expire = |key: &[u8], unit: &[u8], time: &[u8]| {
-        Ok(join(&[&[b"PEXPIREAT", key, &text(deadline(unit, time)?)]]))
+        Ok(join(&[&[b"PEXPIREAT", key, &text(expiry(unit, time)?)]]))
     };
     match *words {
         [b"SET", _, _, ref options @ ..] => with_life(&words[..3], options, &[]),
@@ -54,17 +54,15 @@ fn with_absolute_deadlines(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
             payload,
             ref options @ ..,
         ] => {
-            let end = deadline_of_restore(life, options)?.map_or(b"0".to_vec(), text);
+            let end = expiry_of_restore(life, options)?.map_or(b"0".to_vec(), text);
             Ok(join(&[&[
                 b"RESTORE", key, &end, payload, b"REPLACE", b"ABSTTL",
             ]]))
         }
         // Servers log all ways to set a field's expiry time as one of these two.
-        [b"HPEXPIREAT", _, time, ref rest @ ..] => Ok(join(&[
-            &words[..2],
-            &[&text(deadline(b"PXAT", time)?)],
-            rest,
-        ])),
+        [b"HPEXPIREAT", _, time, ref rest @ ..] => {
+            Ok(join(&[&words[..2], &[&text(expiry(b"PXAT", time)?)], rest]))
+        }
         [b"HSETEX", _, ref rest @ ..] => {
             // Options may come before and after `FIELDS count ...`.
             let at = rest
@@ -109,10 +107,10 @@ pub(crate) fn sets_of<'a>(words: &[&'a [u8]]) -> Option<Vec<Vec<&'a [u8]>>> {
     )
 }
 
-pub(crate) fn deadline_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Option<i64>> {
+pub(crate) fn expiry_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Option<i64>> {
     let is_absolute = options.iter().any(|word| is(word, &["ABSTTL"]));
     (life != b"0")
-        .then(|| deadline(if is_absolute { b"PXAT" } else { b"PX" }, life))
+        .then(|| expiry(if is_absolute { b"PXAT" } else { b"PX" }, life))
         .transpose()
 }
 
@@ -168,7 +166,7 @@ impl Life {
                 [] => return Ok(Self::Endless),
                 [word, ..] if is(word, &["KEEPTTL"]) => return Ok(Self::Kept),
                 [unit, time, ..] if is(unit, &["EX", "PX", "EXAT", "PXAT"]) => {
-                    return deadline(unit, time).map(Self::Until);
+                    return expiry(unit, time).map(Self::Until);
                 }
                 [word, _, rest @ ..] if is(word, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => rest,
                 [_, rest @ ..] => rest,
@@ -178,7 +176,7 @@ impl Life {
 }
 
 /// Converts an expiry option of SET, such as `EX 10`, to Unix milliseconds.
-fn deadline(unit: &[u8], time: &[u8]) -> Result<i64> {
+fn expiry(unit: &[u8], time: &[u8]) -> Result<i64> {
     let time: i64 = parsed(time).ok_or(MALFORMED)?;
     let ms = time.saturating_mul(if is(unit, &["EX", "EXAT"]) { 1000 } else { 1 });
     Ok(ms.saturating_add(if is(unit, &["EX", "PX"]) { now_ms() } else { 0 }))

@@ -58,11 +58,11 @@ pub(crate) fn read(store: &mut impl Store, large: LargeKey<'_>, visit: Visit<'_>
 pub(crate) fn visit_words(
     kind: PlainType,
     words: &[&[u8]],
-    ends: &[i64],
+    expiries: &[i64],
     visit: Visit<'_>,
 ) -> Result<()> {
-    let ends = ends.iter().copied().chain(std::iter::repeat(NO_END));
-    let elements = words.chunks_exact(kind.width()).zip(ends);
+    let expiries = expiries.iter().copied().chain(std::iter::repeat(NO_END));
+    let elements = words.chunks_exact(kind.width()).zip(expiries);
     elements
         .filter(|(_, end)| *end != NO_KEY)
         .try_for_each(|(words, end)| {
@@ -123,8 +123,8 @@ impl<S: Store> Reading<'_, S> {
                 false => walked(&reply).ok_or(Error::Protocol)?,
             };
             let words = words_of(part).unwrap_or_default();
-            let ends = self.field_ends(kind, &words)?;
-            visit_words(kind, &words, &ends, visit)?;
+            let expiries = self.field_expiries(kind, &words)?;
+            visit_words(kind, &words, &expiries, visit)?;
             index += words.len();
             cursor = next.filter(|_| !kind.is_indexed() || !words.is_empty());
         }
@@ -135,8 +135,8 @@ impl<S: Store> Reading<'_, S> {
         }
     }
 
-    fn field_ends(&mut self, kind: PlainType, words: &[&[u8]]) -> Result<Vec<i64>> {
-        if !kind.has_deadlines() || words.is_empty() {
+    fn field_expiries(&mut self, kind: PlainType, words: &[&[u8]]) -> Result<Vec<i64>> {
+        if !kind.has_expiries() || words.is_empty() {
             return Ok(Vec::new());
         }
         let request = Request::with(self.key, |out| fields::put_ask(self.key, words, out));
@@ -145,7 +145,7 @@ impl<S: Store> Reading<'_, S> {
             .exchange(&[request])?
             .pop()
             .ok_or(Error::Protocol)?;
-        self.store.field_ends_in(&reply)
+        self.store.field_expiries_in(&reply)
     }
 
     /// Reads the last part together with the length. A collection that has become small is returned whole,

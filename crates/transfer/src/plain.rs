@@ -49,8 +49,8 @@ impl PlainType {
         self.copying.scan.is_none()
     }
 
-    pub(crate) fn has_deadlines(self) -> bool {
-        self.copying.has_deadlines
+    pub(crate) fn has_expiries(self) -> bool {
+        self.copying.has_expiries
     }
 
     /// Returns the number of arguments that make up one element.
@@ -58,8 +58,8 @@ impl PlainType {
         self.copying.width
     }
 
-    pub(crate) fn part<'a>(self, element: &[&'a [u8]], deadline: Option<i64>) -> Option<Part<'a>> {
-        (self.copying.part)(element, deadline)
+    pub(crate) fn part<'a>(self, element: &[&'a [u8]], expiry: Option<i64>) -> Option<Part<'a>> {
+        (self.copying.part)(element, expiry)
     }
 
     /// Appends the request that reads the whole value.

@@ -60,7 +60,7 @@ pub(crate) struct Record {
     /// The key's expiry time in Unix milliseconds, or [`NO_END`].
     pub(crate) end: i64,
     /// The expiry times of a hash's fields: see [`fields`].
-    pub(crate) field_ends: Vec<i64>,
+    pub(crate) field_expiries: Vec<i64>,
     /// The reply that has the value.
     reply: Vec<u8>,
 }
@@ -76,7 +76,7 @@ impl Record {
             key: key.to_vec(),
             kind,
             end,
-            field_ends: Vec::new(),
+            field_expiries: Vec::new(),
             reply,
         }
     }
@@ -110,9 +110,9 @@ pub(crate) struct Source {
     slots: SlotSet,
     database: u32,
     /// True if the server has PEXPIRETIME (Redis 7). Older ones report only the remaining TTL.
-    tells_ends: bool,
+    has_expiretime: bool,
     /// True if the server supports expiring hash fields.
-    pub(crate) has_field_ends: bool,
+    pub(crate) has_field_expiries: bool,
 }
 
 impl Source {
@@ -159,8 +159,8 @@ impl Source {
                 .map_err(Error::Source)?,
             slots: SlotSet::all(),
             database: 0,
-            tells_ends: false,
-            has_field_ends: false,
+            has_expiretime: false,
+            has_field_expiries: false,
         };
         source.select(address.database).await?;
         let mut request = Vec::new();
@@ -168,8 +168,8 @@ impl Source {
         fields::put_ask(b"kvorum", &[b"field", b""], &mut request);
         let replies = source.exchange(&request, 2).await?;
         // In a cluster, another node may own the probe's key. A redirect also shows that the command exists.
-        source.tells_ends = replies[0].starts_with(b":") || replies[0].starts_with(b"-MOVED");
-        source.has_field_ends = !replies[1].starts_with(b"-ERR");
+        source.has_expiretime = replies[0].starts_with(b":") || replies[0].starts_with(b"-MOVED");
+        source.has_field_expiries = !replies[1].starts_with(b"-ERR");
         Ok(source)
     }
 
@@ -344,16 +344,16 @@ impl Source {
                 key,
                 kind,
                 end,
-                field_ends: Vec::new(),
+                field_expiries: Vec::new(),
                 reply,
             });
         }
-        self.add_field_ends(&mut records).await?;
+        self.add_field_expiries(&mut records).await?;
         Ok((records, changed))
     }
 
-    async fn add_field_ends(&mut self, records: &mut [Record]) -> Result<()> {
-        let is_asked = |record: &&mut Record| self.has_field_ends && record.kind.has_deadlines();
+    async fn add_field_expiries(&mut self, records: &mut [Record]) -> Result<()> {
+        let is_asked = |record: &&mut Record| self.has_field_expiries && record.kind.has_expiries();
         let (hashes, mut requests): (Vec<_>, _) =
             (records.iter_mut().filter(is_asked).collect(), Vec::new());
         for hash in &hashes {
@@ -361,24 +361,28 @@ impl Source {
         }
         let replies = self.exchange(&requests, hashes.len()).await?;
         for (hash, reply) in hashes.into_iter().zip(replies) {
-            hash.field_ends = self.ends_in(&reply)?;
+            hash.field_expiries = self.expiries_in(&reply)?;
         }
         Ok(())
     }
 
     /// Fetches the expiry times of the hash fields in `words`, which is a part of a large collection.
-    pub(crate) async fn field_ends(&mut self, head: &Head, words: &[&[u8]]) -> Result<Vec<i64>> {
-        if !self.has_field_ends || !head.kind.has_deadlines() {
+    pub(crate) async fn field_expiries(
+        &mut self,
+        head: &Head,
+        words: &[&[u8]],
+    ) -> Result<Vec<i64>> {
+        if !self.has_field_expiries || !head.kind.has_expiries() {
             return Ok(Vec::new());
         }
         let mut request = Vec::new();
         fields::put_ask(&head.key, words, &mut request);
         let reply = self.exchange(&request, 1).await?.pop();
-        self.ends_in(&reply.unwrap_or_default())
+        self.expiries_in(&reply.unwrap_or_default())
     }
 
-    fn ends_in(&self, reply: &[u8]) -> Result<Vec<i64>> {
-        fields::ends_in(reply)
+    fn expiries_in(&self, reply: &[u8]) -> Result<Vec<i64>> {
+        fields::expiries_in(reply)
             .map_err(|error| self.refusal(b"HPEXPIRETIME", error.to_string().as_bytes()))
     }
 
@@ -391,7 +395,7 @@ impl Source {
     }
 
     pub(crate) fn put_end(&self, key: &[u8], out: &mut Vec<u8>) {
-        let command: &[u8] = if self.tells_ends {
+        let command: &[u8] = if self.has_expiretime {
             b"PEXPIRETIME"
         } else {
             b"PTTL"
@@ -401,7 +405,7 @@ impl Source {
 
     pub(crate) fn end_of(&self, reply: &[u8]) -> i64 {
         match Elements::new(reply).integer() {
-            Some(left @ 0..) if !self.tells_ends => now_ms() + left,
+            Some(left @ 0..) if !self.has_expiretime => now_ms() + left,
             Some(end) => end,
             None => NO_KEY,
         }
@@ -487,7 +491,7 @@ impl Facts {
                 continue;
             };
             match database.parse() {
-                Ok(database) if database == copied => all.hashes_with_ends = with_ends(facts),
+                Ok(database) if database == copied => all.hashes_with_ends = with_expiry(facts),
                 Ok(database) => all.other_databases.push(database),
                 Err(_) => {}
             }
@@ -496,7 +500,7 @@ impl Facts {
     }
 }
 
-fn with_ends(facts: &str) -> u64 {
+fn with_expiry(facts: &str) -> u64 {
     let facts = facts.split(',').filter_map(|fact| fact.split_once('='));
     let mut counts =
         facts.filter(|(name, _)| matches!(*name, "subexpiry" | "keys_with_volatile_items"));

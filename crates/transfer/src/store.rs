@@ -36,9 +36,9 @@ pub(crate) trait Store {
     }
 
     /// Parses the expiry times of fields in a reply to [`fields::put_ask`].
-    fn field_ends_in(&self, reply: &[u8]) -> Result<Vec<i64>> {
-        let ends = fields::ends_in(reply)?.into_iter();
-        Ok(ends
+    fn field_expiries_in(&self, reply: &[u8]) -> Result<Vec<i64>> {
+        let expiries = fields::expiries_in(reply)?.into_iter();
+        Ok(expiries
             .map(|end| if end < 0 { end } else { self.end_of(end) })
             .collect())
     }

@@ -40,7 +40,7 @@ pub(crate) async fn is_same(
     key: &[u8],
     kind: Kind,
 ) -> Result<bool> {
-    if !target.ends(key, source.end(key).await?).await? {
+    if !target.expiries(key, source.end(key).await?).await? {
         return Ok(false);
     }
     let compared = match kind {
@@ -50,7 +50,7 @@ pub(crate) async fn is_same(
     match compared {
         // The key has expired or was deleted meanwhile.
         Err(error) if error.is_replaced() => {
-            Ok(source.end(key).await? == NO_KEY && target.ends(key, NO_KEY).await?)
+            Ok(source.end(key).await? == NO_KEY && target.expiries(key, NO_KEY).await?)
         }
         compared => compared,
     }

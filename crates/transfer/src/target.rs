@@ -195,7 +195,7 @@ impl Target {
             if !kind.is_single() {
                 requests.push(Request::with(key, |out| kind.put_len(key, out)));
             }
-            if kind.has_deadlines() {
+            if kind.has_expiries() {
                 requests.push(Request::with(key, |out| {
                     fields::put_ask(key, &record.words(), out);
                 }));
@@ -209,7 +209,7 @@ impl Target {
             let is_same = is_same_end(next(), record.end) & confirms(kind, &words, next());
             is_same
                 & (kind.is_single() || is_len(next(), words.len() / kind.width()))
-                & (!kind.has_deadlines() || are_same_ends(next(), &record.field_ends))
+                & (!kind.has_expiries() || are_same_expiries(next(), &record.field_expiries))
         });
         Ok(same.collect())
     }
@@ -236,20 +236,20 @@ impl Target {
         key: &[u8],
         kind: PlainType,
         words: &[&[u8]],
-        ends: &[i64],
+        expiries: &[i64],
         index: usize,
     ) -> Result<bool> {
         let mut requests = vec![Request::with(key, |out| {
             kind.put_look(key, words, index, out);
         })];
-        if kind.has_deadlines() {
+        if kind.has_expiries() {
             requests.push(Request::with(key, |out| fields::put_ask(key, words, out)));
         }
         let replies = self.ask(&requests).await?;
         Ok(kind.is_same(words, &replies[0])
             && replies
                 .get(1)
-                .is_none_or(|reply| are_same_ends(reply, ends)))
+                .is_none_or(|reply| are_same_expiries(reply, expiries)))
     }
 
     /// Writes values, each atomically. Overwrites existing keys if `replaces` is set.
@@ -269,7 +269,7 @@ impl Target {
                 return Request::new(key, &request);
             }
             let name = self.name_beside(key, b"");
-            let adding = fields::adding(&name, record.kind, &words, &record.field_ends);
+            let adding = fields::adding(&name, record.kind, &words, &record.field_expiries);
             let mut commands = borrowed(&adding);
             commands.extend(take_place(&name, key, end.as_deref(), replaces));
             Request::step(key, &[], &commands)
@@ -314,9 +314,9 @@ impl Target {
         name: &[u8],
         kind: PlainType,
         words: &[&[u8]],
-        ends: &[i64],
+        expiries: &[i64],
     ) -> Result<Put> {
-        self.run(name, &fields::adding(name, kind, words, ends))
+        self.run(name, &fields::adding(name, kind, words, expiries))
             .await
     }
 
@@ -336,7 +336,7 @@ impl Target {
     }
 
     /// Returns true if the key has the expiry time `end`.
-    pub(crate) async fn ends(&mut self, key: &[u8], end: i64) -> Result<bool> {
+    pub(crate) async fn expiries(&mut self, key: &[u8], end: i64) -> Result<bool> {
         let reply = self.read(key, &[b"PEXPIRETIME", key]).await?;
         Ok(is_same_end(&reply, end))
     }
@@ -420,8 +420,8 @@ fn borrowed(commands: &[Vec<Vec<u8>>]) -> Vec<Vec<&[u8]>> {
     commands.map(Iterator::collect).collect()
 }
 
-fn are_same_ends(reply: &[u8], wanted: &[i64]) -> bool {
-    fields::ends_in(reply).is_ok_and(|found| fields::are_same(&found, wanted))
+fn are_same_expiries(reply: &[u8], wanted: &[i64]) -> bool {
+    fields::expiries_in(reply).is_ok_and(|found| fields::are_same(&found, wanted))
 }
 
 /// Formats an expiry time as an argument; `None` if the key does not expire.

@@ -30,7 +30,7 @@ impl KeyAccess {
     /// Returns the clock that decides whether a key has expired.
     #[inline]
     pub fn expiry_clock(&self) -> UnixMillis {
-        let clock = self.deadline_clock();
+        let clock = self.new_expiry_clock();
         #[cfg(any(debug_assertions, feature = "planted"))]
         if self.has_planted(bugs::EXPIRY_BY_LOCAL_CLOCK) {
             return self.clock.wall;
@@ -40,7 +40,7 @@ impl KeyAccess {
 
     /// Returns the clock that a new expiry time is checked against. Zero in a standby, so nothing expires.
     #[inline]
-    pub fn deadline_clock(&self) -> UnixMillis {
+    pub fn new_expiry_clock(&self) -> UnixMillis {
         match self.is_standby() {
             true => UnixMillis::ZERO,
             false => self.clock(),
@@ -51,14 +51,14 @@ impl KeyAccess {
     pub(crate) fn remove_expired_keys(&mut self, limit: usize) -> usize {
         let (mut removed, clock) = (0, self.expiry_clock());
         while removed < limit
-            && let Some(stored) = self.table.deadlines().expired_key(self.table.keys(), clock)
+            && let Some(stored) = self.table.expiries().expired_key(self.table.keys(), clock)
         {
             let (key, position) = (&stored.name().to_vec()[..], stored.position());
             self.wake_readers_of_stream(Located { key, position });
             self.expire(Located { key, position });
             removed += 1;
         }
-        self.remove_ended_fields(limit);
+        self.remove_expired_fields(limit);
         if self.has_planted(bugs::LOCKED_KEY_EXPIRES) {
             for name in self.table.locks().names().clone().keys() {
                 if self.found(self.locate(name)).is_none() {
@@ -77,12 +77,12 @@ impl KeyAccess {
         }
     }
 
-    fn remove_ended_fields(&mut self, mut limit: usize) {
+    fn remove_expired_fields(&mut self, mut limit: usize) {
         let clock = self.expiry_clock();
         while limit > 0
             && let Some(stored) = self
                 .table
-                .deadlines()
+                .expiries()
                 .expired_field(self.table.keys(), clock)
         {
             let (key, position) = (&stored.name().to_vec()[..], stored.position());
@@ -91,7 +91,7 @@ impl KeyAccess {
                 self.expire(at);
                 limit -= 1;
             } else {
-                limit -= self.edit_collection(at, Kind::Hash, |hash| hash.take_ended(limit));
+                limit -= self.edit_collection(at, Kind::Hash, |hash| hash.take_expired(limit));
                 self.effects.note_event("hexpired".to_owned(), key);
             }
         }

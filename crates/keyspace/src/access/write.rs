@@ -21,7 +21,7 @@ impl KeyAccess {
     /// Looks up a key that is about to be written. An expired key is removed first, so that the write finds
     /// it absent on every replica.
     pub fn settled(&mut self, at: Located<'_>) -> Option<Found<'_>> {
-        let any_expired = self.table.deadlines().any_expired(self.expiry_clock());
+        let any_expired = self.table.expiries().any_expired(self.expiry_clock());
         // The expiry index does not cover borrowed keys, so `any_expired` can miss one.
         if (any_expired || self.step.reach().is_some())
             && self.entry(at).is_some_and(|entry| self.is_expired(entry))
@@ -53,9 +53,9 @@ impl KeyAccess {
     }
 
     /// Sets or clears the expiry time of an existing key.
-    pub fn set_deadline(&mut self, at: Located<'_>, deadline: Option<UnixMillis>) {
+    pub fn set_expiry(&mut self, at: Located<'_>, expiry: Option<UnixMillis>) {
         self.begin_write(at);
-        self.table.set_deadline(at, deadline);
+        self.table.set_expiry(at, expiry);
     }
 
     /// Removes a key. Returns true if it was stored, even if it had expired.

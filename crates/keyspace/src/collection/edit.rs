@@ -7,7 +7,7 @@
 
 use kvorum_base::UnixMillis;
 
-use super::encoding::{DEADLINE_BYTES, Records, encoded_len};
+use super::encoding::{EXPIRY_BYTES, Records, encoded_len};
 use super::stream::packing;
 use super::tree::{Elements, Form, Node, Tools};
 use super::{Collection, CollectionRef, Element, Finder, HASH_BYTES, Kind, Rank, Word};
@@ -35,10 +35,10 @@ pub enum Lifetime {
 
 impl Lifetime {
     #[inline]
-    pub(crate) fn deadline(self, previous: Option<UnixMillis>) -> Option<UnixMillis> {
+    pub(crate) fn expiry(self, previous: Option<UnixMillis>) -> Option<UnixMillis> {
         match self {
             Self::Endless => None,
-            Self::Until(deadline) => Some(deadline),
+            Self::Until(expiry) => Some(expiry),
             Self::AsBefore => previous,
         }
     }
@@ -265,8 +265,8 @@ impl<'a> Edit<'a> {
     /// As [`Self::put`], but `lifetime` sets the field's expiry.
     pub fn put_field(&mut self, member: &[u8], value: &[u8], lifetime: Lifetime) -> bool {
         let (hash, name) = (self.tools.locator.member_hash(member), Word::of(member));
-        let old = (self.view().has_deadlines()).then(|| self.settled(member, hash));
-        let deadline = lifetime.deadline(old.flatten());
+        let old = (self.view().has_expiries()).then(|| self.settled(member, hash));
+        let expiry = lifetime.expiry(old.flatten());
         let is_listed = self.keeps_order && self.view().is_listed();
         let place = match is_listed {
             true => {
@@ -279,11 +279,11 @@ impl<'a> Edit<'a> {
             return false;
         }
         let fresh = [Element {
-            deadline,
+            expiry,
             ..Element::new(Rank::Hash(hash), name, Word::of(value))
         }];
         let bytes = encoded_len(HASH_BYTES + member.len(), value.len())
-            + deadline.map_or(0, |_| DEADLINE_BYTES as u64);
+            + expiry.map_or(0, |_| EXPIRY_BYTES as u64);
         match place {
             Ok(place) => {
                 // No member changes its index, so the finder's cache stays valid.
@@ -303,7 +303,7 @@ impl<'a> Edit<'a> {
     pub fn take_out(&mut self, member: &[u8]) -> bool {
         let (hash, clock) = (self.tools.locator.member_hash(member), self.clock);
         let found = self.seek(member, hash);
-        let Some((place, _)) = found.filter(|(_, field)| !field.has_ended(clock)) else {
+        let Some((place, _)) = found.filter(|(_, field)| !field.has_expired(clock)) else {
             return false;
         };
         self.splice(place, 1, &[]);
@@ -315,32 +315,32 @@ impl<'a> Edit<'a> {
         self.count_places(1);
         let (hash, clock) = (self.tools.locator.member_hash(field), self.clock);
         let (_, found) = self.seek(field, hash)?;
-        (!found.has_ended(clock)).then_some(found)
+        (!found.has_expired(clock)).then_some(found)
     }
 
     /// Sets or clears the expiry time of an existing field.
-    pub fn set_deadline(&mut self, field: &[u8], deadline: Option<UnixMillis>) {
+    pub fn set_expiry(&mut self, field: &[u8], expiry: Option<UnixMillis>) {
         let Some(found) = self.field(field) else {
             return;
         };
         // One request can name a long field a million times.
-        if found.deadline == deadline {
+        if found.expiry == expiry {
             return self.touch();
         }
         let value = found.value.bytes().to_vec();
-        let lifetime = deadline.map_or(Lifetime::Endless, Lifetime::Until);
+        let lifetime = expiry.map_or(Lifetime::Endless, Lifetime::Until);
         self.put_field(field, &value, lifetime);
     }
 
     /// Removes up to `limit` expired fields, the earliest first, and returns their number.
-    pub(crate) fn take_ended(&mut self, limit: usize) -> usize {
-        let ended = self.view().fields(self.clock).ended().take(limit);
-        let ended = Vec::from_iter(ended.map(|(hash, field)| (hash, field.to_vec())));
-        for (hash, field) in &ended {
+    pub(crate) fn take_expired(&mut self, limit: usize) -> usize {
+        let expired = self.view().fields(self.clock).expired().take(limit);
+        let expired = Vec::from_iter(expired.map(|(hash, field)| (hash, field.to_vec())));
+        for (hash, field) in &expired {
             let (place, _) = self.seek(field, *hash).expect("a field of the index");
             self.splice(place, 1, &[]);
         }
-        ended.len()
+        expired.len()
     }
 
     /// Returns the expiry time of a field that is about to be written. An expired field is removed first, so
@@ -348,8 +348,8 @@ impl<'a> Edit<'a> {
     fn settled(&mut self, field: &[u8], hash: u32) -> Option<UnixMillis> {
         let clock = self.clock;
         let (place, found) = self.seek(field, hash)?;
-        if !found.has_ended(clock) {
-            return found.deadline;
+        if !found.has_expired(clock) {
+            return found.expiry;
         }
         self.splice(place, 1, &[]);
         None

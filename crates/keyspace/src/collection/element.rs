@@ -31,7 +31,7 @@ pub struct Element<'a> {
     /// The value of a field, or the element of a list.
     pub value: Word<'a>,
     /// The expiry time; only a hash field can have one.
-    pub deadline: Option<UnixMillis>,
+    pub expiry: Option<UnixMillis>,
 }
 
 impl<'a> Element<'a> {
@@ -41,7 +41,7 @@ impl<'a> Element<'a> {
             rank,
             name,
             value,
-            deadline: None,
+            expiry: None,
         }
     }
 
@@ -65,8 +65,8 @@ impl<'a> Element<'a> {
     /// Returns true if the element has expired at `clock`.
     #[must_use]
     #[inline]
-    pub fn has_ended(&self, clock: UnixMillis) -> bool {
-        self.deadline.is_some_and(|deadline| deadline < clock)
+    pub fn has_expired(&self, clock: UnixMillis) -> bool {
+        self.expiry.is_some_and(|expiry| expiry < clock)
     }
 
     /// Compares the element with a sort key.
@@ -84,7 +84,7 @@ impl PartialEq for Element<'_> {
     fn eq(&self, other: &Self) -> bool {
         let is_hash = |rank| matches!(rank, Rank::Hash(_));
         (self.rank == other.rank || is_hash(self.rank) || is_hash(other.rank))
-            && (self.name, self.value, self.deadline) == (other.name, other.value, other.deadline)
+            && (self.name, self.value, self.expiry) == (other.name, other.value, other.expiry)
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! An element of a list has no key; one of a set has no value. The [module](super) has the keys of all types.
 //!
-//! A hash field with a TTL has a ten-byte prefix: `| 0x80 0x00 | deadline, 8 LE |`. No canonical varint
+//! A hash field with a TTL has a ten-byte prefix: `| 0x80 0x00 | expiry, 8 LE |`. No canonical varint
 //! starts with those two bytes, so elements without a TTL pay nothing for it.
 //!
 //! Apply never depends on the packed form in memory, so packing can change without a new feature level.
@@ -15,9 +15,9 @@ use kvorum_base::cursor::put_varint;
 use kvorum_base::{Reader, UnixMillis};
 
 /// The marker that precedes an expiry time.
-const DEADLINE_MARK: [u8; 2] = [0x80, 0x00];
+const EXPIRY_MARK: [u8; 2] = [0x80, 0x00];
 /// The size of the marker plus the expiry time.
-pub(super) const DEADLINE_BYTES: usize = 10;
+pub(super) const EXPIRY_BYTES: usize = 10;
 
 /// An element as it is encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,22 +26,22 @@ pub struct Record<'a> {
     pub key: &'a [u8],
     pub value: &'a [u8],
     /// The expiry time; only a hash field can have one.
-    pub deadline: Option<UnixMillis>,
+    pub expiry: Option<UnixMillis>,
 }
 
 impl Record<'_> {
     /// Returns the number of bytes that [`Self::put`] appends.
     #[inline]
     pub(crate) fn encoded_len(self) -> u64 {
-        let deadline = self.deadline.map_or(0, |_| DEADLINE_BYTES as u64);
-        deadline + encoded_len(self.key.len(), self.value.len())
+        let expiry = self.expiry.map_or(0, |_| EXPIRY_BYTES as u64);
+        expiry + encoded_len(self.key.len(), self.value.len())
     }
 
     #[inline]
     pub fn put(self, out: &mut Vec<u8>) {
-        if let Some(deadline) = self.deadline {
-            out.extend_from_slice(&DEADLINE_MARK);
-            out.extend_from_slice(&deadline.get().to_le_bytes());
+        if let Some(expiry) = self.expiry {
+            out.extend_from_slice(&EXPIRY_MARK);
+            out.extend_from_slice(&expiry.get().to_le_bytes());
         }
         put(out, self.key, self.value);
     }
@@ -88,7 +88,7 @@ impl<'a> Iterator for Records<'a> {
         let element = Record {
             key: &self.rest[key_at..value_at],
             value: &self.rest[value_at..end],
-            deadline: deadline_in(&self.rest[..key_at]),
+            expiry: expiry_in(&self.rest[..key_at]),
         };
         self.rest = &self.rest[end..];
         Some(element)
@@ -102,7 +102,7 @@ fn bounds(encoded: &[u8]) -> (usize, usize, usize) {
         let value_at = 2 + usize::from(key_len);
         return (2, value_at, value_at + usize::from(value_len));
     }
-    let mut at = DEADLINE_BYTES * usize::from(encoded.starts_with(&DEADLINE_MARK));
+    let mut at = EXPIRY_BYTES * usize::from(encoded.starts_with(&EXPIRY_MARK));
     let key_len = length(encoded, &mut at);
     let value_len = length(encoded, &mut at);
     (at, at + key_len, at + key_len + value_len)
@@ -110,11 +110,11 @@ fn bounds(encoded: &[u8]) -> (usize, usize, usize) {
 
 /// Parses the optional expiry time from the bytes that precede an element's key.
 #[inline]
-fn deadline_in(head: &[u8]) -> Option<UnixMillis> {
-    let [0x80, 0x00, deadline @ ..] = *head.first_chunk::<DEADLINE_BYTES>()? else {
+fn expiry_in(head: &[u8]) -> Option<UnixMillis> {
+    let [0x80, 0x00, expiry @ ..] = *head.first_chunk::<EXPIRY_BYTES>()? else {
         return None;
     };
-    Some(UnixMillis(u64::from_le_bytes(deadline)))
+    Some(UnixMillis(u64::from_le_bytes(expiry)))
 }
 
 #[inline]
@@ -140,8 +140,8 @@ pub(crate) fn are_plain(bytes: &[u8]) -> bool {
 pub(crate) fn are_elements(bytes: &[u8], may_end: bool) -> bool {
     let mut reader = Reader::new(bytes);
     while !reader.is_empty() {
-        let has_deadline = may_end && bytes[reader.position()..].starts_with(&DEADLINE_MARK);
-        if has_deadline && reader.take(DEADLINE_BYTES, "deadline").is_err() {
+        let has_expiry = may_end && bytes[reader.position()..].starts_with(&EXPIRY_MARK);
+        if has_expiry && reader.take(EXPIRY_BYTES, "deadline").is_err() {
             return false;
         }
         let (Ok(key), Ok(value)) = (reader.varint("key"), reader.varint("value")) else {
@@ -189,7 +189,7 @@ mod tests {
         let element = Record {
             key: b"k",
             value: b"v",
-            deadline: Some(UnixMillis(0x0102)),
+            expiry: Some(UnixMillis(0x0102)),
         };
         let mut encoded = Vec::new();
         element.put(&mut encoded);

@@ -1,7 +1,7 @@
 //! Hash fields with a TTL.
 //!
 //! An expiry time is part of its element, so sums, snapshots, moves and loans carry it without special
-//! handling. A hash with such fields has a second tree, whose keys are `| deadline, 8 BE | hash 4 | field |`.
+//! handling. A hash with such fields has a second tree, whose keys are `| expiry, 8 BE | hash 4 | field |`.
 //! One search in it counts the expired fields, so replies omit them long before they are removed.
 //!
 //! Apply removes a few expired fields with each entry. The key expires with its last field.
@@ -13,7 +13,7 @@ use super::{CollectionRef, Element, Finder, Kind, Rank, Word};
 use crate::limits::{ELEMENT_UNITS, PLACE_UNITS};
 use crate::position::Locator;
 
-const DEADLINE_BYTES: usize = 8;
+const EXPIRY_BYTES: usize = 8;
 
 /// The live fields of a hash at a given time.
 #[derive(Clone, Copy, Debug)]
@@ -31,33 +31,33 @@ impl<'a> CollectionRef<'a> {
 
     /// Returns true if the collection is a hash in which at least one field has a TTL.
     #[inline]
-    pub fn has_deadlines(self) -> bool {
+    pub fn has_expiries(self) -> bool {
         self.kind == Kind::Hash && self.index().is_some()
     }
 
-    pub(super) fn deadlines(self) -> Row<'a> {
+    pub(super) fn expiries(self) -> Row<'a> {
         let index = self.index().filter(|_| self.kind == Kind::Hash);
         index.unwrap_or(Row::EMPTY)
     }
 
-    pub(crate) fn first_deadline(self) -> Option<UnixMillis> {
-        self.deadlines().get(0).map(deadline_of)
+    pub(crate) fn first_expiry(self) -> Option<UnixMillis> {
+        self.expiries().get(0).map(expiry_of)
     }
 
     /// Returns the latest expiry time of the fields, if every field has one.
-    pub(crate) fn last_deadline(self) -> Option<UnixMillis> {
-        self.deadlines()
+    pub(crate) fn last_expiry(self) -> Option<UnixMillis> {
+        self.expiries()
             .get(self.len().checked_sub(1)?)
-            .map(deadline_of)
+            .map(expiry_of)
     }
 
     /// Verifies the expiry index; O(n log n), for tests.
-    pub(super) fn check_deadlines(self, locator: &Locator) {
+    pub(super) fn check_expiries(self, locator: &Locator) {
         let keys = self.row().iter().filter_map(|one| indexed(&one, locator));
         let mut wanted: Vec<Vec<u8>> = keys.collect();
         wanted.sort_unstable();
-        assert_eq!(self.has_deadlines(), !wanted.is_empty());
-        let held = self.deadlines().iter().map(|one| one.name.text());
+        assert_eq!(self.has_expiries(), !wanted.is_empty());
+        let held = self.expiries().iter().map(|one| one.name.text());
         assert!(held.eq(&wanted));
     }
 }
@@ -65,7 +65,7 @@ impl<'a> CollectionRef<'a> {
 impl<'a> Fields<'a> {
     #[inline]
     pub fn len(self) -> u64 {
-        self.hash.len() - self.ended_len()
+        self.hash.len() - self.expired_len()
     }
 
     pub fn is_empty(self) -> bool {
@@ -74,30 +74,34 @@ impl<'a> Fields<'a> {
 
     /// Returns the number of expired fields that are not removed yet.
     #[inline]
-    pub fn ended_len(self) -> u64 {
-        if !self.hash.has_deadlines() {
+    pub fn expired_len(self) -> u64 {
+        if !self.hash.has_expiries() {
             return 0;
         }
-        (self.hash.deadlines()).lower_bound(Rank::None, &self.clock.get().to_be_bytes())
+        (self.hash.expiries()).lower_bound(Rank::None, &self.clock.get().to_be_bytes())
     }
 
     /// Returns the earliest expiry time that has not passed yet.
-    pub fn next_deadline(self) -> Option<UnixMillis> {
-        let deadlines = self.hash.has_deadlines().then(|| self.hash.deadlines())?;
-        deadlines.get(self.ended_len()).map(deadline_of)
+    pub fn next_expiry(self) -> Option<UnixMillis> {
+        let expiries = self.hash.has_expiries().then(|| self.hash.expiries())?;
+        expiries.get(self.expired_len()).map(expiry_of)
     }
 
     #[inline]
     pub fn iter(self) -> impl Iterator<Item = Element<'a>> + Clone {
         let all = self.hash.row().iter();
-        all.filter(move |field| !field.has_ended(self.clock))
+        all.filter(move |field| !field.has_expired(self.clock))
     }
 
     /// Returns the live fields at the indexes `numbers`, which count live fields only.
     pub fn numbered(self, numbers: &[u64]) -> impl Iterator<Item = Element<'a>> {
-        let (row, ended) = (self.hash.row(), self.ended_places());
+        let (row, expired) = (self.hash.row(), self.expired_places());
         // The number of live fields before each expired one.
-        let before: Vec<u64> = ended.iter().zip(0..).map(|(at, gone)| at - gone).collect();
+        let before: Vec<u64> = expired
+            .iter()
+            .zip(0..)
+            .map(|(at, gone)| at - gone)
+            .collect();
         numbers.iter().filter_map(move |number| {
             row.get(number + before.partition_point(|fields| fields <= number) as u64)
         })
@@ -105,26 +109,27 @@ impl<'a> Fields<'a> {
 
     /// Returns the work that [`Fields::numbered`] needs to skip expired fields.
     pub fn numbering_units(self) -> u64 {
-        (self.ended_len() * PLACE_UNITS).min(self.hash.len() * ELEMENT_UNITS)
+        (self.expired_len() * PLACE_UNITS).min(self.hash.len() * ELEMENT_UNITS)
     }
 
     /// Returns the hashes and names of the expired fields, the earliest first.
-    pub(super) fn ended(self) -> impl Iterator<Item = (u32, &'a [u8])> {
-        let ended = self.hash.deadlines().range(0, self.ended_len());
-        ended.filter_map(|indexed| {
-            let (hash, field) = indexed.name.text()[DEADLINE_BYTES..].split_first_chunk()?;
+    pub(super) fn expired(self) -> impl Iterator<Item = (u32, &'a [u8])> {
+        let expired = self.hash.expiries().range(0, self.expired_len());
+        expired.filter_map(|indexed| {
+            let (hash, field) = indexed.name.text()[EXPIRY_BYTES..].split_first_chunk()?;
             Some((u32::from_be_bytes(*hash), field))
         })
     }
 
-    fn ended_places(self) -> Vec<u64> {
-        if self.ended_len() * PLACE_UNITS > self.hash.len() * ELEMENT_UNITS {
+    fn expired_places(self) -> Vec<u64> {
+        if self.expired_len() * PLACE_UNITS > self.hash.len() * ELEMENT_UNITS {
             let all = self.hash.row().iter().zip(0..);
-            let ended = all.filter(|(field, _)| field.has_ended(self.clock));
-            return ended.map(|(_, place)| place).collect();
+            let expired = all.filter(|(field, _)| field.has_expired(self.clock));
+            return expired.map(|(_, place)| place).collect();
         }
         let finder = Finder::default();
-        let found = (self.ended()).filter_map(|(hash, name)| finder.seek(self.hash, name, || hash));
+        let found =
+            (self.expired()).filter_map(|(hash, name)| finder.seek(self.hash, name, || hash));
         let mut places: Vec<u64> = found.map(|(place, _)| place).collect();
         places.sort_unstable();
         places
@@ -134,14 +139,14 @@ impl<'a> Fields<'a> {
 /// Returns a field's key in the expiry index, if the field has a TTL.
 #[inline]
 fn indexed(field: &Element<'_>, locator: &Locator) -> Option<Vec<u8>> {
-    let deadline = field.deadline?.get().to_be_bytes();
+    let expiry = field.expiry?.get().to_be_bytes();
     let hash = field.hash(locator).to_be_bytes();
-    Some([&deadline[..], &hash, &field.member()].concat())
+    Some([&expiry[..], &hash, &field.member()].concat())
 }
 
-fn deadline_of(indexed: Element<'_>) -> UnixMillis {
-    let deadline = (indexed.name.text().first_chunk()).expect("a deadline in front");
-    UnixMillis(u64::from_be_bytes(*deadline))
+fn expiry_of(indexed: Element<'_>) -> UnixMillis {
+    let expiry = (indexed.name.text().first_chunk()).expect("a deadline in front");
+    UnixMillis(u64::from_be_bytes(*expiry))
 }
 
 /// Updates a hash's expiry index after a splice. Returns the number of index elements added or removed.

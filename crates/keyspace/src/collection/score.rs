@@ -104,7 +104,7 @@ mod tests {
             let record = Record {
                 key,
                 value: b"",
-                deadline: None,
+                expiry: None,
             };
             assert_eq!(parts_of(key).0.to_bits(), score.to_bits());
             assert!(is_scored(record));
@@ -122,7 +122,7 @@ mod tests {
             assert!(!is_scored(Record {
                 key,
                 value: b"",
-                deadline: None
+                expiry: None
             }));
         }
     }

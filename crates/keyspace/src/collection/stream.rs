@@ -337,7 +337,7 @@ fn record_of(element: Element<'_>) -> Record<'_> {
     Record {
         key: element.name.text(),
         value: element.value.text(),
-        deadline: None,
+        expiry: None,
     }
 }
 

@@ -21,7 +21,7 @@ use kvorum_resp::number::parse_integer;
 
 const INTEGER: u8 = 0x80;
 const WIDE_INTEGER: u8 = 0xf0;
-const DEADLINE: u8 = 0xfe;
+const EXPIRY: u8 = 0xfe;
 const LONG_TEXT: u8 = 0xff;
 
 /// The length of `i64::MIN` in decimal, with its sign.
@@ -186,24 +186,24 @@ pub(super) fn len_of_first(packed: &[u8]) -> usize {
 fn len_of_rare(packed: &[u8]) -> usize {
     match *packed {
         [LONG_TEXT, a, b, c, d, ..] => 5 + u32::from_le_bytes([a, b, c, d]) as usize,
-        [DEADLINE, ..] => PACKED_DEADLINE_BYTES + len_of_first(&packed[PACKED_DEADLINE_BYTES..]),
+        [EXPIRY, ..] => PACKED_EXPIRY_BYTES + len_of_first(&packed[PACKED_EXPIRY_BYTES..]),
         _ => 2 + usize::from(packed[0] & 7),
     }
 }
 
-pub(super) const PACKED_DEADLINE_BYTES: usize = 9;
+pub(super) const PACKED_EXPIRY_BYTES: usize = 9;
 
-pub(super) fn pack_deadline(deadline: UnixMillis, out: &mut Vec<u8>) {
-    out.push(DEADLINE);
-    out.extend_from_slice(&deadline.get().to_le_bytes());
+pub(super) fn pack_expiry(expiry: UnixMillis, out: &mut Vec<u8>) {
+    out.push(EXPIRY);
+    out.extend_from_slice(&expiry.get().to_le_bytes());
 }
 
 /// Reads the first word's expiry time, if it has one, and advances `packed` past it.
 #[inline(always)]
-pub(super) fn unpack_deadline(packed: &mut &[u8]) -> Option<UnixMillis> {
-    let (deadline, rest) = packed.strip_prefix(&[DEADLINE])?.split_first_chunk()?;
+pub(super) fn unpack_expiry(packed: &mut &[u8]) -> Option<UnixMillis> {
+    let (expiry, rest) = packed.strip_prefix(&[EXPIRY])?.split_first_chunk()?;
     *packed = rest;
-    Some(UnixMillis(u64::from_le_bytes(*deadline)))
+    Some(UnixMillis(u64::from_le_bytes(*expiry)))
 }
 
 impl Deref for WordBytes<'_> {

@@ -34,9 +34,9 @@ impl<D> Keyspace<D> {
     }
 
     /// Returns the earliest expiry time of any key, field, session row, pinned view or fence.
-    pub fn next_deadline(&self) -> Option<UnixMillis> {
+    pub fn next_expiry(&self) -> Option<UnixMillis> {
         let table = self.table();
-        let key = table.deadlines().next().filter(|_| !self.is_standby());
+        let key = table.expiries().next().filter(|_| !self.is_standby());
         let (row, fence) = (table.sessions().next_end(), self.fences.next_end());
         let view = self.views.items().map(|view| view.end);
         view.chain(key).chain(row).chain(fence).min()
@@ -44,14 +44,14 @@ impl<D> Keyspace<D> {
 
     /// Returns the next time at which the key or one of its fields expires, unless that has already passed.
     #[must_use]
-    pub fn next_deadline_of(&self, name: &[u8]) -> Option<UnixMillis> {
-        self.next_deadline_of_entry(self.entry(self.locate(name))?)
+    pub fn next_expiry_of(&self, name: &[u8]) -> Option<UnixMillis> {
+        self.next_expiry_of_entry(self.entry(self.locate(name))?)
     }
 
     /// Returns true if anything has expired but is not removed yet.
     #[must_use]
     pub fn has_expired(&self) -> bool {
-        self.next_deadline()
+        self.next_expiry()
             .is_some_and(|first| first < self.clock().min(self.expiry_clock()))
     }
 
@@ -62,8 +62,8 @@ impl<D> Keyspace<D> {
         let keys = self.access.remove_expired_keys(limit);
         let (clock, table) = (self.clock(), &mut self.access.table);
         let rows = table.expire_rows(clock, limit);
-        self.views.remove_ended(clock, table.garbage_mut());
-        self.fences.remove_ended(clock, limit);
+        self.views.remove_expired(clock, table.garbage_mut());
+        self.fences.remove_expired(clock, limit);
         table.free_buckets(1);
         self.access.rng.rewind(0);
         keys + rows

@@ -134,8 +134,8 @@ impl Loader {
         if !(LEVEL_FIRST..=LEVEL_MAX).contains(level) {
             return refuse("a level of a newer program");
         }
-        let ends: BTreeMap<_, _> = open_sessions.iter().copied().collect();
-        if ends.len() != open_sessions.len() {
+        let expiries: BTreeMap<_, _> = open_sessions.iter().copied().collect();
+        if expiries.len() != open_sessions.len() {
             return refuse("two counts of sessions for one end");
         }
         if !pinned.iter().all(|item| self.keyspace.views.load(item)) {
@@ -148,7 +148,7 @@ impl Loader {
         let access = &mut self.keyspace.access;
         access.clock.replace(*clock);
         access.level = *level;
-        (access.table).load_meta(Arc::clone(served), *next_session, ends);
+        (access.table).load_meta(Arc::clone(served), *next_session, expiries);
         Ok(())
     }
 

@@ -27,7 +27,7 @@ impl<D> Keyspace<D> {
     pub fn changes_since(&self, point: Point) -> impl Fn(&[u8]) -> bool {
         let (table, clock) = (self.table(), self.expiry_clock());
         let since = table.stamps.since(point, table.planted());
-        let any_expired = table.deadlines().next().is_some_and(|first| first < clock)
+        let any_expired = table.expiries().next().is_some_and(|first| first < clock)
             && !self.has_planted(bugs::EXPIRY_UNFLAGGED);
         move |name| {
             if matches!(since, Since::None) && !any_expired {
@@ -36,7 +36,7 @@ impl<D> Keyspace<D> {
             let at = table.locate(name);
             let has_expired = || {
                 let due = table.find(at).map(|entry| entry.due()).unwrap_or_default();
-                (due.key.into_iter().chain(due.first_field)).any(|deadline| deadline < clock)
+                (due.key.into_iter().chain(due.first_field)).any(|expiry| expiry < clock)
             };
             since.has(at.position()) || any_expired && has_expired()
         }

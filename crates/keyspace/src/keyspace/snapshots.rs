@@ -106,9 +106,9 @@ impl<D: Default> Keyspace<D> {
             }
             Change::Kept {
                 key,
-                deadline,
+                expiry,
                 version,
-            } => place(key).is_some_and(|at| table.stage_kept(at, deadline, version)),
+            } => place(key).is_some_and(|at| table.stage_kept(at, expiry, version)),
             Change::Splice {
                 key,
                 place: first,

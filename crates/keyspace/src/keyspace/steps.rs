@@ -73,10 +73,10 @@ impl<D> Keyspace<D> {
             fixed.clock = logged_clock;
         }
         let borrowed = (borrows.names().keys()).filter_map(|name| step.lent_entry(name, borrows));
-        let own = table.deadlines().next_from(fixed.clock);
-        let deadlines = borrowed.map(Entry::due).chain([own]);
+        let own = table.expiries().next_from(fixed.clock);
+        let expiries = borrowed.map(Entry::due).chain([own]);
         let clock =
-            (access.clock).for_request(fixed.clock.min(logged_clock), deadlines, table.planted());
+            (access.clock).for_request(fixed.clock.min(logged_clock), expiries, table.planted());
         access.clock.replace(clock);
         let mut result = self.step(terms, Some(fixed), run);
         let access = &mut self.access;

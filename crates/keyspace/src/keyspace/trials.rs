@@ -97,8 +97,8 @@ impl<D> Keyspace<D> {
     ) -> (UnixMillis, Vec<u8>) {
         self.advance_clock(trial.fixed.clock);
         let entries = (trial.commands.keys()).filter_map(|name| self.entry(self.locate(name)));
-        let (deadlines, planted) = (entries.map(Entry::due), self.table().planted());
-        let clock = (self.access.clock).for_request(trial.fixed.clock, deadlines, planted);
+        let (expiries, planted) = (entries.map(Entry::due), self.table().planted());
+        let clock = (self.access.clock).for_request(trial.fixed.clock, expiries, planted);
         let mut out = Vec::new();
         put_varint(&mut out, clock.get());
         self.begin_undo();

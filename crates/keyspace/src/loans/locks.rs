@@ -28,7 +28,7 @@ pub struct Lock {
     /// The part of the returned changes that has arrived from the home shard.
     pub(crate) returning: Parcel,
     /// Whether any of the keys has an expiry time. Derived.
-    pub(crate) has_deadlines: bool,
+    pub(crate) has_expiries: bool,
 }
 
 /// Invariants: a key is in one lock at most; a lock on all keys is the only lock; locked keys are served.
@@ -52,7 +52,7 @@ impl Lock {
             room,
             tried,
             returning: Parcel::default(),
-            has_deadlines: false,
+            has_expiries: false,
         }
     }
 

@@ -150,8 +150,8 @@ pub(super) fn hollow(entry: &Entry, locator: &Locator) -> Entry {
         return Entry::new(entry.key(), Fresh::Text(&size), due.key, entry.version());
     }
     let mut edit = Edit::new(Collection::new(Kind::Hash), locator);
-    for (field, deadline) in [(b"0", due.first_field), (b"1", due.last_field)] {
-        let lifetime = deadline.map_or(Lifetime::Endless, Lifetime::Until);
+    for (field, expiry) in [(b"0", due.first_field), (b"1", due.last_field)] {
+        let lifetime = expiry.map_or(Lifetime::Endless, Lifetime::Until);
         edit.put_field(field, &size, lifetime);
     }
     Entry::of_collection(entry.key(), edit.finish().0, due.key, entry.version())
@@ -201,8 +201,8 @@ pub(super) fn put_key(
             put_block(out, name);
             out.push(key.flags());
             put_varint(out, key.version);
-            let deadline = key.entry.as_ref().and_then(Entry::deadline);
-            put_varint(out, deadline.map_or(0, |at| at.get().saturating_add(1)));
+            let expiry = key.entry.as_ref().and_then(Entry::expiry);
+            put_varint(out, expiry.map_or(0, |at| at.get().saturating_add(1)));
             out.push(form);
             out.extend_from_slice(text);
         });
@@ -436,23 +436,23 @@ fn read_key(
     if version > VERSION_MAX {
         return Err(reader.malformed("version"));
     }
-    let deadline = reader.varint("deadline")?.checked_sub(1).map(UnixMillis);
+    let expiry = reader.varint("deadline")?.checked_sub(1).map(UnixMillis);
     let entry = match reader.u8("form")? {
         ABSENT => None,
         STRING => {
             let text = Fresh::Text(reader.rest());
-            Some(Entry::new(name, text, deadline, version))
+            Some(Entry::new(name, text, expiry, version))
         }
         AS_LENT => {
             let mut entry = as_lent(name).ok_or(reader.malformed("a key that was not lent"))?;
-            entry.set_deadline(deadline);
+            entry.set_expiry(expiry);
             entry.set_version(version);
             Some(entry)
         }
         number => {
             let kind = Kind::of_number(number).ok_or(reader.malformed("form"))?;
             let empty = Collection::new(kind);
-            Some(Entry::of_collection(name, empty, deadline, version))
+            Some(Entry::of_collection(name, empty, expiry, version))
         }
     };
     Ok(LentKey {

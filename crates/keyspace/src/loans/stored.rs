@@ -37,7 +37,7 @@ impl<'a> Loans<'a> {
                 room,
                 returning,
                 tried,
-                has_deadlines: _,
+                has_expiries: _,
             } = lock;
             let mut head = head(*id, *since, returning, [0, *room]);
             wants.put(&mut head);

@@ -54,7 +54,7 @@ pub enum Change<'a> {
     /// A key whose collection or long string the target already has. The following changes modify it.
     Kept {
         key: &'a [u8],
-        deadline: Option<UnixMillis>,
+        expiry: Option<UnixMillis>,
         version: u64,
     },
     /// Replaces `removed` elements of a collection at index `place` with others, encoded as a leaf.
@@ -336,7 +336,7 @@ impl Passage {
 fn kept(entry: &Entry) -> Change<'_> {
     Change::Kept {
         key: entry.key(),
-        deadline: entry.deadline(),
+        expiry: entry.expiry(),
         version: entry.version(),
     }
 }

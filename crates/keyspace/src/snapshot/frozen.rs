@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kvorum_base::{Slot, SlotSet};
 
 use crate::catalog::Catalog;
-use crate::expiry::Deadlines;
+use crate::expiry::ExpiryIndex;
 use crate::fences::Fences;
 use crate::garbage::Garbage;
 use crate::position::{Locator, Position};
@@ -71,6 +71,6 @@ impl Frozen {
     pub(crate) fn into_garbage(self, garbage: &mut Garbage) {
         let stretches = self.stretches.into_iter();
         let keys = stretches.map(|stretch| stretch.keys.into_walk());
-        garbage.add_keys(keys.collect(), Deadlines::default());
+        garbage.add_keys(keys.collect(), ExpiryIndex::default());
     }
 }

@@ -89,7 +89,7 @@ pub struct KeyItem<'a> {
     pub key: &'a [u8],
     /// The elements of a collection and the chunks of a long string follow as separate items.
     pub value: ValueRef<'a>,
-    pub deadline: Option<UnixMillis>,
+    pub expiry: Option<UnixMillis>,
     pub version: u64,
 }
 
@@ -108,16 +108,16 @@ impl KeyItem<'_> {
         let Self {
             key,
             value,
-            deadline,
+            expiry,
             version,
         } = self;
-        let string = |fresh: Fresh<'_>| Entry::new(key, fresh, deadline, version);
+        let string = |fresh: Fresh<'_>| Entry::new(key, fresh, expiry, version);
         match value {
             ValueRef::String(Text::Inline(bytes)) => string(Fresh::Text(bytes)),
             ValueRef::String(Text::Chunked(_)) => string(Fresh::Text(b"")),
             ValueRef::String(counted) => string(Fresh::Value(&counted.to_value())),
             ValueRef::Collection(held) => {
-                Entry::of_collection(key, Collection::new(held.kind()), deadline, version)
+                Entry::of_collection(key, Collection::new(held.kind()), expiry, version)
             }
         }
     }
@@ -297,11 +297,11 @@ pub(super) fn slot_item(slot: Slot, state: &SlotState) -> SlotItem {
 }
 
 pub(super) fn key_item(entry: &Entry) -> KeyItem<'_> {
-    let (key, value, deadline, version) = entry.parts();
+    let (key, value, expiry, version) = entry.parts();
     KeyItem {
         key,
         value,
-        deadline,
+        expiry,
         version,
     }
 }

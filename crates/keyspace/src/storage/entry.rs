@@ -32,8 +32,8 @@ const VERSION_BYTES: usize = 6;
 const FLAGS: usize = VERSION_BYTES;
 const KEY_LENGTH: usize = FLAGS + 1;
 const HEADER_BYTES: usize = KEY_LENGTH + 1;
-const DEADLINE_BYTES: usize = 8;
-const HAS_DEADLINE: u8 = 1;
+const EXPIRY_BYTES: usize = 8;
+const HAS_EXPIRY: u8 = 1;
 /// The flag bits from this one up hold a collection's kind; zero for a string.
 const KIND_SHIFT: u32 = 1;
 
@@ -51,7 +51,7 @@ pub(crate) enum Entry {
 pub(crate) struct Large {
     key: Box<[u8]>,
     version: u64,
-    deadline: Option<UnixMillis>,
+    expiry: Option<UnixMillis>,
     value: Value,
     /// The cached hash of a string, since computing it reads the whole value. A collection keeps its own.
     value_hash: u64,
@@ -61,7 +61,7 @@ impl Entry {
     pub(crate) fn new(
         key: &[u8],
         fresh: Fresh<'_>,
-        deadline: Option<UnixMillis>,
+        expiry: Option<UnixMillis>,
         version: u64,
     ) -> Self {
         assert!(version <= VERSION_MAX, "version {version} of a key");
@@ -69,28 +69,28 @@ impl Entry {
             Fresh::Text(text) => text,
             Fresh::Value(Value::String(bytes)) => bytes,
             Fresh::Value(value @ Value::Chunked(_)) => {
-                return Self::large(key, value.clone(), deadline, version);
+                return Self::large(key, value.clone(), expiry, version);
             }
             Fresh::Value(Value::Collection(collection)) => {
-                return Self::of_collection(key, Collection::clone(collection), deadline, version);
+                return Self::of_collection(key, Collection::clone(collection), expiry, version);
             }
         };
         if fits_inline(key, text) {
-            return Self::Inline(inline(key, [text, &[]], None, deadline, version));
+            return Self::Inline(inline(key, [text, &[]], None, expiry, version));
         }
         let value = match fresh {
             _ if text.len() > VALUE_BYTES_MAX => Value::Chunked(Box::new(Chunks::of(0, text))),
             Fresh::Text(text) => Value::String(Bytes::copy_from_slice(text)),
             Fresh::Value(value) => value.clone(),
         };
-        Self::large(key, value, deadline, version)
+        Self::large(key, value, expiry, version)
     }
 
-    fn large(key: &[u8], value: Value, deadline: Option<UnixMillis>, version: u64) -> Self {
+    fn large(key: &[u8], value: Value, expiry: Option<UnixMillis>, version: u64) -> Self {
         Self::Large(Arc::new(Large {
             key: key.into(),
             version,
-            deadline,
+            expiry,
             value_hash: value_hash(&value),
             value,
         }))
@@ -99,16 +99,16 @@ impl Entry {
     pub(crate) fn of_collection(
         key: &[u8],
         collection: Collection,
-        deadline: Option<UnixMillis>,
+        expiry: Option<UnixMillis>,
         version: u64,
     ) -> Self {
         assert!(version <= VERSION_MAX, "version {version} of a key");
         if let Some((sums, leaf)) = collection.as_inline(key) {
             let kind = Some(collection.kind());
-            return Self::Inline(inline(key, [&sums, leaf], kind, deadline, version));
+            return Self::Inline(inline(key, [&sums, leaf], kind, expiry, version));
         }
         let value = Value::Collection(Box::new(collection));
-        Self::large(key, value, deadline, version)
+        Self::large(key, value, expiry, version)
     }
 
     /// Takes the collection out of the entry for editing. Put it back with [`Entry::put_collection`].
@@ -141,7 +141,7 @@ impl Entry {
             **place = collection;
             return self.set_version(version);
         }
-        *self = Self::of_collection(self.key(), collection, self.deadline(), version);
+        *self = Self::of_collection(self.key(), collection, self.expiry(), version);
     }
 
     #[inline]
@@ -225,25 +225,25 @@ impl Entry {
 
     /// Returns a copy of the entry under another key name. A long value is shared, and not hashed again.
     pub(crate) fn under(&self, key: &[u8], version: u64) -> Self {
-        let deadline = self.deadline();
+        let expiry = self.expiry();
         match self {
             Self::Large(large) => match &large.value {
                 Value::String(text) if !fits_inline(key, text) => Self::Large(Arc::new(Large {
                     key: key.into(),
                     version,
-                    deadline,
+                    expiry,
                     value: large.value.clone(),
                     value_hash: large.value_hash,
                 })),
-                value => Self::new(key, Fresh::Value(value), deadline, version),
+                value => Self::new(key, Fresh::Value(value), expiry, version),
             },
             Self::Inline(bytes) => {
                 let value = &bytes[value_start(bytes)..];
                 match kind_of(bytes) {
-                    None => Self::new(key, Fresh::Text(value), deadline, version),
+                    None => Self::new(key, Fresh::Text(value), expiry, version),
                     Some(kind) => {
                         let collection = Collection::of_inline(kind, value);
-                        Self::of_collection(key, collection, deadline, version)
+                        Self::of_collection(key, collection, expiry, version)
                     }
                 }
             }
@@ -302,15 +302,15 @@ impl Entry {
     }
 
     #[inline]
-    pub(crate) fn deadline(&self) -> Option<UnixMillis> {
+    pub(crate) fn expiry(&self) -> Option<UnixMillis> {
         match self {
-            Self::Inline(bytes) if bytes[FLAGS] & HAS_DEADLINE != 0 => {
-                let mut deadline = [0; DEADLINE_BYTES];
-                deadline.copy_from_slice(&bytes[HEADER_BYTES..HEADER_BYTES + DEADLINE_BYTES]);
-                Some(UnixMillis(u64::from_le_bytes(deadline)))
+            Self::Inline(bytes) if bytes[FLAGS] & HAS_EXPIRY != 0 => {
+                let mut expiry = [0; EXPIRY_BYTES];
+                expiry.copy_from_slice(&bytes[HEADER_BYTES..HEADER_BYTES + EXPIRY_BYTES]);
+                Some(UnixMillis(u64::from_le_bytes(expiry)))
             }
             Self::Inline(_) => None,
-            Self::Large(large) => large.deadline,
+            Self::Large(large) => large.expiry,
         }
     }
 
@@ -318,14 +318,14 @@ impl Entry {
     #[inline(always)]
     pub(crate) fn due(&self) -> Due {
         let mut due = Due {
-            key: self.deadline(),
+            key: self.expiry(),
             ..Due::default()
         };
         if let Self::Large(large) = self
             && let ValueRef::Collection(hash) = large.value()
-            && hash.has_deadlines()
+            && hash.has_expiries()
         {
-            (due.first_field, due.last_field) = (hash.first_deadline(), hash.last_deadline());
+            (due.first_field, due.last_field) = (hash.first_expiry(), hash.last_expiry());
         }
         due
     }
@@ -353,16 +353,16 @@ impl Entry {
     /// Returns everything that a snapshot must carry. The pattern names all fields, so none can be forgotten.
     pub(crate) fn parts(&self) -> (&[u8], ValueRef<'_>, Option<UnixMillis>, u64) {
         match self {
-            Self::Inline(_) => (self.key(), self.value(), self.deadline(), self.version()),
+            Self::Inline(_) => (self.key(), self.value(), self.expiry(), self.version()),
             Self::Large(large) => {
                 let Large {
                     key,
                     version,
-                    deadline,
+                    expiry,
                     value: _,
                     value_hash: _,
                 } = &**large;
-                (key, large.value(), *deadline, *version)
+                (key, large.value(), *expiry, *version)
             }
         }
     }
@@ -397,7 +397,7 @@ impl Entry {
         };
         let typed = value.hash ^ held.type_number();
         Weight {
-            hash: hash_of(key_hash, typed, self.deadline(), self.version()),
+            hash: hash_of(key_hash, typed, self.expiry(), self.version()),
             bytes: KEY_OVERHEAD_BYTES + self.key().len() as u64 + value.bytes,
             saved_bytes: value.saved_bytes,
         }
@@ -428,28 +428,28 @@ impl Entry {
     pub(crate) fn replace(
         &mut self,
         fresh: Fresh<'_>,
-        deadline: Option<UnixMillis>,
+        expiry: Option<UnixMillis>,
         version: u64,
         garbage: &mut Vec<Node>,
     ) {
         if let Fresh::Text(text) = fresh
-            && let Some(old) = self.room_for(text, deadline.is_some())
+            && let Some(old) = self.room_for(text, expiry.is_some())
         {
             old.copy_from_slice(text);
-            self.set_deadline(deadline);
+            self.set_expiry(expiry);
             return self.set_version(version);
         }
-        let new = Self::new(self.key(), fresh, deadline, version);
+        let new = Self::new(self.key(), fresh, expiry, version);
         std::mem::replace(self, new).into_garbage(garbage);
     }
 
     /// Returns the stored string's bytes if `text` can overwrite them in place, without moving anything else.
     #[inline(always)]
-    fn room_for(&mut self, text: &[u8], has_deadline: bool) -> Option<&mut [u8]> {
+    fn room_for(&mut self, text: &[u8], has_expiry: bool) -> Option<&mut [u8]> {
         let Self::Inline(bytes) = self else {
             return None;
         };
-        let flags = if has_deadline { HAS_DEADLINE } else { 0 };
+        let flags = if has_expiry { HAS_EXPIRY } else { 0 };
         let start = value_start(bytes);
         (bytes[FLAGS] == flags && bytes.len() - start == text.len()).then(|| &mut bytes[start..])
     }
@@ -464,20 +464,20 @@ impl Entry {
         }
     }
 
-    pub(crate) fn set_deadline(&mut self, deadline: Option<UnixMillis>) {
-        let (had_deadline, version) = (self.deadline().is_some(), self.version());
+    pub(crate) fn set_expiry(&mut self, expiry: Option<UnixMillis>) {
+        let (had_expiry, version) = (self.expiry().is_some(), self.version());
         match self {
-            Self::Large(large) => Arc::make_mut(large).deadline = deadline,
-            Self::Inline(bytes) if had_deadline == deadline.is_some() => {
-                if let Some(deadline) = deadline {
-                    bytes[HEADER_BYTES..HEADER_BYTES + DEADLINE_BYTES]
-                        .copy_from_slice(&deadline.get().to_le_bytes());
+            Self::Large(large) => Arc::make_mut(large).expiry = expiry,
+            Self::Inline(bytes) if had_expiry == expiry.is_some() => {
+                if let Some(expiry) = expiry {
+                    bytes[HEADER_BYTES..HEADER_BYTES + EXPIRY_BYTES]
+                        .copy_from_slice(&expiry.get().to_le_bytes());
                 }
             }
             Self::Inline(bytes) => {
                 let (start, end) = (key_start(bytes), value_start(bytes));
                 let (key, value) = (&bytes[start..end], &bytes[end..]);
-                *bytes = inline(key, [value, &[]], kind_of(bytes), deadline, version);
+                *bytes = inline(key, [value, &[]], kind_of(bytes), expiry, version);
             }
         }
     }
@@ -495,7 +495,7 @@ impl Entry {
             && let Some(flat) = text.flat()
         {
             let value = Value::Chunked(Box::new(Chunks::of(0, flat)));
-            *self = Self::large(self.key(), value, self.deadline(), self.version());
+            *self = Self::large(self.key(), value, self.expiry(), self.version());
         }
         if let Self::Large(large) = self
             && let Large {
@@ -521,8 +521,8 @@ impl Entry {
                 let mut text = BytesMut::from(&bytes[value_start(bytes)..]);
                 edit(&mut text);
                 let value = Value::String(text.freeze());
-                let (deadline, version) = (self.deadline(), self.version());
-                *self = Self::new(self.key(), Fresh::Value(&value), deadline, version);
+                let (expiry, version) = (self.expiry(), self.version());
+                *self = Self::new(self.key(), Fresh::Value(&value), expiry, version);
                 0
             }
             Self::Large(large) => {
@@ -551,14 +551,9 @@ impl Entry {
 }
 
 #[inline]
-fn hash_of(
-    key_hash: u64,
-    typed_value_hash: u64,
-    deadline: Option<UnixMillis>,
-    version: u64,
-) -> u64 {
-    let deadline = deadline.map_or(0, |deadline| deadline.get().wrapping_add(1));
-    hash::numbers([key_hash, typed_value_hash, deadline, version])
+fn hash_of(key_hash: u64, typed_value_hash: u64, expiry: Option<UnixMillis>, version: u64) -> u64 {
+    let expiry = expiry.map_or(0, |expiry| expiry.get().wrapping_add(1));
+    hash::numbers([key_hash, typed_value_hash, expiry, version])
 }
 
 fn fits_inline(key: &[u8], text: &[u8]) -> bool {
@@ -570,18 +565,18 @@ fn inline(
     key: &[u8],
     [text, more]: [&[u8]; 2],
     kind: Option<Kind>,
-    deadline: Option<UnixMillis>,
+    expiry: Option<UnixMillis>,
     version: u64,
 ) -> Box<[u8]> {
-    let deadline_len = deadline.map_or(0, |_| DEADLINE_BYTES);
-    let len = HEADER_BYTES + deadline_len + key.len() + text.len() + more.len();
+    let expiry_len = expiry.map_or(0, |_| EXPIRY_BYTES);
+    let len = HEADER_BYTES + expiry_len + key.len() + text.len() + more.len();
     let mut bytes = Vec::with_capacity(len);
     bytes.extend_from_slice(&version.to_le_bytes()[..VERSION_BYTES]);
     let kind = kind.map_or(0, Kind::number) << KIND_SHIFT;
-    bytes.push(kind | deadline.map_or(0, |_| HAS_DEADLINE));
+    bytes.push(kind | expiry.map_or(0, |_| HAS_EXPIRY));
     bytes.push(key.len() as u8);
-    if let Some(deadline) = deadline {
-        bytes.extend_from_slice(&deadline.get().to_le_bytes());
+    if let Some(expiry) = expiry {
+        bytes.extend_from_slice(&expiry.get().to_le_bytes());
     }
     bytes.extend_from_slice(key);
     bytes.extend_from_slice(text);
@@ -595,7 +590,7 @@ fn kind_of(bytes: &[u8]) -> Option<Kind> {
 }
 
 fn key_start(bytes: &[u8]) -> usize {
-    HEADER_BYTES + usize::from(bytes[FLAGS] & HAS_DEADLINE) * DEADLINE_BYTES
+    HEADER_BYTES + usize::from(bytes[FLAGS] & HAS_EXPIRY) * EXPIRY_BYTES
 }
 
 fn value_start(bytes: &[u8]) -> usize {
@@ -662,28 +657,28 @@ mod tests {
             (1, 1023),
             (1, 5000),
         ] {
-            for deadline in [None, Some(UnixMillis(0)), Some(UnixMillis(u64::MAX >> 1))] {
+            for expiry in [None, Some(UnixMillis(0)), Some(UnixMillis(u64::MAX >> 1))] {
                 let (key, text) = (vec![b'k'; key_len], vec![b'v'; text_len]);
-                let mut entry = Entry::new(&key, Fresh::Text(&text), deadline, VERSION_MAX);
-                let expect = |entry: &Entry, text: &[u8], deadline, version| {
+                let mut entry = Entry::new(&key, Fresh::Text(&text), expiry, VERSION_MAX);
+                let expect = |entry: &Entry, text: &[u8], expiry, version| {
                     assert_eq!(entry.key(), key);
                     assert_eq!(entry.value(), ValueRef::String(Text::Inline(text)));
-                    assert_eq!((entry.deadline(), entry.version()), (deadline, version));
-                    let twin = Entry::new(&key, Fresh::Text(text), deadline, version);
+                    assert_eq!((entry.expiry(), entry.version()), (expiry, version));
+                    let twin = Entry::new(&key, Fresh::Text(text), expiry, version);
                     assert_eq!(entry.weight(), twin.weight());
                 };
-                expect(&entry, &text, deadline, VERSION_MAX);
+                expect(&entry, &text, expiry, VERSION_MAX);
                 entry.set_version(7);
-                entry.set_deadline(Some(UnixMillis(9)));
+                entry.set_expiry(Some(UnixMillis(9)));
                 expect(&entry, &text, Some(UnixMillis(9)), 7);
-                entry.set_deadline(None);
+                entry.set_expiry(None);
                 expect(&entry, &text, None, 7);
                 entry.edit(text_len..text_len + 4, |text| {
                     text.extend_from_slice(b"more");
                 });
                 expect(&entry, &[&text[..], b"more"].concat(), None, 7);
-                entry.replace(Fresh::Text(&text), deadline, 8, &mut Vec::new());
-                expect(&entry, &text, deadline, 8);
+                entry.replace(Fresh::Text(&text), expiry, 8, &mut Vec::new());
+                expect(&entry, &text, expiry, 8);
             }
         }
     }
@@ -713,9 +708,9 @@ mod tests {
 
     #[test]
     fn every_field_is_in_the_hash() {
-        let hash = |key: &[u8], text: &[u8], deadline: Option<u64>, version| {
-            let deadline = deadline.map(UnixMillis);
-            Entry::new(key, Fresh::Text(text), deadline, version)
+        let hash = |key: &[u8], text: &[u8], expiry: Option<u64>, version| {
+            let expiry = expiry.map(UnixMillis);
+            Entry::new(key, Fresh::Text(text), expiry, version)
                 .weight()
                 .hash
         };

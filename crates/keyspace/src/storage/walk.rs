@@ -36,8 +36,8 @@ impl<'a> StoredKey<'a> {
         self.0.value.value()
     }
 
-    pub fn deadline(self) -> Option<UnixMillis> {
-        self.0.value.deadline()
+    pub fn expiry(self) -> Option<UnixMillis> {
+        self.0.value.expiry()
     }
 
     /// Returns the logical size of the key's name and value.

@@ -3,7 +3,7 @@
 use kvorum_base::{Slot, SlotSet};
 
 use super::Table;
-use crate::expiry::Deadlines;
+use crate::expiry::ExpiryIndex;
 use crate::hash::{self, Weight};
 use crate::position::Position;
 use crate::storage::{Due, KeyCounts, Slots};
@@ -39,7 +39,7 @@ impl Table {
             locks: _, // In the hash of the loans.
             locator: _,
             counts: _,
-            deadlines: _,
+            expiries: _,
             indexing: _,
             garbage: _,
             meter: _,
@@ -64,7 +64,7 @@ impl Table {
 
         self.ranges.check(&self.keys, &self.slots, &self.served);
         let mut again = Slots::new();
-        let (mut deadlines, mut counts) = (Deadlines::default(), KeyCounts::default());
+        let (mut expiries, mut counts) = (ExpiryIndex::default(), KeyCounts::default());
         for item in self.keys.range(Position(0)) {
             let (entry, name, slot) = (&item.value, item.value.key(), item.position.slot());
             let (weight, is_served) = (entry.weight(), self.served.contains(slot));
@@ -82,12 +82,12 @@ impl Table {
             let version = self.slot_version(slot);
             assert!(entry.version() <= version, "a key is newer than its slot");
             if is_served && !self.locks.names().contains_key(name) {
-                deadlines.change(item.position, name, Due::default(), entry.due());
+                expiries.change(item.position, name, Due::default(), entry.due());
             }
         }
         self.sessions.check(&self.served, &mut again);
         assert_eq!(counts, self.counts);
-        assert_eq!(deadlines, self.deadlines);
+        assert_eq!(expiries, self.expiries);
         for slot in (0..kvorum_base::slot::SLOT_COUNT).map(Slot) {
             let kept = *self.slots.get(slot);
             assert!(kept.last_removal <= kept.version);

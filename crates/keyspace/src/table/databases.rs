@@ -7,7 +7,7 @@ use kvorum_base::name::{DATABASES, database_of};
 use kvorum_base::{Slot, SlotSet, UnixMillis};
 
 use super::Table;
-use crate::expiry::Deadlines;
+use crate::expiry::ExpiryIndex;
 use crate::limits::REMOVED_AT_ONCE;
 use crate::position::Position;
 use crate::ranges::Ranges;
@@ -20,7 +20,7 @@ pub(crate) struct SavedKeys {
     slots: Slots,
     counts: KeyCounts,
     ranges: Ranges,
-    deadlines: Deadlines,
+    expiries: ExpiryIndex,
 }
 
 impl Table {
@@ -31,13 +31,13 @@ impl Table {
 
     /// Returns how many keys of served slots are expired and not removed yet.
     pub fn expired_len(&self, clock: UnixMillis) -> u64 {
-        self.deadlines.passed_where(clock, |_| true)
+        self.expiries.passed_where(clock, |_| true)
     }
 
     /// Returns the number of keys with a TTL, including expired keys that are not removed yet.
     #[must_use]
     pub fn expiring_len(&self) -> u64 {
-        self.deadlines.by_database().iter().sum()
+        self.expiries.by_database().iter().sum()
     }
 
     /// Returns the number of keys in a slot, including expired keys that are not removed yet.
@@ -55,7 +55,7 @@ impl Table {
         let held = self.slots.with_keys(slots);
         let keys: u64 = held.map(|(_, state)| state.keys).sum();
         let is_in = |at: Position| slots.contains(at.slot());
-        keys - self.deadlines.passed_where(clock, is_in)
+        keys - self.expiries.passed_where(clock, is_in)
     }
 
     pub(crate) fn len_of(&self, database: u8, slots: &SlotSet, clock: UnixMillis) -> u64 {
@@ -76,7 +76,7 @@ impl Table {
             slots.contains(at.slot())
                 && there.is_some_and(|item| database_of(item.value.key()) == database)
         };
-        keys - self.deadlines.passed_where(clock, is_in)
+        keys - self.expiries.passed_where(clock, is_in)
     }
 
     /// Returns the non-empty databases other than 0, with their numbers of served keys, expired or not.
@@ -163,8 +163,8 @@ impl Table {
             0 => vec![self.keys.take()],
             _ => held.iter().map(|slot| self.keys.take_slot(*slot)).collect(),
         };
-        let deadlines = std::mem::take(&mut self.deadlines);
-        self.garbage.add_keys(keys, deadlines);
+        let expiries = std::mem::take(&mut self.expiries);
+        self.garbage.add_keys(keys, expiries);
         for slot in held {
             let state = self.slots.get_mut(slot);
             self.counts.forget(slot, state, true);
@@ -185,19 +185,19 @@ impl Table {
             slots: self.slots.clone(),
             counts: self.counts.clone(),
             ranges: self.ranges.clone(),
-            deadlines: std::mem::take(&mut self.deadlines),
+            expiries: std::mem::take(&mut self.expiries),
         })
     }
 
     pub(crate) fn restore_all(&mut self, saved: SavedKeys) {
         self.keys.go_back_to(saved.keys);
         self.ranges.go_back_to(saved.ranges);
-        (self.slots, self.counts, self.deadlines) = (saved.slots, saved.counts, saved.deadlines);
+        (self.slots, self.counts, self.expiries) = (saved.slots, saved.counts, saved.expiries);
     }
 
     /// Frees the keys that a flush had saved for undo, in bounded steps, once the flush is final.
     pub(crate) fn discard_all(&mut self, saved: SavedKeys) {
         saved.ranges.into_garbage(&mut self.garbage);
-        (self.garbage).add_keys(vec![saved.keys.into_walk()], saved.deadlines);
+        (self.garbage).add_keys(vec![saved.keys.into_walk()], saved.expiries);
     }
 }

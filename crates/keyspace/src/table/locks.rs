@@ -42,10 +42,10 @@ impl Table {
     /// Locks served, unlocked keys. That counts as one access to each for eviction, except for a burst.
     pub(crate) fn lock(&mut self, id: LoanId, mut lock: Lock, effects: &mut Effects) {
         let counts_uses = effects.lists_uses() && trial_of_burst(&lock.wants.trial).is_none();
-        if counts_uses || self.deadlines.next().is_some() {
+        if counts_uses || self.expiries.next().is_some() {
             self.each_due(&lock.wants, |table, at, due| {
-                lock.has_deadlines |= due != Due::default();
-                table.index_deadline(at, due, Due::default());
+                lock.has_expiries |= due != Due::default();
+                table.index_expiry(at, due, Due::default());
                 if counts_uses {
                     effects.trace_use(at, &table.served);
                 }
@@ -75,9 +75,9 @@ impl Table {
             let is_complete = parcel.receive(chunk, ParcelTools { locator, meter }, as_lent);
             is_complete || self.planted.has(bugs::RETURN_SHOWN_EARLY)
         })?;
-        if lock.has_deadlines {
+        if lock.has_expiries {
             self.each_due(&lock.wants, |table, at, due| {
-                table.index_deadline(at, Due::default(), due);
+                table.index_expiry(at, Due::default(), due);
             });
         }
         Some(lock)

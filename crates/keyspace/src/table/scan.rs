@@ -43,8 +43,8 @@ impl<'a> Resident<'a> {
     }
 
     #[inline]
-    pub fn deadline(self) -> Option<UnixMillis> {
-        self.entry.deadline()
+    pub fn expiry(self) -> Option<UnixMillis> {
+        self.entry.expiry()
     }
 
     pub fn version(self) -> u64 {
@@ -236,7 +236,7 @@ impl Table {
     /// Returns, for each database, its number of keys in served slots and how many of those have a TTL.
     pub fn residents(&self) -> [(u64, u64); DATABASES as usize] {
         let all = self.counts.served(self.keys.len());
-        std::array::from_fn(|database| (all[database], self.deadlines.by_database()[database]))
+        std::array::from_fn(|database| (all[database], self.expiries.by_database()[database]))
     }
 
     /// Iterates over all keys once, starting at `from` and wrapping around. Includes keys of hidden slots.

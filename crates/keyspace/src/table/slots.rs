@@ -15,7 +15,7 @@ use super::Table;
 use crate::bugs;
 use crate::catalog::Catalog;
 use crate::compaction::Compaction;
-use crate::expiry::Deadlines;
+use crate::expiry::ExpiryIndex;
 use crate::limits::{BUCKET_COPY_UNITS, GARBAGE_BUCKETS_AT_ONCE};
 use crate::position::{HASH_BITS, Position};
 use crate::sessions::{Once, SessionRow, Token};
@@ -58,7 +58,7 @@ impl Table {
             false => set.remove(slot),
         };
         self.counts.serve(slot, self.slots.get(slot).keys, served);
-        self.deadlines.set_served(&self.keys, slot, served);
+        self.expiries.set_served(&self.keys, slot, served);
         self.sessions.set_served(slot, served);
         self.ranges.set_served(slot, &self.served);
         self.stamps.raise_floor(self.planted);
@@ -77,7 +77,7 @@ impl Table {
         let state = *self.slots.get(slot);
         if state.keys > 0 {
             let keys = self.keys.take_slot(slot);
-            self.garbage.add_keys(vec![keys], Deadlines::default());
+            self.garbage.add_keys(vec![keys], ExpiryIndex::default());
             self.counts.forget(slot, &state, false);
         }
         self.sessions.drop_slot(slot, &state);

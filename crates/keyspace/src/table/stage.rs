@@ -88,13 +88,13 @@ impl Table {
     pub(crate) fn stage_kept(
         &mut self,
         at: Located<'_>,
-        deadline: Option<UnixMillis>,
+        expiry: Option<UnixMillis>,
         version: u64,
     ) -> bool {
         let fits = version <= self.slot_version(at.slot());
         let found = self.change_as_is(at, |entry, _| {
             if fits {
-                entry.set_deadline(deadline);
+                entry.set_expiry(expiry);
                 entry.set_version(version);
             }
         });
@@ -141,7 +141,7 @@ impl Table {
         let (before, old) = (entry.weight(), entry.due());
         let result = change(entry, &self.locator);
         let (after, new) = (entry.weight(), entry.due());
-        self.index_deadline(at, old, new);
+        self.index_expiry(at, old, new);
         self.weigh(at, before, after);
         Some(result)
     }

@@ -45,25 +45,25 @@ impl Table {
                 return;
             }
             let (before, old) = (entry.weight_with(key_hash), entry.due());
-            entry.replace(fresh, lifetime.deadline(old.key), version, &mut garbage);
+            entry.replace(fresh, lifetime.expiry(old.key), version, &mut garbage);
             let (after, new) = (entry.weight_with(key_hash), entry.due());
-            self.index_deadline(at, old, new);
+            self.index_expiry(at, old, new);
             self.weigh(at, before, after);
             return self.garbage.add_nodes(garbage);
         }
-        let deadline = lifetime.deadline(None);
-        let is_new = self.put_new(at, Entry::new(at.key, fresh, deadline, version));
+        let expiry = lifetime.expiry(None);
+        let is_new = self.put_new(at, Entry::new(at.key, fresh, expiry, version));
         assert!(is_new, "a key at {:?} is put in twice", at.position);
     }
 
-    pub(crate) fn set_deadline(&mut self, at: Located<'_>, deadline: Option<UnixMillis>) {
+    pub(crate) fn set_expiry(&mut self, at: Located<'_>, expiry: Option<UnixMillis>) {
         let old = self.change(at, |entry| {
             let old = entry.due();
-            entry.set_deadline(deadline);
+            entry.set_expiry(expiry);
             old
         });
-        let key = deadline;
-        self.index_deadline(at, old, Due { key, ..old });
+        let key = expiry;
+        self.index_expiry(at, old, Due { key, ..old });
     }
 
     /// Edits a key's collection, or a new one of `kind`. The collection is taken out of its entry meanwhile,
@@ -109,7 +109,7 @@ impl Table {
         };
         entry.put_collection(collection, version);
         let (after, new) = (entry.weight(), entry.due());
-        self.index_deadline(at, old, new);
+        self.index_expiry(at, old, new);
         self.weigh(at, before, after);
         // Under an undo log or a view, each change has copied a path of a tree.
         self.garbage
@@ -176,7 +176,7 @@ impl Table {
         let order = |entry: &Entry| entry.compare(at.key);
         let entry = self.keys.remove(at.position, order)?;
         let slot = at.slot();
-        self.index_deadline(at, entry.due(), Due::default());
+        self.index_expiry(at, entry.due(), Due::default());
         self.weigh(at, entry.weight(), Weight::default());
         let is_served = self.served.contains(slot);
         self.counts.removed(at.key, slot, is_served);
@@ -204,7 +204,7 @@ impl Table {
     /// Adds a new key to the indexes.
     #[inline]
     pub(crate) fn index_new(&mut self, at: Located<'_>, due: Due, weight: Weight) {
-        self.index_deadline(at, Due::default(), due);
+        self.index_expiry(at, Due::default(), due);
         let is_served = self.served.contains(at.slot());
         self.counts.added(at.key, at.slot(), is_served);
         self.note_dirty(at);
@@ -223,10 +223,10 @@ impl Table {
 
     /// Updates the expiry index when a key's expiry times change from `old` to `new`.
     #[inline]
-    pub(super) fn index_deadline(&mut self, at: Located<'_>, old: Due, new: Due) {
+    pub(super) fn index_expiry(&mut self, at: Located<'_>, old: Due, new: Due) {
         if old != new && self.served.contains(at.slot()) && !self.locks.names().contains_key(at.key)
         {
-            self.deadlines.change(at.position, at.key, old, new);
+            self.expiries.change(at.position, at.key, old, new);
         }
     }
 

@@ -18,7 +18,7 @@ type Look = Option<(u64, Option<UnixMillis>)>;
 
 fn look_at(keyspace: &Keyspace, name: &[u8]) -> Look {
     let found = keyspace.found(keyspace.locate(name))?;
-    Some((found.version, found.deadline))
+    Some((found.version, found.expiry))
 }
 
 /// Returns the state of a command's keys before apply, if events are wanted. `None` for compound commands,
@@ -65,10 +65,10 @@ fn note_change(
     after: Look,
 ) {
     let event = match (spec.event, after) {
-        (Event::Own, _) | (Event::Deadline, None) => None,
+        (Event::Own, _) | (Event::Expiry, None) => None,
         (_, None) if spec.has(Traits::ONLY_DEL_EVENT) => None,
-        (Event::Deadline, Some((_, None))) => Some("persist"),
-        (Event::Deadline, Some(_)) => Some("expire"),
+        (Event::Expiry, Some((_, None))) => Some("persist"),
+        (Event::Expiry, Some(_)) => Some("expire"),
         (Event::CommandName, _) => Some(spec.name),
         (Event::Named(event), _) => Some(event),
         (Event::Chosen(choose), _) => Some(choose(args, at)),

@@ -122,7 +122,7 @@ pub(crate) enum Event {
     /// An event name computed from the logged arguments and the key's index.
     Chosen(fn(Args<'_>, usize) -> &'static str),
     /// `expire`, `persist` or `del`, by the key's new state.
-    Deadline,
+    Expiry,
     /// The command records its events itself, because in Redis they do not follow from a change of the key.
     /// For consumer groups Redis notifies only about new consumers, and it notifies about XSETID even if
     /// nothing changes.

@@ -530,7 +530,7 @@ pub(crate) fn document_of<'a>(key: StoredKey<'a>, locator: &'a Locator) -> Optio
         key: key_in(key.name())?,
         slot: key.position().slot(),
         value,
-        deadline: key.deadline(),
+        expiry: key.expiry(),
         locator,
     })
 }

@@ -183,13 +183,12 @@ impl<'a> Changes<'a> {
         key: StoredKey<'_>,
         steps: &mut Steps,
     ) -> Flow {
-        let (old_value, old_deadline) =
-            (old.map(StoredKey::value), old.and_then(StoredKey::deadline));
-        let deadline = match (old_value, key.value()) {
+        let (old_value, old_expiry) = (old.map(StoredKey::value), old.and_then(StoredKey::expiry));
+        let expiry = match (old_value, key.value()) {
             (Some(ValueRef::String(old)), ValueRef::String(new)) => {
-                strings::changes(Some((old, old_deadline)), new, key.deadline(), steps, self)?
+                strings::changes(Some((old, old_expiry)), new, key.expiry(), steps, self)?
             }
-            (_, ValueRef::String(new)) => strings::changes(None, new, key.deadline(), steps, self)?,
+            (_, ValueRef::String(new)) => strings::changes(None, new, key.expiry(), steps, self)?,
             (old, ValueRef::Collection(new)) => {
                 let old = match old {
                     Some(ValueRef::Collection(old)) => old,
@@ -197,11 +196,11 @@ impl<'a> Changes<'a> {
                 };
                 (CollectionType::of(new).changes)(Versions { old, new }, steps, self)?;
                 // A collection that was empty for a moment has lost its TTL.
-                old_deadline.filter(|_| key.deadline().is_none())
+                old_expiry.filter(|_| key.expiry().is_none())
             }
         };
-        match key.deadline() {
-            wanted if wanted == deadline => {}
+        match key.expiry() {
+            wanted if wanted == expiry => {}
             Some(wanted) => self.command("PEXPIREAT", &[&digits(wanted.get())]),
             None => self.command("PERSIST", &[]),
         }

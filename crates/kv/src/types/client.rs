@@ -23,7 +23,7 @@ pub struct Copying {
     /// Set if the whole value is one string: the arguments of `add` between the key and that string.
     pub single: Option<&'static [&'static str]>,
     /// True if elements can have TTLs, as hash fields do.
-    pub has_deadlines: bool,
+    pub has_expiries: bool,
     /// Turns an element and its expiry time into an RDB part.
     pub part: ToPart,
 }

@@ -112,7 +112,7 @@ pub(crate) fn find_member<'a>(
         keyspace.meter().add(within.len() * PASSED_UNITS);
     }
     let found = finder.find(within, member, || keyspace.locator().member_hash(member));
-    found.filter(|element| !element.has_ended(keyspace.expiry_clock()))
+    found.filter(|element| !element.has_expired(keyspace.expiry_clock()))
 }
 
 pub(crate) fn integer(text: &[u8]) -> Result<i64, Refusal> {
@@ -533,7 +533,7 @@ fn reply_page<'a>(
         }
         (looked_at, last) = (looked_at + 1, Some(hash));
         let is_match = match options.pattern {
-            _ if element.has_ended(keyspace.expiry_clock()) => Some(false),
+            _ if element.has_expired(keyspace.expiry_clock()) => Some(false),
             Some(pattern) => glob::matches_within(pattern, &element.member(), &mut steps),
             None => Some(true),
         };

@@ -11,7 +11,7 @@ mod bloom;
 pub(crate) mod changes;
 mod client;
 pub(crate) mod collections;
-pub(crate) mod deadlines;
+pub(crate) mod expiry;
 pub(crate) mod geo;
 mod hashes;
 pub(crate) mod hyperloglog;

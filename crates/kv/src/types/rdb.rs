@@ -27,9 +27,9 @@ pub(crate) type Source<'a> = &'a mut dyn FnMut(Sink<'_>) -> Option<()>;
 /// Returns true if a value has a hash field with a TTL that has not expired.
 pub(crate) fn is_timed(value: ValueRef<'_>, clock: UnixMillis) -> bool {
     let has_one = |fields: Fields<'_>| {
-        fields.ended_len() == 0 || fields.iter().any(|field| field.deadline.is_some())
+        fields.expired_len() == 0 || fields.iter().any(|field| field.expiry.is_some())
     };
-    matches!(value, ValueRef::Collection(all) if all.has_deadlines() && has_one(all.fields(clock)))
+    matches!(value, ValueRef::Collection(all) if all.has_expiries() && has_one(all.fields(clock)))
 }
 
 /// Returns true if a value is a stream that needs the RDB format of Redis 8.8.
@@ -75,10 +75,10 @@ pub(super) fn load_members(
 ) -> Option<Vec<u8>> {
     let mut members = Vec::new();
     source(&mut |part| member_of(part).map(|member| members.push(member)))?;
-    let elements = members.iter().map(|(key, value, deadline)| Record {
+    let elements = members.iter().map(|(key, value, expiry)| Record {
         key,
         value,
-        deadline: *deadline,
+        expiry: *expiry,
     });
     let is_scored = kind == Kind::SortedSet;
     let mut names = Vec::from_iter(elements.clone().map(|one| match is_scored {

@@ -137,7 +137,7 @@ fn removal_is_bounded_and_leaves_a_plain_hash() {
     run(&mut keyspace, "HSET h stays v");
     run(&mut plain, "HSET h stays v");
     assert_eq!(
-        (keyspace.next_deadline(), keyspace.table().expiring_len()),
+        (keyspace.next_expiry(), keyspace.table().expiring_len()),
         (Some(UnixMillis(5)), 0)
     );
     keyspace.advance_clock(UnixMillis(6));
@@ -149,7 +149,7 @@ fn removal_is_bounded_and_leaves_a_plain_hash() {
             1 + 100 * left
         );
     }
-    assert_eq!(keyspace.next_deadline(), None);
+    assert_eq!(keyspace.next_expiry(), None);
     assert_eq!(keyspace.logical_bytes(), plain.logical_bytes());
     keyspace.check();
 }

@@ -60,7 +60,7 @@ fn load(
     let mut key = KeyItem {
         key: b"k",
         value: ValueRef::String(Text::Inline(b"v")),
-        deadline: Some(UnixMillis(1005)),
+        expiry: Some(UnixMillis(1005)),
         version: 1,
     };
     change(&mut meta, &mut slot, &mut session, &mut key);
@@ -106,7 +106,7 @@ fn every_field_counts() {
         ("value", |_, _, _, key| {
             key.value = ValueRef::String(Text::Inline(b"w"));
         }),
-        ("deadline", |_, _, _, key| key.deadline = None),
+        ("deadline", |_, _, _, key| key.expiry = None),
         ("key version", |_, _, _, key| key.version = 0),
         ("a key newer than its slot", |_, _, _, key| key.version = 2),
         ("open sessions", |meta, _, _, _| {

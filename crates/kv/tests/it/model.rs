@@ -11,7 +11,7 @@ use crate::support::{Requests, keyspace_at, request, view_and_load};
 #[derive(Clone, Debug)]
 struct ModelKey {
     value: Vec<u8>,
-    deadline: Option<u64>,
+    expiry: Option<u64>,
     version: u64,
 }
 
@@ -52,12 +52,12 @@ impl Model {
         self.slots.entry(slot_of(key.as_bytes()).get()).or_default()
     }
 
-    fn write(&mut self, key: &str, value: &[u8], deadline: Option<u64>) {
+    fn write(&mut self, key: &str, value: &[u8], expiry: Option<u64>) {
         let slot = self.slot(key);
         slot.0 += 1;
         let held = ModelKey {
             value: value.to_vec(),
-            deadline,
+            expiry,
             version: slot.0,
         };
         self.keys.insert(key.to_owned(), held);
@@ -75,7 +75,7 @@ impl Model {
 
     fn advance(&mut self, clock: u64) {
         self.clock = clock;
-        let past = |held: &ModelKey| held.deadline.is_some_and(|deadline| deadline < clock);
+        let past = |held: &ModelKey| held.expiry.is_some_and(|expiry| expiry < clock);
         let due: Vec<String> = self
             .keys
             .iter()
@@ -123,8 +123,8 @@ impl Model {
                 match text.parse::<i64>() {
                     Ok(value) if value.to_string() == text => {
                         let sum = value + number(2);
-                        let deadline = old.and_then(|held| held.deadline);
-                        self.write(key, sum.to_string().as_bytes(), deadline);
+                        let expiry = old.and_then(|held| held.expiry);
+                        self.write(key, sum.to_string().as_bytes(), expiry);
                         integer(sum)
                     }
                     _ => NOT_AN_INTEGER.to_owned(),
@@ -133,19 +133,19 @@ impl Model {
             "INCR" => self.run(&["INCRBY", key, "1"]),
             "INCRBYFLOAT" => self.add_float(key, words[2], old.as_ref()),
             "APPEND" => {
-                let deadline = old.as_ref().and_then(|held| held.deadline);
+                let expiry = old.as_ref().and_then(|held| held.expiry);
                 let mut value = old.map_or_else(Vec::new, |held| held.value);
                 value.extend_from_slice(words[2].as_bytes());
-                self.write(key, &value, deadline);
+                self.write(key, &value, expiry);
                 integer(value.len() as i64)
             }
             "SETRANGE" => {
-                let deadline = old.as_ref().and_then(|held| held.deadline);
+                let expiry = old.as_ref().and_then(|held| held.expiry);
                 let mut value = old.map_or_else(Vec::new, |held| held.value);
                 let (start, chunk) = (number(2) as usize, words[3].as_bytes());
                 value.resize(value.len().max(start + chunk.len()), 0);
                 value[start..start + chunk.len()].copy_from_slice(chunk);
-                self.write(key, &value, deadline);
+                self.write(key, &value, expiry);
                 integer(value.len() as i64)
             }
             "PEXPIRE" => self.expire(
@@ -155,7 +155,7 @@ impl Model {
                 old.as_ref(),
             ),
             "PERSIST" => match old {
-                Some(held) if held.deadline.is_some() => {
+                Some(held) if held.expiry.is_some() => {
                     self.write(key, &held.value, None);
                     integer(1)
                 }
@@ -163,9 +163,9 @@ impl Model {
             },
             "GETEX" => {
                 if let Some(held) = &old {
-                    let deadline = after(self.clock, number(3));
-                    if held.deadline != Some(deadline) {
-                        self.write(key, &held.value, Some(deadline));
+                    let expiry = after(self.clock, number(3));
+                    if held.expiry != Some(expiry) {
+                        self.write(key, &held.value, Some(expiry));
                     }
                 }
                 told(old.as_ref())
@@ -199,15 +199,15 @@ impl Model {
 
     fn set(&mut self, key: &str, words: &[&str], old: Option<&ModelKey>) -> String {
         let has = |word: &str| words[3..].contains(&word);
-        let deadline = match words.get(4) {
+        let expiry = match words.get(4) {
             Some(time) if has("PX") => Some(self.clock + time.parse::<u64>().expect("ms")),
             _ if has("EX") => Some(self.clock + 1000),
-            _ if has("KEEPTTL") => old.and_then(|held| held.deadline),
+            _ if has("KEEPTTL") => old.and_then(|held| held.expiry),
             _ => None,
         };
         let is_met = !(has("NX") && old.is_some() || has("XX") && old.is_none());
         if is_met {
-            self.write(key, words[2].as_bytes(), deadline);
+            self.write(key, words[2].as_bytes(), expiry);
         }
         if has("GET") {
             told(old)
@@ -238,27 +238,27 @@ impl Model {
         let sum = left + right;
         let mut text = format!("{}.{:03}", sum / 1000, sum % 1000);
         text = text.trim_end_matches('0').trim_end_matches('.').to_owned();
-        self.write(key, text.as_bytes(), old.and_then(|held| held.deadline));
+        self.write(key, text.as_bytes(), old.and_then(|held| held.expiry));
         bulk(text.as_bytes())
     }
 
     fn expire(
         &mut self,
         key: &str,
-        deadline: u64,
+        expiry: u64,
         condition: Option<&&str>,
         old: Option<&ModelKey>,
     ) -> String {
         let Some(old) = old else {
             return integer(0);
         };
-        if condition == Some(&"LT") && old.deadline.is_some_and(|old| deadline >= old) {
+        if condition == Some(&"LT") && old.expiry.is_some_and(|old| expiry >= old) {
             return integer(0);
         }
-        if deadline <= self.clock {
+        if expiry <= self.clock {
             self.remove(key);
         } else {
-            self.write(key, &old.value, Some(deadline));
+            self.write(key, &old.value, Some(expiry));
         }
         integer(1)
     }
@@ -355,8 +355,8 @@ fn compare(keyspace: &kvorum_kv::Keyspace, model: &mut Model, requests: &Request
         let found = keyspace.get(key.as_bytes());
         let held = model.keys.get(&key);
         assert_eq!(
-            found.and_then(|found| found.deadline).map(UnixMillis::get),
-            held.and_then(|held| held.deadline),
+            found.and_then(|found| found.expiry).map(UnixMillis::get),
+            held.and_then(|held| held.expiry),
             "the deadline of {key}"
         );
         assert_eq!(

@@ -64,7 +64,7 @@ fn items(keyspace: &Keyspace, slots: &SlotSet) -> Vec<String> {
                     ValueRef::String(text) => text.whole().into_owned(),
                     ValueRef::Collection(collection) => format!("{collection:?}").into_bytes(),
                 };
-                format!("{:?}", (item.key, value, item.deadline, item.version))
+                format!("{:?}", (item.key, value, item.expiry, item.version))
             }
             // With their key; how they are cut is each keyspace's own matter.
             Item::Catalog(_) | Item::Ranges(_) | Item::Elements(_) => continue,
@@ -453,7 +453,7 @@ fn what_is_not_for_a_hidden_slot_changes_nothing() {
         Change::Key(kvorum_kv::KeyItem {
             key: b"key",
             value: kvorum_kv::ValueRef::String(kvorum_kv::Text::Inline(b"v")),
-            deadline: None,
+            expiry: None,
             version,
         })
     };

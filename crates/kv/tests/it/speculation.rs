@@ -22,7 +22,7 @@ impl Replicas for Shards {
             applied: Index::ZERO,
             is_primary: true,
             is_away: false,
-            deadline_of_view: None,
+            expiry_of_view: None,
         })
     }
 }

@@ -13,7 +13,7 @@ use super::transfer::connector_of;
 use crate::login::LoginFlags;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Deadlines {
+enum Expiries {
     /// Keys keep their expiry times; the restore skips and counts expired keys
     Keep,
     /// Keys get the time to live that they had at the moment of the backup
@@ -44,8 +44,8 @@ pub(super) struct Options {
     #[arg(long, requires = "pattern")]
     replace: bool,
     /// How to restore the expiry times of keys and fields
-    #[arg(long, value_enum, default_value_t = Deadlines::Keep)]
-    deadlines: Deadlines,
+    #[arg(long, value_enum, default_value_t = Expiries::Keep)]
+    deadlines: Expiries,
     /// Finish the restore even if the cluster has evicted some of the restored keys, as a full cache does
     #[arg(long, conflicts_with = "pattern")]
     allow_eviction: bool,
@@ -84,7 +84,7 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         pattern: options.pattern.clone(),
         database: options.database,
         replace: options.replace,
-        shifts_deadlines: options.deadlines == Deadlines::RunOn,
+        shifts_expiries: options.deadlines == Expiries::RunOn,
         allows_eviction: options.allow_eviction,
     };
     tell(&restore::run(&connector, &order)?, options);
@@ -121,7 +121,7 @@ fn tell(restored: &Restored, options: &Options) {
             indexes.join(", ")
         );
     }
-    if report.ended > 0 && options.deadlines == Deadlines::Keep {
+    if report.ended > 0 && options.deadlines == Expiries::Keep {
         println!("--deadlines run-on gives keys the TTL that they had at the backup");
     }
 }

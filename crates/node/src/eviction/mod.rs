@@ -42,7 +42,7 @@ impl Eviction {
         let policy = self.by_database[usize::from(key.database())];
         policy
             .ranking()
-            .filter(|_| !policy.is_volatile() || key.deadline().is_some())
+            .filter(|_| !policy.is_volatile() || key.expiry().is_some())
     }
 
     #[inline]

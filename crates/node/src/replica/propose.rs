@@ -204,8 +204,8 @@ impl Replica {
         if !self.leading() || !is_quiet || !shared.log.writable() {
             return;
         }
-        let due = self.summary().and_then(Summary::next_known_deadline);
-        if due.is_some_and(|deadline| deadline <= self.raft.entry_clock(env))
+        let due = self.summary().and_then(Summary::next_known_expiry);
+        if due.is_some_and(|expiry| expiry <= self.raft.entry_clock(env))
             || self.executor.has_parts() && self.raft.applied() == self.raft.commit()
         {
             // A refusal means that other entries are being appended, which carry the time as well.

@@ -62,7 +62,7 @@ impl Replica {
             total.saturating_sub(*self.requests.units_before_local_reads.get_or_insert(total));
         if !keys_of(spec, args).all(|name| keyspace.serves(name) && !is_locked(name))
             || is_clock_late(keyspace, now)
-                && shows_ended(keyspace, spec, args, now, env.now_tick, env)
+                && shows_expired(keyspace, spec, args, now, env.now_tick, env)
             || !spec.flags.has(Flags::FAST) && pace_of(keyspace, spec, args, 0).is_some()
             || spent > env.config.turn_units / LOCAL_READS_TURN_DIVISOR
         {
@@ -104,7 +104,7 @@ impl Replica {
             applied: state.applied(),
             is_primary,
             is_away: self.executor.is_away(),
-            deadline_of_view: None,
+            expiry_of_view: None,
         })
     }
 
@@ -153,7 +153,7 @@ impl Replica {
         let run = |read: ReadyRead<'_>, size: &mut Size| {
             let (to, spec, args, since_tick) = (read.to, read.spec, read.args, read.since_tick);
             let (mut waits_since, is_served) = (None, at.serves(spec, args));
-            let has_ended = || shows_ended(keyspace, spec, args, now, since_tick, env);
+            let has_ended = || shows_expired(keyspace, spec, args, now, since_tick, env);
             let is_early = is_clock_late && spec.is_read() && has_ended();
             // Decide on a delay first: `check_read` may already run and answer the read.
             let is_slow = !spec.flags.has(Flags::FAST) && spec.is_read();
@@ -268,14 +268,14 @@ fn answer_write(keyspace: &Keyspace, read: ReadyRead<'_>, clients: &mut Clients)
 #[inline]
 fn is_clock_late(keyspace: &Keyspace, now: UnixMillis) -> bool {
     now - keyspace.clock() > EXPIRY_LATE_MS_MAX
-        && (keyspace.next_deadline()).is_some_and(|deadline| deadline < now)
+        && (keyspace.next_expiry()).is_some_and(|expiry| expiry < now)
 }
 
 /// Returns whether a read would show a key or field that had already expired when the read arrived. Keys
 /// expire only by the logged clock, and the entry that advances it needs a commit, which can take as long as
 /// the slowest fsync.
 #[cold]
-fn shows_ended(
+fn shows_expired(
     keyspace: &Keyspace,
     spec: &Spec,
     args: Args<'_>,
@@ -284,15 +284,15 @@ fn shows_ended(
     env: &Env,
 ) -> bool {
     let waited_ms = env.now_tick.saturating_sub(since_tick) * env.config.tick_ms;
-    let deadlines = keys_of(spec, args).filter_map(|name| keyspace.next_deadline_of(name));
+    let expiries = keys_of(spec, args).filter_map(|name| keyspace.next_expiry_of(name));
     // A search may return any key, so it considers the earliest expiry time in the shard.
     let of_any = keyspace
-        .next_deadline()
+        .next_expiry()
         .filter(|_| kvorum_kv::search::is_shard_search(spec));
-    deadlines
+    expiries
         .chain(of_any.map(|first| first.max(keyspace.clock())))
-        .any(|deadline| {
-            let late_ms = now.get().saturating_sub(deadline.get());
+        .any(|expiry| {
+            let late_ms = now.get().saturating_sub(expiry.get());
             late_ms > EXPIRY_LATE_MS_MAX + waited_ms && late_ms <= EXPIRY_WAIT_MS_MAX
         })
 }
@@ -313,7 +313,7 @@ fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
         applied: at.state.applied(),
         is_primary: at.is_primary,
         is_away: false,
-        deadline_of_view: None,
+        expiry_of_view: None,
     }
 }
 

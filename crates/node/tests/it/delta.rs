@@ -20,28 +20,28 @@ fn encoded(change: &Change<'_>) -> Vec<u8> {
     out
 }
 
-fn key(version: u64, deadline: Option<u64>) -> Change<'static> {
+fn key(version: u64, expiry: Option<u64>) -> Change<'static> {
     Change::Key(KeyItem {
         key: b"key",
         value: ValueRef::String(Text::Inline(b"value")),
-        deadline: deadline.map(UnixMillis),
+        expiry: expiry.map(UnixMillis),
         version,
     })
 }
 
-fn collection(deadline: Option<u64>) -> Change<'static> {
+fn collection(expiry: Option<u64>) -> Change<'static> {
     Change::Key(KeyItem {
         key: b"key",
         value: ValueRef::Collection(CollectionRef::empty(Kind::Hash)),
-        deadline: deadline.map(UnixMillis),
+        expiry: expiry.map(UnixMillis),
         version: 7,
     })
 }
 
-fn kept(deadline: Option<u64>) -> Change<'static> {
+fn kept(expiry: Option<u64>) -> Change<'static> {
     Change::Kept {
         key: b"key",
-        deadline: deadline.map(UnixMillis),
+        expiry: expiry.map(UnixMillis),
         version: 7,
     }
 }

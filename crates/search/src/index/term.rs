@@ -24,8 +24,8 @@ pub(crate) enum Class {
     /// The length and then the bytes, which is the order in which ties break.
     Key,
     Slot,
-    Deadline,
-    FieldDeadline,
+    Expiry,
+    FieldExpiry,
     Missing(FieldId),
     /// A word, a tag, a number, or the grid cell of a location.
     Value(FieldId),
@@ -42,8 +42,8 @@ impl Class {
             Self::Failed => (1, 0),
             Self::Key => (2, 0),
             Self::Slot => (3, 0),
-            Self::Deadline => (4, 0),
-            Self::FieldDeadline => (5, 0),
+            Self::Expiry => (4, 0),
+            Self::FieldExpiry => (5, 0),
             Self::Missing(field) => (6, field),
             Self::Value(field) => (7, field),
             Self::Stem(field) => (8, field),
@@ -149,11 +149,11 @@ pub(super) fn terms_of(document: &Document, definition: &Definition) -> BTreeSet
         Term::of_key(document.key()),
         Term::of_slot(document.slot()),
     ];
-    for (class, deadline) in [
-        (Class::Deadline, document.deadline()),
-        (Class::FieldDeadline, document.field_deadline()),
+    for (class, expiry) in [
+        (Class::Expiry, document.expiry()),
+        (Class::FieldExpiry, document.field_expiry()),
     ] {
-        terms.extend(deadline.map(|deadline| class.term(&deadline.get().to_be_bytes())));
+        terms.extend(expiry.map(|expiry| class.term(&expiry.get().to_be_bytes())));
     }
     for (id, (field, data)) in definition
         .fields()

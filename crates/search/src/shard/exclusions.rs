@@ -40,8 +40,8 @@ impl Exclusions {
             planner.range(Class::Slot.span(&first.to_be_bytes(), &last.to_be_bytes()))
         });
         let written = dirty.filter_map(|key| index.snapshot().id_of(key));
-        let expired = before_clock(Class::Deadline);
-        let with_expired_field = before_clock(Class::FieldDeadline);
+        let expired = before_clock(Class::Expiry);
+        let with_expired_field = before_clock(Class::FieldExpiry);
 
         Self {
             lookups: Some((Lookup::union(hidden.chain([expired])), with_expired_field)),

@@ -225,16 +225,12 @@ fn run(seed: u64, is_json: bool) {
     for clock in (1..100).map(UnixMillis) {
         for _ in 0..if clock.get() == 1 { KEYS } else { 3 } {
             let key = key(prng.below(KEYS));
-            let deadline = prng
+            let expiry = prng
                 .chance(1, 5)
                 .then(|| UnixMillis(clock.get() + prng.below(20)));
             match prng.below(12) {
                 0 => store.remove(&key),
-                draw => store.set(
-                    &key,
-                    &document(is_json != (draw == 1), clock, prng),
-                    deadline,
-                ),
+                draw => store.set(&key, &document(is_json != (draw == 1), clock, prng), expiry),
             }
             shards
                 .iter_mut()

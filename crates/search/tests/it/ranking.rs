@@ -114,11 +114,11 @@ fn run(seed: u64, steps: u64) {
         let deletions = if clock.get() % 100 < 70 { 1 } else { 6 };
         for _ in 0..8 {
             let key = key(prng.below(KEYS));
-            let deadline = UnixMillis(clock.get() + prng.below(20));
-            let deadline = prng.chance(1, 10).then_some(deadline);
+            let expiry = UnixMillis(clock.get() + prng.below(20));
+            let expiry = prng.chance(1, 10).then_some(expiry);
             match prng.chance(deletions, 8) {
                 true => store.remove(&key),
-                false => store.set(&key, &document(clock, prng), deadline),
+                false => store.set(&key, &document(clock, prng), expiry),
             }
             shards[0].dirty.insert(key);
         }

@@ -20,7 +20,7 @@ pub(crate) const START: UnixMillis = UnixMillis(0);
 pub(crate) struct Store {
     keyspace: Keyspace,
     locator: Locator,
-    deadlines: BTreeMap<Vec<u8>, Option<UnixMillis>>,
+    expiries: BTreeMap<Vec<u8>, Option<UnixMillis>>,
 }
 
 impl Store {
@@ -28,14 +28,14 @@ impl Store {
         Self {
             keyspace: Keyspace::new(SECRET),
             locator: Locator::new(SECRET),
-            deadlines: BTreeMap::new(),
+            expiries: BTreeMap::new(),
         }
     }
 
-    /// Replaces a key by JSON, or by a hash like `name=value;name=value@deadline`.
-    pub(crate) fn set(&mut self, key: &[u8], text: &str, deadline: Option<UnixMillis>) {
+    /// Replaces a key by JSON, or by a hash like `name=value;name=value@expiry`.
+    pub(crate) fn set(&mut self, key: &[u8], text: &str, expiry: Option<UnixMillis>) {
         self.remove(key);
-        self.deadlines.insert(key.to_vec(), deadline);
+        self.expiries.insert(key.to_vec(), expiry);
         let at = self.keyspace.locate(key);
         if text.starts_with('{') {
             let plan = kvorum_json::Plan::of_document(kvorum_json::parse(text.as_bytes()).unwrap())
@@ -46,24 +46,24 @@ impl Store {
         }
         self.keyspace.edit_collection(at, Kind::Hash, |hash| {
             for (name, value) in text.split(';').map(|field| field.split_once('=').unwrap()) {
-                let (value, deadline) = value.split_once('@').unwrap_or((value, ""));
+                let (value, expiry) = value.split_once('@').unwrap_or((value, ""));
                 hash.put(name.as_bytes(), &bytes(value));
-                if let Ok(deadline) = deadline.parse() {
-                    hash.set_deadline(name.as_bytes(), Some(UnixMillis(deadline)));
+                if let Ok(expiry) = expiry.parse() {
+                    hash.set_expiry(name.as_bytes(), Some(UnixMillis(expiry)));
                 }
             }
         });
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
-        if self.deadlines.remove(key).is_some() {
+        if self.expiries.remove(key).is_some() {
             let at = self.keyspace.locate(key);
             self.keyspace.remove(at);
         }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Stored<'_>> {
-        let (key, &deadline) = self.deadlines.get_key_value(key)?;
+        let (key, &expiry) = self.expiries.get_key_value(key)?;
         let at = self.keyspace.locate(key);
         let ValueRef::Collection(value) = self.keyspace.found(at)?.value else {
             return None;
@@ -72,13 +72,13 @@ impl Store {
             key,
             slot: at.slot(),
             value,
-            deadline,
+            expiry,
             locator: &self.locator,
         })
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = Stored<'_>> {
-        self.deadlines.keys().filter_map(|key| self.get(key))
+        self.expiries.keys().filter_map(|key| self.get(key))
     }
 
     pub(crate) fn finish(&self, mut search: ShardSearch, units: u64) -> Result<Vec<u8>, Error> {

@@ -283,14 +283,14 @@ fn put_key(out: &mut Vec<u8>, item: KeyItem<'_>) {
     let KeyItem {
         key,
         value,
-        deadline,
+        expiry,
         version,
     } = item;
     let kind = match value {
         ValueRef::String(_) => 5,
         ValueRef::Collection(_) => 10,
     };
-    put_version(out, kind, version, deadline);
+    put_version(out, kind, version, expiry);
     match value {
         ValueRef::String(text) => {
             put_block(out, key);
@@ -586,11 +586,11 @@ pub(super) fn read_string<'a>(
     reader: &mut Reader<'a>,
     timed: bool,
 ) -> Result<KeyItem<'a>, Malformed> {
-    let (version, deadline) = read_version(reader, timed)?;
+    let (version, expiry) = read_version(reader, timed)?;
     Ok(KeyItem {
         key: reader.block("key")?,
         value: ValueRef::String(Text::Inline(reader.block("value")?)),
-        deadline,
+        expiry,
         version,
     })
 }
@@ -600,13 +600,13 @@ pub(super) fn read_collection<'a>(
     reader: &mut Reader<'a>,
     timed: bool,
 ) -> Result<KeyItem<'a>, Malformed> {
-    let (version, deadline) = read_version(reader, timed)?;
+    let (version, expiry) = read_version(reader, timed)?;
     let kind = Kind::of_number(reader.u8("type")?);
     let kind = kind.ok_or_else(|| reader.malformed("type"))?;
     Ok(KeyItem {
         key: reader.block("key")?,
         value: ValueRef::Collection(CollectionRef::empty(kind)),
-        deadline,
+        expiry,
         version,
     })
 }

@@ -52,10 +52,10 @@ pub fn put_change(out: &mut Vec<u8>, change: &Change<'_>) {
         Change::Key(item) => put_item(out, Item::Key(*item)),
         Change::Kept {
             key,
-            deadline,
+            expiry,
             version,
         } => {
-            put_version(out, 13, *version, *deadline);
+            put_version(out, 13, *version, *expiry);
             put_block(out, key);
         }
         Change::Splice {
@@ -104,10 +104,10 @@ pub fn read_change<'a>(reader: &mut Reader<'a>) -> Result<Change<'a>, Malformed>
         timed @ (5 | 6) => Ok(Change::Key(read_string(reader, timed == 6)?)),
         timed @ (10 | 11) => Ok(Change::Key(read_collection(reader, timed == 11)?)),
         timed @ (13 | 14) => {
-            let (version, deadline) = read_version(reader, timed == 14)?;
+            let (version, expiry) = read_version(reader, timed == 14)?;
             Ok(Change::Kept {
                 key: reader.block("key")?,
-                deadline,
+                expiry,
                 version,
             })
         }

@@ -104,11 +104,11 @@ pub(crate) fn read_slots(reader: &mut Reader<'_>) -> Result<SlotSet, Malformed> 
 }
 
 /// Appends `kind`, plus one if the key has an expiry time, then the key's version and any expiry time.
-pub(super) fn put_version(out: &mut Vec<u8>, kind: u8, version: u64, deadline: Option<UnixMillis>) {
-    out.push(kind + u8::from(deadline.is_some()));
+pub(super) fn put_version(out: &mut Vec<u8>, kind: u8, version: u64, expiry: Option<UnixMillis>) {
+    out.push(kind + u8::from(expiry.is_some()));
     put_varint(out, version);
-    if let Some(deadline) = deadline {
-        put_varint(out, deadline.get());
+    if let Some(expiry) = expiry {
+        put_varint(out, expiry.get());
     }
 }
 
@@ -118,9 +118,9 @@ pub(super) fn read_version(
     timed: bool,
 ) -> Result<(u64, Option<UnixMillis>), Malformed> {
     let version = reader.varint("version")?;
-    let deadline = match timed {
+    let expiry = match timed {
         true => Some(UnixMillis(reader.varint("deadline")?)),
         false => None,
     };
-    Ok((version, deadline))
+    Ok((version, expiry))
 }

@@ -216,11 +216,11 @@ impl Worker {
             return self.short_lived_field();
         }
         let key = self.key("t", 2);
-        self.with_deadline(&key, 2_500)
+        self.with_expiry(&key, 2_500)
     }
 
     /// A call that gives a key a deadline, takes it away, or looks whether it has passed.
-    pub(super) fn with_deadline(&mut self, key: &str, life_ms_max: u64) -> Call {
+    pub(super) fn with_expiry(&mut self, key: &str, life_ms_max: u64) -> Call {
         let value = self.unique();
         let life = 10 + self.client.below(life_ms_max);
         let millis = life.to_string();

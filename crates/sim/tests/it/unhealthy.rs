@@ -74,7 +74,7 @@ async fn count_locks(ring: &Ring, offset_ms: i64, steps: &[Step]) -> Vec<String>
     counts
 }
 
-fn keeps_deadlines(offsets_ms: &[i64], steps: &'static [Step]) {
+fn keeps_expiries(offsets_ms: &[i64], steps: &'static [Step]) {
     on_seeds(5, |seed| {
         for offset_ms in offsets_ms {
             let counts = Ring::run(options(seed), async |ring| {
@@ -88,7 +88,7 @@ fn keeps_deadlines(offsets_ms: &[i64], steps: &'static [Step]) {
 #[test]
 fn keys_expire_on_time_while_one_clock_is_wrong_and_another_node_is_down() {
     const STEPS: &[Step] = &[Step::Skew, Step::Kill(3)];
-    keeps_deadlines(&[-90_000, YEAR_MS], STEPS);
+    keeps_expiries(&[-90_000, YEAR_MS], STEPS);
     let planted = Ring::run(with(bugs::LOWER_CLOCK_TRUSTED), async |ring| {
         count_locks(ring, -90_000, STEPS).await
     });
@@ -107,7 +107,7 @@ fn keys_expire_on_time_whenever_the_clock_goes_wrong_and_whoever_restarts() {
         &[Skew, Kill(3), Kill(2), Idle, Restart(2)],
         &[Skew, Kill(3), Kill(1), Kill(2), Restart(1), Restart(2)],
     ] {
-        keeps_deadlines(&[-90_000, 90_000, YEAR_MS], steps);
+        keeps_expiries(&[-90_000, 90_000, YEAR_MS], steps);
     }
 }
 
@@ -120,8 +120,8 @@ fn a_suspended_machine_does_not_set_the_time_while_another_node_is_down() {
         Step::Restart(2),
         Step::Suspend,
     ];
-    keeps_deadlines(&[-90_000], STEPS);
-    keeps_deadlines(&[-90_000], &[Step::Kill(3), Step::Suspend]);
+    keeps_expiries(&[-90_000], STEPS);
+    keeps_expiries(&[-90_000], &[Step::Kill(3), Step::Suspend]);
 }
 
 #[test]

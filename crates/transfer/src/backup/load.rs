@@ -44,12 +44,12 @@ struct Worker {
     import: Import,
     /// The keys that a reader has seen in the differential files of the current backup.
     met: Vec<KeyName>,
-    deadlines: Deadlines,
+    expiries: Expiries,
 }
 
 /// A histogram of the loaded keys' expiry times, which bounds the number of keys that have expired since.
 #[derive(Clone)]
-pub(super) struct Deadlines {
+pub(super) struct Expiries {
     began_ms: i64,
     /// The numbers of keys, by the binary logarithm of their time to live at the beginning.
     counts: [u64; 64],
@@ -104,14 +104,14 @@ pub(super) fn load(
     import: &mut Import,
     replayed: Option<Replayed>,
     may_write: &(dyn Fn() -> Result<()> + Sync),
-) -> Result<Deadlines> {
+) -> Result<Expiries> {
     let (folder, chain) = (plan.folder, plan.chain);
     let (state, options) = (plan.backup, plan.options);
-    let mut deadlines = Deadlines::new();
+    let mut expiries = Expiries::new();
     let total = options.pattern.is_none().then_some(state.keys);
-    let mut workers = workers_for(import, plan.readers, total, &deadlines)?;
+    let mut workers = workers_for(import, plan.readers, total, &expiries)?;
     let (readers, writers) = workers.split_at_mut(plan.readers);
-    let later_ms = i64::from(options.shifts_deadlines) * (now_ms() - state.moment_ms as i64).max(0);
+    let later_ms = i64::from(options.shifts_expiries) * (now_ms() - state.moment_ms as i64).max(0);
     let (pool, mut selection) = (Pool::default(), Selection::new(chain[0], options));
     scope(|scope| {
         let (sender, batches) = sync_channel(readers.len());
@@ -133,7 +133,7 @@ pub(super) fn load(
                     return Ok(());
                 }
                 may_write()?;
-                worker.deadlines.add(key.end, later_ms);
+                worker.expiries.add(key.end, later_ms);
                 worker.met.extend(is_difference.then(|| name_of(&key)));
                 match key.end {
                     Some(GONE) => Ok(()),
@@ -165,9 +165,9 @@ pub(super) fn load(
     import.progress.end();
     for worker in workers {
         import.report.add_loaded(worker.import.report);
-        deadlines.merge(&worker.deadlines);
+        expiries.merge(&worker.expiries);
     }
-    pool.finish().map(|()| deadlines)
+    pool.finish().map(|()| expiries)
 }
 
 /// Returns the readers, followed by their writers. `total` is the number of keys, if it is known.
@@ -175,17 +175,17 @@ fn workers_for(
     like: &Import,
     readers: usize,
     total: Option<u64>,
-    deadlines: &Deadlines,
+    expiries: &Expiries,
 ) -> Result<Vec<Worker>> {
     let parts = Progress::new("restored", total).into_parts();
     let parts = parts.take(readers * (1 + WRITERS_PER_READER)).enumerate();
     parts
-        .map(|(number, part)| Worker::new(like, number, part, deadlines.clone()))
+        .map(|(number, part)| Worker::new(like, number, part, expiries.clone()))
         .collect()
 }
 
 impl Worker {
-    fn new(like: &Import, number: usize, progress: Progress, deadlines: Deadlines) -> Result<Self> {
+    fn new(like: &Import, number: usize, progress: Progress, expiries: Expiries) -> Result<Self> {
         let mut import = Import::new(
             like.target.sibling(number),
             like.replaces,
@@ -197,12 +197,12 @@ impl Worker {
             runtime: Runtime::new()?,
             import,
             met: Vec::new(),
-            deadlines,
+            expiries,
         })
     }
 }
 
-impl Deadlines {
+impl Expiries {
     fn new() -> Self {
         Self {
             began_ms: now_ms(),

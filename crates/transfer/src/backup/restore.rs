@@ -27,7 +27,7 @@ pub use self::advice::advice_after_drop;
 use self::advice::check_drop;
 use self::claim::{Claim, LOST};
 use super::folder::{Backup, Folder};
-use super::load::{Deadlines, Plan, check_all, load, readers_for};
+use super::load::{Expiries, Plan, check_all, load, readers_for};
 use super::retention::peaks_before;
 use crate::error::{Error, Result, failed};
 use crate::file::matches;
@@ -76,7 +76,7 @@ pub struct Options {
     /// With a pattern: existing keys are overwritten.
     pub replace: bool,
     /// Keys get the time to live that they had at the moment of the backup.
-    pub shifts_deadlines: bool,
+    pub shifts_expiries: bool,
     /// Without a pattern: the cluster opens although it has evicted restored keys.
     pub allows_eviction: bool,
 }
@@ -212,7 +212,7 @@ impl Restore<'_> {
         if self.connector.topology()?.cluster != backup.cluster {
             note_takeover(nodes, backup.cluster.as_deref(), &History::default())?;
         }
-        let deadlines = claim.holding(nodes, |may_write| {
+        let expiries = claim.holding(nodes, |may_write| {
             load(plan, &mut import, replayed, may_write)
         })?;
         // A rollback cannot bring back a library that was replaced, so libraries come after the keys.
@@ -225,7 +225,7 @@ impl Restore<'_> {
                 target: &mut import.target,
             })?;
         }
-        check_count(nodes, &import.report, &deadlines, options)?;
+        check_count(nodes, &import.report, &expiries, options)?;
         claim.open(nodes, &backup.rows)?;
         Ok(import.report)
     }
@@ -264,13 +264,13 @@ fn check_report(report: &Report) -> Result<()> {
 fn check_count(
     nodes: &mut Nodes<'_>,
     report: &Report,
-    deadlines: &Deadlines,
+    expiries: &Expiries,
     options: &Options,
 ) -> Result<()> {
     let (written, mut found) = (report.copied + report.same, 0);
     for _ in 0..COUNTS_MAX {
         found = count_keys(nodes)?;
-        if found + deadlines.maybe_passed() + report.hashes_with_ends >= written {
+        if found + expiries.maybe_passed() + report.hashes_with_ends >= written {
             return Ok(());
         }
         sleep(SPREAD);

@@ -23,7 +23,7 @@ pub(crate) struct Builder<'a> {
     run: Run<'a>,
     /// The buffered arguments for the next command.
     held: Words,
-    held_ends: Vec<i64>,
+    held_expiries: Vec<i64>,
     held_bytes: usize,
     /// The ids of the pending entries after the last entry that was added.
     pending: BTreeSet<Id>,
@@ -52,7 +52,7 @@ impl<'a> Builder<'a> {
             kind: PlainType::of_file(kind),
             run,
             held: Vec::new(),
-            held_ends: Vec::new(),
+            held_expiries: Vec::new(),
             held_bytes: 0,
             pending,
             trimmed: 0,
@@ -73,7 +73,8 @@ impl<'a> Builder<'a> {
             }
             Part::Text(text) => return self.hold(&[text]),
             Part::Field(field, value, end) => {
-                self.held_ends.push(end.map_or(NO_END, |end| end.max(0)));
+                self.held_expiries
+                    .push(end.map_or(NO_END, |end| end.max(0)));
                 return self.hold(&[field, value]);
             }
             Part::Scored(member, score) => return self.hold(&[member, &score_text(score)]),
@@ -185,11 +186,11 @@ impl<'a> Builder<'a> {
 
     fn flush(&mut self) -> Result<()> {
         let held = std::mem::take(&mut self.held);
-        let ends = std::mem::take(&mut self.held_ends);
+        let expiries = std::mem::take(&mut self.held_expiries);
         self.held_bytes = 0;
         let held: Vec<&[u8]> = held.iter().map(Vec::as_slice).collect();
         match self.kind {
-            Some(kind) if !held.is_empty() => fields::adding(self.name, kind, &held, &ends)
+            Some(kind) if !held.is_empty() => fields::adding(self.name, kind, &held, &expiries)
                 .into_iter()
                 .try_for_each(&mut *self.run),
             _ => Ok(()),

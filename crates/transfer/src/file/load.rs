@@ -11,7 +11,7 @@ use kvorum_rdb::{Key, Part, read_value};
 
 use super::builder::Builder;
 use super::open::{Opened, Reader};
-use super::outline::{Outline, has_ended};
+use super::outline::{Outline, has_expired};
 use super::{Contents, Loss, NOTES, known_database};
 use crate::error::Result;
 use crate::import::Import;
@@ -169,7 +169,7 @@ impl<'a> Loader<'a> {
         };
         let mut record = Record::new(name, kind, end, &words);
         if outline.first_end.is_some() {
-            record.field_ends = outline.field_ends;
+            record.field_expiries = outline.field_expiries;
         }
         let (records, bytes) = &mut self.held[usize::from(database)];
         *bytes += record.bytes();
@@ -247,7 +247,7 @@ impl<'a> Loader<'a> {
             for (record, is_same) in records.iter().zip(same) {
                 self.compared(
                     &record.key,
-                    &[&[record.end], &record.field_ends[..]].concat(),
+                    &[&[record.end], &record.field_expiries[..]].concat(),
                     is_same,
                 );
             }
@@ -257,7 +257,7 @@ impl<'a> Loader<'a> {
     }
 
     fn copy_large(&mut self, mut large: Large<'_>) -> Result<()> {
-        let ends = [large.end, large.outline.first_end.unwrap_or(NO_END)];
+        let expiries = [large.end, large.outline.first_end.unwrap_or(NO_END)];
         let was_same = self.import.compares_first && self.is_same(&large)?;
         match if was_same {
             Put::There
@@ -268,11 +268,11 @@ impl<'a> Loader<'a> {
                 self.import.report.copied += 1;
                 self.import.report.bytes += large.outline.bytes;
                 let is_same = self.import.report.compared.is_none() || self.is_same(&large)?;
-                self.compared(large.name, &ends, is_same);
+                self.compared(large.name, &expiries, is_same);
             }
             Put::There if was_same => {
                 self.import.report.same += 1;
-                self.compared(large.name, &ends, true);
+                self.compared(large.name, &expiries, true);
             }
             Put::There => self.import.kept(large.name),
             Put::Refused(why) => self.import.refused(large.name, why),
@@ -307,7 +307,7 @@ impl<'a> Loader<'a> {
         read_value(
             large.file.rest(large.offset),
             large.encoding,
-            delayed(self.later_ms, |part| match has_ended(part, self.now_ms) {
+            delayed(self.later_ms, |part| match has_expired(part, self.now_ms) {
                 true => Ok(()),
                 false => builder.put(part),
             }),
@@ -320,7 +320,7 @@ impl<'a> Loader<'a> {
     fn is_same(&mut self, large: &Large<'_>) -> Result<bool> {
         if !self
             .runtime
-            .block_on(self.import.target.ends(large.name, large.end))?
+            .block_on(self.import.target.expiries(large.name, large.end))?
         {
             return Ok(false);
         }
@@ -334,11 +334,11 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Records a comparison. A difference is excused if one of `ends`, the expiry times, may have passed.
-    fn compared(&mut self, key: &[u8], ends: &[i64], is_same: bool) {
+    /// Records a comparison. A difference is excused if one of `expiries`, the expiry times, may have passed.
+    fn compared(&mut self, key: &[u8], expiries: &[i64], is_same: bool) {
         let may_have_passed =
             |end: &i64| *end != NO_END && *end <= now_ms() + END_TOLERANCE_MS as i64;
-        if !is_same && !ends.iter().any(may_have_passed) {
+        if !is_same && !expiries.iter().any(may_have_passed) {
             let name = self.import.name_of(key);
             self.import.report.different.insert(name);
         }

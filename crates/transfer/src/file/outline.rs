@@ -35,7 +35,7 @@ pub(crate) struct Outline {
     /// Entries that are pending in any group.
     pub(crate) pending: BTreeSet<Id>,
     /// The expiry times of the fields in `words`. `first_end` is the earliest of the whole value.
-    pub(super) field_ends: Vec<i64>,
+    pub(super) field_expiries: Vec<i64>,
     pub(super) first_end: Option<i64>,
 }
 
@@ -54,7 +54,7 @@ impl Outline {
     /// Returns a callback that consumes the parts of a value. It never fails.
     pub(crate) fn visitor(&mut self) -> impl FnMut(Part<'_>) -> Result<()> {
         |part| {
-            if !has_ended(part, self.now_ms) {
+            if !has_expired(part, self.now_ms) {
                 self.add(part);
             }
             Ok(())
@@ -71,7 +71,7 @@ impl Outline {
                 self.first_end = self.first_end.into_iter().chain(end).min();
                 self.count(&[field, value], end);
                 if self.words.is_some() {
-                    self.field_ends.push(end.unwrap_or(NO_END));
+                    self.field_expiries.push(end.unwrap_or(NO_END));
                 }
             }
             Part::Scored(member, score) => self.count(&[member, &score_text(score)], ()),
@@ -129,7 +129,7 @@ impl Outline {
 }
 
 /// Returns true if `part` is a hash field that has expired.
-pub(super) fn has_ended(part: Part<'_>, now_ms: i64) -> bool {
+pub(super) fn has_expired(part: Part<'_>, now_ms: i64) -> bool {
     matches!(part, Part::Field(_, _, Some(end)) if end < now_ms)
 }
 

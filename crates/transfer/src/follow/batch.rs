@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_resp::ArgsBuf;
 
-use super::field_deadlines::FieldDeadlines;
+use super::field_expiry::FieldExpiries;
 use super::stale::Tracker;
 use crate::error::{Error, Result, failed};
 use crate::file::known_database;
@@ -110,8 +110,8 @@ impl Batch {
     }
 
     /// Overwrites a stale key with a payload of DUMP and its expiry time, or deletes it.
-    pub(super) fn refresh(&mut self, name: Vec<u8>, payload: Option<&[u8]>, deadline: Option<i64>) {
-        let ((database, key), end) = (parts_of(&name), deadline.unwrap_or(0).to_string());
+    pub(super) fn refresh(&mut self, name: Vec<u8>, payload: Option<&[u8]>, expiry: Option<i64>) {
+        let ((database, key), end) = (parts_of(&name), expiry.unwrap_or(0).to_string());
         let at = match payload {
             Some(payload) => self.transaction.add(
                 database,
@@ -126,9 +126,9 @@ impl Batch {
             ),
             None => self.transaction.add(database, &[b"DEL", key]),
         };
-        self.tracker.overwrite(&name, deadline);
+        self.tracker.overwrite(&name, expiry);
         self.tracker
-            .add_field_deadlines(&name, payload.and_then(FieldDeadlines::of_payload));
+            .add_field_expiries(&name, payload.and_then(FieldExpiries::of_payload));
         self.commands.push((at, vec![name], true));
         self.allow_cut(None);
     }
@@ -192,7 +192,7 @@ impl Batch {
         self.track(&command, &names);
         // An expired field would otherwise request again the copy that cannot be made.
         for name in names.iter().filter(|name| self.abandoned.contains(*name)) {
-            self.tracker.forget_field_deadlines(name);
+            self.tracker.forget_field_expiries(name);
         }
         self.commands
             .push((self.transaction.add(database, &command), names, false));
@@ -209,24 +209,24 @@ impl Batch {
             }
             [b"RESTORE", _, end, payload, ..] => {
                 tracker.overwrite(&names[0], parsed(end).filter(|end| *end != 0));
-                return tracker.add_field_deadlines(&names[0], FieldDeadlines::of_payload(payload));
+                return tracker.add_field_expiries(&names[0], FieldExpiries::of_payload(payload));
             }
             [b"HDEL", ..] => tracker.expose(names, false),
             // These replace their fields, so only the expiry time of the hash can be lost.
             [b"HSET" | b"HMSET", ..] | [b"HSETEX", _, b"PXAT" | b"FIELDS", ..] => {
-                tracker.expose(names, tracker.deadline(&names[0]).is_some());
+                tracker.expose(names, tracker.expiry(&names[0]).is_some());
             }
             _ => tracker.expose(names, true),
         }
         match (command, names) {
-            ([b"PEXPIREAT", _, end], [name]) => tracker.set_deadline(name, parsed(end)),
-            ([b"PERSIST", _], [name]) => tracker.set_deadline(name, None),
+            ([b"PEXPIREAT", _, end], [name]) => tracker.set_expiry(name, parsed(end)),
+            ([b"PERSIST", _], [name]) => tracker.set_expiry(name, None),
             ([b"RENAME" | b"RENAMENX" | b"COPY" | b"MOVE", ..], [from, .., to]) => {
-                tracker.set_deadline(to, tracker.deadline(from));
-                tracker.add_field_deadlines(to, tracker.field_deadlines(from));
+                tracker.set_expiry(to, tracker.expiry(from));
+                tracker.add_field_expiries(to, tracker.field_expiries(from));
             }
             ([b"HSETEX", _, b"PXAT", end, ..] | [b"HPEXPIREAT", _, end, ..], [name]) => {
-                tracker.add_field_deadlines(name, parsed(end).map(FieldDeadlines::at));
+                tracker.add_field_expiries(name, parsed(end).map(FieldExpiries::at));
             }
             // The tracker does not know the keys that SORT reads. PFCOUNT leaves a cached count in the
             // source's string, and none in kvorum's.

@@ -99,7 +99,7 @@ impl<'a> Committer<'a> {
             let mut next = Checkpoint::new(
                 self.source,
                 self.stored(),
-                batch.tracker.has_seen_field_deadlines(),
+                batch.tracker.has_seen_field_expiries(),
             );
             for (feed, (offset, database)) in cuts.iter().filter_map(|cut| cut.1) {
                 let position = &mut next.positions[feed];

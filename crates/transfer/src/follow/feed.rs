@@ -33,7 +33,7 @@ struct Fresh {
     offset: u64,
     name: Vec<u8>,
     payload: Option<Vec<u8>>,
-    deadline: Option<i64>,
+    expiry: Option<i64>,
 }
 
 pub(super) struct Feed {
@@ -91,7 +91,7 @@ impl Feed {
             let offset = self.parser.offset;
             if let Some(copy) = self.copies.pop_front_if(|copy| copy.offset <= offset) {
                 if copy.offset == offset {
-                    batch.refresh(copy.name, copy.payload.as_deref(), copy.deadline);
+                    batch.refresh(copy.name, copy.payload.as_deref(), copy.expiry);
                 }
             } else if let Some(unit) = self.parser.unit()? {
                 return Ok(Some(unit));
@@ -229,6 +229,6 @@ fn copy_in(source: &Source, name: &[u8], reply: &[u8]) -> Option<Fresh> {
             .find_map(|item| number(item).ok())?,
         name: name.to_vec(),
         payload: Elements::new(&payload).text().map(<[u8]>::to_vec),
-        deadline: Some(source.end_of(&end)).filter(|end| *end >= 0),
+        expiry: Some(source.end_of(&end)).filter(|end| *end >= 0),
     })
 }

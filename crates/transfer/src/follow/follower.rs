@@ -12,7 +12,7 @@ use super::Status;
 use super::batch::Batch;
 use super::commit::Committer;
 use super::feed::Feed;
-use super::field_deadlines::FieldDeadlines;
+use super::field_expiry::FieldExpiries;
 use super::position::Ledger;
 use super::stale::Tracker;
 use crate::error::{Error, Result};
@@ -128,7 +128,7 @@ impl<'a, 'c> Follower<'a, 'c> {
             for (database, command) in unit {
                 let command = Vec::from_iter(command.iter().map(Vec::as_slice));
                 if !matches!(command[0], b"DEL" | b"UNLINK" | b"HDEL" | b"PFCOUNT") {
-                    self.maybe_read_deadlines()?;
+                    self.maybe_read_expiries()?;
                     self.writes += 1;
                 }
                 self.commands += 1;
@@ -142,7 +142,7 @@ impl<'a, 'c> Follower<'a, 'c> {
 
     /// Loads the expiry times of all keys in the cluster into the tracker. This is deferred until the first
     /// write, so that a run that only finishes the migration does not pay for it.
-    fn maybe_read_deadlines(&mut self) -> Result<()> {
+    fn maybe_read_expiries(&mut self) -> Result<()> {
         if self.knowledge != Knowledge::None {
             return Ok(());
         }
@@ -168,13 +168,11 @@ impl<'a, 'c> Follower<'a, 'c> {
                     if end != NO_KEY {
                         // A fresh copy in the open transaction is newer.
                         let name = name_of(database, key);
-                        tracker.set_deadline(
-                            &name,
-                            tracker.deadline(&name).or((end >= 0).then_some(end)),
-                        );
+                        tracker
+                            .set_expiry(&name, tracker.expiry(&name).or((end >= 0).then_some(end)));
                     }
                 }
-                if tracker.has_seen_field_deadlines() {
+                if tracker.has_seen_field_expiries() {
                     distrust_fields(cluster, tracker, database, &keys)?;
                 }
                 progress.add(keys.len() as u64, 0);
@@ -215,7 +213,7 @@ fn distrust_fields(
         match &reply[..] {
             // A hash may have lost its last field just now.
             b"+hash\r\n" | b"+none\r\n" => {
-                tracker.add_field_deadlines(&name_of(database, key), Some(FieldDeadlines::UNKNOWN));
+                tracker.add_field_expiries(&name_of(database, key), Some(FieldExpiries::UNKNOWN));
             }
             [b'+', ..] => {}
             _ => return Err(Error::of_reply(&reply)),

@@ -18,7 +18,7 @@
 mod batch;
 mod commit;
 mod feed;
-mod field_deadlines;
+mod field_expiry;
 mod follower;
 mod parser;
 mod position;

@@ -38,12 +38,12 @@ pub(super) struct Checkpoint {
 pub(super) type Ledger = crate::ledger::Ledger<Checkpoint>;
 
 impl Checkpoint {
-    pub(super) fn new(source: &str, positions: Vec<Position>, has_field_deadlines: bool) -> Self {
+    pub(super) fn new(source: &str, positions: Vec<Position>, has_field_expiries: bool) -> Self {
         Self {
             stamp: kvorum_secret::random_id(),
             source: source.to_owned(),
             positions,
-            no_field_deadlines: !has_field_deadlines,
+            no_field_deadlines: !has_field_expiries,
         }
     }
 }

@@ -18,7 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use super::field_deadlines::FieldDeadlines;
+use super::field_expiry::FieldExpiries;
 use crate::file::outline::digest_of;
 
 /// How far the clocks of the shards may be ahead of the node whose time the importer reads.
@@ -31,11 +31,11 @@ const ALWAYS: i64 = i64::MIN;
 #[derive(Default)]
 pub(super) struct Tracker {
     /// The expiry time of each key, by the digest of its name.
-    deadlines: HashMap<u64, i64>,
+    expiries: HashMap<u64, i64>,
     /// The bounds of each hash's field expiry times, by name digest. They only widen until it is overwritten.
-    field_deadlines: HashMap<u64, FieldDeadlines>,
+    field_expiries: HashMap<u64, FieldExpiries>,
     /// True if any field has had an expiry time since the snapshot, also under an earlier importer.
-    has_seen_field_deadlines: bool,
+    has_seen_field_expiries: bool,
     /// After a restart: the digests of the keys that are known. Any other key may have expired while no
     /// importer ran.
     pub(super) known: Option<HashSet<u64>>,
@@ -50,9 +50,9 @@ pub(super) struct Tracker {
 
 impl Tracker {
     /// Resumes with the set of stale keys that an earlier importer has left.
-    pub(super) fn resume(stored: Vec<Vec<u8>>, has_seen_field_deadlines: bool) -> Self {
+    pub(super) fn resume(stored: Vec<Vec<u8>>, has_seen_field_expiries: bool) -> Self {
         Self {
-            has_seen_field_deadlines,
+            has_seen_field_expiries,
             stale: stored.iter().cloned().collect(),
             stored: stored.into_iter().collect(),
             ..Self::default()
@@ -63,45 +63,45 @@ impl Tracker {
         &self.stale
     }
 
-    pub(super) fn deadline(&self, name: &[u8]) -> Option<i64> {
-        self.deadlines.get(&digest_of(name)).copied()
+    pub(super) fn expiry(&self, name: &[u8]) -> Option<i64> {
+        self.expiries.get(&digest_of(name)).copied()
     }
 
-    pub(super) fn set_deadline(&mut self, name: &[u8], deadline: Option<i64>) {
+    pub(super) fn set_expiry(&mut self, name: &[u8], expiry: Option<i64>) {
         let digest = digest_of(name);
-        match deadline {
-            Some(deadline) => self.deadlines.insert(digest, deadline),
-            None => self.deadlines.remove(&digest),
+        match expiry {
+            Some(expiry) => self.expiries.insert(digest, expiry),
+            None => self.expiries.remove(&digest),
         };
         if let Some(known) = &mut self.known {
             known.insert(digest);
         }
     }
 
-    pub(super) fn has_seen_field_deadlines(&self) -> bool {
-        self.has_seen_field_deadlines
+    pub(super) fn has_seen_field_expiries(&self) -> bool {
+        self.has_seen_field_expiries
     }
 
-    pub(super) fn field_deadlines(&self, name: &[u8]) -> Option<FieldDeadlines> {
-        self.field_deadlines.get(&digest_of(name)).copied()
+    pub(super) fn field_expiries(&self, name: &[u8]) -> Option<FieldExpiries> {
+        self.field_expiries.get(&digest_of(name)).copied()
     }
 
-    pub(super) fn add_field_deadlines(&mut self, name: &[u8], added: Option<FieldDeadlines>) {
+    pub(super) fn add_field_expiries(&mut self, name: &[u8], added: Option<FieldExpiries>) {
         if let Some(added) = added {
-            let all = self.field_deadlines.entry(digest_of(name)).or_insert(added);
+            let all = self.field_expiries.entry(digest_of(name)).or_insert(added);
             *all = all.union(added);
-            self.has_seen_field_deadlines = true;
+            self.has_seen_field_expiries = true;
         }
     }
 
-    pub(super) fn forget_field_deadlines(&mut self, name: &[u8]) {
-        self.field_deadlines.remove(&digest_of(name));
+    pub(super) fn forget_field_expiries(&mut self, name: &[u8]) {
+        self.field_expiries.remove(&digest_of(name));
     }
 
     /// Records that a command sets or deletes a key regardless of its old value, so the key is not stale.
-    pub(super) fn overwrite(&mut self, name: &[u8], deadline: Option<i64>) {
-        self.set_deadline(name, deadline);
-        self.forget_field_deadlines(name);
+    pub(super) fn overwrite(&mut self, name: &[u8], expiry: Option<i64>) {
+        self.set_expiry(name, expiry);
+        self.forget_field_expiries(name);
         self.exposed.remove(name);
         if self.stale.remove(name) {
             self.changed.insert(name.to_vec());
@@ -113,7 +113,7 @@ impl Tracker {
         let fields = names
             .iter()
             .filter(|_| depends_on_fields)
-            .filter_map(|name| Some(self.field_deadlines(name)?.earliest));
+            .filter_map(|name| Some(self.field_expiries(name)?.earliest));
         if let Some(earliest) = names
             .iter()
             .filter_map(|name| self.in_doubt_from(name))
@@ -140,7 +140,7 @@ impl Tracker {
         let soon = self
             .exposed
             .iter()
-            .filter(|(_, deadline)| **deadline <= now_ms + HORIZON_MS);
+            .filter(|(_, expiry)| **expiry <= now_ms + HORIZON_MS);
         self.changed.extend(soon.map(|(name, _)| name.clone()));
         let (mut add, mut remove) = (Vec::new(), Vec::new());
         for name in &self.changed {
@@ -156,8 +156,8 @@ impl Tracker {
 
     /// Marks the exposed keys as stale that may have expired before the transaction's commit at `now_ms`.
     pub(super) fn settle(&mut self, now_ms: i64) {
-        for (name, deadline) in std::mem::take(&mut self.exposed) {
-            if deadline <= now_ms + CLOCK_MARGIN_MS {
+        for (name, expiry) in std::mem::take(&mut self.exposed) {
+            if expiry <= now_ms + CLOCK_MARGIN_MS {
                 self.mark_stale(&name);
             }
         }
@@ -166,9 +166,9 @@ impl Tracker {
     /// Forgets expiry times that passed long before the stream's present time. The source deletes such keys
     /// before it uses them, and the stream does not report collections that became empty.
     pub(super) fn forget_before(&mut self, stream_ms: i64) {
-        self.deadlines
-            .retain(|_, deadline| *deadline > stream_ms - HORIZON_MS);
-        self.field_deadlines
+        self.expiries
+            .retain(|_, expiry| *expiry > stream_ms - HORIZON_MS);
+        self.field_expiries
             .retain(|_, fields| fields.latest > stream_ms - HORIZON_MS);
     }
 
@@ -184,7 +184,7 @@ impl Tracker {
                 .get(name)
                 .copied()
                 .into_iter()
-                .chain(self.deadline(name))
+                .chain(self.expiry(name))
                 .min(),
         }
     }

@@ -8,7 +8,7 @@ use kvorum_client::{Request, Runtime};
 
 use super::Order;
 use super::feed::Feed;
-use super::field_deadlines::FieldDeadlines;
+use super::field_expiry::FieldExpiries;
 use super::position::{Checkpoint, Ledger, Position, STALE_KEY};
 use super::psync::Receiver;
 use super::stale::Tracker;
@@ -67,12 +67,12 @@ pub(super) fn resume(
     cluster.target.select(0);
     let stale = texts(&cluster.ask(Request::new(STALE_KEY, &[b"SMEMBERS", STALE_KEY]))?);
     // Assume that a server which does not answer supports expiring fields.
-    let may_have_field_deadlines = !stored.no_field_deadlines
+    let may_have_field_expiries = !stored.no_field_deadlines
         && upstreams.iter().any(|upstream| {
             let source = cluster.runtime.block_on(upstream.source());
-            source.ok().is_none_or(|source| source.has_field_ends)
+            source.ok().is_none_or(|source| source.has_field_expiries)
         });
-    Ok((feeds, Tracker::resume(stale, may_have_field_deadlines)))
+    Ok((feeds, Tracker::resume(stale, may_have_field_expiries)))
 }
 
 pub(super) fn load(
@@ -134,7 +134,7 @@ pub(super) fn load(
     runtime.block_on(import.copy_indexes(&indexes, false))?;
     import.progress = Progress::new("copied", Some(keys));
     let tracker = copy(runtime, &mut import, &files, || ledger.check(cluster))?;
-    let checkpoint = Checkpoint::new(source, positions, tracker.has_seen_field_deadlines());
+    let checkpoint = Checkpoint::new(source, positions, tracker.has_seen_field_expiries());
     ledger.commit(cluster, &Transaction::default(), Some(&checkpoint))?;
     import.report.seconds = began.elapsed().as_secs_f64();
     notice(import.report.to_string().trim_end());
@@ -221,9 +221,9 @@ fn copy(
                 return loader.take(key, file, reader);
             };
             let name = name_of(database, name).into_owned();
-            tracker.set_deadline(&name, key.end);
+            tracker.set_expiry(&name, key.end);
             loader.take_observed(key, file, reader, |part| {
-                tracker.add_field_deadlines(&name, FieldDeadlines::of_part(part));
+                tracker.add_field_expiries(&name, FieldExpiries::of_part(part));
             })
         })?;
     }

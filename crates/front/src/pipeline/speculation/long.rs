@@ -60,7 +60,7 @@ impl Views {
         let view = (
             keyspace.for_summary(true),
             replica.is_primary,
-            keyspace.next_deadline(),
+            keyspace.next_expiry(),
         );
         self.after.insert(replica.group, view);
     }
@@ -73,7 +73,7 @@ impl Replicas for Views {
 
     fn at(&self, slot: Slot) -> Option<Replica<'_>> {
         let mut views = self.after.iter();
-        let (group, (keyspace, is_primary, deadline)) =
+        let (group, (keyspace, is_primary, expiry)) =
             views.find(|(_, (keyspace, ..))| keyspace.served().contains(slot))?;
         Some(Replica {
             group: *group,
@@ -81,7 +81,7 @@ impl Replicas for Views {
             applied: Index::ZERO,
             is_primary: *is_primary,
             is_away: false,
-            deadline_of_view: *deadline,
+            expiry_of_view: *expiry,
         })
     }
 }

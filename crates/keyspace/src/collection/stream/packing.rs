@@ -146,7 +146,7 @@ pub(crate) fn record_of<'s>(id: Id, entry: &Element<'_>, scratch: &'s mut Vec<u8
     Record {
         key,
         value,
-        deadline: None,
+        expiry: None,
     }
 }
 

@@ -7,7 +7,7 @@ use crate::collection::element::{Element, Rank};
 use crate::collection::encoding::Record;
 use crate::collection::score;
 use crate::collection::stream::packing::{self, Shared};
-use crate::collection::word::{self, PACKED_DEADLINE_BYTES, Word};
+use crate::collection::word::{self, PACKED_EXPIRY_BYTES, Word};
 use crate::position::{HASH_BYTES, Locator};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -101,7 +101,7 @@ impl Form {
             (Self::Stream, _) => name + value + packing::AROUND_BYTES_MAX,
             (Self::Scored, Rank::Score(rank)) => name + score::word(rank, &mut [0; 8]).packed_len(),
             _ if !self.has_name_and_value() => hash + name,
-            _ => hash + name + element.deadline.map_or(0, |_| PACKED_DEADLINE_BYTES) + value,
+            _ => hash + name + element.expiry.map_or(0, |_| PACKED_EXPIRY_BYTES) + value,
         }
     }
 
@@ -122,8 +122,8 @@ impl Form {
         }
         element.name.pack(out);
         if self.has_name_and_value() {
-            if let Some(deadline) = element.deadline {
-                word::pack_deadline(deadline, out);
+            if let Some(expiry) = element.expiry {
+                word::pack_expiry(expiry, out);
             }
             element.value.pack(out);
         }
@@ -155,7 +155,7 @@ impl Form {
             _ => Element {
                 rank,
                 name: word,
-                deadline: word::unpack_deadline(packed),
+                expiry: word::unpack_expiry(packed),
                 value: Word::unpack(packed),
             },
         }
@@ -182,7 +182,7 @@ impl Form {
             rank,
             name,
             value: Word::of(record.value),
-            deadline: record.deadline,
+            expiry: record.expiry,
         }
     }
 
@@ -206,7 +206,7 @@ impl Form {
         look(Record {
             key: scratch,
             value: &element.value.bytes(),
-            deadline: element.deadline,
+            expiry: element.expiry,
         })
     }
 }

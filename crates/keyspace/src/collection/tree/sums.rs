@@ -54,11 +54,11 @@ impl Sums {
     #[inline]
     pub(super) fn of(record: Record<'_>) -> Self {
         let plain = hash::numbers([hash::bytes(record.key), hash::value(record.value)]);
-        let with = |deadline: UnixMillis| hash::numbers([plain, deadline.get()]);
+        let with = |expiry: UnixMillis| hash::numbers([plain, expiry.get()]);
         Self {
             count: 1,
             bytes: record.encoded_len(),
-            hash: record.deadline.map_or(plain, with) % MODULUS,
+            hash: record.expiry.map_or(plain, with) % MODULUS,
         }
     }
 
@@ -168,7 +168,7 @@ mod tests {
             Sums::of(Record {
                 key: b"",
                 value: word.as_bytes(),
-                deadline: None,
+                expiry: None,
             })
         });
         each.fold(Sums::NONE, Sums::then)

@@ -73,7 +73,7 @@ fn entry_key(ms: u64, sequence: u64) -> Vec<u8> {
 }
 
 fn element(form: Form, prng: &mut Prng) -> Vec<u8> {
-    let (name, value, mut deadline) = (word(prng), word(prng), None);
+    let (name, value, mut expiry) = (word(prng), word(prng), None);
     let (key, value) = match form {
         Form::Values => (Vec::new(), value),
         Form::Keys => (name, Vec::new()),
@@ -95,16 +95,12 @@ fn element(form: Form, prng: &mut Prng) -> Vec<u8> {
             (entry_key(ms, prng.below(3).wrapping_sub(1)), fields)
         }
         _ => {
-            deadline = prng.chance(1, 5).then(|| UnixMillis(prng.next_u64()));
+            expiry = prng.chance(1, 5).then(|| UnixMillis(prng.next_u64()));
             (locator().member(&name), value)
         }
     };
     let (key, value, mut encoded) = (&key, &value, Vec::new());
-    let record = Record {
-        key,
-        value,
-        deadline,
-    };
+    let record = Record { key, value, expiry };
     record.put(&mut encoded);
     encoded
 }

@@ -106,10 +106,7 @@ impl Filling<'_> {
                 value => ValueType::of(value).page_code,
             });
             put_block(&mut self.bytes, key.name());
-            put_varint(
-                &mut self.bytes,
-                key.deadline().map_or(0, |end| end.get() + 1),
-            );
+            put_varint(&mut self.bytes, key.expiry().map_or(0, |end| end.get() + 1));
         }
         if is_gone {
             return Ok(());

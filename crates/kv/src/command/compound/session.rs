@@ -291,7 +291,7 @@ fn refuse(not_run: &NotRun, once: Once, clock: UnixMillis, replies: &mut Replies
     } = once;
     let text = match not_run {
         NotRun::Answered(_) => return,
-        NotRun::Ended => format!(
+        NotRun::Expired => format!(
             "SESSIONEXPIRED session {token} had ended at {clock}: this attempt did not happen, \
              earlier ones are unknown"
         ),

@@ -6,11 +6,11 @@ use kvorum_keyspace::KeyAccess;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::{Encoder, Ends};
+use crate::encode::{Encoder, LoggedExpiry};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, printed};
 use crate::spec::{Categories, Clock, Event, Flags, Group, ONE_KEY, Resolve, Spec, Traits};
-use crate::types::deadlines::conditions::{self, GT, LT, NX};
-use crate::types::deadlines::{ABSENT, ENDLESS, Unit};
+use crate::types::expiry::conditions::{self, GT, LT, NX};
+use crate::types::expiry::{ABSENT, ENDLESS, Unit};
 
 const EXPIRE: u16 = 64;
 const PERSIST: u16 = 65;
@@ -22,7 +22,7 @@ const PEXPIRETIME: u16 = 69;
 pub(crate) const SPECS: &[Spec] = &[
     expire(EXPIRE, "expire", resolve_expire)
         .clock(Clock::Used)
-        .event(Event::Deadline)
+        .event(Event::Expiry)
         .docs(Group::Generic, "1.0.0")
         .summary("Sets a key's TTL in seconds."),
     expire(0, "pexpire", resolve_pexpire)
@@ -103,7 +103,7 @@ fn encode_expire(
     let conditions = parse_conditions(args)?;
     let value = parse_integer(args.get(2)).ok_or(NOT_AN_INTEGER)?;
     let mut change = vec![conditions];
-    unit.ends(value, name)?.put(&mut change);
+    unit.expiry(value, name)?.put(&mut change);
     out.begin(EXPIRE, 2).argument(args.get(1)).argument(&change);
     Ok(())
 }
@@ -136,30 +136,30 @@ fn apply_expire(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     let mut change = Reader::new(args.get(1));
     let conditions = change.u8("conditions").unwrap_or(0);
     let clock = keyspace.clock();
-    let Some(deadline) = Ends::logged(&mut change).deadline(clock) else {
+    let Some(expiry) = LoggedExpiry::logged(&mut change).expiry(clock) else {
         panic!("a logged EXPIRE has no time");
     };
     let Some(found) = keyspace.settled(at) else {
         return replies.integer(0);
     };
-    let is_met = conditions::are_met(conditions, found.deadline, deadline);
-    if is_met && deadline <= keyspace.deadline_clock() {
+    let is_met = conditions::are_met(conditions, found.expiry, expiry);
+    if is_met && expiry <= keyspace.new_expiry_clock() {
         keyspace.remove(at);
     } else if is_met {
-        keyspace.set_deadline(at, Some(deadline));
+        keyspace.set_expiry(at, Some(expiry));
     }
     replies.integer(i64::from(is_met));
 }
 
 fn apply_persist(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
-    let ends = keyspace
+    let expiry = keyspace
         .settled(at)
-        .is_some_and(|found| found.deadline.is_some());
-    if ends {
-        keyspace.set_deadline(at, None);
+        .is_some_and(|found| found.expiry.is_some());
+    if expiry {
+        keyspace.set_expiry(at, None);
     }
-    replies.integer(i64::from(ends));
+    replies.integer(i64::from(expiry));
 }
 
 /// Replies with `what` applied to a key's expiry time, or with -2 for a missing key and -1 for no TTL.
@@ -171,27 +171,25 @@ fn tell(
 ) {
     replies.integer(match keyspace.get(args.get(1)) {
         None => ABSENT,
-        Some(found) => found
-            .deadline
-            .map_or(ENDLESS, |deadline| what(deadline) as i64),
+        Some(found) => found.expiry.map_or(ENDLESS, |expiry| what(expiry) as i64),
     });
 }
 
 fn ttl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
-    tell(keyspace, args, replies, |deadline| {
-        ((deadline - clock) + 500) / 1000
+    tell(keyspace, args, replies, |expiry| {
+        ((expiry - clock) + 500) / 1000
     });
 }
 
 fn pttl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
-    tell(keyspace, args, replies, |deadline| deadline - clock);
+    tell(keyspace, args, replies, |expiry| expiry - clock);
 }
 
 fn expiretime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell(keyspace, args, replies, |deadline| {
-        (deadline.get() + 500) / 1000
+    tell(keyspace, args, replies, |expiry| {
+        (expiry.get() + 500) / 1000
     });
 }
 

@@ -163,9 +163,9 @@ impl Matching {
     /// Matches one key; `false` if the budget ran out, and matching must resume later.
     fn look_at(&mut self, stored: StoredKey<'_>, left: &mut u64) -> bool {
         let slot = stored.position().slot();
-        let has_ended = stored.is_expired_at(self.clock);
+        let has_expired = stored.is_expired_at(self.clock);
         let (database, key) = parts_of(stored.name());
-        let is_there = self.slots.contains(slot) && !has_ended && database == self.database;
+        let is_there = self.slots.contains(slot) && !has_expired && database == self.database;
         let is_match = match &self.pattern {
             Some(pattern) if is_there => self.trial.go_on(pattern, key, left),
             _ => Some(is_there),

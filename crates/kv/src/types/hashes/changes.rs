@@ -14,7 +14,7 @@ pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Chang
     let (mut fields, old_clock) = (new.fields(out.view.taken).iter().peekable(), out.old_clock);
     for before in old.row().iter() {
         let after =
-            fields.next_if(|one| one.member() == before.member() && !before.has_ended(old_clock));
+            fields.next_if(|one| one.member() == before.member() && !before.has_expired(old_clock));
         put(
             after.map_or(Pair::Removed(before), |after| Pair::Both(before, after)),
             out,
@@ -26,16 +26,16 @@ pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Chang
 
 fn put(pair: Pair<Element<'_>>, out: &mut Changes<'_>) {
     let field = pair.latest();
-    let (name, has_ended) = (field.member(), field.has_ended(out.view.taken));
+    let (name, has_expired) = (field.member(), field.has_expired(out.view.taken));
     match pair {
         Pair::Both(before, after) if before == after => {}
-        Pair::Added(_) if has_ended => {}
-        Pair::Added(_) | Pair::Both(..) if !has_ended => {
+        Pair::Added(_) if has_expired => {}
+        Pair::Added(_) | Pair::Both(..) if !has_expired => {
             out.element("HSET", &[&name, &field.value.bytes()]);
-            if let Some(deadline) = field.deadline {
+            if let Some(expiry) = field.expiry {
                 out.command(
                     "HPEXPIREAT",
-                    &[&digits(deadline.get()), b"FIELDS", b"1", &name],
+                    &[&digits(expiry.get()), b"FIELDS", b"1", &name],
                 );
             }
         }

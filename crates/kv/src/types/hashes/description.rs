@@ -6,7 +6,7 @@ use kvorum_keyspace::collection::{CollectionRef, Kind};
 use kvorum_rdb::Part;
 use kvorum_resp::Replies;
 
-use super::deadlines;
+use super::expiry;
 use crate::types::client::{Browsing, Copying, is_last_word};
 use crate::types::collections::is_packed;
 use crate::types::rdb::{Place, Sink, Source, load_members, save_each};
@@ -15,11 +15,11 @@ use crate::types::{CollectionType, ValueType};
 pub(crate) static TYPE: ValueType = ValueType {
     name: "hash",
     rule: None,
-    commands: &[super::SPECS, deadlines::SPECS],
+    commands: &[super::SPECS, expiry::SPECS],
     collection: Some(CollectionType {
         kind: Kind::Hash,
         encoding: |hash| match is_packed(hash) {
-            true if hash.has_deadlines() => "listpackex",
+            true if hash.has_expiries() => "listpackex",
             true => "listpack",
             false => "hashtable",
         },
@@ -45,8 +45,8 @@ pub(crate) static TYPE: ValueType = ValueType {
         confirms: is_last_word,
         add: ("HSET", &[0, 1]),
         single: None,
-        has_deadlines: true,
-        part: |words, deadline| Some(Part::Field(words[0], words[1], deadline)),
+        has_expiries: true,
+        part: |words, expiry| Some(Part::Field(words[0], words[1], expiry)),
     }),
 };
 
@@ -66,20 +66,20 @@ fn save(
     sink: Sink<'_>,
 ) -> Option<()> {
     save_each(hash, place, |field| {
-        if field.has_ended(clock) {
+        if field.has_expired(clock) {
             return Some(());
         }
-        let deadline = field.deadline.map(|ms| ms.get() as i64);
-        sink(Part::Field(&field.member(), &field.value.bytes(), deadline))
+        let expiry = field.expiry.map(|ms| ms.get() as i64);
+        sink(Part::Field(&field.member(), &field.value.bytes(), expiry))
     })
 }
 
 fn load(keyspace: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
     load_members(Kind::Hash, source, |part| {
-        let Part::Field(field, value, deadline) = part else {
+        let Part::Field(field, value, expiry) = part else {
             return None;
         };
-        let deadline = deadline.map(|ms| UnixMillis(ms.max(0) as u64));
-        Some((keyspace.locator().member(field), value.to_vec(), deadline))
+        let expiry = expiry.map(|ms| UnixMillis(ms.max(0) as u64));
+        Some((keyspace.locator().member(field), value.to_vec(), expiry))
     })
 }

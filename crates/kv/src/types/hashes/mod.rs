@@ -1,8 +1,8 @@
 //! Hashes: fields with values under one key.
 
 mod changes;
-mod deadlines;
 mod description;
+mod expiry;
 mod request;
 
 use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind, Word, WordBytes};

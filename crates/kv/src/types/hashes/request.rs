@@ -4,11 +4,11 @@
 
 use kvorum_resp::{Args, Words};
 
-use crate::encode::Ends;
+use crate::encode::LoggedExpiry;
 use crate::refusal::{Refusal, fixed, shown, wrong_arity};
 use crate::types::collections::{at_least, integer};
-use crate::types::deadlines::Unit;
-use crate::types::deadlines::conditions::{self, GT, LT, NX};
+use crate::types::expiry::Unit;
+use crate::types::expiry::conditions::{self, GT, LT, NX};
 
 const NO_FIELDS_HERE: Refusal =
     fixed("ERR Mandatory argument FIELDS is missing or not at the right position");
@@ -45,14 +45,14 @@ pub(super) fn only_fields(args: Args<'_>) -> Result<Args<'_>, Refusal> {
 
 /// The arguments of HEXPIRE and its relatives.
 pub(super) struct Expire<'a> {
-    pub(super) ends: Ends,
+    pub(super) expiry: LoggedExpiry,
     pub(super) conditions: u8,
     pub(super) fields: Args<'a>,
 }
 
 impl<'a> Expire<'a> {
     pub(super) fn parse(args: Args<'a>, unit: Unit, name: &str) -> Result<Self, Refusal> {
-        let ends = time(args.get(0), unit, name)?;
+        let expiry = time(args.get(0), unit, name)?;
         let (mut conditions, mut fields, mut words) = (0, None, args.words_from(1));
         while let Some(word) = words.keyword() {
             match &*word {
@@ -67,7 +67,7 @@ impl<'a> Expire<'a> {
             return Err(TWO_CONDITIONS);
         }
         Ok(Self {
-            ends,
+            expiry,
             conditions,
             fields,
         })
@@ -77,7 +77,7 @@ impl<'a> Expire<'a> {
 /// The arguments of HGETEX or HSETEX.
 pub(super) struct Change<'a> {
     /// `None` without an expiry option.
-    pub(super) ends: Option<Ends>,
+    pub(super) expiry: Option<LoggedExpiry>,
     /// `Some(true)` if all fields must exist, `Some(false)` if none may.
     pub(super) needs_fields: Option<bool>,
     /// `Some(true)` if the key must exist, `Some(false)` if it must not.
@@ -90,10 +90,10 @@ impl<'a> Change<'a> {
     pub(super) fn parse(args: Args<'a>, is_set: bool) -> Result<Self, Refusal> {
         let (name, width) = if is_set { ("hsetex", 2) } else { ("hgetex", 1) };
         let (timeless, two_times) = match is_set {
-            true => ((b"keepttl", Ends::AsBefore), TWO_TIMES_OF_SET),
-            false => ((b"persist", Ends::Never), TWO_TIMES_OF_GET),
+            true => ((b"keepttl", LoggedExpiry::AsBefore), TWO_TIMES_OF_SET),
+            false => ((b"persist", LoggedExpiry::Never), TWO_TIMES_OF_GET),
         };
-        let (mut ends, mut needs_fields, mut needs_key) = (None, None, None);
+        let (mut expiry, mut needs_fields, mut needs_key) = (None, None, None);
         let (mut unit, mut fields, mut words) = (None, None, Words::new(args));
         while let Some(word) = words.keyword() {
             match &*word {
@@ -106,17 +106,17 @@ impl<'a> Change<'a> {
                 b"xx" | b"nx" if is_set => choose(&mut needs_key, *word == *b"xx", &TWO_OF_KEY)?,
                 option if option == timeless.0 => {
                     choose(&mut unit, None, &two_times)?;
-                    ends = Some(timeless.1);
+                    expiry = Some(timeless.1);
                 }
                 _ => {
                     let given = Unit::of(word.text).ok_or_else(|| unknown(word.text))?;
                     choose(&mut unit, Some(given), &two_times)?;
-                    ends = Some(time(words.next().ok_or(NO_TIME)?, given, name)?);
+                    expiry = Some(time(words.next().ok_or(NO_TIME)?, given, name)?);
                 }
             }
         }
         Ok(Self {
-            ends,
+            expiry,
             needs_fields,
             needs_key,
             fields: fields.ok_or(NO_FIELDS)?,
@@ -143,10 +143,10 @@ fn counted<'a>(
     words.values(count * width).ok_or(TOO_FEW)
 }
 
-fn time(text: &[u8], unit: Unit, name: &str) -> Result<Ends, Refusal> {
+fn time(text: &[u8], unit: Unit, name: &str) -> Result<LoggedExpiry, Refusal> {
     match integer(text)? {
         ..0 => Err(NEGATIVE_TIME),
-        value => unit.ends(value, name),
+        value => unit.expiry(value, name),
     }
 }
 

@@ -44,7 +44,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         },
         add: ("JSON.SET", &[0]),
         single: Some(&["$"]),
-        has_deadlines: false,
+        has_expiries: false,
         part: |words, _| Some(Part::Text(words[0])),
     }),
 };

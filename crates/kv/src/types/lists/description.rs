@@ -47,7 +47,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         confirms: is_last_word,
         add: ("RPUSH", &[0]),
         single: None,
-        has_deadlines: false,
+        has_expiries: false,
         part: |words, _| Some(Part::Text(words[0])),
     }),
 };

@@ -43,7 +43,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         confirms: |reply, _| reply.integer() == Some(1),
         add: ("SADD", &[0]),
         single: None,
-        has_deadlines: false,
+        has_expiries: false,
         part: |words, _| Some(Part::Text(words[0])),
     }),
 };

@@ -49,7 +49,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         confirms: |reply, words| is_same_score(reply.text(), words[1]),
         add: ("ZADD", &[1, 0]),
         single: None,
-        has_deadlines: false,
+        has_expiries: false,
         part: |words, _| Some(Part::Scored(words[0], number(words[1])?)),
     }),
 };

@@ -8,10 +8,10 @@ use kvorum_resp::{Args, Replies, Words};
 
 use super::{READ_WRITE, lifetime, text};
 use crate::decimal::Decimal;
-use crate::encode::{Encoder, Ends, as_it_is};
+use crate::encode::{Encoder, LoggedExpiry, as_it_is};
 use crate::refusal::{Done, NOT_A_FLOAT, NOT_AN_INTEGER, Refusal, SYNTAX, fixed, refusing};
 use crate::spec::{Clock, Event, Flags, Group, ONE_KEY, Spec};
-use crate::types::deadlines::Unit;
+use crate::types::expiry::Unit;
 
 const INCREX: u16 = 15;
 
@@ -138,9 +138,9 @@ enum Steps {
 struct Options {
     /// SATURATE: a result beyond a bound becomes that bound. Otherwise nothing changes.
     saturates: bool,
-    ends: Ends,
+    expiry: LoggedExpiry,
     /// ENX: a key that already has a TTL keeps it.
-    keeps_deadline: bool,
+    keeps_expiry: bool,
 }
 
 fn number_of<N: Number>(what: &str, text: &[u8]) -> Result<N, Refusal> {
@@ -175,7 +175,7 @@ impl<N: Number> Step<N> {
 /// Parses the arguments after the key, with errors in Redis's order.
 fn parse(args: Args<'_>) -> Result<(Steps, Options), Refusal> {
     let (mut integer, mut float, mut lower, mut upper, mut time) = (None, None, None, None, None);
-    let (mut saturates, mut keeps_deadline, mut persists) = (false, false, false);
+    let (mut saturates, mut keeps_expiry, mut persists) = (false, false, false);
     let mut words = Words::new(args);
     while let Some(option) = words.keyword() {
         let lacks_increment = integer.is_none() && float.is_none();
@@ -192,8 +192,8 @@ fn parse(args: Args<'_>) -> Result<(Steps, Options), Refusal> {
             (b"lbound", _) if lower.is_none() => lower = Some(words.value()?),
             (b"ubound", _) if upper.is_none() => upper = Some(words.value()?),
             (b"saturate", _) if !saturates => saturates = true,
-            (b"enx", _) if !keeps_deadline && !persists => keeps_deadline = true,
-            (b"persist", _) if time.is_none() && !persists && !keeps_deadline => persists = true,
+            (b"enx", _) if !keeps_expiry && !persists => keeps_expiry = true,
+            (b"persist", _) if time.is_none() && !persists && !keeps_expiry => persists = true,
             (_, Some(unit)) if time.is_none() && !persists => time = Some((unit, words.value()?)),
             _ => return Err(SYNTAX),
         }
@@ -202,16 +202,16 @@ fn parse(args: Args<'_>) -> Result<(Steps, Options), Refusal> {
         Some(increment) => Steps::Float(Step::new(increment, lower, upper)?),
         None => Steps::Integer(Step::new(integer.unwrap_or(1), lower, upper)?),
     };
-    let ends = match time {
-        Some((unit, value)) => unit.ends_of(value, "increx")?,
-        None if keeps_deadline => return Err(ENX_ALONE),
-        None if persists => Ends::Never,
-        None => Ends::AsBefore,
+    let expiry = match time {
+        Some((unit, value)) => unit.parse_expiry(value, "increx")?,
+        None if keeps_expiry => return Err(ENX_ALONE),
+        None if persists => LoggedExpiry::Never,
+        None => LoggedExpiry::AsBefore,
     };
     let options = Options {
         saturates,
-        ends,
-        keeps_deadline,
+        expiry,
+        keeps_expiry,
     };
     Ok((steps, options))
 }
@@ -238,9 +238,9 @@ fn increment<N: Number>(
 ) -> Done {
     let at = keyspace.locate(key);
     let found = keyspace.settled(at);
-    let (is_there, had_deadline) = (
+    let (is_there, had_expiry) = (
         found.is_some(),
-        found.is_some_and(|found| found.deadline.is_some()),
+        found.is_some_and(|found| found.expiry.is_some()),
     );
     let old = text(found)?.map_or(Ok(N::ZERO), N::stored)?;
     let new = match step.after(&old) {
@@ -253,12 +253,12 @@ fn increment<N: Number>(
     result.reply(replies);
     change.reply(replies);
     let Some(new) = new else { return Ok(()) };
-    let lifetime = match options.keeps_deadline && had_deadline {
+    let lifetime = match options.keeps_expiry && had_expiry {
         true => Lifetime::AsBefore,
-        false => lifetime(keyspace, options.ends),
+        false => lifetime(keyspace, options.expiry),
     };
     let event = match lifetime {
-        Lifetime::Until(deadline) if deadline <= keyspace.clock() => {
+        Lifetime::Until(expiry) if expiry <= keyspace.clock() => {
             if is_there {
                 keyspace.remove(at);
                 keyspace.note_besides("del", key);
@@ -266,7 +266,7 @@ fn increment<N: Number>(
             return Ok(());
         }
         Lifetime::Until(_) => Some("expire"),
-        Lifetime::Endless if had_deadline => Some("persist"),
+        Lifetime::Endless if had_expiry => Some("persist"),
         _ => None,
     };
     keyspace.put(at, Fresh::Text(&new.text()), lifetime);

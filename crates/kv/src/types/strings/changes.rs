@@ -14,16 +14,16 @@ const BLOCK_BYTES: usize = 128;
 /// The longest string that is ever sent whole with SET, since the consumer's transaction has a limited size.
 const WHOLE_BYTES_MAX: usize = 8 << 20;
 
-type Deadline = Option<UnixMillis>;
+type Expiry = Option<UnixMillis>;
 
 /// Writes the commands that update a string. Returns the expiry time that the key has after them.
 pub(crate) fn changes(
-    old: Option<(Text<'_>, Deadline)>,
+    old: Option<(Text<'_>, Expiry)>,
     new: Text<'_>,
-    deadline: Deadline,
+    expiry: Expiry,
     steps: &mut Steps,
     out: &mut Changes<'_>,
-) -> Result<Deadline, Stop> {
+) -> Result<Expiry, Stop> {
     let old = old.filter(|(old, _)| old.len() <= new.len());
     if let Some(whole) = new.flat().filter(|whole| whole.len() <= WHOLE_BYTES_MAX) {
         let is_similar = |old: &[u8]| {
@@ -35,22 +35,22 @@ pub(crate) fn changes(
             whole.len() >= CHUNK_BYTES && changed().sum::<usize>() < whole.len() / 2
         };
         out.count((whole.len() / (8 * BLOCK_BYTES)) as u64);
-        match old.and_then(|(old, deadline)| Some((old.flat()?, deadline))) {
-            Some((old, deadline)) if old == whole => return Ok(deadline),
+        match old.and_then(|(old, expiry)| Some((old.flat()?, expiry))) {
+            Some((old, expiry)) if old == whole => return Ok(expiry),
             Some((old, _)) if is_similar(old) => {}
             _ => {
-                match deadline {
+                match expiry {
                     Some(ms) => out.command("SET", &[whole, b"PXAT", &digits(ms.get())]),
                     None => out.command("SET", &[whole]),
                 }
-                return Ok(deadline);
+                return Ok(expiry);
             }
         }
     }
     if old.is_none() {
         steps.command(out, "SET", &[b""])?;
     }
-    let (old, old_deadline) = old.unwrap_or((Text::Inline(b""), None));
+    let (old, old_expiry) = old.unwrap_or((Text::Inline(b""), None));
     steps.run(|(done, _)| {
         for offset in (*done as usize..new.len()).step_by(CHUNK_BYTES) {
             out.look()?;
@@ -70,7 +70,7 @@ pub(crate) fn changes(
         }
         Ok(())
     })?;
-    Ok(old_deadline)
+    Ok(old_expiry)
 }
 
 /// Returns the ranges to write. SETRANGE fills gaps with zeros, so new zeros count only at the string's end.

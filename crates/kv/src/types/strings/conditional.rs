@@ -4,7 +4,7 @@ use kvorum_keyspace::{Fresh, KeyAccess, Text};
 use kvorum_resp::{Args, Replies};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::encode::{Encoder, Ends, as_it_is};
+use crate::encode::{Encoder, LoggedExpiry, as_it_is};
 use crate::refusal::{Refusal, WRONG_TYPE, fixed, wrong_arity};
 use crate::spec::{Clock, Event, Flags, Group, Keys, ONE_KEY, Spec, Traits};
 use crate::types::collections::at_least;
@@ -183,11 +183,11 @@ fn apply_delifeq(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
 }
 
 /// Parses the arguments of MSETEX: the pairs, whether their keys must exist, and the expiry.
-fn parse_msetex(args: Args<'_>) -> Result<(Args<'_>, Option<bool>, Ends), Refusal> {
+fn parse_msetex(args: Args<'_>) -> Result<(Args<'_>, Option<bool>, LoggedExpiry), Refusal> {
     let count = i32::try_from(at_least(args.get(0), 1, NO_COUNT)?).map_err(|_| NO_COUNT)?;
     let pairs = args.part(1, 2 * count as usize).ok_or(TOO_FEW_PAIRS)?;
     let options = Options::parse(args, 1 + pairs.len(), Taker::Msetex)?;
-    Ok((pairs, options.needs_keys(), options.ends("msetex")?))
+    Ok((pairs, options.needs_keys(), options.expiry("msetex")?))
 }
 
 fn resolve_msetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -199,7 +199,7 @@ fn resolve_msetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
 }
 
 fn apply_msetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (pairs, needs_keys, ends) = parse_msetex(args).expect("checked before it was logged");
+    let (pairs, needs_keys, expiry) = parse_msetex(args).expect("checked before it was logged");
     let is_met = pairs.iter().step_by(2).all(|key| {
         let is_there = keyspace.settled(keyspace.locate(key)).is_some();
         needs_keys.is_none_or(|needed| needed == is_there)
@@ -207,7 +207,7 @@ fn apply_msetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     for at in (0..pairs.len()).step_by(2).filter(|_| is_met) {
         let key = keyspace.locate(pairs.get(at));
         keyspace.note_besides("set", key.key());
-        put_until(keyspace, key, Fresh::Text(pairs.get(at + 1)), ends);
+        put_until(keyspace, key, Fresh::Text(pairs.get(at + 1)), expiry);
     }
     replies.integer(is_met.into());
 }

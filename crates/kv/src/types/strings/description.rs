@@ -37,7 +37,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         confirms: is_last_word,
         add: ("APPEND", &[0]),
         single: Some(&[]),
-        has_deadlines: false,
+        has_expiries: false,
         part: |words, _| Some(Part::Text(words[0])),
     }),
 };

@@ -14,7 +14,7 @@ use kvorum_keyspace::{Found, Fresh, KeyAccess, Lifetime, Located, Rule, Text, Va
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::{Encoder, Ends, as_it_is, number};
+use crate::encode::{Encoder, LoggedExpiry, as_it_is, number};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::refusal::{
     NOT_AN_INTEGER, OFFSET_OUT_OF_RANGE, Refusal, STRING_TOO_LONG, SYNTAX, WRONG_TYPE,
@@ -24,7 +24,7 @@ use crate::spec::{
     ALL_KEYS, Clock, Cost, Event, Flags, Group, KEYS_AND_VALUES, Merge, ONE_KEY, Spec, Split,
     Traits,
 };
-use crate::types::deadlines::Unit;
+use crate::types::expiry::Unit;
 use crate::types::strings::conditional::Comparison;
 use set_flags::{IF_ABSENT, IF_PRESENT, TELL_NUMBER, TELL_OLD};
 
@@ -58,7 +58,7 @@ const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
         .access_notes("RW and ACCESS due to the optional `GET` argument")
-        .clock(Clock::UsedIf(has_deadline))
+        .clock(Clock::UsedIf(has_expiry))
         .cost(|args| match reads_old(args) {
             true => Cost::Repeats,
             false => Cost::Nothing,
@@ -99,7 +99,7 @@ const SPECS: &[Spec] = &[
         .access_notes("RW and UPDATE because it changes the TTL")
         .clock(Clock::Used)
         .cost(|_| Cost::Repeats)
-        .event(Event::Deadline)
+        .event(Event::Expiry)
         .docs(Group::String, "6.2.0")
         .summary("Returns a key's string and changes its expiry."),
     Spec::verbatim::<GETDEL>("getdel", 2, apply_getdel)
@@ -307,14 +307,14 @@ fn encode_set(
     key: &[u8],
     value: &[u8],
     flags: u8,
-    ends: Ends,
+    expiry: LoggedExpiry,
     comparison: Option<(Comparison, &[u8])>,
 ) -> Result<(), Refusal> {
     check_len(value.len(), out)?;
     let mut options = Vec::new();
-    if flags != 0 || ends != Ends::Never {
+    if flags != 0 || expiry != LoggedExpiry::Never {
         options.push(flags);
-        ends.put(&mut options);
+        expiry.put(&mut options);
     }
     out.begin(SET, comparison.map_or(3, |_| 5))
         .argument(key)
@@ -385,11 +385,11 @@ impl<'a> Options<'a> {
     }
 
     /// Returns the expiry of the keys that this command writes.
-    pub(crate) fn ends(&self, command: &str) -> Result<Ends, Refusal> {
+    pub(crate) fn expiry(&self, command: &str) -> Result<LoggedExpiry, Refusal> {
         match self.time {
-            Some((unit, value)) => unit.ends_of(value, command),
-            None if self.keep => Ok(Ends::AsBefore),
-            None => Ok(Ends::Never),
+            Some((unit, value)) => unit.parse_expiry(value, command),
+            None if self.keep => Ok(LoggedExpiry::AsBefore),
+            None => Ok(LoggedExpiry::Never),
         }
     }
 
@@ -401,37 +401,51 @@ impl<'a> Options<'a> {
 
 fn resolve_set(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     if args.len() == 3 {
-        return encode_set(out, args.get(1), args.get(2), 0, Ends::Never, None);
+        return encode_set(out, args.get(1), args.get(2), 0, LoggedExpiry::Never, None);
     }
     let options = Options::parse(args, 3, Taker::Set(out.follows(Rule::NewerCommands)))?;
-    let (flags, ends) = (options.flags, options.ends("set")?);
+    let (flags, expiry) = (options.flags, options.expiry("set")?);
     encode_set(
         out,
         args.get(1),
         args.get(2),
         flags,
-        ends,
+        expiry,
         options.comparison,
     )
 }
 
 fn resolve_setnx(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let flags = IF_ABSENT | TELL_NUMBER;
-    encode_set(out, args.get(1), args.get(2), flags, Ends::Never, None)
+    encode_set(
+        out,
+        args.get(1),
+        args.get(2),
+        flags,
+        LoggedExpiry::Never,
+        None,
+    )
 }
 
 fn resolve_setex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let ends = Unit::Seconds.ends_of(args.get(2), "setex")?;
-    encode_set(out, args.get(1), args.get(3), 0, ends, None)
+    let expiry = Unit::Seconds.parse_expiry(args.get(2), "setex")?;
+    encode_set(out, args.get(1), args.get(3), 0, expiry, None)
 }
 
 fn resolve_psetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let ends = Unit::Milliseconds.ends_of(args.get(2), "psetex")?;
-    encode_set(out, args.get(1), args.get(3), 0, ends, None)
+    let expiry = Unit::Milliseconds.parse_expiry(args.get(2), "psetex")?;
+    encode_set(out, args.get(1), args.get(3), 0, expiry, None)
 }
 
 fn resolve_getset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    encode_set(out, args.get(1), args.get(2), TELL_OLD, Ends::Never, None)
+    encode_set(
+        out,
+        args.get(1),
+        args.get(2),
+        TELL_OLD,
+        LoggedExpiry::Never,
+        None,
+    )
 }
 
 /// Returns true if a logged SET returns or compares the old value.
@@ -440,7 +454,7 @@ fn reads_old(args: Args<'_>) -> bool {
 }
 
 /// Returns true if a logged SET has an expiry, which follows its one byte of flags.
-fn has_deadline(args: Args<'_>) -> bool {
+fn has_expiry(args: Args<'_>) -> bool {
     args.get(2).len() > 1
 }
 
@@ -457,9 +471,9 @@ fn apply_set(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>
         return replies.ok();
     }
     let flags = options.u8("flags").unwrap_or(0);
-    let ends = Ends::logged(&mut options);
-    if flags == 0 && ends != Ends::AsBefore && args.len() == 3 {
-        put_until(keyspace, at, value, ends);
+    let expiry = LoggedExpiry::logged(&mut options);
+    if flags == 0 && expiry != LoggedExpiry::AsBefore && args.len() == 3 {
+        put_until(keyspace, at, value, expiry);
         return replies.ok();
     }
     let mut is_met = match keyspace.settled(at) {
@@ -489,22 +503,27 @@ fn apply_set(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>
         replies.null();
     }
     if is_met {
-        put_until(keyspace, at, value, ends);
+        put_until(keyspace, at, value, expiry);
     }
 }
 
-pub(super) fn put_until(keyspace: &mut KeyAccess, at: Located<'_>, value: Fresh<'_>, ends: Ends) {
-    let lifetime = lifetime(keyspace, ends);
+pub(super) fn put_until(
+    keyspace: &mut KeyAccess,
+    at: Located<'_>,
+    value: Fresh<'_>,
+    expiry: LoggedExpiry,
+) {
+    let lifetime = lifetime(keyspace, expiry);
     keyspace.put(at, value, lifetime);
     if let Lifetime::Until(_) = lifetime {
         keyspace.note_besides("expire", at.key());
     }
 }
 
-pub(crate) fn lifetime(keyspace: &KeyAccess, ends: Ends) -> Lifetime {
-    match ends.deadline(keyspace.clock()) {
-        Some(deadline) => Lifetime::Until(deadline),
-        None if ends == Ends::AsBefore => Lifetime::AsBefore,
+pub(crate) fn lifetime(keyspace: &KeyAccess, expiry: LoggedExpiry) -> Lifetime {
+    match expiry.expiry(keyspace.clock()) {
+        Some(expires_at) => Lifetime::Until(expires_at),
+        None if expiry == LoggedExpiry::AsBefore => Lifetime::AsBefore,
         None => Lifetime::Endless,
     }
 }
@@ -524,15 +543,15 @@ fn resolve_getex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let mut change = Vec::new();
     if let Some((unit, value)) = options.time {
         // Redis validates the time only if the key exists, so errors are deferred to apply.
-        match unit.ends_of(value, "getex") {
-            Ok(ends) => {
+        match unit.parse_expiry(value, "getex") {
+            Ok(expiry) => {
                 change.push(getex::CHANGE);
-                ends.put(&mut change);
+                expiry.put(&mut change);
             }
             Err(refusal) if refusal == NOT_AN_INTEGER => change.push(getex::NO_NUMBER),
             Err(_) => {
                 change.push(getex::CHANGE);
-                Ends::Invalid.put(&mut change);
+                LoggedExpiry::Invalid.put(&mut change);
             }
         }
     } else if options.persist {
@@ -545,29 +564,29 @@ fn resolve_getex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 fn apply_getex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let found = keyspace.settled(at);
-    let old_deadline = found.and_then(|found| found.deadline);
+    let old_expiry = found.and_then(|found| found.expiry);
     let Some(text) = text_or_reply(found, replies) else {
         return;
     };
     let mut change = Reader::new(args.get(1));
     let kind = change.u8("what is to be done").ok();
-    let ends = Ends::logged(&mut change);
+    let expiry = LoggedExpiry::logged(&mut change);
     if text.is_some() && kind == Some(getex::NO_NUMBER) {
         return NOT_AN_INTEGER.reply(replies);
     }
-    if text.is_some() && ends == Ends::Invalid {
+    if text.is_some() && expiry == LoggedExpiry::Invalid {
         return invalid_expire("getex").reply(replies);
     }
     reply_text(text, replies);
     if text.is_none() || kind != Some(getex::CHANGE) {
         return;
     }
-    let deadline = ends.deadline(keyspace.clock());
-    if deadline.is_some_and(|deadline| deadline <= keyspace.clock()) {
+    let expires_at = expiry.expiry(keyspace.clock());
+    if expires_at.is_some_and(|expires_at| expires_at <= keyspace.clock()) {
         keyspace.remove(at);
-    } else if deadline != old_deadline {
-        keyspace.set_deadline(at, deadline);
-    } else if deadline.is_some() {
+    } else if expires_at != old_expiry {
+        keyspace.set_expiry(at, expires_at);
+    } else if expires_at.is_some() {
         keyspace.note_besides("expire", at.key());
     }
 }

@@ -81,7 +81,7 @@ pub enum Theme {
     /// They rename values and move elements.
     Chains,
     /// They use keys with deadlines, and the keys of the other clients.
-    Deadlines,
+    Expiries,
     /// Each writes keys of its own, and looks at their versions or scans for them.
     OwnKeys,
     /// They publish behind their writes.
@@ -106,7 +106,7 @@ impl Theme {
         Self::Appends,
         Self::Chains,
         Self::Readers,
-        Self::Deadlines,
+        Self::Expiries,
         Self::Appends,
         Self::OwnKeys,
         Self::Messages,
@@ -325,7 +325,7 @@ impl Spanner {
                     Theme::Messages => self.announce().await,
                     Theme::Limits => self.draw_or_overrun().await,
                     Theme::Chains => self.chains().await,
-                    Theme::Deadlines => self.deadlines().await,
+                    Theme::Expiries => self.expiries().await,
                     Theme::OwnKeys => self.own_keys().await,
                     Theme::Marks if self.direct.number == NUMBER_FIRST + 1 => self.mark().await,
                     Theme::Marks => self.transfers().await,

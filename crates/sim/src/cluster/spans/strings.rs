@@ -21,9 +21,9 @@ pub(super) fn names(keys: &[Reply]) -> impl Iterator<Item = String> {
 
 impl Spanner {
     /// One activity of this theme. Each command stands in the history of its key.
-    pub(super) async fn deadlines(&mut self) {
+    pub(super) async fn expiries(&mut self) {
         let keys = self.shuffled("brief", 3);
-        let mut brief = |key: &String| self.worker.with_deadline(key, LIFE_MS_MAX);
+        let mut brief = |key: &String| self.worker.with_expiry(key, LIFE_MS_MAX);
         let (mut calls, after): (Vec<Call>, _) =
             (vec![brief(&keys[0]), brief(&keys[1])], brief(&keys[1]));
         if self.below(2) == 0 {

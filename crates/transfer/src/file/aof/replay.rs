@@ -187,7 +187,7 @@ impl Replay {
                 open_payload(payload).map_err(|error| failed!("RESTORE: {error}"))?;
             return self.restore(
                 key,
-                logged::deadline_of_restore(life, options)?,
+                logged::expiry_of_restore(life, options)?,
                 encoding,
                 || value,
             );

@@ -38,7 +38,7 @@ pub(super) enum Marker {
     /// The next `count` members share one reply, OK.
     Ok = 5,
     /// In a trial: the trial is valid only until the first expiry time of the next command's keys.
-    Deadlines = 6,
+    Expiries = 6,
 }
 
 impl Marker {
@@ -48,10 +48,10 @@ impl Marker {
         put_answer(&bytes, &[], out);
     }
 
-    /// Appends [`Self::Deadlines`] to a trial.
-    pub(super) fn put_deadlines(trial: &mut Vec<u8>) {
+    /// Appends [`Self::Expiries`] to a trial.
+    pub(super) fn put_expiries(trial: &mut Vec<u8>) {
         let mut marker = Vec::new();
-        Self::Deadlines.put(0, &mut marker);
+        Self::Expiries.put(0, &mut marker);
         put_block(trial, &marker);
     }
 
@@ -212,7 +212,7 @@ pub(super) fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> 
             Logged::Command(spec, decoded) => (spec, decoded),
             Logged::Answered(answer) => {
                 match answer.args().get(0) {
-                    [kind, ..] if *kind == Marker::Deadlines as u8 => is_marked = true,
+                    [kind, ..] if *kind == Marker::Expiries as u8 => is_marked = true,
                     refusal => put_block(&mut all, refusal),
                 }
                 continue;
@@ -223,9 +223,9 @@ pub(super) fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> 
             return None;
         }
         if std::mem::take(&mut is_marked) {
-            let deadlines =
-                keys_of_member(&command).filter_map(|name| keyspace.next_deadline_of(name));
-            until = deadlines.fold(until, |until, deadline| until.min(deadline.get()));
+            let expiries =
+                keys_of_member(&command).filter_map(|name| keyspace.next_expiry_of(name));
+            until = expiries.fold(until, |until, expiry| until.min(expiry.get()));
         }
         reply.clear();
         let mut replies = Replies::stored_within(&mut reply, BURST_REPLY_BYTES);
@@ -274,7 +274,7 @@ impl<'a, Rest: Iterator<Item = Logged<'a>>> AtHome<'a, Rest> {
     ) -> Option<()> {
         let mut part = Vec::new();
         match marker {
-            Marker::Deadlines => return None,
+            Marker::Expiries => return None,
             Marker::Tried => replay(self.trials.get_mut(number)?.block("reply").ok()?, replies),
             Marker::List => {
                 replies.array(number);

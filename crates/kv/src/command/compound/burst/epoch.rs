@@ -216,7 +216,7 @@ pub fn resolve(
             refusal.reply(&mut Replies::stored(&mut reply));
             put_answer(&reply, &[], &mut logged);
         } else if kind != Fragment::Whole as u8 && !overwrites(&Logged::of(&logged)) {
-            Marker::put_deadlines(&mut wants.trial);
+            Marker::put_expiries(&mut wants.trial);
         }
         put_block(&mut wants.trial, &logged);
         if kind != Fragment::Further as u8 {

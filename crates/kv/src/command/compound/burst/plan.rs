@@ -184,7 +184,7 @@ impl Command<'_> {
             });
             let (_, wants) = &mut trials[at];
             if are_shared[number] && !overwrites(part) {
-                Marker::put_deadlines(&mut wants.trial);
+                Marker::put_expiries(&mut wants.trial);
             }
             put_block(&mut wants.trial, bytes);
             keys_of_member(part).for_each(|name| wants.add(name, false));

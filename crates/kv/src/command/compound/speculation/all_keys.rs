@@ -34,7 +34,7 @@ pub(super) fn read(
         reader.give_up(replies);
     } else if let Some(only) = reader.replica_at(Slot(0)).filter(has_all) {
         reader.note_slots(only, ALL_SLOTS);
-        reader.note_deadlines(only, None);
+        reader.note_expiries(only, None);
         reader.run_in(only.keyspace, |keyspace| match job {
             AllKeys::List => listing::keys_at_once(keyspace, args, replies),
             _ => read_contained(spec, args, keyspace, replies),
@@ -64,7 +64,7 @@ fn read_shards(
         AllKeys::Count => {
             let mut count = 0;
             let replicas = each_shard(reader, 0, |replica| {
-                reader.note_deadlines(replica, None);
+                reader.note_expiries(replica, None);
                 count += (replica.keyspace).len_of(database(args), replica.keyspace.served());
                 Some(END)
             })?;
@@ -147,7 +147,7 @@ fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
             reader.run_in(keyspace, |_| {
                 let own = listing.here(keyspace, &Wants::default());
                 let names = (own.keys.iter()).map(|(_, key, _)| name_of(listing.database, key));
-                reader.note_deadlines(replica, Some(&names.collect()));
+                reader.note_expiries(replica, Some(&names.collect()));
                 keyspace.meter().on_places(own.keys.len() as u64);
                 page.keys.extend(own.keys);
                 page.next = page.next.min(own.next);

@@ -55,7 +55,7 @@ pub struct Replica<'a> {
     /// True while another thread has the replica's keys.
     pub is_away: bool,
     /// The earliest expiry time, if the state is a view, which has no expiry index.
-    pub deadline_of_view: Option<UnixMillis>,
+    pub expiry_of_view: Option<UnixMillis>,
 }
 
 /// The replicas in this process that a speculative run may read.

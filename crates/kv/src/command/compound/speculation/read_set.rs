@@ -55,7 +55,7 @@ pub struct LocalReads {
 pub(crate) struct Times {
     logged: UnixMillis,
     estimated: UnixMillis,
-    deadline: UnixMillis,
+    expiry: UnixMillis,
 }
 
 /// A read that a speculative run must fetch from another node.
@@ -95,7 +95,7 @@ impl ReadSet {
     #[must_use]
     pub fn is_coherent(&self) -> bool {
         !self.has_met_lock
-            && self.times.deadline >= self.times.estimated
+            && self.times.expiry >= self.times.estimated
             && self.told.is_none_or(|told| told >= self.times.logged)
     }
 
@@ -138,12 +138,12 @@ impl ReadSet {
         blank: &Keyspace,
     ) {
         let (keyspace, local) = (replica.keyspace, self.at(replica, slot, blank));
-        let (version, deadline) = keyspace.version_and_deadline(keyspace.locate(name));
+        let (version, expiry) = keyspace.version_and_expiry(keyspace.locate(name));
         if !keyspace.has_planted(bugs::MISSING_KEY_UNNOTED) || keyspace.is_stored(name) {
             local.names.push(name);
             local.versions.push(version);
         }
-        self.times.add(Times::until(keyspace, deadline));
+        self.times.add(Times::until(keyspace, expiry));
     }
 
     /// Returns the fetched reply to a command, and adds its request to this read set.
@@ -183,7 +183,7 @@ impl LocalReads {
         let is_same = |(name, version): (&[u8], &u64)| {
             let at = keyspace.locate(name);
             match keyspace.served().contains(at.slot()) {
-                true => keyspace.version_and_deadline(at).0 == *version,
+                true => keyspace.version_and_expiry(at).0 == *version,
                 false => ignores_owner,
             }
         };
@@ -241,7 +241,7 @@ impl Default for Times {
         Self {
             logged: UnixMillis::ZERO,
             estimated: UnixMillis::ZERO,
-            deadline: UnixMillis(u64::MAX),
+            expiry: UnixMillis(u64::MAX),
         }
     }
 }
@@ -251,48 +251,46 @@ impl Times {
 
     /// Returns a shard's clocks, with the earliest expiry time among the keys `names`.
     pub(crate) fn of<'a>(keyspace: &Keyspace, names: impl IntoIterator<Item = &'a [u8]>) -> Self {
-        let deadlines = names
+        let expiries = names
             .into_iter()
-            .filter_map(|name| keyspace.next_deadline_of(name));
-        Self::until(keyspace, deadlines.min())
+            .filter_map(|name| keyspace.next_expiry_of(name));
+        Self::until(keyspace, expiries.min())
     }
 
-    /// Returns a shard's clocks with the expiry time `deadline`. A standby ignores it: nothing expires.
-    fn until(keyspace: &Keyspace, deadline: Option<UnixMillis>) -> Self {
-        let deadline = deadline.filter(|_| {
+    /// Returns a shard's clocks with the expiry time `expiry`. A standby ignores it: nothing expires.
+    fn until(keyspace: &Keyspace, expiry: Option<UnixMillis>) -> Self {
+        let expiry = expiry.filter(|_| {
             !keyspace.is_standby() && !keyspace.has_planted(bugs::SPECULATION_IGNORES_DEADLINES)
         });
         Self {
             logged: keyspace.clock(),
             estimated: keyspace.reading_clock(),
-            deadline: deadline.unwrap_or(Self::default().deadline),
+            expiry: expiry.unwrap_or(Self::default().expiry),
         }
     }
 
     /// As [`Self::of`], with the earliest expiry time of any key, even an expired one that is still counted.
     pub(super) fn of_all_keys(replica: Replica<'_>) -> Self {
         let (keyspace, none) = (replica.keyspace, Self::of(replica.keyspace, []));
-        let deadline = replica
-            .deadline_of_view
-            .or_else(|| keyspace.next_deadline());
+        let expiry = replica.expiry_of_view.or_else(|| keyspace.next_expiry());
         Self {
-            deadline: deadline.unwrap_or(none.deadline),
+            expiry: expiry.unwrap_or(none.expiry),
             ..none
         }
     }
 
-    pub(super) fn add_deadline(&mut self, other: Self) {
-        self.deadline = self.deadline.min(other.deadline);
+    pub(super) fn add_expiry(&mut self, other: Self) {
+        self.expiry = self.expiry.min(other.expiry);
     }
 
     pub(super) fn add(&mut self, other: Self) {
         self.logged = self.logged.max(other.logged);
         self.estimated = self.estimated.max(other.estimated);
-        self.add_deadline(other);
+        self.add_expiry(other);
     }
 
     pub(crate) fn put(self, out: &mut Vec<u8>) {
-        for time in [self.logged, self.estimated, self.deadline] {
+        for time in [self.logged, self.estimated, self.expiry] {
             out.extend_from_slice(&time.get().to_le_bytes());
         }
     }
@@ -303,7 +301,7 @@ impl Times {
         (bytes.len() == Self::BYTES).then_some(Self {
             logged: times.next()?,
             estimated: times.next()?,
-            deadline: times.next()?,
+            expiry: times.next()?,
         })
     }
 }

@@ -350,12 +350,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Records the expiry times of keys that a replica has listed; with `None`, of all its keys.
-    pub(super) fn note_deadlines(&self, replica: Replica<'_>, names: Option<&ArgsBuf>) {
+    pub(super) fn note_expiries(&self, replica: Replica<'_>, names: Option<&ArgsBuf>) {
         let times = match names {
             Some(names) => Times::of(replica.keyspace, names.as_args().iter()),
             None => Times::of_all_keys(replica),
         };
-        self.reads.borrow_mut().times.add_deadline(times);
+        self.reads.borrow_mut().times.add_expiry(times);
     }
 
     fn replay(&self, fetch: Fetch, replies: &mut Replies<'_>) -> bool {

@@ -198,7 +198,7 @@ fn elements(kind: Kind, bytes: &[u8], locator: &Locator, keeps_order: bool) -> V
         let elements = elements.iter().map(|(key, value)| Record {
             key,
             value,
-            deadline: None,
+            expiry: None,
         });
         return order::arranged(kind, elements.collect(), keeps_order);
     }

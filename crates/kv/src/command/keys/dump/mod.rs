@@ -17,7 +17,7 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::cost::void;
-use crate::encode::{Encoder, Ends, RELATIVE_MS_MAX};
+use crate::encode::{Encoder, LoggedExpiry, RELATIVE_MS_MAX};
 use crate::limits::{
     COMBINED_ELEMENTS_MAX, PAYLOAD_COPIES, SMALL_PAYLOAD_BYTES_MAX, VALUE_BYTES_MAX,
     WRITE_BYTES_MAX,
@@ -134,18 +134,18 @@ fn resolve_restore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
     let flags = if replaces { restore::REPLACE } else { 0 };
     let mut head = vec![flags, 0];
     let (payload, takes_redis) = (args.get(3), out.follows(Rule::PayloadsOfRedis));
-    let checked = ends_of(args.get(2), is_absolute).and_then(|ends| {
+    let checked = parse_expiry(args.get(2), is_absolute).and_then(|expiry| {
         if takes_redis && kvorum_rdb::is_payload(payload) {
             head[0] |= restore::OF_REDIS;
-            return Ok((ends, (0, payload)));
+            return Ok((expiry, (0, payload)));
         }
-        Ok((ends, first::checked(payload, !takes_redis)?))
+        Ok((expiry, first::checked(payload, !takes_redis)?))
     });
     out.begin(RESTORE, 3).argument(args.get(1));
     match &checked {
-        Ok((ends, (kind, value))) => {
+        Ok((expiry, (kind, value))) => {
             head[1] = *kind;
-            ends.put(&mut head);
+            expiry.put(&mut head);
             out.argument(&head).argument(value);
         }
         Err(refusal) => {
@@ -180,12 +180,12 @@ fn parse_options(args: Args<'_>) -> Result<(bool, bool), Refusal> {
 }
 
 /// Parses the TTL, in relative or absolute milliseconds; 0 means no expiry.
-fn ends_of(text: &[u8], is_absolute: bool) -> Result<Ends, Refusal> {
+fn parse_expiry(text: &[u8], is_absolute: bool) -> Result<LoggedExpiry, Refusal> {
     match parse_integer(text).ok_or(NOT_AN_INTEGER)? {
         ..0 => Err(Refusal::new("ERR Invalid TTL value, must be >= 0")),
-        0 => Ok(Ends::Never),
-        ms if is_absolute => Ok(Ends::At(ms)),
-        ms => Ok(Ends::After(ms.min(RELATIVE_MS_MAX))),
+        0 => Ok(LoggedExpiry::Never),
+        ms if is_absolute => Ok(LoggedExpiry::At(ms)),
+        ms => Ok(LoggedExpiry::After(ms.min(RELATIVE_MS_MAX))),
     }
 }
 
@@ -213,18 +213,18 @@ fn apply_restore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     if matches!(of_redis, Some(None)) {
         return BAD_DATA.reply(replies);
     }
-    let ends = Ends::logged(&mut Reader::new(&args.get(1)[2..]));
+    let expiry = LoggedExpiry::logged(&mut Reader::new(&args.get(1)[2..]));
     let clock = keyspace.clock();
-    if ends
-        .deadline(clock)
-        .is_some_and(|deadline| deadline <= clock)
+    if expiry
+        .expiry(clock)
+        .is_some_and(|expires_at| expires_at <= clock)
     {
         if is_there {
             keyspace.remove(at);
         }
         return replies.ok();
     }
-    let lifetime = lifetime(keyspace, ends);
+    let lifetime = lifetime(keyspace, expiry);
     let value =
         (of_redis.flatten()).unwrap_or_else(|| first::restored(keyspace, kind, args.get(2)));
     put(keyspace, at, value, lifetime);
@@ -241,8 +241,8 @@ fn put(keyspace: &mut KeyAccess, at: Located<'_>, value: Restored<'_>, lifetime:
             // Charge for sorting the elements.
             let len = keyspace.collection_len(at);
             keyspace.meter().on_places(len);
-            if let Lifetime::Until(deadline) = lifetime {
-                keyspace.set_deadline(at, Some(deadline));
+            if let Lifetime::Until(expiry) = lifetime {
+                keyspace.set_expiry(at, Some(expiry));
             }
         }
     }

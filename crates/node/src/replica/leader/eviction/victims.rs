@@ -116,7 +116,7 @@ impl Plan {
             Ranking::Lfu => {
                 u64::from(u8::MAX - known.count) << u32::BITS | u64::from(known.idle_ticks)
             }
-            Ranking::Ttl => (u64::MAX >> CHANCE_BITS).saturating_sub(key.deadline()?.get()),
+            Ranking::Ttl => (u64::MAX >> CHANCE_BITS).saturating_sub(key.expiry()?.get()),
             Ranking::Random => 0,
         };
         let chance = (hash ^ self.made_tick).wrapping_mul(0x9e37_79b9_7f4a_7c15)

@@ -2,7 +2,7 @@
 
 use kvorum_resp::number::parse_integer;
 
-use crate::encode::{Ends, RELATIVE_MS_MAX};
+use crate::encode::{LoggedExpiry, RELATIVE_MS_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, invalid_expire};
 
 pub(crate) const ABSENT: i64 = -2;
@@ -33,23 +33,23 @@ impl Unit {
     }
 
     /// Parses an expiry time that must be positive, as for SET and GETEX.
-    pub(crate) fn ends_of(self, value: &[u8], command: &str) -> Result<Ends, Refusal> {
+    pub(crate) fn parse_expiry(self, value: &[u8], command: &str) -> Result<LoggedExpiry, Refusal> {
         let value = parse_integer(value).ok_or(NOT_AN_INTEGER)?;
         if value <= 0 {
             return Err(invalid_expire(command));
         }
-        self.ends(value, command)
+        self.expiry(value, command)
     }
 
     /// Converts an expiry time. Fails if it would overflow 64 bits in milliseconds once the clock is added.
-    pub(crate) fn ends(self, value: i64, command: &str) -> Result<Ends, Refusal> {
+    pub(crate) fn expiry(self, value: i64, command: &str) -> Result<LoggedExpiry, Refusal> {
         let ms = match self {
             Unit::Milliseconds | Unit::UnixMilliseconds => Some(value),
             Unit::Seconds | Unit::UnixSeconds => value.checked_mul(1000),
         };
         match (self, ms) {
-            (Unit::UnixSeconds | Unit::UnixMilliseconds, Some(ms)) => Ok(Ends::At(ms)),
-            (_, Some(ms)) if ms <= RELATIVE_MS_MAX => Ok(Ends::After(ms)),
+            (Unit::UnixSeconds | Unit::UnixMilliseconds, Some(ms)) => Ok(LoggedExpiry::At(ms)),
+            (_, Some(ms)) if ms <= RELATIVE_MS_MAX => Ok(LoggedExpiry::After(ms)),
             _ => Err(invalid_expire(command)),
         }
     }

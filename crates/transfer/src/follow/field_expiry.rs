@@ -4,27 +4,27 @@ use kvorum_rdb::{Kind, Part, open_payload, read_value};
 
 /// The bounds of the expiry times of one hash's fields, in Unix milliseconds.
 #[derive(Clone, Copy)]
-pub(super) struct FieldDeadlines {
+pub(super) struct FieldExpiries {
     pub(super) earliest: i64,
     pub(super) latest: i64,
 }
 
-impl FieldDeadlines {
+impl FieldExpiries {
     pub(super) const UNKNOWN: Self = Self {
         earliest: i64::MIN,
         latest: i64::MAX,
     };
 
-    pub(super) fn at(deadline: i64) -> Self {
+    pub(super) fn at(expiry: i64) -> Self {
         Self {
-            earliest: deadline,
-            latest: deadline,
+            earliest: expiry,
+            latest: expiry,
         }
     }
 
     pub(super) fn of_part(part: Part<'_>) -> Option<Self> {
         match part {
-            Part::Field(_, _, deadline) => deadline.map(Self::at),
+            Part::Field(_, _, expiry) => expiry.map(Self::at),
             _ => None,
         }
     }

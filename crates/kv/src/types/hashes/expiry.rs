@@ -9,11 +9,11 @@ use kvorum_resp::{Args, Replies};
 
 use super::request::{Change, Expire, only_fields};
 use super::{GROWS, PER_FIELD, RANDOM, TELLS};
-use crate::encode::{Encoder, Ends, as_it_is};
+use crate::encode::{Encoder, LoggedExpiry, as_it_is};
 use crate::refusal::Refusal;
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec, Traits};
 use crate::types::collections::{find_member, look, settle};
-use crate::types::deadlines::{ABSENT, ENDLESS, Unit, conditions};
+use crate::types::expiry::{ABSENT, ENDLESS, Unit, conditions};
 use crate::types::strings::{READ_WRITE, lifetime};
 
 const HEXPIRE: u16 = 300;
@@ -159,14 +159,14 @@ fn note(keyspace: &mut KeyAccess, at: Located<'_>, event: &str) {
 fn end_at(
     hash: &mut Edit<'_>,
     field: &[u8],
-    deadline: UnixMillis,
+    expiry: UnixMillis,
     clock: UnixMillis,
 ) -> &'static str {
-    if deadline <= clock {
+    if expiry <= clock {
         hash.take_out(field);
         return "hdel";
     }
-    hash.set_deadline(field, Some(deadline));
+    hash.set_expiry(field, Some(expiry));
     "hexpire"
 }
 
@@ -180,8 +180,8 @@ fn apply_hexpire<const OPERATION: u16>(
     let Some((at, request)) = begin(keyspace, args, replies, parse) else {
         return;
     };
-    let deadline = (request.ends.deadline(keyspace.clock())).expect("a time was read");
-    let clock = keyspace.deadline_clock();
+    let expiry = (request.expiry.expiry(keyspace.clock())).expect("a time was read");
+    let clock = keyspace.new_expiry_clock();
     change_each(
         keyspace,
         at,
@@ -190,14 +190,14 @@ fn apply_hexpire<const OPERATION: u16>(
         |hash, field, replies| {
             let found = hash.field(field);
             let is_met =
-                found.map(|old| conditions::are_met(request.conditions, old.deadline, deadline));
+                found.map(|old| conditions::are_met(request.conditions, old.expiry, expiry));
             replies.integer(match is_met {
                 None => ABSENT,
                 Some(false) => 0,
-                Some(true) if deadline > clock => 1,
+                Some(true) if expiry > clock => 1,
                 Some(true) => 2,
             });
-            is_met?.then(|| end_at(hash, field, deadline, clock))
+            is_met?.then(|| end_at(hash, field, expiry, clock))
         },
     );
 }
@@ -207,10 +207,10 @@ fn apply_hpersist(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replie
         return;
     };
     change_each(keyspace, at, fields, replies, |hash, field, replies| {
-        let old = hash.field(field).map(|found| found.deadline);
+        let old = hash.field(field).map(|found| found.expiry);
         replies.integer(old.map_or(ABSENT, |old| old.map_or(ENDLESS, |_| 1)));
         old??;
-        hash.set_deadline(field, None);
+        hash.set_expiry(field, None);
         Some("hpersist")
     });
 }
@@ -240,12 +240,12 @@ fn apply_hgetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
         |hash, field, replies| {
             let found = hash.field(field);
             replies.bulk_or_null(found.map(|found| found.value.bytes()).as_deref());
-            let old = found?.deadline;
-            if let Some(deadline) = request.ends?.deadline(clock) {
-                return Some(end_at(hash, field, deadline, clock));
+            let old = found?.expiry;
+            if let Some(expiry) = request.expiry?.expiry(clock) {
+                return Some(end_at(hash, field, expiry, clock));
             }
             old?;
-            hash.set_deadline(field, None);
+            hash.set_expiry(field, None);
             Some("hpersist")
         },
     );
@@ -261,9 +261,12 @@ fn apply_hsetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     let Some((at, request)) = begin(keyspace, args, replies, parse) else {
         return;
     };
-    let (ends, clock) = (request.ends.unwrap_or(Ends::Never), keyspace.clock());
-    let (lifetime, deadline) = (lifetime(keyspace, ends), ends.deadline(clock));
-    let is_over = deadline.is_some_and(|deadline| deadline <= keyspace.deadline_clock());
+    let (expiry, clock) = (
+        request.expiry.unwrap_or(LoggedExpiry::Never),
+        keyspace.clock(),
+    );
+    let (lifetime, expires_at) = (lifetime(keyspace, expiry), expiry.expiry(clock));
+    let is_over = expires_at.is_some_and(|expires_at| expires_at <= keyspace.new_expiry_clock());
     let fields = || request.fields.iter().step_by(2);
     let is_met = keyspace.edit_collection(at, Kind::Hash, |hash| {
         let is_there = !hash.view().is_empty();
@@ -282,7 +285,7 @@ fn apply_hsetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     if is_met {
         keyspace.note_besides("hset", at.key());
     }
-    if is_met && deadline.is_some() {
+    if is_met && expires_at.is_some() {
         note(keyspace, at, if is_over { "hdel" } else { "hexpire" });
     }
     replies.integer(is_met.into());
@@ -306,26 +309,26 @@ fn tell_each(
     let finder = Finder::default();
     for field in fields.iter() {
         let found = find_member(keyspace, &finder, hash, field);
-        let told = |deadline: Option<_>| deadline.map_or(ENDLESS, |deadline| what(deadline) as i64);
-        replies.integer(found.map_or(ABSENT, |found| told(found.deadline)));
+        let told = |expiry: Option<_>| expiry.map_or(ENDLESS, |expiry| what(expiry) as i64);
+        replies.integer(found.map_or(ABSENT, |found| told(found.expiry)));
     }
 }
 
 fn httl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
-    tell_each(keyspace, args, replies, |deadline| {
-        (deadline - clock).div_ceil(1000)
+    tell_each(keyspace, args, replies, |expiry| {
+        (expiry - clock).div_ceil(1000)
     });
 }
 
 fn hpttl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
-    tell_each(keyspace, args, replies, |deadline| deadline - clock);
+    tell_each(keyspace, args, replies, |expiry| expiry - clock);
 }
 
 fn hexpiretime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell_each(keyspace, args, replies, |deadline| {
-        deadline.get().div_ceil(1000)
+    tell_each(keyspace, args, replies, |expiry| {
+        expiry.get().div_ceil(1000)
     });
 }
 
