@@ -84,7 +84,7 @@ pub use event::{Effect, Event, LinkId, PortMode, Process};
 pub use feeds::source::ChangedBy;
 pub use front::Front;
 pub use info::{human, put_lines};
-pub use outcome::{Outcome, Reason, Rejection};
+pub use outcome::{Outcome, Reason, RequestRefusal};
 pub use pacer::Pacer;
 pub use pause::Stall;
 pub use pipeline::speculation::long::LongSpeculation;

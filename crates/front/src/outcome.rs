@@ -19,7 +19,7 @@ pub(crate) const RUN_AT: &str =
 pub(crate) const MISADDRESSED: &str =
     "TRYAGAIN nothing was done; the shard, its term and its last index are ";
 
-/// The end of the text of [`Rejection::over_an_entry`].
+/// The end of the text of [`RequestRefusal::over_an_entry`].
 pub(crate) const OVER_AN_ENTRY: &str = "more than one entry can hold";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,7 +27,7 @@ pub enum Outcome<'a> {
     /// The request has run. Its reply may be an error of the command.
     Done(&'a [u8]),
     /// The request was refused, and certainly did not happen.
-    Rejected(Rejection),
+    Refused(RequestRefusal),
     /// The request may have happened, or may still happen. Holds the text of the error.
     Unknown(&'a [u8]),
 }
@@ -55,7 +55,7 @@ pub enum Reason {
 
 /// A refusal: a reason for the front end to act on, and an error text for the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Rejection {
+pub struct RequestRefusal {
     reason: Reason,
     text: Cow<'static, [u8]>,
 }
@@ -65,7 +65,7 @@ const _: () = assert!(
     "a text below says so"
 );
 
-impl Rejection {
+impl RequestRefusal {
     /// No primary of the shard is known.
     pub const NO_PRIMARY: Self = Self::unavailable("CLUSTERDOWN The cluster is down");
 
@@ -163,9 +163,9 @@ impl Rejection {
     }
 }
 
-impl From<Rejection> for Outcome<'_> {
-    fn from(rejection: Rejection) -> Self {
-        Self::Rejected(rejection)
+impl From<RequestRefusal> for Outcome<'_> {
+    fn from(refusal: RequestRefusal) -> Self {
+        Self::Refused(refusal)
     }
 }
 
@@ -175,13 +175,13 @@ impl Outcome<'_> {
         match *self {
             Self::Done([b'-', text @ .., b'\r', b'\n']) | Self::Unknown(text) => Err(text),
             Self::Done(reply) => Ok(reply),
-            Self::Rejected(ref rejection) => Err(rejection.text()),
+            Self::Refused(ref refusal) => Err(refusal.text()),
         }
     }
 
     pub(crate) fn reason(&self) -> Option<&Reason> {
         match self {
-            Self::Rejected(rejection) => Some(rejection.reason()),
+            Self::Refused(refusal) => Some(refusal.reason()),
             Self::Done(_) | Self::Unknown(_) => None,
         }
     }

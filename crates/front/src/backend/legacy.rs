@@ -9,7 +9,7 @@ use kvorum_resp::limits::{REPLY_LACKS_MEMORY, REPLY_TOO_LONG};
 
 use super::remote::wire::parse_slot;
 use crate::config::address;
-use crate::outcome::{MISADDRESSED, OVER_AN_ENTRY, Outcome, RUN_AT, Reason, Rejection};
+use crate::outcome::{MISADDRESSED, OVER_AN_ENTRY, Outcome, RUN_AT, Reason, RequestRefusal};
 use crate::receipt::Leadership;
 
 /// Classifies a reply to this command as done, refused or unknown, by its error text.
@@ -37,14 +37,16 @@ pub fn outcome_of<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
         }
         word if NOT_DONE.contains(&word) || text == TOO_MANY_CLIENTS => Reason::Unavailable,
         word if word == ORDERED.as_bytes() => Reason::Ordered,
-        _ if text == Rejection::TOO_LARGE.text() || text.ends_with(OVER_AN_ENTRY.as_bytes()) => {
+        _ if text == RequestRefusal::TOO_LARGE.text()
+            || text.ends_with(OVER_AN_ENTRY.as_bytes()) =>
+        {
             Reason::TooLarge
         }
         // Errors of a burst's commands are nested in its reply, so a top-level error refuses the whole burst.
         _ if burst::is_any(spec) && !is_left_out(text) => Reason::Final,
         _ => return Outcome::Done(reply),
     };
-    Rejection::new(reason, text).into()
+    RequestRefusal::new(reason, text).into()
 }
 
 /// Returns true if this error replaces the oversized reply of a request that has run.
@@ -80,19 +82,19 @@ mod tests {
 
     #[test]
     fn text_and_tag_tell_the_same_outcome() {
-        let rejections = [
-            Rejection::moved(Slot(16383), "::1", 7001),
-            Rejection::moved(Slot(0), "node", 1),
-            Rejection::run_at(Slot(300)),
-            Rejection::misaddressed(Leadership::parse(b"2 3 400").expect("three numbers")),
-            Rejection::over_an_entry(5),
-            Rejection::NO_PRIMARY,
-            Rejection::CROSS_SLOT,
-            Rejection::TOO_LARGE,
-            Rejection::new(Reason::Ordered, "ORDERED keys"),
-            Rejection::error("OOM no"),
+        let refusals = [
+            RequestRefusal::moved(Slot(16383), "::1", 7001),
+            RequestRefusal::moved(Slot(0), "node", 1),
+            RequestRefusal::run_at(Slot(300)),
+            RequestRefusal::misaddressed(Leadership::parse(b"2 3 400").expect("three numbers")),
+            RequestRefusal::over_an_entry(5),
+            RequestRefusal::NO_PRIMARY,
+            RequestRefusal::CROSS_SLOT,
+            RequestRefusal::TOO_LARGE,
+            RequestRefusal::new(Reason::Ordered, "ORDERED keys"),
+            RequestRefusal::error("OOM no"),
         ];
-        for outcome in rejections
+        for outcome in refusals
             .map(Outcome::from)
             .into_iter()
             .chain([Outcome::Unknown(b"UNKNOWN why")])

@@ -10,7 +10,7 @@ use kvorum_kv::{Demand, Keyspace, NodeCommand, Operation, Point, Spec};
 use kvorum_resp::{Args, Replies};
 
 use crate::event::{PortMode, Process};
-use crate::outcome::Rejection;
+use crate::outcome::RequestRefusal;
 use crate::ranges::RangeTable;
 use crate::receipt::ReceiptId;
 use crate::request::ReplyTo;
@@ -70,7 +70,7 @@ pub enum Admission {
     /// The request needs no group. This is its reply, valid in RESP2 and RESP3.
     Answered(&'static [u8]),
     /// The request was refused, and did not happen.
-    Refused(Rejection),
+    Refused(RequestRefusal),
     /// The request cannot run yet. Holds the error text, and the tick of the group's last progress.
     Later(&'static str, u64),
     /// The request is about all keys and spans several groups, so it must be sent to each of these slots.
@@ -179,7 +179,7 @@ pub trait Groups {
     }
 
     /// Returns the redirect for a cluster client, if this port is known not to serve the slot.
-    fn redirection(&mut self, _mode: PortMode, _slot: Slot) -> Option<Rejection> {
+    fn redirection(&mut self, _mode: PortMode, _slot: Slot) -> Option<RequestRefusal> {
         None
     }
 
@@ -205,6 +205,6 @@ pub trait Groups {
 impl Admission {
     #[must_use]
     pub fn error(text: impl Into<Vec<u8>>) -> Self {
-        Self::Refused(Rejection::error(text))
+        Self::Refused(RequestRefusal::error(text))
     }
 }

@@ -30,7 +30,7 @@ use crate::bugs;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{COMES_AGAIN_TICKS, OFFER_TICKS, SPARE_WAKES_PER_LAPSE};
-use crate::outcome::{Outcome, Rejection};
+use crate::outcome::{Outcome, RequestRefusal};
 use crate::request::{Call, Origin, ReplyTo, pop_due};
 
 /// Identifies a blocked client: a connection, and the number that the client has at its front end.
@@ -372,7 +372,7 @@ impl WaitQueues {
         if !groups.leads(slot) {
             return groups
                 .redirection(PortMode::Primary, slot)
-                .unwrap_or(Rejection::NO_PRIMARY)
+                .unwrap_or(RequestRefusal::NO_PRIMARY)
                 .into();
         }
         self.enqueue(waiter, call.spec, call.args);

@@ -204,7 +204,7 @@ impl Blocking {
     pub(crate) fn tries_answered(&mut self, cx: &mut Context, number: u64, outcome: &Outcome<'_>) {
         let shared = &mut self.shared;
         let burst = shared.sent.remove(&number).expect("a burst that was sent");
-        let is_refused = matches!(outcome, Outcome::Rejected(_));
+        let is_refused = matches!(outcome, Outcome::Refused(_));
         if !is_refused {
             shared.window = SHARED_TRIES_MAX.min(shared.window + shared.window.div_ceil(2));
         } else if burst.waits.len() > 1 {

@@ -11,7 +11,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies, is_before};
 
 use super::{Clients, command};
 use crate::env::Env;
-use crate::outcome::Rejection;
+use crate::outcome::RequestRefusal;
 use crate::request::{Asked, Call, Cause, Ran};
 
 const NO_SUBSCRIPTION_LINK: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends \
@@ -39,14 +39,14 @@ impl Held {
     }
 
     /// Returns the refusal for a held request that has timed out. Call it after a failed retry.
-    pub(crate) fn refusal_if_overdue(&mut self, env: &Env) -> Option<Rejection> {
+    pub(crate) fn refusal_if_overdue(&mut self, env: &Env) -> Option<RequestRefusal> {
         let refusal = match self.cause {
             Cause::Group(tick) => {
                 // Keep waiting while the group makes progress. A group that stands still is as good as down.
                 self.deadline_tick = self.deadline_tick.max(tick + env.config.deadline_ticks);
-                Rejection::NO_PRIMARY
+                RequestRefusal::NO_PRIMARY
             }
-            Cause::SubscriptionLink => Rejection::unavailable(NO_SUBSCRIPTION_LINK),
+            Cause::SubscriptionLink => RequestRefusal::unavailable(NO_SUBSCRIPTION_LINK),
             Cause::Pause
             | Cause::Earlier
             | Cause::Broadcast
@@ -144,7 +144,7 @@ impl Clients {
     pub(crate) fn refuse_held(
         &mut self,
         conn: ConnId,
-        rejection: &Rejection,
+        refusal: &RequestRefusal,
         is_refused: impl Fn(&'static Spec, Args<'_>) -> bool,
     ) {
         let held = std::mem::take(&mut self[conn].held).into_iter();
@@ -153,7 +153,7 @@ impl Clients {
         });
         self[conn].held = kept.into();
         for held in refused {
-            self.reject(held.asked, held.args.as_args(), rejection.text());
+            self.refuse(held.asked, held.args.as_args(), refusal.text());
             self.resumed.insert(conn);
         }
     }
@@ -164,7 +164,7 @@ impl Clients {
             while let Some(client) = self.get_mut(conn)
                 && let Some(held) = client.held.pop_front()
             {
-                self.conclude(held.asked, &Rejection::NO_PRIMARY.into());
+                self.conclude(held.asked, &RequestRefusal::NO_PRIMARY.into());
             }
         }
     }

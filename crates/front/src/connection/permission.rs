@@ -125,7 +125,7 @@ impl Client {
 
 impl Clients {
     #[cold]
-    pub(crate) fn reject_unknown(
+    pub(crate) fn refuse_unknown(
         &mut self,
         env: &Env,
         conn: ConnId,
@@ -142,8 +142,8 @@ impl Clients {
             // `kvorum ctl` and `--join` parse the port from the end of this text.
             let port = env.config.http_port;
             let text = format!("ERR this port is for Redis clients; HTTP is on port {port}");
-            return self.reject(asked, args, text.as_bytes());
+            return self.refuse(asked, args, text.as_bytes());
         }
-        self.reject(asked, args, text);
+        self.refuse(asked, args, text);
     }
 }

@@ -162,7 +162,7 @@ impl Clients {
     }
 
     /// Refuses a request before it runs. This also aborts a transaction that is being queued.
-    pub(crate) fn reject(&mut self, asked: Asked, args: Args<'_>, text: &[u8]) {
+    pub(crate) fn refuse(&mut self, asked: Asked, args: Args<'_>, text: &[u8]) {
         let client = &mut self[asked.conn];
         if client.awaits == Some(asked.seq) && client.database_after_exec.take().is_some() {
             client.awaits = None;
@@ -176,7 +176,7 @@ impl Clients {
             transaction.refuse();
         }
         (client.connection).reply(asked.seq, |replies| replies.error_bytes(&text));
-        self.statistics.rejected(asked.stamp, args, &text);
+        self.statistics.refused(asked.stamp, args, &text);
     }
 
     /// Pushes a type name and one value on a link, in RESP3, which even a RESP2 link can tell from a reply.

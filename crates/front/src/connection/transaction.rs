@@ -31,7 +31,7 @@ use crate::backend::local::Groups;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{QUEUE_COPIES, WATCHED_BYTES_MAX, WATCHED_KEYS_MAX};
-use crate::outcome::{Outcome, Rejection};
+use crate::outcome::{Outcome, RequestRefusal};
 use crate::request::{Asked, Call};
 use crate::scripts::Scripts;
 use crate::settings::Setting;
@@ -150,16 +150,16 @@ impl Clients {
         let is_select = matches!(spec.run, Run::Node(NodeCommand::Select));
         let refusal = match slot_of_keys(keys_of(spec, args)) {
             _ if matches!(spec.run, Run::Node(NodeCommand::Search(_))) => {
-                Some(Rejection::error(NO_SEARCH))
+                Some(RequestRefusal::error(NO_SEARCH))
             }
-            _ if !spec.may_be_queued() && !is_select => Some(Rejection::error(NOT_ALLOWED)),
+            _ if !spec.may_be_queued() && !is_select => Some(RequestRefusal::error(NOT_ALLOWED)),
             _ if call.mode == PortMode::Redis => None,
-            _ if is_about_all(spec) => Some(Rejection::error(NOT_ALLOWED)),
-            Err(CrossSlot) => Some(Rejection::CROSS_SLOT),
+            _ if is_about_all(spec) => Some(RequestRefusal::error(NOT_ALLOWED)),
+            Err(CrossSlot) => Some(RequestRefusal::CROSS_SLOT),
             Ok(slot) => slot.and_then(|slot| groups.redirection(call.mode, slot)),
         };
-        if let Some(rejection) = refusal {
-            return self.reject(asked, args, rejection.text());
+        if let Some(request_refusal) = refusal {
+            return self.refuse(asked, args, request_refusal.text());
         }
         if let Run::Node(NodeCommand::Script(load @ ScriptCommand::Load)) = spec.run {
             // Cache the script now, since a later command of the transaction may call it.
@@ -188,7 +188,7 @@ impl Clients {
                 limits.commands_max,
                 request_bytes >> 20
             );
-            return self.reject(asked, args, text.as_bytes());
+            return self.refuse(asked, args, text.as_bytes());
         }
         // QUEUED is not counted in the statistics: EXEC is counted for the whole transaction.
         connection.reply(asked.seq, |replies| replies.simple("QUEUED"));

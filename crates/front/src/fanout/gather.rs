@@ -24,7 +24,7 @@ use super::Fanout;
 use crate::context::Context;
 use crate::limits::{NAMED_KEYS_BYTES_MAX, READ_TRIES_MAX};
 use crate::merge::{merge, merge_of};
-use crate::outcome::{Outcome, Rejection};
+use crate::outcome::{Outcome, RequestRefusal};
 use crate::request::Call;
 use crate::router::table::{Owner, SubRequest};
 
@@ -240,8 +240,8 @@ impl Fanout {
         let len = outcome.value().map_or(0, <[u8]>::len);
         let has_room = gather.spec.is_write() || cx.clients.may_gather(*bytes + len);
         let full = match cx.clients.may_gather(gather.bytes + len) {
-            true => Rejection::FULL.into(),
-            false => Rejection::NO_MEMORY.into(),
+            true => RequestRefusal::FULL.into(),
+            false => RequestRefusal::NO_MEMORY.into(),
         };
         *bytes -= gather.bytes;
         if !gather.note(part as usize, if has_room { outcome } else { &full }) {
@@ -276,7 +276,7 @@ mod tests {
     }
 
     fn refused(text: &str) -> Outcome<'_> {
-        Rejection::error(text).into()
+        RequestRefusal::error(text).into()
     }
 
     fn unknown() -> Outcome<'static> {

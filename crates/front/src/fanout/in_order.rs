@@ -12,7 +12,7 @@ use kvorum_resp::answer::Elements;
 
 use super::Fanout;
 use crate::context::Context;
-use crate::outcome::{Outcome, Rejection};
+use crate::outcome::{Outcome, RequestRefusal};
 use crate::request::{Call, Ran};
 use crate::router::table::{Owner, SubRequest};
 
@@ -79,7 +79,9 @@ impl Fanout {
     ) {
         let others = self.in_order.values().map(|other| other.found.len());
         if !cx.clients.may_gather(others.sum()) {
-            return cx.clients.reply_error(call.asked, Rejection::FULL.text());
+            return cx
+                .clients
+                .reply_error(call.asked, RequestRefusal::FULL.text());
         }
         let words = query.words(reading.database);
         self.in_order.insert(call.asked.conn, reading);

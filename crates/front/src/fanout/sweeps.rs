@@ -32,7 +32,7 @@ use crate::bugs;
 use crate::context::Context;
 use crate::event::PortMode;
 use crate::limits::SWEEP_TRIES_MAX;
-use crate::outcome::{Outcome, Reason, Rejection};
+use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::request::{Call, Cause, Ran};
 use crate::router::table::{Owner, SubRequest};
 
@@ -313,9 +313,10 @@ impl Fanout {
             cx.clients.reply_error(call.asked, TOO_MANY_KEYS);
         } else if !cx.clients.may_gather(sweep.found.len()) {
             cx.clients
-                .reply_error(call.asked, Rejection::NO_MEMORY.text());
+                .reply_error(call.asked, RequestRefusal::NO_MEMORY.text());
         } else if matches!(sweep.kind, Kind::Keys) && !cx.clients.may_gather(others.sum()) {
-            cx.clients.reply_error(call.asked, Rejection::FULL.text());
+            cx.clients
+                .reply_error(call.asked, RequestRefusal::FULL.text());
         } else if let Some((slot, words)) = sweep.question(&mut self.chance) {
             self.sweeps.insert(call.asked.conn, sweep);
             cx.ask(call, &words, slot, Owner::Sweep);
@@ -343,7 +344,7 @@ impl Fanout {
             return self.sweep_failed(cx, &call, &sweep, outcome);
         };
         if sweep.add(reply, &mut self.chance, has_time).is_none() {
-            return self.sweep_failed(cx, &call, &sweep, &Rejection::error(MALFORMED).into());
+            return self.sweep_failed(cx, &call, &sweep, &RequestRefusal::error(MALFORMED).into());
         }
         if cx.env.config.planted.has(bugs::MOVING_SLOT_MISSED) {
             let (map, slots) = (&cx.router.remote.map, (0..SLOT_COUNT).map(Slot));
@@ -356,7 +357,7 @@ impl Fanout {
         if has_gap && !cx.env.config.planted.has(bugs::SEAMS_IGNORED) {
             sweep.begin_anew();
             if sweep.tries > SWEEP_TRIES_MAX {
-                let outcome = Rejection::unavailable(WALKING).into();
+                let outcome = RequestRefusal::unavailable(WALKING).into();
                 return self.sweep_failed(cx, &call, &sweep, &outcome);
             }
         }

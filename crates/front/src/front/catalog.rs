@@ -14,11 +14,11 @@ use super::Front;
 use crate::admin::config::follow_settings;
 use crate::event::PortMode;
 use crate::links;
-use crate::outcome::Rejection;
+use crate::outcome::RequestRefusal;
 use crate::pubsub::listeners::Kind;
 use crate::users::user::User;
 
-const USERS_CHANGED: Rejection = Rejection::unavailable(
+const USERS_CHANGED: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN this process has just learned of a change of users; nothing was done",
 );
 

@@ -144,7 +144,7 @@ impl Front {
             Ok(spec) => spec,
             Err(refusal) => {
                 let (env, clients) = (&self.cx.env, &mut self.cx.clients);
-                return clients.reject_unknown(env, conn, request, refusal.text());
+                return clients.refuse_unknown(env, conn, request, refusal.text());
             }
         };
         let stamp = self.cx.clients.statistics.stamp(spec);
@@ -153,11 +153,11 @@ impl Front {
         let is_for_all = || spec.flags.has(Flags::NO_AUTH) || proves_secret(spec, args);
         if !client.connection.is_authenticated() && !is_for_all() {
             let reply = client.login_needed(self.acl.users().default_user());
-            return self.cx.clients.reject(asked, args, reply.as_bytes());
+            return self.cx.clients.refuse(asked, args, reply.as_bytes());
         }
         if client.profile.only_listens() && !listeners::may_send(spec) {
             let text = listeners::only_listens(spec);
-            return self.cx.clients.reject(asked, args, text.as_bytes());
+            return self.cx.clients.refuse(asked, args, text.as_bytes());
         }
         client.profile.last_command = spec.name;
         // A link's keys are already qualified with their database.
@@ -169,26 +169,26 @@ impl Front {
             let named = named.as_ref().ok().and_then(Option::as_ref);
             let named = named.map_or(args, ArgsBuf::as_args);
             if let Err(text) = self.acl.check_permissions(&mut self.cx, conn, spec, named) {
-                return self.cx.clients.reject(asked, args, &text);
+                return self.cx.clients.refuse(asked, args, &text);
             }
         }
         let (env, client) = (&self.cx.env, &self.cx.clients[conn]);
         if env.is_loading
             && let Some(text) = client.refusal_while_loading(env, spec)
         {
-            return self.cx.clients.reject(asked, args, text);
+            return self.cx.clients.refuse(asked, args, text);
         }
         let mode = client.mode_for(env, spec);
         if mode != PortMode::Redis
             && env.ranges.ordered() != 0
             && let Some(text) = client.refusal_by_order(env, spec)
         {
-            return self.cx.clients.reject(asked, args, text.as_bytes());
+            return self.cx.clients.refuse(asked, args, text.as_bytes());
         }
         self.monitors.show_request(&mut self.cx, conn, spec, args);
         let named = match named {
             Ok(named) => named,
-            Err(refusal) => return self.cx.clients.reject(asked, args, refusal.text()),
+            Err(refusal) => return self.cx.clients.refuse(asked, args, refusal.text()),
         };
         let named = named.as_ref().map_or(args, ArgsBuf::as_args);
         self.cx.clients.observe(asked, spec, args, named);

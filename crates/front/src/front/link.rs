@@ -20,7 +20,7 @@ use super::Front;
 use crate::backend::local::Groups;
 use crate::backend::remote::wire::parse_slot;
 use crate::links::handshake::handshake;
-use crate::outcome::Rejection;
+use crate::outcome::RequestRefusal;
 use crate::request::{Call, Ran};
 
 const NO_BURST: &str = "ERR this is no valid burst";
@@ -156,8 +156,8 @@ impl Front {
         groups: &mut dyn Groups,
     ) {
         let Some(spec) = burst::checked(args) else {
-            let rejection = Rejection::error(NO_BURST);
-            return self.cx.clients.conclude(call.asked, &rejection.into());
+            let refusal = RequestRefusal::error(NO_BURST);
+            return self.cx.clients.conclude(call.asked, &refusal.into());
         };
         if std::ptr::eq(spec, &raw const burst::TRIED) {
             let statistics = &mut self.cx.clients.statistics;
@@ -178,7 +178,7 @@ impl Front {
             return self
                 .cx
                 .clients
-                .conclude(call.asked, &Rejection::error(NO_BURST).into());
+                .conclude(call.asked, &RequestRefusal::error(NO_BURST).into());
         }
         let (specs, members) = (epoch::specs(call.args), epoch::members(call.args));
         self.run_members(&call.with_args(&EPOCH, call.args), specs, members, groups);

@@ -15,7 +15,7 @@ use crate::connection::held::Held;
 use crate::connection::replies::Answered;
 use crate::fanout::gather::Goal;
 use crate::limits::{OUTPUT_BYTES_MAX, SMALL_READ_BYTES};
-use crate::outcome::{Outcome, Reason, Rejection};
+use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::pipeline::speculation::long::LongSpeculation;
 use crate::request::{Cause, Origin, ReplyTo};
 use crate::router::table::{Owner, SubRequest};
@@ -24,8 +24,8 @@ use crate::router::table::{Owner, SubRequest};
 const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: transactions over shards \
     work once all nodes run this version (see 'kvorum ctl status'); nothing was executed";
 
-const UNREAD: Rejection =
-    Rejection::unavailable("TRYAGAIN the primary or the slot has changed; nothing was read");
+const UNREAD: RequestRefusal =
+    RequestRefusal::unavailable("TRYAGAIN the primary or the slot has changed; nothing was read");
 
 impl Front {
     /// Answers a request that a group runs. `write` makes the change, so it runs even for a closed client.

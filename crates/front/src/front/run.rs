@@ -22,7 +22,7 @@ use crate::event::PortMode;
 use crate::fanout::gather::Goal;
 use crate::limits::{MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX};
 use crate::merge::merge_of;
-use crate::outcome::Rejection;
+use crate::outcome::RequestRefusal;
 use crate::pipeline::queue::Member;
 use crate::pubsub::listeners::Kind;
 use crate::request::{Call, Cause, Origin, Ran, ReplyTo};
@@ -146,7 +146,7 @@ impl Front {
                     if call.mode != PortMode::Redis
                         && kvorum_kv::waits_across_slots(call.spec, call.args) =>
                 {
-                    let outcome = Rejection::CROSS_SLOT.into();
+                    let outcome = RequestRefusal::CROSS_SLOT.into();
                     self.cx.clients.conclude(call.asked, &outcome);
                     return Ok(());
                 }
@@ -195,7 +195,9 @@ impl Front {
         let room = self.cx.clients.half_of_headroom();
         let bytes = args.payload_bytes();
         if waiting + bytes > REQUEST_BYTES_MAX || waiting > room && bytes >= SHARED_BYTES_MIN {
-            self.cx.clients.conclude(asked, &Rejection::FULL.into());
+            self.cx
+                .clients
+                .conclude(asked, &RequestRefusal::FULL.into());
             return Ok(());
         }
         self.pipelines
@@ -253,12 +255,12 @@ impl Front {
                 .cx
                 .clients
                 .reply(call.asked, |replies| replies.encoded(reply)),
-            Admission::Refused(rejection) => self.refuse(to, rejection),
+            Admission::Refused(refusal) => self.refuse(to, refusal),
             Admission::Later(_, tick) if origin == Origin::Client => {
                 return Err(Cause::Group(tick));
             }
             // Never hold a link's request: many clients share the link, and their front end keeps the order.
-            Admission::Later(text, _) => self.refuse(to, Rejection::unavailable(text)),
+            Admission::Later(text, _) => self.refuse(to, RequestRefusal::unavailable(text)),
             Admission::Alone => {
                 self.cx.clients.go_alone(call)?;
                 let submitted = self.submit(call, groups);
@@ -289,8 +291,8 @@ impl Front {
     fn listen(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let Call { asked, args, .. } = *call;
         let cx = &mut self.cx;
-        if let Some(rejection) = refusal_of_channels(call, cx.clients.is_link(asked.conn), groups) {
-            cx.clients.reply_error(asked, rejection.text());
+        if let Some(refusal) = refusal_of_channels(call, cx.clients.is_link(asked.conn), groups) {
+            cx.clients.reply_error(asked, refusal.text());
         } else if let Some((kind, begins)) = Kind::of(args.get(0)) {
             self.pubsub.change_listening(cx, call, kind, begins)?;
         } else if let (Run::Node(command), false) = (call.spec.run, call.spec.is_message()) {
@@ -375,7 +377,7 @@ fn refusal_of_channels(
     call: &Call<'_>,
     is_link: bool,
     groups: &mut dyn Groups,
-) -> Option<Rejection> {
+) -> Option<RequestRefusal> {
     let leaves = NodeCommand::Listen(ListenCommand::Sunsubscribe);
     if call.mode == PortMode::Redis || is_link || call.spec.is(leaves) {
         return None;
@@ -383,7 +385,7 @@ fn refusal_of_channels(
     let channels = keys_of(call.spec, call.args);
     let names: Vec<_> = channels.map(|channel| name_of(0, channel)).collect();
     match slot_of_keys(names.iter().map(|name| &name[..])) {
-        Err(CrossSlot) => Some(Rejection::CROSS_SLOT),
+        Err(CrossSlot) => Some(RequestRefusal::CROSS_SLOT),
         Ok(slot) => groups.redirection(call.mode, slot?),
     }
 }

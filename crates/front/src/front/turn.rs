@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::event::{Effect, Event, LinkId, PortMode};
 use crate::limits::{STOP_GRACE_TICKS, TOLD_HEADROOM_BYTES_MAX};
 use crate::links;
-use crate::outcome::Rejection;
+use crate::outcome::RequestRefusal;
 use crate::settings::Setting;
 
 impl Front {
@@ -322,7 +322,7 @@ impl Front {
             self.settle();
         }
         self.pipelines
-            .refuse_all(&mut self.cx, &Rejection::NO_PRIMARY);
+            .refuse_all(&mut self.cx, &RequestRefusal::NO_PRIMARY);
         self.settle();
     }
 

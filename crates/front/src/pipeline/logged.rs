@@ -32,7 +32,7 @@ use crate::limits::{
     EPOCH_BURSTS_MAX, EPOCH_TRIES_MAX, FAR_BURST_US, POSTPONED_TICKS_MAX, SHARED_BURST_TICKS,
     SHARING_PAUSE_TICKS,
 };
-use crate::outcome::{Outcome, Reason, Rejection};
+use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::pacer::Pacer;
 use crate::request::Call;
 use crate::router::table::{Owner, SubRequest};
@@ -40,7 +40,7 @@ use crate::router::table::{Owner, SubRequest};
 const REPLIES_LOST: &[u8] =
     b"UNKNOWN it may or may not have happened: a command that was sent with it has a \
     reply of more than 128 MiB";
-const UNREAD: Rejection = Rejection::unavailable(
+const UNREAD: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN the reply was lost with that of a later write; nothing was changed",
 );
 
@@ -286,7 +286,7 @@ impl Pipelines {
                     None => self.answer_clients(cx, &ids, answers.replies),
                 };
             }
-            Outcome::Rejected(_) => None,
+            Outcome::Refused(_) => None,
             Outcome::Unknown(text) => Some(*text),
             Outcome::Done(_) => Some(REPLIES_LOST),
         };
@@ -377,7 +377,7 @@ impl Pipelines {
                     writes -= 1;
                     Outcome::Unknown(text)
                 }
-                false => (writes > 0).then_some(Outcome::Rejected(UNREAD))?,
+                false => (writes > 0).then_some(Outcome::Refused(UNREAD))?,
             };
             (cx.clients).reply(member.asked, cx.clients.outcome_writer(&outcome));
             Some(())

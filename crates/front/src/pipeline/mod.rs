@@ -44,7 +44,7 @@ use crate::context::Context;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{MEMBER_COST_MAX, STALLED_GRACE_DIVISOR};
-use crate::outcome::{Rejection, SYNTAX};
+use crate::outcome::{RequestRefusal, SYNTAX};
 use crate::request::{Asked, Call, Cause, Ran};
 use crate::settings::{PIPELINE_ORDERS, Setting};
 use logged::Bursts;
@@ -55,7 +55,7 @@ use reads::Readings;
 use speculation::long::LongSpeculation;
 use speculation::{Prospect, Speculations};
 
-const LATE: Rejection = Rejection::unavailable(
+const LATE: RequestRefusal = RequestRefusal::unavailable(
     "TRYAGAIN an earlier command of this connection was not answered in time; nothing was done",
 );
 
@@ -225,12 +225,12 @@ impl Pipelines {
         let Some((shard, reason)) = queue.take_stall() else {
             return;
         };
-        let rejection = if reason == Reason::ClusterDown {
-            Rejection::NO_PRIMARY
+        let refusal = if reason == Reason::ClusterDown {
+            RequestRefusal::NO_PRIMARY
         } else {
             LATE
         };
-        self.refuse_members(cx, id, &rejection, |cx, member| {
+        self.refuse_members(cx, id, &refusal, |cx, member| {
             let needs = |shard| {
                 member
                     .keys()
@@ -245,20 +245,20 @@ impl Pipelines {
         &mut self,
         cx: &mut Context,
         conn: ConnId,
-        rejection: &Rejection,
+        refusal: &RequestRefusal,
         is_meant: impl Fn(&Member) -> bool,
     ) {
         self.recall_shared_bursts();
         for id in self.queues.ids_of(conn).collect::<Vec<_>>() {
-            self.refuse_members(cx, id, rejection, |_, member| is_meant(member));
+            self.refuse_members(cx, id, refusal, |_, member| is_meant(member));
         }
     }
 
     /// Refuses all commands that are not in flight.
-    pub(crate) fn refuse_all(&mut self, cx: &mut Context, rejection: &Rejection) {
+    pub(crate) fn refuse_all(&mut self, cx: &mut Context, refusal: &RequestRefusal) {
         self.recall_shared_bursts();
         for id in self.queues.ids().collect::<Vec<_>>() {
-            self.refuse_members(cx, id, rejection, |_, _| true);
+            self.refuse_members(cx, id, refusal, |_, _| true);
         }
     }
 
@@ -266,14 +266,14 @@ impl Pipelines {
         &mut self,
         cx: &mut Context,
         id: QueueId,
-        rejection: &Rejection,
+        refusal: &RequestRefusal,
         is_meant: impl Fn(&Context, &Member) -> bool,
     ) {
         for member in self.queues[id].take_waiting() {
             match is_meant(cx, &member) {
                 true => {
                     self.answer_member(cx, &member, |replies| {
-                        replies.error_bytes(rejection.text());
+                        replies.error_bytes(refusal.text());
                     });
                 }
                 false => self.queues[id].members.push_back(member),

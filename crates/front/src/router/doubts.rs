@@ -14,13 +14,13 @@ use crate::backend::{Ticket, Via, legacy};
 use crate::bugs;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::outcome::{Outcome, Rejection};
+use crate::outcome::{Outcome, RequestRefusal};
 use crate::receipt::{Question, ReceiptId, Verdict};
 
 pub(super) const MANAGER: GroupId = GroupId(0);
 
-const NOT_RUN: Rejection =
-    Rejection::unavailable("TRYAGAIN the primary or its link has failed; nothing was done");
+const NOT_RUN: RequestRefusal =
+    RequestRefusal::unavailable("TRYAGAIN the primary or its link has failed; nothing was done");
 const LINK_BROKE: Outcome<'_> = Outcome::Unknown(
     b"UNKNOWN it may or may not have happened, now or later: the link to the node broke before it answered",
 );

@@ -12,13 +12,13 @@ use crate::backend::Ticket;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{ANSWER_GRACE_TICKS, REDIRECTS_AT_ONCE, SEARCH_GRACE_TICKS, UNREAD_REPLIES};
-use crate::outcome::{Outcome, Reason, Rejection};
+use crate::outcome::{Outcome, Reason, RequestRefusal};
 
-const REDIRECTED: Rejection = Rejection::unavailable(
+const REDIRECTED: RequestRefusal = RequestRefusal::unavailable(
     "CLUSTERDOWN the nodes send this request to each other; nothing was done",
 );
-const LATE: Rejection =
-    Rejection::unavailable("TRYAGAIN it was not answered in time; nothing was changed");
+const LATE: RequestRefusal =
+    RequestRefusal::unavailable("TRYAGAIN it was not answered in time; nothing was changed");
 const UNANSWERED: Outcome<'_> = Outcome::Unknown(
     b"UNKNOWN it may or may not have happened, now or later: no answer came in time",
 );
@@ -50,7 +50,7 @@ impl Router {
         let (id, request) = (ticket.id, self.table.holder(ticket)?);
         match (outcome, outcome.reason()) {
             _ if request.open_question().is_some() => {
-                self.try_later(env, id, Rejection::NO_PRIMARY);
+                self.try_later(env, id, RequestRefusal::NO_PRIMARY);
             }
             (Outcome::Unknown(_), _)
                 if request.question.is_some() && !env.has_passed(request.last_tick()) =>
@@ -58,10 +58,10 @@ impl Router {
                 self.doubt(env, id);
             }
             // This front end lacks the memory for the reply, so a retry at the primary would fail too.
-            (Outcome::Rejected(rejection), _) if rejection.text() == UNREAD_REPLIES.as_bytes() => {
+            (Outcome::Refused(refusal), _) if refusal.text() == UNREAD_REPLIES.as_bytes() => {
                 return Some(self.table.remove(id));
             }
-            (Outcome::Rejected(_), _) if request.replica == Replica::Local => self.table.recall(id),
+            (Outcome::Refused(_), _) if request.replica == Replica::Local => self.table.recall(id),
             (_, Some(Reason::Misaddressed(right))) => {
                 request.correction = Some(Box::new(*right));
                 self.try_at_once(env, id, REDIRECTED);
@@ -82,12 +82,12 @@ impl Router {
                 request.home = Some(*home);
                 self.try_at_once(env, id, REDIRECTED);
             }
-            (Outcome::Rejected(rejection), Some(Reason::Unavailable)) => {
-                self.try_later(env, id, rejection.clone());
+            (Outcome::Refused(refusal), Some(Reason::Unavailable)) => {
+                self.try_later(env, id, refusal.clone());
             }
             (Outcome::Unknown(text), _) if matches!(request.class, Class::Read | Class::Once) => {
                 request.is_in_doubt |= request.class == Class::Once;
-                self.try_later(env, id, Rejection::new(Reason::Unavailable, *text));
+                self.try_later(env, id, RequestRefusal::new(Reason::Unavailable, *text));
             }
             _ => return Some(self.table.remove(id)),
         }
@@ -97,29 +97,29 @@ impl Router {
     /// Retries an attempt that a local group has handed back without running it.
     pub(crate) fn given_back(&mut self, env: &mut Env, number: u32) {
         if let Some((ticket, _)) = self.take_attempt(number) {
-            self.try_at_once(env, ticket.id, Rejection::NO_PRIMARY);
+            self.try_at_once(env, ticket.id, RequestRefusal::NO_PRIMARY);
         }
     }
 
-    fn try_at_once(&mut self, env: &mut Env, id: Id, rejection: Rejection) {
+    fn try_at_once(&mut self, env: &mut Env, id: Id, refusal: RequestRefusal) {
         let request = &mut self.table[id];
         request.redirects += 1;
         if request.redirects > REDIRECTS_AT_ONCE || env.has_passed(request.deadline_tick) {
-            return self.try_later(env, id, rejection);
+            return self.try_later(env, id, refusal);
         }
-        request.rejection.get_or_insert_with(|| rejection.into());
+        request.refusal.get_or_insert_with(|| refusal.into());
         self.table.recall(id);
     }
 
-    pub(super) fn try_later(&mut self, env: &mut Env, id: Id, rejection: Rejection) {
+    pub(super) fn try_later(&mut self, env: &mut Env, id: Id, refusal: RequestRefusal) {
         self.table.recall(id);
         self.remote.want_map();
         let request = &mut self.table[id];
         if burst::is_any(request.spec) && !request.is_in_doubt || request.is_for_round() {
             // Do not retry a whole burst: only its commands that need this shard should wait.
-            return self.end(id, rejection);
+            return self.end(id, refusal);
         }
-        request.rejection = Some(rejection.into());
+        request.refusal = Some(refusal.into());
         if let Owner::Manager(node) = &mut request.owner {
             // That node may be gone, and any other can redirect to the shard manager's new primary.
             *node = None;
@@ -158,19 +158,19 @@ impl Router {
         if (request.is_handed() || request.is_in_doubt) && !request.is_harmless() {
             return self.end(id, UNANSWERED);
         }
-        let rejection = request.rejection.take().map_or(LATE, |last| *last);
+        let refusal = request.refusal.take().map_or(LATE, |last| *last);
         env.counters.timeouts += 1;
-        self.end(id, rejection);
+        self.end(id, refusal);
     }
 
     /// Refuses all sub-requests that may contain a command of this client, and have certainly not run.
-    pub(crate) fn withdraw(&mut self, conn: ConnId, rejection: &Rejection) {
+    pub(crate) fn withdraw(&mut self, conn: ConnId, refusal: &RequestRefusal) {
         let unsent = self.table.select(|request| {
             let may_be_own = request.asked.conn == conn || matches!(request.owner, Owner::Burst(_));
             may_be_own && !request.is_handed() && !request.is_in_doubt
         });
         unsent
             .into_iter()
-            .for_each(|id| self.end(id, rejection.clone()));
+            .for_each(|id| self.end(id, refusal.clone()));
     }
 }

@@ -14,12 +14,12 @@ use crate::backend::remote::map::NodeAt;
 use crate::connection::Clients;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::outcome::{Reason, Rejection};
+use crate::outcome::{Reason, RequestRefusal};
 use crate::request::{Asked, Call, Origin, ReplyTo};
 
 const NO_PRIMARY: &str = "CLUSTERDOWN no primary of this shard is known";
-const WITHDRAWN: Rejection =
-    Rejection::unavailable("TRYAGAIN the client waits no more; nothing was done");
+const WITHDRAWN: RequestRefusal =
+    RequestRefusal::unavailable("TRYAGAIN the client waits no more; nothing was done");
 
 impl Router {
     /// Sends all ready sub-requests. `is_needless` says whether a blocked client no longer needs one.
@@ -50,15 +50,15 @@ impl Router {
             self.table[id].is_read_here = clients.stamps.is_on()
                 && via == Ok(Via::Groups)
                 && reads_one_replica(&self.table[id], groups);
-            match via.map_err(|why| Rejection::new(Reason::Unavailable, why)) {
+            match via.map_err(|why| RequestRefusal::new(Reason::Unavailable, why)) {
                 Ok(Via::Groups) => self.send_to_groups(env, clients, id, groups),
                 Ok(via @ Via::Link(link)) => {
                     let ticket = self.table.attempt(id, via);
                     self.remote[link.index].backlog.push_back(ticket);
                     self.pump_link(env, link.index);
                 }
-                Err(rejection) if matches!(owner, Owner::Broadcast(_)) => self.end(id, rejection),
-                Err(rejection) => self.try_later(env, id, rejection),
+                Err(refusal) if matches!(owner, Owner::Broadcast(_)) => self.end(id, refusal),
+                Err(refusal) => self.try_later(env, id, refusal),
             }
         }
     }
@@ -148,20 +148,20 @@ impl Router {
                 keys = self.wait_queues.begin_look((conn, number), seq, &call);
                 call = call.with(&LOOK, &keys);
             }
-            let rejection = match self.admit(clients, to, &call, groups) {
+            let refusal = match self.admit(clients, to, &call, groups) {
                 Admission::Taken => return,
-                Admission::Refused(rejection) => rejection,
+                Admission::Refused(refusal) => refusal,
                 Admission::Later(text, _) if call.mode == PortMode::Redis => {
-                    Rejection::unavailable(text)
+                    RequestRefusal::unavailable(text)
                 }
-                Admission::Later(..) => Rejection::NO_PRIMARY,
+                Admission::Later(..) => RequestRefusal::NO_PRIMARY,
                 Admission::Answered(_) | Admission::Spread(_) | Admission::Alone => {
                     unreachable!("a sub-request is taken for the request of a cluster client")
                 }
             };
             self.wait_queues.not_tried(to);
             self.at_groups.take(seq);
-            rejection.into()
+            refusal.into()
         };
         if let Some(request) = self.answered(env, ticket, &outcome) {
             self.ended.push_back((request, outcome));

@@ -11,7 +11,7 @@ use crate::backend::remote::map::NodeAt;
 use crate::backend::{Ticket, Via};
 use crate::event::PortMode;
 use crate::limits::BACK_OFF_TICKS_MAX;
-use crate::outcome::Rejection;
+use crate::outcome::RequestRefusal;
 use crate::receipt::{Leadership, Question, ReceiptId};
 use crate::request::{Asked, Call, pop_due};
 
@@ -136,7 +136,7 @@ pub(crate) struct SubRequest {
     /// An extended deadline that applies while a write may have run and its outcome is awaited.
     pub(super) extended_deadline_tick: u64,
     /// The last refusal, which the client gets if the deadline passes.
-    pub(super) rejection: Option<Box<Rejection>>,
+    pub(super) refusal: Option<Box<RequestRefusal>>,
 }
 
 impl SubRequest {
@@ -179,7 +179,7 @@ impl SubRequest {
             is_outdated: false,
             correction: None,
             extended_deadline_tick: 0,
-            rejection: None,
+            refusal: None,
         }
     }
 

@@ -247,7 +247,7 @@ impl Statistics {
     }
 
     /// Counts a request that was refused before it ran.
-    pub(crate) fn rejected(&mut self, stamp: Stamp, args: Args<'_>, text: &[u8]) {
+    pub(crate) fn refused(&mut self, stamp: Stamp, args: Args<'_>, text: &[u8]) {
         self.refusals[Reason::of(text) as usize] += 1;
         counted(&mut self.commands, stamp).refused += 1;
         if let Some(spec) = table::of_request(args).filter(|_| stamp.command == 0) {

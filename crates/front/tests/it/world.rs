@@ -205,7 +205,7 @@ impl World {
             let keys = kvorum_kv::keys_of(spec, args).filter(|_| spec.waits.is_some());
             self.awaited.extend(keys.map(<[u8]>::to_vec));
             match kvorum_front::outcome_of(spec, &stored) {
-                failed @ (Outcome::Rejected(_) | Outcome::Unknown(_)) => {
+                failed @ (Outcome::Refused(_) | Outcome::Unknown(_)) => {
                     self.front.refuse(to, failed);
                 }
                 Outcome::Done(_) => self.front.answer(to, |replies| {

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::ConnId;
-use kvorum_front::{Front, Origin, Rejection, ReplyTo};
+use kvorum_front::{Front, Origin, ReplyTo, RequestRefusal};
 use kvorum_kv::command::read_contained;
 use kvorum_kv::work::{begin_contained, step_contained};
 use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Keyspace, Run, WORK_UNITS_PER_TURN, Work, search};
@@ -105,7 +105,7 @@ impl LongReads {
                 growth_rank: None,
             });
         } else {
-            front.refuse(to, Rejection::unavailable(TOO_MANY));
+            front.refuse(to, RequestRefusal::unavailable(TOO_MANY));
         }
     }
 
@@ -200,7 +200,7 @@ impl LongReads {
                 units = units.saturating_sub(first.work.units());
             }
             if is_gone {
-                front.refuse(first.to, Rejection::CLIENT_GONE);
+                front.refuse(first.to, RequestRefusal::CLIENT_GONE);
             } else {
                 front.answer(first.to, |replies| {
                     replies.contained(|replies| first.work.reply(replies));
@@ -247,7 +247,7 @@ impl Clients {
             return None;
         };
         if self.front.is_gone(to) {
-            self.front.refuse(to, Rejection::CLIENT_GONE);
+            self.front.refuse(to, RequestRefusal::CLIENT_GONE);
             return None;
         }
         if !self.long_reads.queues.contains_key(&to.pipeline()) {
@@ -265,7 +265,7 @@ impl Clients {
             return Some(env.now_tick);
         }
         if !read.has_time(env) {
-            self.front.refuse(to, Rejection::unavailable(TOO_MANY));
+            self.front.refuse(to, RequestRefusal::unavailable(TOO_MANY));
         }
         read.has_time(env).then_some(read.since_tick)
     }

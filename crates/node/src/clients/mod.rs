@@ -3,7 +3,7 @@
 pub(crate) mod long;
 
 use kvorum_base::{NodeId, Slot};
-use kvorum_front::{Front, Origin, Rejection, ReplyTo};
+use kvorum_front::{Front, Origin, ReplyTo, RequestRefusal};
 use kvorum_kv::loans::Wants;
 use kvorum_kv::{Keys, Keyspace, OUT_OF_MEMORY, Operation, Spec, TakenBack};
 use kvorum_resp::limits::{REPLY_LACKS_MEMORY, REPLY_TOO_LONG};
@@ -104,16 +104,18 @@ impl Clients {
             Ran::Replied(draft) => drop(self.send(draft, Some(to))),
             Ran::Begun(work) => self.long_reads.begin(to, work, front),
             Ran::TakenBack(TakenBack::Wants(wants)) => return Some(wants),
-            Ran::TakenBack(TakenBack::NoRoom) => front.refuse(to, Rejection::error(OUT_OF_MEMORY)),
+            Ran::TakenBack(TakenBack::NoRoom) => {
+                front.refuse(to, RequestRefusal::error(OUT_OF_MEMORY))
+            }
             Ran::TakenBack(TakenBack::TooLarge) if spec.keys != Keys::Burst => {
-                front.refuse(to, Rejection::TOO_LARGE);
+                front.refuse(to, RequestRefusal::TOO_LARGE);
             }
             Ran::TakenBack(TakenBack::Limit(limit)) if spec.keys != Keys::Burst => {
                 front.answer(to, |replies| {
                     replies.error(&limit.text(keyspace.catalog().limits()));
                 });
             }
-            Ran::TakenBack(_) => front.refuse(to, Rejection::unavailable(DISSOLVED)),
+            Ran::TakenBack(_) => front.refuse(to, RequestRefusal::unavailable(DISSOLVED)),
         }
         None
     }
@@ -124,20 +126,20 @@ pub(crate) fn encode(
     operation: &Operation<'_>,
     out: &mut Vec<u8>,
     bytes_max: usize,
-) -> Result<(), Rejection> {
+) -> Result<(), RequestRefusal> {
     let before = out.len();
-    operation.resolve(out).map_err(Rejection::error)?;
+    operation.resolve(out).map_err(RequestRefusal::error)?;
     match out.len() - before {
-        bytes if bytes > bytes_max => Err(Rejection::over_an_entry(bytes)),
+        bytes if bytes > bytes_max => Err(RequestRefusal::over_an_entry(bytes)),
         _ => Ok(()),
     }
 }
 
 /// Returns the redirect to `primary` for a command on `slot` that certainly did not run here.
-pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> Rejection {
+pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> RequestRefusal {
     match primary.and_then(|node| config.members.get(&node)) {
-        Some(member) => Rejection::moved(slot, &member.host, member.port),
-        None => Rejection::NO_PRIMARY,
+        Some(member) => RequestRefusal::moved(slot, &member.host, member.port),
+        None => RequestRefusal::NO_PRIMARY,
     }
 }
 
@@ -157,7 +159,7 @@ impl OrElse {
         config: &Config,
         to: ReplyTo,
         primary: Option<NodeId>,
-    ) -> Rejection {
+    ) -> RequestRefusal {
         let comes_back = self == Self::ComeBack && to.origin == Origin::Client;
         redirect(
             config,

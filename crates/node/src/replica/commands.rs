@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use kvorum_base::GroupId;
-use kvorum_front::{ChangedBy, Origin, Question, ReceiptId, Rejection, ReplyTo};
+use kvorum_front::{ChangedBy, Origin, Question, ReceiptId, ReplyTo, RequestRefusal};
 use kvorum_kv::burst::epoch::keys_of_trial;
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::standby::CLOSED;
@@ -50,7 +50,7 @@ pub(super) struct Applying<'a> {
     /// The number of commands completed so far.
     pub(super) count: usize,
     pub(super) receipts: &'a mut Receipts,
-    pub(super) epoch_replies: &'a mut VecDeque<Result<Draft, Rejection>>,
+    pub(super) epoch_replies: &'a mut VecDeque<Result<Draft, RequestRefusal>>,
     pub(super) unfinished: &'a mut Vec<Unfinished>,
     pub(super) env: &'a Env,
     pub(super) peers: &'a Peers,
@@ -279,9 +279,11 @@ impl Applying<'_> {
             (Executed::TooLate, _) => to
                 .iter()
                 .for_each(|to| self.clients.front.refuse(*to, TOO_LATE)),
-            (Executed::Closed, _) => to
-                .iter()
-                .for_each(|to| self.clients.front.refuse(*to, Rejection::error(CLOSED))),
+            (Executed::Closed, _) => to.iter().for_each(|to| {
+                self.clients
+                    .front
+                    .refuse(*to, RequestRefusal::error(CLOSED))
+            }),
             (Executed::Asked(question), _) => self.answer_question(&question, to),
             (Executed::Evicted(keys), _) => self.out.counters.evicted_keys += keys,
             (Executed::Lent(id), _) => {
@@ -294,9 +296,10 @@ impl Applying<'_> {
                 (Some(Ok(draft)), _) => drop(self.clients.send(draft, to)),
                 (refused, Some(to)) => {
                     self.out.counters.epoch_refusals += 1;
-                    let rejection = refused.and_then(Result::err);
-                    let rejection = rejection.unwrap_or(Rejection::unavailable(DISSOLVED));
-                    self.clients.front.refuse(to, rejection);
+                    let request_refusal = refused.and_then(Result::err);
+                    let request_refusal =
+                        request_refusal.unwrap_or(RequestRefusal::unavailable(DISSOLVED));
+                    self.clients.front.refuse(to, request_refusal);
                 }
                 (_, None) => {}
             },
@@ -317,7 +320,7 @@ impl Applying<'_> {
         let Some(replies) = replies else {
             // Unless a key has just moved, the commands exceeded a work or memory limit. So would a retry.
             if (keys_of_trial(epoch.own).iter()).all(|name| keyspace.serves(name)) {
-                (self.epoch_replies).resize(epoch.bursts.len(), Err(Rejection::TOO_LARGE));
+                (self.epoch_replies).resize(epoch.bursts.len(), Err(RequestRefusal::TOO_LARGE));
             }
             return;
         };
@@ -423,8 +426,8 @@ impl Applying<'_> {
     fn refuse(&mut self, refusal: &NotServed, to: Option<ReplyTo>) {
         self.out.counters.refused_at_apply += 1;
         if let Some(to) = to {
-            let rejection = rejection_of(refusal, to, &self.env.config, self.peers);
-            self.clients.front.refuse(to, rejection);
+            let request_refusal = refusal_of(refusal, to, &self.env.config, self.peers);
+            self.clients.front.refuse(to, request_refusal);
         }
     }
 }
@@ -432,13 +435,13 @@ impl Applying<'_> {
 /// Builds the refusal for a slot that this group does not serve. Cluster clients handle little besides
 /// redirects, so while the owner is unknown they are redirected to this node, which delays them until it is
 /// known. A front end's sub-request gets a retryable error, and waits at that front end.
-fn rejection_of(refusal: &NotServed, to: ReplyTo, config: &Config, peers: &Peers) -> Rejection {
+fn refusal_of(refusal: &NotServed, to: ReplyTo, config: &Config, peers: &Peers) -> RequestRefusal {
     let primary = match refusal.whose {
         Some(Whereabouts::At(group)) => peers.primary_of(group),
         Some(Whereabouts::Moving) | None => None,
     };
     match primary {
-        None if to.origin != Origin::Client => Rejection::unavailable(MOVING),
+        None if to.origin != Origin::Client => RequestRefusal::unavailable(MOVING),
         primary => redirect(config, refusal.slot, primary.or(Some(config.node))),
     }
 }

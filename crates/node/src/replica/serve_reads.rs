@@ -2,7 +2,7 @@
 
 use kvorum_base::name::database_of;
 use kvorum_base::{ConnId, Index, UnixMillis};
-use kvorum_front::{Front, LocalRead, Origin, Rejection, put_slots};
+use kvorum_front::{Front, LocalRead, Origin, RequestRefusal, put_slots};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::{
@@ -172,7 +172,7 @@ impl Replica {
             } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {
                 clients.front.answer_look(to, keyspace);
             } else if is_refusal && args.get(1) == keyspace.level().to_le_bytes() {
-                clients.front.refuse(to, rejection_for_level(args));
+                clients.front.refuse(to, refusal_for_level(args));
             } else if is_refusal || !is_served {
                 clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
@@ -298,10 +298,10 @@ fn shows_expired(
 }
 
 /// Decodes the refusal that `refuse_for_level` has stored in the arguments of a placeholder read.
-fn rejection_for_level(words: Args<'_>) -> Rejection {
+fn refusal_for_level(words: Args<'_>) -> RequestRefusal {
     match words.get(0) {
-        [] => Rejection::CROSS_SLOT,
-        text => Rejection::error(text),
+        [] => RequestRefusal::CROSS_SLOT,
+        text => RequestRefusal::error(text),
     }
 }
 

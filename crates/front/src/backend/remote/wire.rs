@@ -43,7 +43,7 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Replies, reserve_within};
 
 use crate::limits::REPLY_BYTES_MAX;
-use crate::outcome::{Outcome, Reason, Rejection};
+use crate::outcome::{Outcome, Reason, RequestRefusal};
 use crate::receipt::{Leadership, Led};
 
 /// Push types: a blocked client should retry; a script has called a command; the next answer has this tag.
@@ -76,7 +76,7 @@ pub(crate) const HOSTS: &[u8] = b"kvorum.hosts";
 pub(crate) enum Tag {
     #[default]
     Done,
-    Rejected(Reason),
+    Refused(Reason),
     Unknown,
 }
 
@@ -104,7 +104,7 @@ impl Tag {
                 .filter(|slot| *slot < SLOT_COUNT)
                 .map(Slot)
         };
-        Some(Self::Rejected(match *bytes {
+        Some(Self::Refused(match *bytes {
             [0] => return Some(Self::Done),
             [1] => return Some(Self::Unknown),
             [2, low, high, ref address @ ..] => {
@@ -126,7 +126,7 @@ impl Tag {
         let text = reply[1..].strip_suffix(b"\r\n").unwrap_or(&reply[1..]);
         match self {
             Self::Done => Outcome::Done(reply),
-            Self::Rejected(reason) => Rejection::new(reason, text).into(),
+            Self::Refused(reason) => RequestRefusal::new(reason, text).into(),
             Self::Unknown => Outcome::Unknown(text),
         }
     }

@@ -9,7 +9,7 @@ mod recent;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use kvorum_front::{Outcome, Rejection, ReplyTo};
+use kvorum_front::{Outcome, ReplyTo, RequestRefusal};
 use kvorum_raft::Entry;
 use kvorum_shard::Draft;
 
@@ -24,8 +24,8 @@ use read_index::ReadIndexRequests;
 use reads::{By, Reads, Size};
 use receipts::{Receipts, Refusals};
 
-const UNREAD: Rejection =
-    Rejection::unavailable("CLUSTERDOWN no majority of this shard answers; nothing was read");
+const UNREAD: RequestRefusal =
+    RequestRefusal::unavailable("CLUSTERDOWN no majority of this shard answers; nothing was read");
 
 /// The timeout error for a large read, and for the reads behind it in its pipeline.
 const HELD_UP: &str = "TRYAGAIN large reads wait here for each other, or for replies that clients have not \
@@ -41,7 +41,7 @@ pub(crate) struct Requests {
     pub(super) receipts: Receipts,
     pub(crate) refusals: Refusals,
     /// The undelivered replies of the last applied epoch (the merged pipelined writes of many front ends).
-    pub(super) epoch_replies: VecDeque<Result<Draft, Rejection>>,
+    pub(super) epoch_replies: VecDeque<Result<Draft, RequestRefusal>>,
     read_index: ReadIndexRequests,
     /// The keyspace's work counter before this turn's first local read, to limit the time that they take.
     pub(super) units_before_local_reads: Option<u64>,
@@ -137,11 +137,11 @@ impl Requests {
             if read.size != Size::Unknown {
                 held_up.insert(pipeline);
             }
-            let rejection = match held_up.contains(&pipeline) {
-                true => Rejection::error(HELD_UP),
+            let refusal = match held_up.contains(&pipeline) {
+                true => RequestRefusal::error(HELD_UP),
                 false => UNREAD,
             };
-            out.refuse(read.reply_to, rejection);
+            out.refuse(read.reply_to, refusal);
         }
         let is_stuck = !raft.leading(executor) || executor.applied_tick() <= tick;
         if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {

@@ -19,14 +19,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::{Index, Planted, Term};
-use kvorum_front::{Question, ReceiptId, Rejection, Verdict};
+use kvorum_front::{Question, ReceiptId, RequestRefusal, Verdict};
 
 use crate::bugs;
 use crate::limits::{RECEIPT_BYTES, RECEIPT_REPLY_BYTES_MAX, RECEIPTS_BYTES_MAX};
 
 /// The refusal for a late copy of a write whose outcome its front end has already queried.
-pub(crate) const TOO_LATE: Rejection =
-    Rejection::unavailable("TRYAGAIN the write has reached its shard too late; nothing was done");
+pub(crate) const TOO_LATE: RequestRefusal = RequestRefusal::unavailable(
+    "TRYAGAIN the write has reached its shard too late; nothing was done",
+);
 
 /// A position in the log. Terms are compared first, since an operator's recovery may reuse an index.
 type Position = (Term, Index);

@@ -7,7 +7,7 @@ use kvorum_base::name::database_of;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, NodeId, Slot};
 use kvorum_front::{
-    Admission, Order, Origin, PortMode, Question, Reason, Rejection, ReplyTo, Request,
+    Admission, Order, Origin, PortMode, Question, Reason, ReplyTo, Request, RequestRefusal,
 };
 use kvorum_kv::burst::epoch;
 use kvorum_kv::ranges::NOT_IN_RANGES;
@@ -72,7 +72,7 @@ impl Store {
     #[inline]
     pub(super) fn admit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
         if let Some(reason) = (self.lost.as_deref()).or(self.shared.peers.witness.suspension()) {
-            return Admission::Refused(Rejection::new(
+            return Admission::Refused(RequestRefusal::new(
                 Reason::Unavailable,
                 format!("CLUSTERDOWN this node is out of service: {reason}"),
             ));
@@ -102,7 +102,7 @@ impl Store {
                 return refusal;
             }
             _ if has_many_slots && !request.is_routed => {
-                return Admission::Refused(Rejection::CROSS_SLOT);
+                return Admission::Refused(RequestRefusal::CROSS_SLOT);
             }
             (None, Some(slot)) => (slot, has_many_slots),
         };
@@ -158,9 +158,9 @@ impl Store {
         match self.groups.elsewhere(slot, &self.env, &self.shared.peers) {
             Elsewhere::At(node) => Admission::Refused(self.redirect(slot, node)),
             Elsewhere::Unknown => NO_PRIMARY_YET,
-            Elsewhere::Nowhere => {
-                Admission::Refused(Rejection::unavailable("CLUSTERDOWN Hash slot not served"))
-            }
+            Elsewhere::Nowhere => Admission::Refused(RequestRefusal::unavailable(
+                "CLUSTERDOWN Hash slot not served",
+            )),
         }
     }
 
@@ -188,8 +188,8 @@ impl Store {
                 None => NO_PRIMARY_YET,
             };
         }
-        if let Some(rejection) = request.receipt.and_then(|id| refusal_of_id(group, id)) {
-            return Admission::Refused(rejection);
+        if let Some(refusal) = request.receipt.and_then(|id| refusal_of_id(group, id)) {
+            return Admission::Refused(refusal);
         }
         if group.summary().is_some_and(|state| state.is_closed())
             && standby::is_refused(request.operation.spec, request.operation.names().next())
@@ -198,9 +198,9 @@ impl Store {
         }
         let way = match way {
             Ok(way) => way,
-            Err(Admission::Refused(rejection)) if request.is_routed => {
+            Err(Admission::Refused(refusal)) if request.is_routed => {
                 let to = ReplyTo { slot, ..request.to };
-                return refuse_for_level(&mut self.groups[at], to, &rejection, &self.env);
+                return refuse_for_level(&mut self.groups[at], to, &refusal, &self.env);
             }
             Err(admission) => return admission,
         };
@@ -317,8 +317,8 @@ impl Store {
                 env: &self.env,
                 peers: &self.shared.peers,
             };
-            if let Err(rejection) = limits.encode(request.operation, &mut command) {
-                return Admission::Refused(rejection);
+            if let Err(refusal) = limits.encode(request.operation, &mut command) {
+                return Admission::Refused(refusal);
             }
             let timeout = match request.operation.is_burst() {
                 true if burst::members(args).all(|member| member.spec.waits.is_some()) => {
@@ -398,19 +398,19 @@ impl Store {
                 order.writes.retain(|(group, _)| group != id);
                 order.writes.push((*id, batch));
             }
-            Ok::<(), Rejection>(())
+            Ok::<(), RequestRefusal>(())
         };
         if has_reads {
             reads.take_of(to.conn, |read, spec, args| {
-                if let Err(rejection) = add(&Operation::plain(spec, args), read) {
-                    self.shared.out.refuse(read, rejection);
+                if let Err(refusal) = add(&Operation::plain(spec, args), read) {
+                    self.shared.out.refuse(read, refusal);
                 }
             });
         }
         add(request.operation, to).map_or_else(Admission::Refused, |()| Admission::Taken)
     }
 
-    pub(super) fn redirect(&mut self, slot: Slot, primary: NodeId) -> Rejection {
+    pub(super) fn redirect(&mut self, slot: Slot, primary: NodeId) -> RequestRefusal {
         self.shared.out.counters.redirects += 1;
         redirect(&self.env.config, slot, Some(primary))
     }

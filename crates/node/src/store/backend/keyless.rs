@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kvorum_base::{Slot, SlotSet};
 use kvorum_cluster::MANAGER;
-use kvorum_front::{Admission, Order, PortMode, Rejection, Request};
+use kvorum_front::{Admission, Order, PortMode, Request, RequestRefusal};
 use kvorum_kv::mark::{self, Wish};
 use kvorum_kv::ranges::place_of;
 use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
@@ -72,7 +72,7 @@ impl Store {
                 narrowed(&self.groups, request.operation, &named),
             ),
             _ if spec.is_write() && request.mode == PortMode::Replica => {
-                return Admission::Refused(Rejection::unavailable(READONLY));
+                return Admission::Refused(RequestRefusal::unavailable(READONLY));
             }
             // Always use slot 0's shard, so that the result does not depend on which node got the command.
             (_, Spread::One, _) if request.is_routed => (Slot::default(), None),

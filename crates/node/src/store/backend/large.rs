@@ -6,7 +6,7 @@
 //! The front end has checked `proto-max-bulk-len` and its own memory. The other nodes of the group must apply
 //! the command too, and may have less memory.
 
-use kvorum_front::{Reason, Rejection, human};
+use kvorum_front::{Reason, RequestRefusal, human};
 use kvorum_kv::{OUT_OF_MEMORY, Operation, Rule};
 
 use super::room::may_add_data;
@@ -35,13 +35,13 @@ impl CommandLimits<'_> {
         &self,
         operation: &Operation<'_>,
         out: &mut Vec<u8>,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), RequestRefusal> {
         let before = out.len();
-        encode(operation, out, self.bytes_max).or_else(|rejection| match rejection.reason() {
+        encode(operation, out, self.bytes_max).or_else(|refusal| match refusal.reason() {
             Reason::TooLarge if self.fits_parts(operation, out.len() - before) => {
                 self.check_memory(operation, (out.len() - before) as u64)
             }
-            _ => Err(rejection),
+            _ => Err(refusal),
         })
     }
 
@@ -56,7 +56,7 @@ impl CommandLimits<'_> {
     }
 
     #[cold]
-    fn check_memory(&self, operation: &Operation<'_>, bytes: u64) -> Result<(), Rejection> {
+    fn check_memory(&self, operation: &Operation<'_>, bytes: u64) -> Result<(), RequestRefusal> {
         for node in self.raft.nodes() {
             let Some((used, limit @ 1..)) = self.peers.memory_at(node) else {
                 continue;
@@ -78,10 +78,10 @@ impl CommandLimits<'_> {
                 } else {
                     Reason::Final
                 };
-                return Err(Rejection::new(reason, text));
+                return Err(RequestRefusal::new(reason, text));
             }
             if used + bytes > limit && may_add_data(operation) {
-                return Err(Rejection::error(OUT_OF_MEMORY));
+                return Err(RequestRefusal::error(OUT_OF_MEMORY));
             }
         }
         Ok(())

@@ -17,7 +17,9 @@ mod slot_stats;
 pub(crate) mod wait_command;
 
 use kvorum_base::{Slot, UnixMillis};
-use kvorum_front::{Admission, Groups, LocalRead, Order, PortMode, Process, Rejection, Request};
+use kvorum_front::{
+    Admission, Groups, LocalRead, Order, PortMode, Process, Request, RequestRefusal,
+};
 use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Point, Run, Spec, WARM_KEYS_MAX, keys_of};
 use kvorum_resp::{Args, Replies};
@@ -166,7 +168,7 @@ impl Groups for Store {
         !self.groups.iter().any(Replica::hides_keys)
     }
 
-    fn redirection(&mut self, mode: PortMode, slot: Slot) -> Option<Rejection> {
+    fn redirection(&mut self, mode: PortMode, slot: Slot) -> Option<RequestRefusal> {
         let own = self.serving().then_some(self.env.config.node)?;
         let node = match self.groups.by_slot(slot) {
             // The port for replicas takes no transactions, even where this node leads.

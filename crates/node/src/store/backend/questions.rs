@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kvorum_front::{Admission, Leadership, Led, Question, ReceiptId, Rejection, ReplyTo};
+use kvorum_front::{Admission, Leadership, Led, Question, ReceiptId, ReplyTo, RequestRefusal};
 use kvorum_kv::Rule;
 
 use super::admission::NO_PRIMARY_YET;
@@ -63,7 +63,7 @@ fn leadership(group: &Replica) -> Option<Leadership> {
 
 /// Returns a refusal if a write's id names another group or term, or its outcome was already queried.
 #[inline]
-pub(super) fn refusal_of_id(group: &Replica, id: ReceiptId) -> Option<Rejection> {
+pub(super) fn refusal_of_id(group: &Replica, id: ReceiptId) -> Option<RequestRefusal> {
     let is_meant = |own: Leadership| own.group == id.group && own.term == id.term;
     let outlives_term = |own: Leadership| {
         group.executor.has_planted(bugs::WRITE_OUTLIVES_TERM) && own.group == id.group
@@ -72,6 +72,6 @@ pub(super) fn refusal_of_id(group: &Replica, id: ReceiptId) -> Option<Rejection>
         Some(own) if is_meant(own) || outlives_term(own) => {
             group.requests.refusals.has(id).then_some(TOO_LATE)
         }
-        other => Some(Rejection::misaddressed(other.unwrap_or_default())),
+        other => Some(RequestRefusal::misaddressed(other.unwrap_or_default())),
     }
 }

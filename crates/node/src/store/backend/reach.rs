@@ -9,7 +9,7 @@
 use kvorum_base::SlotSet;
 use kvorum_base::name::database_of;
 use kvorum_front::{
-    Admission, Origin, Reason, Rejection, ReplyTo, Request, not_for_cluster_clients,
+    Admission, Origin, Reason, ReplyTo, Request, RequestRefusal, not_for_cluster_clients,
 };
 use kvorum_kv::spec::Traits;
 use kvorum_kv::{
@@ -98,7 +98,7 @@ pub(super) fn way_of(
     }
     // Refuse even if this shard has all the slots: success must not depend on slot placement.
     if has_many_slots && **group.served() != SlotSet::all() {
-        return Err(Admission::Refused(Rejection::CROSS_SLOT));
+        return Err(Admission::Refused(RequestRefusal::CROSS_SLOT));
     }
     match (operation.transaction.as_ref()).map(|transaction| transaction.check_keyed()) {
         Some(Err(refusal)) => Err(Admission::error(refusal)),
@@ -174,18 +174,18 @@ fn keep_out_of_log(
 pub(super) fn refuse_for_level(
     group: &mut Replica,
     to: ReplyTo,
-    rejection: &Rejection,
+    refusal: &RequestRefusal,
     env: &Env,
 ) -> Admission {
     // An empty text encodes `CROSSSLOT`, the one refusal after which a front end splits the request.
-    let text = (*rejection.reason() != Reason::CrossSlot).then(|| rejection.text());
+    let text = (*refusal.reason() != Reason::CrossSlot).then(|| refusal.text());
     let level = group.summary().map_or(0, Summary::level).to_le_bytes();
     let words: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();
     if !env.config.planted.has(bugs::LEVEL_REFUSAL_UNCONFIRMED) {
         (group.requests.reads).push(to, &REFUSAL, words.as_args(), env.now_tick, env.now_tick);
         return Admission::Taken;
     }
-    Admission::Refused(rejection.clone())
+    Admission::Refused(refusal.clone())
 }
 
 /// Refuses a cluster client's request if it uses a key of an ordered database, even as the target of `COPY`
@@ -204,7 +204,7 @@ pub(super) fn refusal_by_order(request: &Request<'_>, env: &Env) -> Option<Admis
         .chain(hidden.iter().flatten().map(Vec::as_slice));
     let database = database_of(names.find(|name| table.is_ordered(name))?);
     let port = env.config.members[&env.config.node].port;
-    Some(Admission::Refused(Rejection::new(
+    Some(Admission::Refused(RequestRefusal::new(
         Reason::Ordered,
         not_for_cluster_clients(database, port),
     )))

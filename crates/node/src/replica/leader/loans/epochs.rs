@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use kvorum_base::GroupId;
-use kvorum_front::{ReceiptId, Rejection, ReplyTo};
+use kvorum_front::{ReceiptId, ReplyTo, RequestRefusal};
 use kvorum_kv::Rule;
 use kvorum_kv::burst::epoch;
 use kvorum_kv::loans::{LoanId, Wants};
@@ -140,9 +140,9 @@ impl Epochs {
 }
 
 /// The retryable refusal for a transient problem, such as a slot move or a failover.
-const NOT_NOW: Rejection = Rejection::unavailable(DISSOLVED);
+const NOT_NOW: RequestRefusal = RequestRefusal::unavailable(DISSOLVED);
 
-fn dissolve(bursts: impl IntoIterator<Item = ReplyTo>, why: &Rejection, out: &mut Outbox) {
+fn dissolve(bursts: impl IntoIterator<Item = ReplyTo>, why: &RequestRefusal, out: &mut Outbox) {
     for to in bursts {
         out.counters.epoch_refusals += 1;
         out.refuse(to, why.clone());
@@ -231,7 +231,7 @@ impl Primary<'_> {
         let step_bytes = |own: &Wants| own.trial.len() + shares.len() * 2 * size_of::<LoanId>();
         let Some(own) = own.filter(|own| step_bytes(own) <= self.step_bytes_max()) else {
             let receivers = bursts.iter().map(|burst| burst.to);
-            dissolve(receivers, &Rejection::TOO_LARGE, self.out);
+            dissolve(receivers, &RequestRefusal::TOO_LARGE, self.out);
             return None;
         };
         let asks = shares.into_iter();
@@ -305,12 +305,12 @@ impl Primary<'_> {
 
     /// Requests the epoch's loans, and requests back the local keys that are lent out. Returns whether the
     /// epoch can be proposed; `Err` if it would wait long or in vain.
-    fn gather_epoch(&mut self, epoch: &mut Epoch) -> Result<bool, Rejection> {
+    fn gather_epoch(&mut self, epoch: &mut Epoch) -> Result<bool, RequestRefusal> {
         let is_first_pass = epoch.loans.is_empty();
         for (at, (lender, wants)) in epoch.asks.iter().enumerate() {
             let known = epoch.loans.get(at).and_then(|id| self.work.home.loan(*id));
             if known.is_some_and(|loan| loan.stage == Stage::TooLarge) {
-                return Err(Rejection::TOO_LARGE);
+                return Err(RequestRefusal::TOO_LARGE);
             } else if known.is_none() {
                 let id = self.new_loan(*lender, Arc::clone(wants), epoch.age, true);
                 match epoch.loans.get_mut(at) {

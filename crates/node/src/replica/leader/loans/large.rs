@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, Reader, SlotSet};
-use kvorum_front::{Origin, Rejection};
+use kvorum_front::{Origin, RequestRefusal};
 use kvorum_kv::loans::{LoanId, Name, Phase, Wants};
 use kvorum_kv::{Command, Keys, Rule};
 
@@ -57,7 +57,7 @@ impl Primary<'_> {
 
     /// Decides how a request reaches the large values that lenders have reported. Returns a redirect if the
     /// request should run at the largest value's shard instead.
-    pub(super) fn plan_for_large(&mut self, request: &mut Request) -> Option<Rejection> {
+    pub(super) fn plan_for_large(&mut self, request: &mut Request) -> Option<RequestRefusal> {
         let named = request
             .loans
             .iter()
@@ -69,7 +69,7 @@ impl Primary<'_> {
         let may_move = matches!(request.to.origin, Origin::SubRequest | Origin::NumberedLink)
             && !matches!(command.spec().keys, Keys::Wrapped { .. });
         if may_move && *bytes > 2 * self.bytes_at_home(request) {
-            return Some(Rejection::run_at(self.env.ranges.slot_of(largest)));
+            return Some(RequestRefusal::run_at(self.env.ranges.slot_of(largest)));
         }
         if request.large.is_empty() && request.trips.is_empty() {
             // Extend the deadline for the transfer, even for the short attempt of a blocking command.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use kvorum_base::{Bug, GroupId, Index};
 use kvorum_front::limits::{SMALL_READ_BYTES, UNREAD_REPLIES};
-use kvorum_front::{Origin, Rejection, RequestKey};
+use kvorum_front::{Origin, RequestKey, RequestRefusal};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::{
@@ -159,7 +159,7 @@ impl LoanDriver {
             if !is_step(keyspace, spec, args, clients) {
                 return Checked::Free;
             }
-            (clients.front).refuse(request.to, Rejection::unavailable(DISSOLVED));
+            (clients.front).refuse(request.to, RequestRefusal::unavailable(DISSOLVED));
             return Checked::Gone;
         }
         let mut is_locked = !loans.locks().is_empty()
@@ -178,7 +178,7 @@ impl LoanDriver {
         read: ReadyRead<'_>,
         wants: Wants,
         env: &Env,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), RequestRefusal> {
         let mut command = Vec::new();
         let operation = kvorum_kv::Operation::plain(read.spec, read.args);
         encode(&operation, &mut command, command_bytes_max(&env.config))?;
@@ -220,7 +220,8 @@ impl LoanDriver {
                 // retryable: a retry would have no time left, and wrongly report that no majority answers.
                 if read.lacks_room && env.now_tick + 1 >= request.since_tick + env.deadline_ticks()
                 {
-                    clients.front.refuse(to, Rejection::error(UNREAD_REPLIES));
+                    let unread = RequestRefusal::error(UNREAD_REPLIES);
+                    clients.front.refuse(to, unread);
                     return Checked::Gone;
                 }
                 self.needs_pass = needed_pass || is_news || !read.lacks_room;
@@ -246,15 +247,15 @@ impl LoanDriver {
                 .refuse(to, OrElse::ComeBack.redirect(&env.config, to, primary));
         } else if needs_others {
             let wants = Arc::unwrap_or_clone(read.wants);
-            if let Err(rejection) = self.send_through_log(request, wants, env) {
-                clients.front.refuse(to, rejection);
+            if let Err(refusal) = self.send_through_log(request, wants, env) {
+                clients.front.refuse(to, refusal);
             }
         } else if waited_ticks + 1 >= read.timeout_ticks(spec, keyspace, env, at.peers) {
             let obstacle = read
                 .locks(keyspace)
                 .next()
                 .map_or(Obstacle::Others, |lock| Obstacle::Home(lock.home));
-            clients.front.refuse(to, obstacle.rejection());
+            clients.front.refuse(to, obstacle.refusal());
         } else {
             self.reads.now.insert(to.key(), read);
             self.needs_pass = needed_pass || is_news;

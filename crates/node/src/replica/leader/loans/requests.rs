@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, Slot};
-use kvorum_front::{Origin, Reason, ReceiptId, Rejection, ReplyTo};
+use kvorum_front::{Origin, Reason, ReceiptId, ReplyTo, RequestRefusal};
 use kvorum_kv::loans::{LoanId, Name, Wants};
 use kvorum_kv::{Command, Fixed, Operation, Reach};
 
@@ -55,7 +55,7 @@ pub(crate) enum Obstacle {
 
 impl Obstacle {
     /// Returns the error that the request gets if it times out while waiting for this reason.
-    pub(crate) fn rejection(self) -> Rejection {
+    pub(crate) fn refusal(self) -> RequestRefusal {
         let why = match self {
             Self::Others => "earlier requests need the same keys".to_owned(),
             Self::Move => "a key is being moved to another shard".to_owned(),
@@ -65,7 +65,7 @@ impl Obstacle {
             }
         };
         let text = format!("TRYAGAIN {why} (see 'kvorum ctl status'); nothing was done");
-        Rejection::new(Reason::Unavailable, text)
+        RequestRefusal::new(Reason::Unavailable, text)
     }
 }
 
@@ -238,7 +238,7 @@ impl WaitingRequests {
             |_: &Age, request: &mut Request| request.batch.is_none() && request.is_overdue(env);
         for (_, request) in self.all.extract_if(.., is_overdue) {
             self.bytes -= request.command.len();
-            out.refuse(request.to, request.obstacle.rejection());
+            out.refuse(request.to, request.obstacle.refusal());
         }
         self.epochs.refuse_overdue(env.now_tick, out);
     }
@@ -317,7 +317,7 @@ impl Primary<'_> {
                     age
                 }
                 (None, _) => {
-                    self.out.refuse(to, Obstacle::Others.rejection());
+                    self.out.refuse(to, Obstacle::Others.refusal());
                     continue;
                 }
             };
@@ -352,20 +352,20 @@ impl Primary<'_> {
         request.trips.see_rivals(rivals);
         if request.batch.is_none() {
             let gathered = self.gather(request, age);
-            if let Some(rejection) = self
+            if let Some(refusal) = self
                 .refusal_of(request, age)
                 .or_else(|| self.plan_for_large(request))
                 .or_else(|| {
                     let is_in_trouble =
                         request.is_burst && (gathered.is_err() || self.is_wasteful(request));
-                    is_in_trouble.then(|| Rejection::unavailable(DISSOLVED))
+                    is_in_trouble.then(|| RequestRefusal::unavailable(DISSOLVED))
                 })
             {
-                if *rejection.reason() == Reason::TooLarge && !request.is_burst {
+                if *refusal.reason() == Reason::TooLarge && !request.is_burst {
                     let meetings = &mut self.co_access;
                     meetings.count_too_large(request.names());
                 }
-                self.out.refuse(request.to, rejection);
+                self.out.refuse(request.to, refusal);
                 requests.remove(age);
                 return None;
             }
@@ -399,7 +399,7 @@ impl Primary<'_> {
     }
 
     /// Returns the refusal for a request that cannot keep waiting, as after a timeout or a slot move.
-    fn refusal_of(&self, request: &Request, age: Age) -> Option<Rejection> {
+    fn refusal_of(&self, request: &Request, age: Age) -> Option<RequestRefusal> {
         let (config, slot) = (&self.env.config, request.to.slot);
         if request.id.is_some_and(|id| self.refusals.has(id)) {
             return Some(TOO_LATE);
@@ -409,13 +409,13 @@ impl Primary<'_> {
             return Some(redirect(config, slot, Some(config.node)));
         }
         if request.is_overdue(self.env) {
-            return Some(request.obstacle.rejection());
+            return Some(request.obstacle.refusal());
         }
         request
             .loans
             .iter()
             .any(|id| self.work.home.is_too_large(*id, age))
-            .then_some(Rejection::TOO_LARGE)
+            .then_some(RequestRefusal::TOO_LARGE)
     }
 
     /// Requests loans of a request's foreign keys, and requests its lent-out local keys back. Returns the
