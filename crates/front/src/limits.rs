@@ -325,7 +325,7 @@ pub const STALLED_GRACE_DIVISOR: u64 = 5;
 pub const MAIN_QUEUE_GUESTS_MAX: usize = 64;
 
 /// Ticks between two announcements that a busy node has paused deadlines. A shorter pause is not announced.
-pub(crate) const PAUSE_TELL_TICKS: u64 = 20;
+pub(crate) const PAUSE_REPORT_TICKS: u64 = 20;
 
 /// Deadlines pause for at most this multiple of `request-work-limit`, or of its default if that is more.
 pub(crate) const PAUSE_WORK_LIMITS_MAX: u64 = 12;
@@ -494,7 +494,7 @@ pub(crate) const SHORT_REPLY_BYTES: usize = 1 << 10;
 
 /// A front end with less free memory than this reports it to the nodes, in steps of [`HEADROOM_STEP_BYTES`].
 /// With more, any reply fits.
-pub(crate) const TOLD_HEADROOM_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
+pub(crate) const REPORTED_HEADROOM_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
 /// Of the free memory beyond this, only three quarters count as available to requests. The allocator leaves
 /// gaps between large blocks, and [`BASE_MEMORY_BYTES`] covers the gaps only up to this size.

@@ -126,7 +126,7 @@ impl LocalReads {
             stamp_us,
             now: (env.now_us.max(env.clocks_us), env.wall),
             ranges: &env.ranges,
-            told_bytes: clients.told_bytes,
+            reply_bytes: clients.reply_bytes,
         };
         let Some(keyspace) = groups.state_for(&read) else {
             return false;

@@ -192,7 +192,7 @@ impl Outcome<'_> {
     }
 
     /// Writes the outcome as a client's reply.
-    pub(crate) fn tell(&self, replies: &mut Replies<'_>) {
+    pub(crate) fn write_reply(&self, replies: &mut Replies<'_>) {
         match self.value() {
             Ok(reply) => replies.encoded(reply),
             Err(text) => replies.error_bytes(text),

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::NodeId;
 
-use crate::limits::{LARGE_REQUEST_TICKS, PAUSE_TELL_TICKS};
+use crate::limits::{LARGE_REQUEST_TICKS, PAUSE_REPORT_TICKS};
 
 /// The ticks by which one busy node postpones deadlines.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -70,7 +70,7 @@ impl Pause {
                 stall.ticks.min(stall.large_request_ticks.saturating_sub(1));
             stall.ticks > 0
         });
-        passed > 1 && self.own_ticks / PAUSE_TELL_TICKS > before / PAUSE_TELL_TICKS
+        passed > 1 && self.own_ticks / PAUSE_REPORT_TICKS > before / PAUSE_REPORT_TICKS
     }
 
     /// Records the busy ticks that another process reports, with a margin for growth until its next report.
@@ -105,7 +105,7 @@ impl Pause {
 }
 
 fn with_margin(ticks: u32) -> u64 {
-    u64::from(ticks) + 2 * PAUSE_TELL_TICKS
+    u64::from(ticks) + 2 * PAUSE_REPORT_TICKS
 }
 
 #[cfg(test)]

@@ -68,7 +68,7 @@ impl Leadership {
 
 impl<'a> Verdict<'a> {
     /// Writes the verdict as a reply. The reply inside [`Self::Ran`] must be in the stored form.
-    pub fn tell(self, replies: &mut Replies<'_>) {
+    pub fn write_reply(self, replies: &mut Replies<'_>) {
         match self {
             Self::Ran(stored) => {
                 replies.array(1);

@@ -25,7 +25,7 @@ use crate::env::Env;
 use crate::format::manager::{ManagerMessage, Meeting};
 use crate::limits::{
     BUSY_SLOTS_MAX, HAUL_WINDOWS, HAULS_MIN, MEETING_PAIRS_MAX, MEETING_SHARE_DIVISOR,
-    MEETING_SLOTS_MAX, MEETINGS_TOLD_MAX,
+    MEETING_SLOTS_MAX, MEETINGS_REPORTED_MAX,
 };
 use crate::peers::Peers;
 
@@ -51,7 +51,7 @@ pub(crate) struct CoAccess {
     /// The slots of the request that is being counted.
     slots: Vec<Slot>,
     /// Each node's last report to this node, as current or former manager primary, and the tick it arrived.
-    told: BTreeMap<NodeId, (Vec<Meeting>, u64)>,
+    reports: BTreeMap<NodeId, (Vec<Meeting>, u64)>,
     /// The tick at which each pair with large values first appeared in those reports.
     large_since: BTreeMap<Pair, u64>,
 }
@@ -150,8 +150,8 @@ impl CoAccess {
 
     /// Records a node's report of the slot pairs that its requests use together.
     pub(crate) fn hear(&mut self, from: NodeId, meetings: Vec<Meeting>, now_tick: u64) {
-        self.told.insert(from, (meetings, now_tick));
-        let all = self.told.values().flat_map(|(meetings, _)| meetings);
+        self.reports.insert(from, (meetings, now_tick));
+        let all = self.reports.values().flat_map(|(meetings, _)| meetings);
         let large = all.filter(|(_, reason)| *reason == Reason::Large);
         let since = |pair| self.large_since.get(pair).copied().unwrap_or(now_tick);
         self.large_since = large.map(|(pair, _)| (*pair, since(pair))).collect();
@@ -161,7 +161,10 @@ impl CoAccess {
     /// slot sizes are newer than its first report: the values may be new, and the slot would be moved as if
     /// empty.
     pub(crate) fn add_to(&self, reported: &mut ReportedState, since_tick: u64, sizes_tick: u64) {
-        let fresh = self.told.values().filter(|(_, tick)| *tick >= since_tick);
+        let fresh = self
+            .reports
+            .values()
+            .filter(|(_, tick)| *tick >= since_tick);
         for (pair, reason) in fresh.flat_map(|(meetings, _)| meetings) {
             if self
                 .large_since
@@ -212,7 +215,7 @@ fn news_of(found: BTreeMap<Pair, Reason>, cluster: &State) -> Vec<Meeting> {
     }
     let mut news: Vec<Meeting> = found.into_iter().collect();
     news.sort_by_key(|(pair, reason)| Reverse((is_apart(pair), *reason)));
-    news.truncate(MEETINGS_TOLD_MAX);
+    news.truncate(MEETINGS_REPORTED_MAX);
     news.sort_unstable();
     news
 }

@@ -238,7 +238,7 @@ pub const BUSY_SLOTS_MAX: usize = 1024;
 pub const MEETING_PAIRS_MAX: usize = 4096;
 
 /// The most slot pairs that a node reports to the shard manager per window. Pairs that span shards go first.
-pub const MEETINGS_TOLD_MAX: usize = 1024;
+pub const MEETINGS_REPORTED_MAX: usize = 1024;
 
 /// The transfers of values of [`TRIAL_BYTES`] or more after which two slots belong on one shard. A single
 /// RENAME is not a pattern.
@@ -445,7 +445,7 @@ pub const EVICTION_LOOKS_PER_TURN: usize = 16_384;
 pub const VICTIMS_BYTES_MAX: usize = 64 << 10;
 
 /// The most key reads per tick that a replica reports to the others for eviction. More count only locally.
-pub const TOLD_READS_PER_TICK: usize = 16_384;
+pub const REPORTED_READS_PER_TICK: usize = 16_384;
 
 /// The least ticks between two reports of a node's groups to a node that shares only some of them.
 pub const HOLDINGS_TICKS: u64 = 3;

@@ -58,7 +58,7 @@ impl Node {
         let mut clients = Clients::new(&store.env.config);
         store.follow_policies(&clients.front);
         store.follow_hold(&clients.front);
-        tell_rules(&store, &mut clients.front);
+        announce_rules(&store, &mut clients.front);
         clients.front.set_led(Vec::new());
         Self {
             store,
@@ -153,9 +153,9 @@ impl Node {
         store.follow_catalog(front);
         store.follow_hold(front);
         front.take_ranges(&store.env.ranges);
-        tell_rules(store, front);
+        announce_rules(store, front);
         front.set_led(leaderships(&store.groups, &store.shared.log));
-        store.tell_health(front);
+        store.report_health(front);
         store.watch_links(front);
         self.go_on_stopping(effects);
     }
@@ -432,7 +432,7 @@ fn pace_background(store: &mut Store, front: &mut front::Front) {
 }
 
 /// Passes the cluster's level, and the features that it enables, to the front end.
-fn tell_rules(store: &Store, front: &mut Front) {
+fn announce_rules(store: &Store, front: &mut Front) {
     let follows = |rule| is_followed(rule, &store.groups, &store.env, &store.shared.peers);
     front.set_bursts(follows(Rule::Bursts));
     front.set_large_values(follows(Rule::LargeValues));

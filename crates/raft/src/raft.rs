@@ -85,7 +85,7 @@ pub struct Raft {
     pub(crate) can_vote: bool,
     pub(crate) grace_ticks: u64,
     /// The term, leader and `leading` flag that [`Effect::RoleChanged`] last reported.
-    told: (Term, Option<ReplicaId>, bool),
+    reported: (Term, Option<ReplicaId>, bool),
 }
 
 /// The error for a request that only the leader can serve.
@@ -157,7 +157,7 @@ impl Raft {
             hard_state
         };
         let mut raft = Self {
-            told: (hard_state.term, None, false),
+            reported: (hard_state.term, None, false),
             config,
             prng,
             out: Outbox::default(),
@@ -312,8 +312,8 @@ impl Raft {
     /// Emits [`Effect::RoleChanged`] if the term or the leader has changed since the last report.
     pub(crate) fn finish(&mut self) {
         let now = (self.hard_state.term, self.leader, self.is_leader());
-        if now != self.told {
-            self.told = now;
+        if now != self.reported {
+            self.reported = now;
             self.out.emit(Effect::RoleChanged {
                 term: now.0,
                 leader: now.1,

@@ -21,7 +21,7 @@ impl Raft {
         };
         leader.heartbeat_elapsed += 1;
         if leader.heartbeat_elapsed < self.config.heartbeat_ticks {
-            self.tell_commit();
+            self.send_commit();
             return;
         }
         leader.heartbeat_elapsed = 0;
@@ -37,7 +37,7 @@ impl Raft {
     /// Sends a heartbeat to followers that lack the newest commit index, so that a follower that serves reads
     /// does not lag by a whole heartbeat interval. Runs only once a tick, so a busy leader usually sends the
     /// index with its next append instead.
-    fn tell_commit(&mut self) {
+    fn send_commit(&mut self) {
         let commit = self.log.commit();
         let Role::Leader(leader) = &self.role else {
             return;

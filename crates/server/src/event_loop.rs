@@ -287,7 +287,7 @@ impl Core {
     ) -> Result<(), String> {
         self.metrics.peer_bytes_in.add(len as u64);
         let sockets = &mut self.sockets;
-        sockets.tell_clocks();
+        sockets.report_clocks();
         sockets.wakeup.notify();
         frames.feed(&sockets.scratch[..len], |frame| {
             self.metrics.peer_frames_in.one();
@@ -491,7 +491,7 @@ impl Core {
             Effect::PrepareSegment { segment } => self.disk.prepare(segment),
             Effect::FreeSegment { segment } => self.disk.free(segment),
             Effect::Send { to, link, frame } => self.send(event_loop, to, link, frame),
-            Effect::Tell { to, frame } => self.tell(event_loop, to, frame),
+            Effect::Notify { to, frame } => self.notify(event_loop, to, frame),
             Effect::Front(effect) => self.sockets.carry_out(event_loop, effect),
             Effect::StoreSnapshot {
                 group,
@@ -561,7 +561,7 @@ impl Core {
         let (links, waiting) = self.peers.links_and_bytes();
         self.metrics.peer_links.set(links);
         self.metrics.peer_queue_bytes.set(waiting);
-        self.sockets.tell_process();
+        self.sockets.report_process();
         let secrets = self.mesh.identity.secrets.clone();
         let outdated = secrets.other.as_ref().map(|_| self.links_of_other_secret());
         crate::control::cluster::secret::publish(secrets, outdated.unwrap_or_default());

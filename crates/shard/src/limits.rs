@@ -11,7 +11,7 @@ pub const ENTRY_UNITS: u64 = 1_000;
 pub const ENTRY_UNITS_PER_BYTE: u64 = 4;
 
 /// The number of reply bytes whose writing costs one work unit.
-pub const TOLD_BYTES_PER_UNIT: u64 = 4;
+pub const REPLY_BYTES_PER_UNIT: u64 = 4;
 
 /// The most work units that a step of a loan is assumed to take for each of its bytes.
 pub const LOAN_UNITS_PER_BYTE: u64 = 40;

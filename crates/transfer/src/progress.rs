@@ -28,10 +28,10 @@ pub fn observe(pause: Duration, observer: Observer) {
 }
 
 pub(crate) fn notice(line: &str) {
-    tell(Event::Notice(line));
+    report(Event::Notice(line));
 }
 
-fn tell(event: Event<'_>) {
+fn report(event: Event<'_>) {
     if let Some((_, observer)) = OBSERVER.get() {
         observer(event);
     }
@@ -85,7 +85,7 @@ impl Progress {
             .is_some_and(|(pause, _)| self.shown.elapsed() >= *pause)
         {
             self.shown = Instant::now();
-            tell(Event::Advanced(
+            report(Event::Advanced(
                 &self.line(self.began.elapsed().as_secs_f64()),
             ));
         }
@@ -121,7 +121,7 @@ impl Progress {
 
     /// Ends the pass, which clears the progress line.
     pub(crate) fn end(&self) {
-        tell(Event::Ended);
+        report(Event::Ended);
     }
 }
 

@@ -144,7 +144,9 @@ impl Changes {
             return cx.clients.reply_error(asked, OLD_MANAGER);
         }
         let Some((result, catalog)) = answer else {
-            return cx.clients.reply(asked, |replies| outcome.tell(replies));
+            return cx
+                .clients
+                .reply(asked, |replies| outcome.write_reply(replies));
         };
         match change {
             Some((request, change)) if was_put == Some(false) || has_missed_users(cx, &change) => {
@@ -165,7 +167,7 @@ impl Changes {
             }
             Some((_, change)) => cx.clients.reply_stored(asked, &change.reply),
             None if catalog.is_empty() || needs_no_shard(sub_request) => {
-                (cx.clients).reply(asked, |replies| Outcome::Done(result).tell(replies));
+                (cx.clients).reply(asked, |replies| Outcome::Done(result).write_reply(replies));
             }
             None => fanout.install(cx, &sub_request.call(&sub_request.args), catalog, result),
         }

@@ -17,7 +17,7 @@ use crate::event::{LinkId, PortMode};
 use crate::fanout::Fanout;
 use crate::fanout::rows::{Rows, needs_routers};
 use crate::limits::SLOW_ENTRIES_SHARED_MAX;
-use crate::pubsub::listeners::{Listeners, tell_counts};
+use crate::pubsub::listeners::{Listeners, reply_counts};
 use crate::request::Call;
 use crate::statistics::hot;
 use crate::users::Users;
@@ -48,17 +48,17 @@ impl ClientCommands<'_> {
             others => rows.add(others.unwrap_or_default()),
         }
         match (spec.run, args.len(), rows.0.len()) {
-            (Run::Node(Is::Listen(command)), ..) => tell_counts(command, args, &rows.0, replies),
+            (Run::Node(Is::Listen(command)), ..) => reply_counts(command, args, &rows.0, replies),
             (Run::Node(Is::Slow(command)), ..) => {
                 let slow = &self.cx.clients.statistics.slow;
-                slow.tell(command, args, slow_entries_max(mode), &rows.0, replies);
+                slow.write_reply(command, args, slow_entries_max(mode), &rows.0, replies);
             }
             (Run::Node(Is::HotKeys), ..) => {
                 if let Some(user) = &self.cx.clients[asked.conn].restricted {
                     rows.0
                         .retain(|name, _| user.permissions.may_read(key_of(name)));
                 }
-                hot::tell(&rows.0, replies);
+                hot::write_reply(&rows.0, replies);
             }
             (Run::Node(Is::ClientList), ..) => {
                 let lines = (rows.0.keys()).map(|line| String::from_utf8_lossy(line) + "\n");
@@ -76,14 +76,14 @@ impl ClientCommands<'_> {
         let rows = self.run_for_other(command);
         match call.args.get(2) {
             b"ROUTERS" => self.fanout.relay(self.cx, call.asked, command, rows),
-            _ => (self.cx.clients).reply(call.asked, |replies| rows.tell(replies)),
+            _ => (self.cx.clients).reply(call.asked, |replies| rows.write_reply(replies)),
         }
     }
 
     /// Answers a command about clients that a node has pushed to this router. Its first argument is a number.
     pub(crate) fn answer_node(&mut self, link: LinkId, words: Args<'_>) {
         if words.len() > 1 {
-            let rows = store(|replies| self.run_for_other(words.skip(1)).tell(replies));
+            let rows = store(|replies| self.run_for_other(words.skip(1)).write_reply(replies));
             let answer: [&[u8]; 4] = [b"KVORUM.LINK", b"ROWS", words.get(0), &rows];
             let link = self.cx.router.remote.touch(link.index);
             link.put(answer.into_iter(), Awaited::Nobody, self.cx.env.now_tick);

@@ -58,8 +58,8 @@ pub struct LocalRead<'a> {
     pub now: (u64, UnixMillis),
     /// The table of key ranges on which `stamp_us` is based.
     pub ranges: &'a RangeTable,
-    /// The total bytes of replies so far: see [`crate::Front::told_bytes`].
-    pub told_bytes: u64,
+    /// The total bytes of replies so far: see [`crate::Front::reply_bytes`].
+    pub reply_bytes: u64,
 }
 
 /// The result of submitting a request to the groups in this process.

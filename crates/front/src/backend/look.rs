@@ -40,7 +40,7 @@ impl Look {
         Self { finding, pins }
     }
 
-    pub(crate) fn tell(&self, replies: &mut Replies<'_>) {
+    pub(crate) fn write_reply(&self, replies: &mut Replies<'_>) {
         let (kind, places): (i64, &[usize]) = match &self.finding {
             Finding::Nothing => (0, &[]),
             Finding::MustRun => (1, &[]),
@@ -107,7 +107,7 @@ mod tests {
         ] {
             let pins = vec![(2, "7-1".to_owned())];
             let (look, mut reply) = (Look { finding, pins }, Vec::new());
-            look.tell(&mut Replies::stored(&mut reply));
+            look.write_reply(&mut Replies::stored(&mut reply));
             assert_eq!(Look::parse(&reply, 3), Some(look));
             assert_eq!(Look::parse(&reply, 2), None);
         }

@@ -228,9 +228,11 @@ impl Blocking {
             let wait = self.clients.get_mut(&conn).expect("a client that waits");
             let rows = wait.rows_in(&own);
             if !rows.is_empty() {
-                self.wait_ends(cx, conn, |replies| tell_rows(&rows, replies));
+                self.wait_ends(cx, conn, |replies| reply_rows(&rows, replies));
             } else if let Some(reply) = own.iter().find(|reply| !is_nothing(reply)) {
-                self.wait_ends(cx, conn, |replies| Outcome::Done(reply).tell(replies));
+                self.wait_ends(cx, conn, |replies| {
+                    Outcome::Done(reply).write_reply(replies)
+                });
             } else if is_unknown && wait.spec.is_write() {
                 cx.clients[conn].connection.close_before(wait.asked.seq);
                 self.wait_ends(cx, conn, |replies| End::TimeOver.reply(replies));
@@ -274,7 +276,7 @@ impl Wait {
     }
 }
 
-fn tell_rows(rows: &Rows<'_>, replies: &mut Replies<'_>) {
+fn reply_rows(rows: &Rows<'_>, replies: &mut Replies<'_>) {
     replies.table(rows.len());
     for [name, entries] in rows.values() {
         replies.row();

@@ -183,7 +183,7 @@ pub(crate) fn ping(only_listens: bool, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-pub(crate) fn tell_time(now_ms: u64, replies: &mut Replies<'_>) {
+pub(crate) fn reply_time(now_ms: u64, replies: &mut Replies<'_>) {
     replies.array(2);
     replies.bulk((now_ms / 1000).to_string().as_bytes());
     replies.bulk((now_ms % 1000 * 1000).to_string().as_bytes());

@@ -76,7 +76,7 @@ pub(crate) struct Clients {
     /// The answered requests of which the other parts of the front end have not been notified yet.
     answered: VecDeque<Answered>,
     /// The bytes of all replies so far.
-    pub(crate) told_bytes: u64,
+    pub(crate) reply_bytes: u64,
     pub(crate) statistics: Statistics,
 }
 

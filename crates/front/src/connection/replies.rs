@@ -95,7 +95,7 @@ impl Clients {
         if !client.backlog.is_empty() || !client.held.is_empty() {
             self.resumed.insert(conn);
         }
-        self.told_bytes += bytes as u64;
+        self.reply_bytes += bytes as u64;
         if bytes > SMALL_READ_BYTES {
             self.allowance.readers.insert(conn);
         }
@@ -144,7 +144,7 @@ impl Clients {
         let whole = is_passing.then(|| passing.clone());
         move |replies| match whole {
             Some(reply) => replies.adopt(&reply, reply.len()),
-            None => outcome.tell(replies),
+            None => outcome.write_reply(replies),
         }
     }
 

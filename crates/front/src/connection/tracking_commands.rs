@@ -39,7 +39,7 @@ impl Clients {
         let client = &mut self[call.asked.conn];
         match command {
             Is::ClientGetredir => replies.integer(client.profile.redirect_id()),
-            Is::ClientTrackinginfo => self.tell_tracking(call.asked.conn, replies),
+            Is::ClientTrackinginfo => self.reply_tracking(call.asked.conn, replies),
             Is::ClientCaching => {
                 replies.ok_or_error(make_exception(client.tracker.as_deref_mut(), call.args));
             }
@@ -61,7 +61,7 @@ impl Clients {
         Ok(())
     }
 
-    fn tell_tracking(&self, conn: ConnId, replies: &mut Replies<'_>) {
+    fn reply_tracking(&self, conn: ConnId, replies: &mut Replies<'_>) {
         let (client, off) = (&self[conn], Tracker::default());
         let tracker = client.tracker.as_deref().unwrap_or(&off);
         let (options, has_exception) = (&tracker.options, tracker.has_exception);

@@ -57,7 +57,7 @@ impl Copies {
         })
     }
 
-    fn tell(&self, replies: &mut Replies<'_>) {
+    fn write_reply(&self, replies: &mut Replies<'_>) {
         if self.is_of_aof {
             replies.array(2);
             replies.integer(1);
@@ -135,7 +135,9 @@ impl Fanout {
             match copies.left.next_from(0) {
                 Some(slot) => ask(cx, &call, slot, [0; 2], 0),
                 None => {
-                    return cx.clients.reply(call.asked, |replies| copies.tell(replies));
+                    return cx
+                        .clients
+                        .reply(call.asked, |replies| copies.write_reply(replies));
                 }
             }
         }

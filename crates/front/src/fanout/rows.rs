@@ -63,7 +63,7 @@ impl Rows {
         }
     }
 
-    pub(crate) fn tell(&self, replies: &mut Replies<'_>) {
+    pub(crate) fn write_reply(&self, replies: &mut Replies<'_>) {
         replies.array(2 * self.0.len());
         for (text, count) in &self.0 {
             replies.bulk(text);
@@ -146,7 +146,7 @@ impl Fanout {
         for (_, relay) in Vec::from_iter(self.relays.all.extract_if(.., is_over)) {
             let Relay { asked, rows, .. } = relay;
             match cx.clients.is_link(asked.conn) {
-                true => cx.clients.reply(asked, |replies| rows.tell(replies)),
+                true => cx.clients.reply(asked, |replies| rows.write_reply(replies)),
                 false => self.found(cx, asked, |findings| {
                     findings.add_rows(relay.command.as_args(), rows);
                 }),

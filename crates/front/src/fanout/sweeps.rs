@@ -231,7 +231,7 @@ impl Sweep {
         match &self.kind {
             Kind::Count | Kind::Databases(_) => replies.integer(self.count as i64),
             Kind::Flush { .. } => replies.ok(),
-            Kind::Install { reply, .. } => Outcome::Done(reply).tell(replies),
+            Kind::Install { reply, .. } => Outcome::Done(reply).write_reply(replies),
             Kind::Keys => replies.encoded(&keys()),
             Kind::Random { drawn } => replies.bulk_or_null(drawn.as_deref()),
             Kind::Scan { cursor } => {

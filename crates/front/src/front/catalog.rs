@@ -56,7 +56,7 @@ impl Front {
                 catalog.is_closed() || catalog.rows().contains_key(RESTORING_ROW);
         }
         if has_other_users || has_other_settings || differs(INDEX_ROW) || differs(DICTIONARY_ROW) {
-            links::tell_catalog(&mut self.cx);
+            links::announce_catalog(&mut self.cx);
         }
     }
 

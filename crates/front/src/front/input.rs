@@ -128,7 +128,7 @@ impl Front {
     pub fn expect_stall(&mut self) {
         let env = &mut self.cx.env;
         if !env.is_router() && !env.is_upgrading && env.pause.expect_large() {
-            self.pubsub.tell_of_pause(env.pause.own());
+            self.pubsub.announce_pause(env.pause.own());
         }
     }
 

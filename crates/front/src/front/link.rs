@@ -35,7 +35,7 @@ impl Front {
         match (&*Keyword::of(args.get(1)), is_link) {
             (b"burst" | b"reads" | b"try", true) => self.serve_burst(call, args, None, groups),
             (b"epoch", true) => self.serve_epoch(call, groups),
-            (b"scripts", true) => self.tell_scripts(call),
+            (b"scripts", true) => self.reply_scripts(call),
             (b"receipt" | b"copies" | b"feed", true) => return self.submit(call, groups),
             (b"clients", true) if args.len() > 3 => self.client_commands().answer_front_end(call),
             (b"rows", true) if args.len() == 4 => {
@@ -72,7 +72,7 @@ impl Front {
         Ok(())
     }
 
-    fn tell_scripts(&mut self, call: &Call<'_>) {
+    fn reply_scripts(&mut self, call: &Call<'_>) {
         let hashes = call.args.iter().skip(2);
         let texts: Vec<_> = hashes.map(|hash| self.scripts.find(hash)).collect();
         self.cx.clients.reply(call.asked, |replies| {

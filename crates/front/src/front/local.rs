@@ -136,7 +136,7 @@ impl Front {
             Is::Acl(command) => self.acl.answer_acl(&self.cx, call, command, replies),
             Is::ConfigResetstat => self.reset_statistics(conn, groups, replies),
             Is::Unwatch => replies.ok(),
-            Is::Time => command::tell_time(self.time(groups).get(), replies),
+            Is::Time => command::reply_time(self.time(groups).get(), replies),
             Is::MemoryStats => info::memory_stats(&self.cx, mode, groups, replies),
             _ if mode == PortMode::Redis => self.answer_as_one_redis(command, replies),
             _ => groups.answer(mode, command, args, replies),

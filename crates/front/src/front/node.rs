@@ -63,8 +63,8 @@ impl Front {
     /// Returns the total bytes of replies so far. Copying them uses up part of a turn's time.
     #[must_use]
     #[inline]
-    pub fn told_bytes(&self) -> u64 {
-        self.cx.clients.told_bytes
+    pub fn reply_bytes(&self) -> u64 {
+        self.cx.clients.reply_bytes
     }
 
     /// Retries everything that waits, since a primary or the owner of a slot has changed.
@@ -176,9 +176,9 @@ impl Front {
     }
 
     /// Handles a pub/sub message from another node, which may be an internal one.
-    pub fn told_by_peer(&mut self, from: Peer, message: &Message) {
+    pub fn receive_peer(&mut self, from: Peer, message: &Message) {
         let (scripts, sentinel) = (&mut self.scripts, self.sentinel.as_mut());
-        (self.pubsub).told_by_peer(&mut self.cx, from, message, scripts, sentinel);
+        (self.pubsub).receive_peer(&mut self.cx, from, message, scripts, sentinel);
     }
 
     /// Returns true if a client of any node subscribes to keyspace notifications.
@@ -188,8 +188,8 @@ impl Front {
     }
 
     /// Publishes keyspace notifications.
-    pub fn tell_of_keys(&mut self, events: Vec<KeyEvent>) {
-        self.pubsub.tell_of_keys(&mut self.cx, events);
+    pub fn publish_key_events(&mut self, events: Vec<KeyEvent>) {
+        self.pubsub.publish_key_events(&mut self.cx, events);
     }
 
     /// Returns true if MONITOR needs the commands that scripts call.
@@ -325,7 +325,7 @@ impl Front {
         let (was_cut_off, was_given_up) = (sentinel.is_cut_off(), sentinel.is_given_up());
         for (channel, text) in sentinel.observe(seen, self.cx.env.wall.get()) {
             self.pubsub
-                .tell_sentinel_clients(&mut self.cx, channel, &text);
+                .notify_sentinel_clients(&mut self.cx, channel, &text);
             if has_settled && channel == SWITCH_MASTER {
                 let note = Effect::Note(format!("{channel} {text}"));
                 self.cx.env.effects.push(note);

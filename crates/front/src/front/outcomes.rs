@@ -56,7 +56,7 @@ impl Front {
     pub fn answer_look(&mut self, to: ReplyTo, keyspace: &Keyspace) {
         let now_tick = self.cx.env.now_tick;
         match self.cx.router.wait_queues.look(to, keyspace, now_tick) {
-            Some(look) => self.pass_on(to, |replies| look.tell(replies)),
+            Some(look) => self.pass_on(to, |replies| look.write_reply(replies)),
             None => self.refuse(to, UNREAD),
         }
     }
@@ -132,7 +132,7 @@ impl Front {
             _ if out.sole_part().is_some() => None,
             is_cut => (is_cut || out.held_bytes() + out.len() > room).then_some(REPLY_LACKS_MEMORY),
         };
-        self.cx.clients.told_bytes += out.len() as u64;
+        self.cx.clients.reply_bytes += out.len() as u64;
         let reply: Bytes = match error {
             Some(text) => format!("-{text}\r\n").into(),
             None => (out.sole_part().cloned()).unwrap_or_else(|| out.to_vec().into()),
@@ -194,7 +194,7 @@ impl Front {
         let verdict = self.cx.router.verdict_in(&mut self.cx.env, ticket, outcome);
         let outcome = verdict.as_ref().unwrap_or(outcome);
         if let Some(request) = self.cx.router.answered(&mut self.cx.env, ticket, outcome) {
-            self.tell_owner(&request, outcome);
+            self.notify_owner(&request, outcome);
         }
     }
 
@@ -214,13 +214,13 @@ impl Front {
                 self.pipelines.maybe_end_flight(&self.cx, asked, kind);
             }
             match self.cx.router.next_ended() {
-                Some((request, outcome)) => self.tell_owner(&request, &outcome),
+                Some((request, outcome)) => self.notify_owner(&request, &outcome),
                 None => return,
             }
         }
     }
 
-    fn tell_owner(&mut self, request: &SubRequest, outcome: &Outcome<'_>) {
+    fn notify_owner(&mut self, request: &SubRequest, outcome: &Outcome<'_>) {
         let (cx, asked, reason) = (&mut self.cx, request.asked, outcome.reason());
         cx.release(request);
         cx.env.counters.unknown += u64::from(matches!(outcome, Outcome::Unknown(_)));

@@ -13,7 +13,7 @@ use crate::connection::client::Client;
 use crate::connection::profile::Profile;
 use crate::context::Context;
 use crate::event::{Effect, Event, LinkId, PortMode};
-use crate::limits::{STOP_GRACE_TICKS, TOLD_HEADROOM_BYTES_MAX};
+use crate::limits::{REPORTED_HEADROOM_BYTES_MAX, STOP_GRACE_TICKS};
 use crate::links;
 use crate::outcome::RequestRefusal;
 use crate::settings::Setting;
@@ -125,7 +125,7 @@ impl Front {
             } = &mut self.cx;
             router.remote.wants_calls = self.monitors.has_clients();
             router.remote.headroom =
-                (clients.memory.headroom).filter(|bytes| *bytes < TOLD_HEADROOM_BYTES_MAX);
+                (clients.memory.headroom).filter(|bytes| *bytes < REPORTED_HEADROOM_BYTES_MAX);
             router.send_due(env, clients, groups, |conn, owner| {
                 self.blocking.is_needless(conn, owner)
             });
@@ -228,7 +228,7 @@ impl Front {
     fn tick(&mut self) {
         self.cx.env.now_tick += 1;
         if let Some(stall) = links::tick_pause(&mut self.cx) {
-            self.pubsub.tell_of_pause(stall);
+            self.pubsub.announce_pause(stall);
         }
         // Recount, since a broken link has dropped its unfinished reply.
         self.cx.clients.memory.passing_bytes = self.cx.router.remote.arriving_bytes();
@@ -244,7 +244,7 @@ impl Front {
             self.close_idle();
             self.cx.clients.check_soft_limits();
             self.cx.router.remote.renew_links(&self.cx.env);
-            links::tell_ranges(&mut self.cx);
+            links::announce_ranges(&mut self.cx);
         }
 
         (self.changes).answer_spread(&mut self.cx.clients, self.cx.env.now_tick);

@@ -14,7 +14,7 @@ use crate::backend::remote::wire;
 use crate::config::Config;
 use crate::context::Context;
 use crate::event::PortMode;
-use crate::limits::{LED_INDEX_TICKS, PAUSE_TELL_TICKS, PAUSE_WORK_LIMITS_MAX};
+use crate::limits::{LED_INDEX_TICKS, PAUSE_REPORT_TICKS, PAUSE_WORK_LIMITS_MAX};
 use crate::pause::Stall;
 use crate::ranges::RangeTable;
 use crate::receipt::Led;
@@ -22,16 +22,16 @@ use crate::receipt::Led;
 #[derive(Default, Debug)]
 pub(crate) struct Links {
     /// True if the log of a group that is led here has grown since the last push to the links.
-    has_untold_index: bool,
+    has_unreported_index: bool,
 }
 
 impl Links {
     /// Records the groups led here. Links get new terms or slots immediately, and log indexes periodically.
     pub(crate) fn set_led(&mut self, cx: &mut Context, led: Vec<Led>) {
-        self.has_untold_index |= cx.router.remote.own_led.as_ref() != Some(&led);
+        self.has_unreported_index |= cx.router.remote.own_led.as_ref() != Some(&led);
         let is_news = cx.router.follow_own_lead(&cx.env, led);
-        if is_news || self.has_untold_index && cx.env.now_tick.is_multiple_of(LED_INDEX_TICKS) {
-            self.has_untold_index = false;
+        if is_news || self.has_unreported_index && cx.env.now_tick.is_multiple_of(LED_INDEX_TICKS) {
+            self.has_unreported_index = false;
             for conn in cx.clients.links.clone() {
                 push_led(cx, conn, is_news);
             }
@@ -44,7 +44,7 @@ pub(crate) fn readdress(cx: &mut Context, config: &Config) {
     (cx.router.remote).learn(config.own_address.as_deref(), &config.seeds);
     let own = &mut cx.env.config;
     (own.port, own.http_port, own.seeds) = (config.port, config.http_port, config.seeds.clone());
-    tell_routers(cx, push_members);
+    push_to_routers(cx, push_members);
 }
 
 /// Adopts the node's table of key ranges, and pushes it to the routers if it has changed.
@@ -54,25 +54,25 @@ pub(crate) fn take_ranges(cx: &mut Context, table: &Arc<RangeTable>) {
     {
         cx.void_rounds();
         cx.router.follow_ranges();
-        tell_ranges(cx);
+        announce_ranges(cx);
     }
 }
 
-pub(crate) fn tell_ranges(cx: &mut Context) {
+pub(crate) fn announce_ranges(cx: &mut Context) {
     if cx.env.ranges.ordered() != 0 {
-        tell_routers(cx, push_ranges);
+        push_to_routers(cx, push_ranges);
     }
 }
 
-pub(crate) fn tell_catalog(cx: &mut Context) {
-    tell_routers(cx, push_catalog);
+pub(crate) fn announce_catalog(cx: &mut Context) {
+    push_to_routers(cx, push_catalog);
 }
 
 /// Records whether the cluster supports bursts of pipelined commands, and notifies routers of a change.
 pub(crate) fn set_bursts(cx: &mut Context, has_bursts: bool) {
     if has_bursts == cx.env.is_upgrading {
         cx.env.is_upgrading = !has_bursts;
-        tell_routers(cx, push_bursts);
+        push_to_routers(cx, push_bursts);
     }
 }
 
@@ -80,14 +80,14 @@ pub(crate) fn set_bursts(cx: &mut Context, has_bursts: bool) {
 pub(crate) fn set_large_values(cx: &mut Context, are_taken: bool) {
     if are_taken == cx.env.lacks_large_values {
         cx.env.lacks_large_values = !are_taken;
-        tell_routers(cx, push_large_values);
+        push_to_routers(cx, push_large_values);
     }
 }
 
 /// Records the cluster's feature level, and notifies routers of a change.
 pub(crate) fn set_level(cx: &mut Context, level: u32) {
     if std::mem::replace(&mut cx.env.level, level) != level {
-        tell_routers(cx, push_level);
+        push_to_routers(cx, push_level);
     }
 }
 
@@ -100,8 +100,8 @@ pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
         env.now_us / 1000 / env.config.tick_ms,
         work_ms.saturating_mul(PAUSE_WORK_LIMITS_MAX) / env.config.tick_ms,
     );
-    if env.pause.ticks() < PAUSE_TELL_TICKS
-        || !(is_news || env.now_tick.is_multiple_of(PAUSE_TELL_TICKS))
+    if env.pause.ticks() < PAUSE_REPORT_TICKS
+        || !(is_news || env.now_tick.is_multiple_of(PAUSE_REPORT_TICKS))
         || env.is_upgrading
     {
         return None;
@@ -111,10 +111,10 @@ pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
             replies.integer(env.pause.ticks() as i64);
         });
     }
-    Some(env.pause.own()).filter(|own| own.ticks >= PAUSE_TELL_TICKS)
+    Some(env.pause.own()).filter(|own| own.ticks >= PAUSE_REPORT_TICKS)
 }
 
-fn tell_routers(cx: &mut Context, push: fn(&mut Context, ConnId)) {
+fn push_to_routers(cx: &mut Context, push: fn(&mut Context, ConnId)) {
     for conn in cx.clients.routers() {
         push(cx, conn);
     }

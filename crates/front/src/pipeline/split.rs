@@ -155,7 +155,7 @@ impl Split {
     ) {
         let spots = self.spots(at..at + 1);
         let Some(how) = merge_of(spec).filter(|_| !is_whole(spots)) else {
-            return Outcome::Done(reply_to(spots[0])).tell(replies);
+            return Outcome::Done(reply_to(spots[0])).write_reply(replies);
         };
         let mut fragments: Vec<&[u8]> = vec![&[]; self.parts.len()];
         for spot in spots {

@@ -46,14 +46,14 @@ pub(super) fn notify(
                 .is_some_and(|client| client.connection.output_bytes() > COPIED_OUTPUT_BYTES_MAX);
         cx.clients.notice(conn, |replies| {
             if !lags {
-                message.tell(pattern, replies);
+                message.write_reply(pattern, replies);
                 return replies.hold_shared(share);
             }
             let version = replies.version();
             let encoded =
                 encodings[usize::from(version == Version::Resp3)].get_or_insert_with(|| {
                     let mut out = OutBuf::new();
-                    message.tell(pattern, &mut Replies::client(&mut out, version));
+                    message.write_reply(pattern, &mut Replies::client(&mut out, version));
                     out.to_vec().into()
                 });
             replies.adopt(encoded, encoded.len() / count);

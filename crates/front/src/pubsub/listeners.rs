@@ -83,7 +83,7 @@ impl Message {
     }
 
     /// Writes the message as a push for a subscriber of its channel, or of `pattern`.
-    pub fn tell(&self, pattern: Option<&[u8]>, replies: &mut Replies<'_>) {
+    pub fn write_reply(&self, pattern: Option<&[u8]>, replies: &mut Replies<'_>) {
         replies.push(3 + usize::from(pattern.is_some()));
         replies.bulk(match pattern {
             Some(_) => b"pmessage",
@@ -332,7 +332,7 @@ impl Listeners {
 }
 
 /// Answers PUBSUB from the result of [`Listeners::counts_for`].
-pub(crate) fn tell_counts(
+pub(crate) fn reply_counts(
     command: ListenCommand,
     args: Args<'_>,
     counts: &BTreeMap<Vec<u8>, u64>,

@@ -216,7 +216,7 @@ impl PubSub {
         if !cx.env.is_router() {
             self.reporter.note(names);
         } else if begins {
-            self.tell_early_messages(cx, call.asked);
+            self.deliver_early_messages(cx, call.asked);
         } else {
             self.stop_hearing(cx, conn, names);
         }
@@ -371,7 +371,7 @@ impl PubSub {
     }
 
     /// Handles a message from another node: acts on an internal one, and delivers any other to subscribers.
-    pub(crate) fn told_by_peer(
+    pub(crate) fn receive_peer(
         &mut self,
         cx: &mut Context,
         from: Peer,
@@ -472,7 +472,7 @@ impl PubSub {
     }
 
     /// Tells the other nodes how long this one is busy, so that they pause deadlines. See [`crate::pause`].
-    pub(crate) fn tell_of_pause(&mut self, stall: Stall) {
+    pub(crate) fn announce_pause(&mut self, stall: Stall) {
         let counts = [
             (BUSY, stall.ticks),
             (LARGE_REQUEST, stall.large_request_ticks),
@@ -489,18 +489,18 @@ impl PubSub {
     }
 
     /// Publishes an event to the subscribers at the Sentinel port, which get no ordinary messages.
-    pub(crate) fn tell_sentinel_clients(&self, cx: &mut Context, channel: &str, text: &str) {
+    pub(crate) fn notify_sentinel_clients(&self, cx: &mut Context, channel: &str, text: &str) {
         let message = Message::new(channel.as_bytes(), text.as_bytes());
         self.listeners.each(&message, |conn, pattern| {
             if is_of_sentinel(cx, conn) {
                 cx.clients
-                    .notice(conn, |replies| message.tell(pattern, replies));
+                    .notice(conn, |replies| message.write_reply(pattern, replies));
             }
         });
     }
 
     /// Publishes keyspace notifications, each on its `__keyspace` and its `__keyevent` channel.
-    pub(crate) fn tell_of_keys(&mut self, cx: &mut Context, events: Vec<KeyEvent>) {
+    pub(crate) fn publish_key_events(&mut self, cx: &mut Context, events: Vec<KeyEvent>) {
         for KeyEvent { event, name } in events {
             let (database, key) = parts_of(&name);
             let of_key = [format!("__keyspace@{database}__:").as_bytes(), key].concat();

@@ -97,7 +97,7 @@ impl PubSub {
     }
 
     /// Delivers the messages that were buffered while a client's SUBSCRIBE waited for its confirmation.
-    pub(super) fn tell_early_messages(&mut self, cx: &mut Context, asked: Asked) {
+    pub(super) fn deliver_early_messages(&mut self, cx: &mut Context, asked: Asked) {
         let (conn, seq) = asked.key();
         let pending = self
             .subscription_link
@@ -105,8 +105,9 @@ impl PubSub {
             .end(conn)
             .filter(|pending| pending.seq == seq);
         for (message, pattern) in pending.iter().flat_map(|pending| &pending.messages) {
-            cx.clients
-                .notice(conn, |replies| message.tell(pattern.as_deref(), replies));
+            cx.clients.notice(conn, |replies| {
+                message.write_reply(pattern.as_deref(), replies)
+            });
         }
     }
 

@@ -96,7 +96,7 @@ impl Router {
         }
         if request.replica == Replica::Local
             && groups.follows_closely(request.target())
-            && !may_tell_time(request.spec, request.args.as_args())
+            && !may_return_time(request.spec, request.args.as_args())
         {
             return Ok(Via::Groups);
         }
@@ -231,7 +231,7 @@ impl Router {
             let headroom = self.remote.headroom;
             let (request, link) = (&self.table[ticket.id], &mut self.remote[index]);
             link.ask_for_calls(wants_calls, env.now_tick);
-            link.tell_headroom(headroom, env.now_tick);
+            link.report_headroom(headroom, env.now_tick);
             let args = request.args.as_args();
             let words = match (request.home, request.owner) {
                 _ if let Some(question) = request.open_question() => &words_of(question),
@@ -281,9 +281,9 @@ fn reads_one_replica(request: &SubRequest, groups: &dyn Groups) -> bool {
 
 /// Returns true if a read may return a TTL or an idle time. It then goes to the primary, whose clock
 /// transactions use, since time must not go back between two reads of a client.
-fn may_tell_time(spec: &Spec, args: Args<'_>) -> bool {
+fn may_return_time(spec: &Spec, args: Args<'_>) -> bool {
     match spec.keys {
-        Keys::Burst => burst::may_tell_time(args),
-        _ => spec.tells_time() || kvorum_kv::finds_keys(spec),
+        Keys::Burst => burst::may_return_time(args),
+        _ => spec.returns_time() || kvorum_kv::finds_keys(spec),
     }
 }

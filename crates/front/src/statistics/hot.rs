@@ -89,7 +89,7 @@ impl HotKeys {
 }
 
 /// Answers KVORUM.HOTKEYS with the database, key and request count of the hottest of these rows.
-pub(crate) fn tell(rows: &BTreeMap<Vec<u8>, u64>, replies: &mut Replies<'_>) {
+pub(crate) fn write_reply(rows: &BTreeMap<Vec<u8>, u64>, replies: &mut Replies<'_>) {
     let keys = hottest(rows.iter().map(|(name, requests)| (&name[..], *requests)));
     replies.array(keys.len());
     for (name, requests) in keys {

@@ -110,7 +110,7 @@ impl SlowLog {
     }
 
     /// Answers a subcommand from the rows of all processes.
-    pub(crate) fn tell(
+    pub(crate) fn write_reply(
         &self,
         command: SlowCommand,
         args: Args<'_>,

@@ -113,7 +113,7 @@ impl Cluster {
     }
 
     /// Everybody knows how it is.
-    pub(crate) fn tell_all(&mut self) {
+    pub(crate) fn notify_all(&mut self) {
         for node in 0..self.nodes() {
             self.views[node] = self.truth.clone();
         }

@@ -123,7 +123,7 @@ fn another_node_is_listened_to_when_one_is_gone() {
             world.silent[node] = true;
         }
         world.cluster.truth.primary[0] = Some((node + 1) % 3);
-        world.cluster.tell_all();
+        world.cluster.notify_all();
         // What is said before the router listens again is missed.
         let text = format!("message news round-{round}");
         let is_told = |world: &World| world.replies(listener).contains(&told(&text));

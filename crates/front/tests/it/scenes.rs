@@ -110,7 +110,7 @@ pub(crate) fn count_while_keys_walk(planted: Planted) -> Reply {
     let upper = world.cluster.shards[0].slot_of(b"m").get();
     world.cluster.begin_move(run_of(upper, upper), 2);
     world.cluster.end_move(true);
-    world.cluster.tell_all();
+    world.cluster.notify_all();
     let conn = world.open(0);
     assert_eq!(ask(&mut world, conn, "DBSIZE"), Reply::Integer(26));
 
@@ -122,7 +122,7 @@ pub(crate) fn count_while_keys_walk(planted: Planted) -> Reply {
     }
     assert_eq!(world.replies(conn).len(), 1);
     world.cluster.end_move(true);
-    world.cluster.tell_all();
+    world.cluster.notify_all();
     walk(&mut world, "JOIN");
     world.calm();
     world.replies(conn)[1].clone()
@@ -443,7 +443,7 @@ fn a_node_that_falls_silent_holds_up_nobody_but_who_wrote_to_it() {
         world.network();
     }
     world.cluster.truth.primary[shard] = Some((old + 1) % 3);
-    world.cluster.tell_all();
+    world.cluster.notify_all();
     run_until(&mut world, |world| world.replies(reader).len() == 1);
     assert_eq!(world.replies(reader)[0], bulk("0"));
     assert_eq!(ask(&mut world, other, "APPEND a 2"), Reply::Integer(2));
@@ -629,7 +629,7 @@ fn a_read_that_finds_no_room_waits_for_those_before_it() {
     let mut world = World::new(19, 2, 2);
     let conn = world.open(0);
     world.cluster.truth.primary.fill(Some(1));
-    world.cluster.tell_all();
+    world.cluster.notify_all();
     world.cluster.room = 2;
     assert_eq!(ask(&mut world, conn, "SET a 1"), ok());
     world.send(conn, &["GET a"; 5].map(words));

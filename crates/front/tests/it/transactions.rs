@@ -112,7 +112,7 @@ fn a_transaction_waits_for_its_slot_and_for_a_primary() {
     assert_eq!(world.replies(conn).len(), before, "the slot is sealed");
     world.cluster.end_move(true);
     world.cluster.truth.primary[to] = Some(2);
-    world.cluster.tell_all();
+    world.cluster.notify_all();
     run_until(&mut world, |world| world.replies(conn).len() == before + 4);
     let last = world.replies(conn)[before + 3].clone();
     assert_eq!(last, array(&[Reply::Integer(6)]));

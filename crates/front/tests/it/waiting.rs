@@ -208,7 +208,7 @@ fn waiting_outlives_the_end_of_a_primary_and_of_a_link() {
     for (dies, next) in [(0, 1), (1, 0)] {
         world.down[next] = false;
         world.cluster.truth.primary[0] = Some(next);
-        world.cluster.tell_all();
+        world.cluster.notify_all();
         world.down[dies] = true;
         world.cluster.lines.clear();
         world.break_links(Some(dies));
@@ -228,7 +228,7 @@ fn a_reader_of_new_entries_misses_none_while_the_primary_changes() {
     world.send(waiting, &[words("XREAD BLOCK 0 STREAMS key $")]);
     run_until(&mut world, stands_in_line);
     world.cluster.truth.primary[0] = Some(1);
-    world.cluster.tell_all();
+    world.cluster.notify_all();
     world.down[0] = true;
     world.cluster.lines.clear();
     world.cluster.change(&[b"XADD", b"key", b"2-0", b"f", b"b"]);
@@ -247,7 +247,7 @@ fn waiting_outlives_a_primary_that_falls_silent() {
     run_until(&mut world, stands_in_line);
     world.silent[0] = true;
     world.cluster.truth.primary[0] = Some(1);
-    world.cluster.tell_all();
+    world.cluster.notify_all();
     run_until(&mut world, |world| {
         world.cluster.lines.iter().any(|line| line.node == 1)
     });

@@ -352,7 +352,7 @@ impl World {
     }
 
     /// Nodes tell those for whom there is something now. A push may be lost with its link.
-    fn tell_ready(&mut self) {
+    fn notify_ready(&mut self) {
         while let Some(ready) = self.cluster.take_ready() {
             if let Some(net) = self.links.get_mut(&ready.link) {
                 net.connection.push_in(Some(Version::Resp3), |replies| {
@@ -365,13 +365,13 @@ impl World {
     }
 
     /// Nodes tell who listens what was published.
-    fn tell_published(&mut self) {
+    fn deliver_published(&mut self) {
         for message in std::mem::take(&mut self.cluster.published) {
             for (link, net) in &mut self.links {
                 self.cluster.listeners.each(&message, |conn, pattern| {
                     if conn == conn_of(*link) {
                         net.connection
-                            .push(|replies| message.tell(pattern, replies));
+                            .push(|replies| message.write_reply(pattern, replies));
                     }
                 });
             }
@@ -379,8 +379,8 @@ impl World {
     }
 
     fn router_reads(&mut self) {
-        self.tell_ready();
-        self.tell_published();
+        self.notify_ready();
+        self.deliver_published();
         let has_answers = |net: &NetLink| net.connection.output_bytes() > 0;
         let Some(link) = self.link_with(has_answers) else {
             return;
@@ -487,7 +487,7 @@ impl World {
             primary.get_or_insert(shard % self.down.len());
         }
         self.down.fill(false);
-        self.cluster.tell_all();
+        self.cluster.notify_all();
         for _ in 0..3 * DEADLINE_TICKS {
             for _ in 0..20 {
                 self.network();

@@ -34,7 +34,7 @@ use crate::command::scripting::script::Access;
 use crate::encode::Decoded;
 use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
 use crate::refusal::{self, OUT_OF_MEMORY, Refusal};
-use crate::spec::keys::{range_of, told};
+use crate::spec::keys::{range_of, variable_positions};
 use crate::spec::{AllKeys, Group, Handler, Keys, Run, Spec, Spread, Traits};
 use crate::state::Keyspace;
 use crate::types::streams;
@@ -512,7 +512,7 @@ impl<'a> KeysOf<'a> {
             Keys::Burst if name == 0 => burst::keys_of_request(args),
             Keys::Burst => burst::keys_of_logged(args),
             Keys::Counted { .. } | Keys::Storing { .. } | Keys::Streams { .. } => {
-                let positions = told(keys, args.len(), name, |at| args.get(at));
+                let positions = variable_positions(keys, args.len(), name, |at| args.get(at));
                 positions.map(|at| args.get(at)).collect()
             }
             _ => Vec::new(),

@@ -87,7 +87,7 @@ impl Keys {
     /// Returns the positions of the keys in a request that contains no other command.
     pub(crate) fn positions(self, args: Args<'_>) -> impl Iterator<Item = usize> {
         let (next, end, step) = range_of(self, args.len(), 0);
-        let told = told(self, args.len(), 0, move |at| args.get(at));
+        let told = variable_positions(self, args.len(), 0, move |at| args.get(at));
         (next..end).step_by(step).chain(told)
     }
 }
@@ -96,7 +96,7 @@ impl<'a> Decoded<'a> {
     /// Iterates over the keys among the arguments, with the lifetime of the underlying bytes.
     pub(crate) fn keys(&self, keys: Keys, name: i32) -> impl Iterator<Item = &'a [u8]> {
         let (next, end, step) = range_of(keys, self.args().len(), name);
-        let told = told(keys, self.args().len(), name, |at| self.argument(at));
+        let told = variable_positions(keys, self.args().len(), name, |at| self.argument(at));
         let positions = (next.min(end)..end).step_by(step).chain(told);
         positions.map(|at| self.argument(at))
     }
@@ -118,7 +118,7 @@ pub(crate) fn range_of(keys: Keys, len: usize, name: i32) -> (usize, usize, usiz
 
 /// Returns the positions of the keys that depend on the arguments' values, and the position of the
 /// destination. Invalid arguments give no keys: the command refuses them.
-pub(crate) fn told<'a>(
+pub(crate) fn variable_positions<'a>(
     keys: Keys,
     len: usize,
     name: i32,

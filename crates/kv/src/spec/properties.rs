@@ -20,7 +20,7 @@ pub(crate) enum Clock {
     /// As `Used`, but only if this function returns true for the logged arguments.
     UsedIf(fn(Args<'_>) -> bool),
     /// As `Used`, and the reply is relative to now: a TTL or an idle time. Only a primary may answer.
-    Told,
+    UsedWithTime,
 }
 
 /// The size that a command's work is proportional to, apart from its arguments.
@@ -147,8 +147,8 @@ impl Spec {
 
     /// Returns true if the reply may contain a TTL or an idle time.
     #[must_use]
-    pub const fn tells_time(&self) -> bool {
-        matches!(self.clock, Some(Clock::Told))
+    pub const fn returns_time(&self) -> bool {
+        matches!(self.clock, Some(Clock::UsedWithTime))
     }
 
     /// Returns true if `local-reads` applies: the command only reads the values of the keys that it names.
@@ -170,7 +170,7 @@ impl Spec {
         self.clock.is_some_and(|clock| match clock {
             Clock::Unused => false,
             Clock::UsedIf(holds) => holds(args),
-            Clock::Used | Clock::Told => true,
+            Clock::Used | Clock::UsedWithTime => true,
         })
     }
 }

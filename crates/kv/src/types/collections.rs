@@ -351,7 +351,7 @@ pub(crate) fn element_of<'a>(kind: Kind, element: &Element<'a>) -> WordBytes<'a>
 }
 
 /// Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
-pub(super) fn tell_random(
+pub(super) fn reply_random(
     keyspace: &KeyAccess,
     args: Args<'_>,
     kind: Kind,
@@ -546,11 +546,11 @@ fn reply_page<'a>(
     replies.array(2);
     replies.bulk(next.to_string().as_bytes());
     let told_as = if options.has_values { kind } else { Kind::Set };
-    tell_found(&found, told_as, replies);
+    reply_found(&found, told_as, replies);
 }
 
 /// Replies the scanned members with their values or scores. A small sorted set is in score order.
-fn tell_found(found: &[Element<'_>], kind: Kind, replies: &mut Replies<'_>) {
+fn reply_found(found: &[Element<'_>], kind: Kind, replies: &mut Replies<'_>) {
     replies.array(found.len() * if kind == Kind::Set { 1 } else { 2 });
     let mut text = Vec::new();
     for element in found {

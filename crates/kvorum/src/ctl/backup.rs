@@ -237,7 +237,7 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
         let (mut row, mut line) = match chain {
             Ok(chain) => {
                 if !chain[0].is_partial() {
-                    tell_gap(
+                    print_gap(
                         last_good.replace(chain[0]).filter(|_| !as_json),
                         chain[0].moment_ms,
                     );
@@ -262,8 +262,8 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
         println!("{}", json!(with_spans(rows, &spans)));
         return Ok(());
     }
-    tell_gap(last_good, now_ms() as u64);
-    tell_spans(folder, &spans, "can be restored");
+    print_gap(last_good, now_ms() as u64);
+    print_spans(folder, &spans, "can be restored");
     if folder.clusters().len() > 1 {
         println!("SEVERAL CLUSTERS have written here: give a restore --of-cluster to choose one");
     }
@@ -285,7 +285,7 @@ fn with_spans(mut rows: Vec<serde_json::Value>, spans: &[Span]) -> Vec<serde_jso
 }
 
 /// Prints one line for each unbroken run of spans.
-fn tell_spans(folder: &Folder, spans: &[Span], verdict: &str) {
+fn print_spans(folder: &Folder, spans: &[Span], verdict: &str) {
     for run in spans.chunk_by(|span, next| span.next_ms == Some(next.from_ms)) {
         let (from, last) = (time_of(run[0].from_ms), &run[run.len() - 1]);
         let cluster = match &last.cluster {
@@ -303,7 +303,7 @@ fn tell_spans(folder: &Folder, spans: &[Span], verdict: &str) {
 }
 
 /// Prints a warning if the schedule missed a backup between `before` and `moment_ms`.
-fn tell_gap(before: Option<&Backup>, moment_ms: u64) {
+fn print_gap(before: Option<&Backup>, moment_ms: u64) {
     let gap = before
         .and_then(|before| Some((moment_ms.saturating_sub(before.moment_ms), before.every_ms?)));
     if let Some((gap_ms, every_ms)) = gap.filter(|&(gap_ms, every_ms)| is_late(gap_ms, every_ms)) {
@@ -366,7 +366,7 @@ fn verify(folder: &Folder, until_ms: Option<u64>, as_json: bool) -> Result<(), S
     let spans = journal::verify(folder, until_ms)?;
     match as_json {
         true => println!("{}", json!(with_spans(rows.clone(), &spans))),
-        false => tell_spans(folder, &spans, "is whole"),
+        false => print_spans(folder, &spans, "is whole"),
     }
     let broken = spans
         .iter()

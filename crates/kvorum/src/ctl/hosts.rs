@@ -78,13 +78,13 @@ pub(super) fn drain(
         false => println!("done: {}", named("node", &nodes)),
     }
     if draining {
-        tell_outlook(survey, &nodes);
+        print_outlook(survey, &nodes);
     }
     Ok(())
 }
 
 /// Prints what remains to be done for these drained nodes, and what the cluster will lack without them.
-fn tell_outlook(survey: &Survey, nodes: &[u64]) {
+fn print_outlook(survey: &Survey, nodes: &[u64]) {
     eprintln!(
         "Only the order is recorded. Keep the nodes and their directories until 'kvorum ctl status' shows \
          them as drained."

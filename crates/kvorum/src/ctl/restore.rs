@@ -87,11 +87,11 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         shifts_expiries: options.deadlines == Expiries::RunOn,
         allows_eviction: options.allow_eviction,
     };
-    tell(&restore::run(&connector, &order)?, options);
+    print_outcome(&restore::run(&connector, &order)?, options);
     Ok(())
 }
 
-fn tell(restored: &Restored, options: &Options) {
+fn print_outcome(restored: &Restored, options: &Options) {
     let Restored {
         backup,
         report,

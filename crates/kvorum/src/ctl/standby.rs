@@ -132,7 +132,7 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
             let (connector, shortage) = (connector_of(cluster, login), || find_shortage(cluster));
             match standby::promote(&connector, *planned, &follower, &shortage)? {
                 promoted if *json => println!("{}", json!(promoted)),
-                Some(promoted) => tell(&promoted),
+                Some(promoted) => print_outcome(&promoted),
                 None => println!("promoted: the cluster serves clients"),
             }
         }
@@ -329,7 +329,7 @@ fn seconds(ms: u64) -> String {
     format!("{:.1} s", ms as f64 / 1000.0)
 }
 
-fn tell(promoted: &Promoted) {
+fn print_outcome(promoted: &Promoted) {
     println!(
         "promoted: the cluster serves clients, with the source's data of {}",
         time_of(promoted.moment_ms)

@@ -545,7 +545,7 @@ impl Driver {
         }
         let report = self.report();
         self.renew()?;
-        self.tell_the_end(&report)?;
+        self.report_end(&report)?;
         for connection in self.connections.values_mut() {
             let _ = wire::send(&mut connection.stream, &ToWorker::Dismiss);
         }
@@ -570,7 +570,7 @@ impl Driver {
 
     /// Records the job's outcome in the store. This precedes the removal of the job's folder, so that a
     /// successor finds one or the other.
-    fn tell_the_end(&mut self, report: &Report) -> Result<()> {
+    fn report_end(&mut self, report: &Report) -> Result<()> {
         let finish = match &self.outcome {
             Some(Outcome::Succeeded) => Finish::Succeeded {
                 report: Box::new(report.clone()),

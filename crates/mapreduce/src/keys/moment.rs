@@ -6,7 +6,7 @@ use kvorum_client::mark::{Backoff, Failure, Shard};
 use kvorum_secret::{random, to_hex};
 
 use super::url::Url;
-use super::view::{Keeper, Views, splits_of, tell_holder};
+use super::view::{Keeper, Views, notify_holder, splits_of};
 use super::{cover, look, open};
 use crate::error::{Error, Result};
 use crate::input::split::Split;
@@ -65,7 +65,7 @@ fn take(store: &mut Store, nodes: &[String]) -> Result<Views> {
             return Ok(views.collect());
         };
         for Shard { view, primary, .. } in &shards {
-            tell_holder(store, std::slice::from_ref(primary), view, &["DROP"]);
+            notify_holder(store, std::slice::from_ref(primary), view, &["DROP"]);
         }
         backoff.pause_after(failure).map_err(error_of)?;
     }

@@ -44,7 +44,7 @@ pub(crate) fn take(input: &str, tasks: u32) -> Result<Vec<Split>> {
     let views = pin_all(&mut store, &nodes)?;
     splits_of(&url, &nodes, &views, tasks).inspect_err(|_| {
         for (view, _) in &views {
-            tell_holder(&mut store, &nodes, view, &["DROP"]);
+            notify_holder(&mut store, &nodes, view, &["DROP"]);
         }
     })
 }
@@ -95,7 +95,7 @@ fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Views> {
         }
         // Drop these views, or the retries would use up the few that a shard allows.
         for (view, _) in &views {
-            tell_holder(store, nodes, view, &["DROP"]);
+            notify_holder(store, nodes, view, &["DROP"]);
         }
         seams?;
     }
@@ -154,7 +154,7 @@ impl Keeper {
             let life = LIFE.as_secs().to_string();
             let mut say = |words: &[&str]| {
                 for (view, nodes) in &views {
-                    tell_holder(&mut store, nodes, view, words);
+                    notify_holder(&mut store, nodes, view, words);
                 }
             };
             loop {
@@ -187,7 +187,7 @@ pub(crate) fn part_of(chunk: &Chunk) -> Result<Url> {
 
 /// Sends a subcommand about a view to the shard that has it. A failure is harmless in the end, since a view
 /// that is not renewed expires.
-pub(super) fn tell_holder(store: &mut Store, nodes: &[String], view: &str, words: &[&str]) {
+pub(super) fn notify_holder(store: &mut Store, nodes: &[String], view: &str, words: &[&str]) {
     let (verb, rest) = words.split_first().expect("a command has a verb");
     let mut request: Vec<&[u8]> = vec![b"KVORUM.VIEW", verb.as_bytes(), view.as_bytes()];
     request.extend(rest.iter().map(|word| word.as_bytes()));

@@ -11,7 +11,7 @@ use kvorum_resp::{Args, replay};
 use kvorum_shard::{Draft, Ran};
 
 use crate::config::Config;
-use crate::limits::{RECEIPT_REPLY_BYTES_MAX, TOLD_BYTES_PER_UNIT};
+use crate::limits::{RECEIPT_REPLY_BYTES_MAX, REPLY_BYTES_PER_UNIT};
 use long::LongReads;
 
 /// The error for a request whose slot is being moved. Nothing was done.
@@ -48,7 +48,7 @@ impl Clients {
 
     /// Returns the work spent so far on a keyspace and on client output, in units of about a nanosecond.
     pub(crate) fn spent(&self, keyspace: &Keyspace) -> u64 {
-        keyspace.spent() + self.front.told_bytes() / TOLD_BYTES_PER_UNIT
+        keyspace.spent() + self.front.reply_bytes() / REPLY_BYTES_PER_UNIT
     }
 
     /// Passes the script calls of the request that has just run to the monitors.

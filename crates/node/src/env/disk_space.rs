@@ -107,7 +107,7 @@ impl Env {
             outbox.note(level, None, text.to_owned());
         }
         if is_short && space.short_ticks.is_multiple_of(SHORT_OF_DISK_TICKS) {
-            peers.tell_short_of_disk();
+            peers.report_short_of_disk();
         }
         space.short_ticks = if is_short { space.short_ticks + 1 } else { 0 };
         space.others.retain(|_, shortage| {

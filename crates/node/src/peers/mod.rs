@@ -161,7 +161,7 @@ impl Peers {
     }
 
     /// Notifies all peers that this node's disk is short of space.
-    pub(crate) fn tell_short_of_disk(&mut self) {
+    pub(crate) fn report_short_of_disk(&mut self) {
         let least = level_of(&PeerMessage::ShortOfDisk);
         let peers = self.peers.values_mut();
         for peer in peers.filter(|peer| peer.level.map(u32::from) >= Some(least)) {
@@ -183,7 +183,7 @@ impl Peers {
     }
 
     /// Sends a replica the answer to its ReadIndex request.
-    pub(crate) fn tell_read_index(&mut self, node: NodeId, ask: Ask, index: Index) {
+    pub(crate) fn send_read_index(&mut self, node: NodeId, ask: Ask, index: Index) {
         self.push(node, Link::Urgent, PeerMessage::ReadIndex(ask, index));
     }
 

@@ -34,7 +34,7 @@ impl Peers {
                 for &to in &receivers {
                     self.frames_sent += 1;
                     let frame = frame.clone();
-                    effects.push(Effect::Tell { to, frame });
+                    effects.push(Effect::Notify { to, frame });
                 }
                 rest = behind;
             }

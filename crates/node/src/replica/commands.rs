@@ -75,7 +75,7 @@ impl Host for Applying<'_> {
         let (lookups, spent) = (keyspace.effects().lookups(), self.clients.spent(keyspace));
         self.run_commands(keyspace, moves, commands, *budget);
         *budget = budget.saturating_sub(self.clients.spent(keyspace) - spent);
-        self.tell_clients(keyspace);
+        self.notify_clients(keyspace);
         let counters = &mut self.out.counters;
         match self.is_primary {
             true => counters.evicted_as_primary += counters.evicted_keys - evicted,
@@ -88,7 +88,7 @@ impl Host for Applying<'_> {
     }
 
     fn expired(&mut self, keyspace: &mut Keyspace, keys: u64) {
-        self.tell_clients(keyspace);
+        self.notify_clients(keyspace);
         if let Some(changes) = keyspace.effects_mut().take_changes() {
             (self.clients.front).feed(self.group, &changes, ChangedBy::default());
         }
@@ -152,9 +152,9 @@ impl Applying<'_> {
     }
 
     /// Forwards keyspace events and published messages to subscribed or blocked clients.
-    fn tell_clients(&mut self, keyspace: &mut Keyspace) {
+    fn notify_clients(&mut self, keyspace: &mut Keyspace) {
         let effects = keyspace.effects_mut();
-        self.clients.front.tell_of_keys(effects.take_events());
+        self.clients.front.publish_key_events(effects.take_events());
         if let Some(left) = effects.take_side_effects() {
             self.clients
                 .front
@@ -378,7 +378,7 @@ impl Applying<'_> {
             let verdict = self.receipts.verdict(question, self.env.config.planted);
             self.clients
                 .front
-                .answer(to, |replies| verdict.tell(replies));
+                .answer(to, |replies| verdict.write_reply(replies));
         }
     }
 

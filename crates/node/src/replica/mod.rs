@@ -226,7 +226,7 @@ impl Replica {
 
     /// Proposes entries, and emits Raft's log writes and messages, until Raft is idle. Applies nothing.
     pub(crate) fn drive_raft(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
-        self.requests.commit_told(&mut self.raft);
+        self.requests.commit_to_read_index(&mut self.raft);
         loop {
             self.raft
                 .propose_level(&self.executor, env, &shared.log, &mut shared.peers);
@@ -330,7 +330,7 @@ impl Replica {
                 }
             }
             raft::Effect::ReadConfirmed { number, index } => {
-                let tell = |node, ask| shared.peers.tell_read_index(node, ask, index);
+                let tell = |node, ask| shared.peers.send_read_index(node, ask, index);
                 self.requests
                     .reads
                     .confirmed(By::Majority, number, index, env.now(), tell);
@@ -437,7 +437,7 @@ impl Replica {
                 // The follower would mistake the index for that of an entry of its own term.
                 Some(term) if term != self.raft.term() => {}
                 Some(term) if let Some(index) = self.raft.read_index_for(ask.replica, term) => {
-                    shared.peers.tell_read_index(from, ask, index);
+                    shared.peers.send_read_index(from, ask, index);
                 }
                 _ => self.requests.reads.push_ask(from, ask, env.now_tick),
             },

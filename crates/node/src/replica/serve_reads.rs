@@ -20,7 +20,7 @@ use crate::bugs;
 use crate::clients::{Clients, ReadyRead, number_at};
 use crate::env::Env;
 use crate::limits::{
-    EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX, LOCAL_READS_TURN_DIVISOR, TOLD_BYTES_PER_UNIT,
+    EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX, LOCAL_READS_TURN_DIVISOR, REPLY_BYTES_PER_UNIT,
 };
 use crate::meter::{Meter, Reader};
 use crate::peers::Peers;
@@ -57,7 +57,7 @@ impl Replica {
             is_lent && !keyspace.has_planted(bugs::LOCAL_READ_PASSES_LOCK)
         };
         let now = self.raft.entry_clock(env);
-        let total = keyspace.spent() + read.told_bytes / TOLD_BYTES_PER_UNIT;
+        let total = keyspace.spent() + read.reply_bytes / REPLY_BYTES_PER_UNIT;
         let spent =
             total.saturating_sub(*self.requests.units_before_local_reads.get_or_insert(total));
         if !keys_of(spec, args).all(|name| keyspace.serves(name) && !is_locked(name))
@@ -182,7 +182,7 @@ impl Replica {
                 waits_since = Some(since_tick);
             } else if asks_for_usage(spec) {
                 let front = &mut clients.front;
-                (self.evictor).tell_usage(keyspace, read, front, env, &shared.eviction);
+                (self.evictor).reply_usage(keyspace, read, front, env, &shared.eviction);
             } else {
                 waits_since = clients.answer_read(read, keyspace, env);
                 has_more |= waits_since.is_some();
@@ -321,13 +321,13 @@ fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
 fn answer_front_end(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &mut Front) {
     match read.args.len() {
         3 => front.subscribe_to_feed(read.to, at.group, raft.term(), at.state.served()),
-        _ => tell_copies(at, raft, read, front),
+        _ => reply_copies(at, raft, read, front),
     }
 }
 
 /// Answers `KVORUM.LINK COPIES` (for `WAIT`) with the slots, the group, an index, and the number of disks
 /// that have the log up to it. The index is the request's if that names this group, else the commit index.
-fn tell_copies(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &mut Front) {
+fn reply_copies(at: Reading<'_>, raft: &Raft, read: ReadyRead<'_>, front: &mut Front) {
     let (group, state) = (at.group, at.state);
     let asked = number_at(read.args, 4).filter(|_| number_at(read.args, 3) == Some(group.0));
     let index = asked.map_or(raft.commit(), Index);

@@ -18,7 +18,7 @@ pub(super) struct Holdings {
     /// Each node's last report on the sizes of groups without a local replica, and its tick.
     heard: BTreeMap<NodeId, (u64, Vec<Holding>)>,
     /// The tick and the group sizes of the last report sent to each node that shares a group with this one.
-    told: BTreeMap<NodeId, (u64, Vec<Holding>)>,
+    reported: BTreeMap<NodeId, (u64, Vec<Holding>)>,
 }
 
 impl Holdings {
@@ -31,7 +31,7 @@ impl Holdings {
     ///
     /// Reports may be lost, and a receiver forgets them after an election timeout. So unchanged sizes are
     /// repeated [`HOLDINGS_REPEATS`] times in that time.
-    pub(super) fn tell(
+    pub(super) fn report(
         &mut self,
         groups: &Replicas,
         env: &Env,
@@ -46,7 +46,7 @@ impl Holdings {
         let kept_ticks = u64::from(env.config.election_ticks_max);
         self.heard
             .retain(|_, (tick, _)| *tick + kept_ticks >= now_tick);
-        self.told.retain(|node, _| neighbours.contains(node));
+        self.reported.retain(|node, _| neighbours.contains(node));
         let sizes = |group: &Replica| {
             let bytes = group.executor.memory_bytes();
             (group.id, bytes, group.evictable_bytes(eviction))
@@ -56,7 +56,7 @@ impl Holdings {
             let unshared = (groups.iter().zip(&own))
                 .filter(|(group, (_, bytes, _))| *bytes > 0 && !group.raft.has_replica_on(node));
             let holdings: Vec<Holding> = unshared.map(|(_, holding)| *holding).collect();
-            let (told_tick, told) = self.told.entry(node).or_default();
+            let (told_tick, told) = self.reported.entry(node).or_default();
             let is_due =
                 !holdings.is_empty() && now_tick >= *told_tick + kept_ticks / HOLDINGS_REPEATS;
             if is_due || holdings != *told {

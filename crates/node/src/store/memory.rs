@@ -74,7 +74,7 @@ impl Memory {
 
     pub(super) fn tick(&mut self, groups: &mut Replicas, env: &Env, shared: &mut Shared) {
         let (peers, eviction, now_tick) = (&mut shared.peers, &mut shared.eviction, env.now_tick);
-        self.tell_memory(groups, env, eviction, peers);
+        self.report_memory(groups, env, eviction, peers);
         (shared.headrooms).tick(groups.memory_bytes(&env.config), env, peers);
         shared.backlogs.forget_old(now_tick);
         report_backlogs(groups, env, peers);
@@ -84,13 +84,13 @@ impl Memory {
         };
         usage.tick(keys);
         for group in groups.iter_mut() {
-            (group.evictor).tell_reads(&group.raft, peers);
+            (group.evictor).report_reads(&group.raft, peers);
             if (now_tick + group.id.0).is_multiple_of(WEIGHING_TICKS) {
                 let prng = &mut Prng::new(self.seed ^ now_tick);
                 (group.evictor).weigh(group.executor.summary(), eviction, prng);
             }
         }
-        self.holdings.tell(groups, env, eviction, peers);
+        self.holdings.report(groups, env, eviction, peers);
         for group in groups.iter_mut() {
             let (raft, executor) = (&group.raft, &group.executor);
             (group.evictor).tick_transfers(raft, executor, env, peers, eviction);
@@ -101,7 +101,7 @@ impl Memory {
     ///
     /// A process that is nearly out of memory reports itself as full. It also lowers its limit by an eighth
     /// of its evictable bytes, repeatedly until the shortage ends.
-    fn tell_memory(
+    fn report_memory(
         &mut self,
         groups: &Replicas,
         env: &Env,

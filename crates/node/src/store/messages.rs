@@ -103,7 +103,7 @@ impl Store {
             PeerMessage::ReadIndex(ask, index) => self.hear_read_index(&ask, index),
             PeerMessage::Manager(said) => self.manager.receive(from, said, groups, env, shared),
             PeerMessage::Published(message) => {
-                front.told_by_peer(self.shared.peers.describe(from, self.is_recent()), &message);
+                front.receive_peer(self.shared.peers.describe(from, self.is_recent()), &message);
             }
             PeerMessage::Leads { group, term } => {
                 shared.peers.heard_of_primary(group, (term, from));
@@ -177,7 +177,7 @@ impl Store {
     fn hear_read_index(&mut self, ask: &Ask, index: Index) {
         if let Some(group) = self.groups.by_id_mut(ask.group) {
             let (raft, peers) = (&mut group.raft, &self.shared.peers);
-            (group.requests).read_index_told(ask, index, raft, &self.env, peers);
+            (group.requests).receive_read_index(ask, index, raft, &self.env, peers);
         }
     }
 

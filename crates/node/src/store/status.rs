@@ -78,7 +78,7 @@ impl Store {
         !log.writable() || log.lacks_room() || disk_space.is_short()
     }
 
-    pub(crate) fn tell_health(&self, front: &mut Front) {
+    pub(crate) fn report_health(&self, front: &mut Front) {
         let (shared, config) = (&self.shared, &self.env.config);
         let every_ticks = u64::from(config.election_ticks_min).div_ceil(5);
         if !self.env.now_tick.is_multiple_of(every_ticks) {

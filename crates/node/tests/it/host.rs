@@ -384,7 +384,7 @@ impl Bench {
         };
         host.node = Some(node);
         self.carry_out(id, effects);
-        self.tell_time(id);
+        self.report_time(id);
         self.turn(id);
     }
 
@@ -393,7 +393,7 @@ impl Bench {
         (self.wall - WALL_START_MS) as u32 * 1000
     }
 
-    fn tell_time(&mut self, id: NodeId) {
+    fn report_time(&mut self, id: NodeId) {
         let behind = self.behind.get(&id).copied().unwrap_or(0);
         let wall = UnixMillis(self.wall - behind);
         self.event(id, Event::Clocks(self.now_us(), wall));
@@ -446,7 +446,7 @@ impl Bench {
                     host.disk.segments.remove(&segment);
                 }
                 Effect::Send { to, link, frame } => self.network.push_back((id, to, link, frame)),
-                Effect::Tell { to, frame } => {
+                Effect::Notify { to, frame } => {
                     self.network.push_back((id, to, Link::Bulk, frame));
                 }
                 Effect::Front(front::Effect::Output(conn)) => self.print_output(id, conn),
@@ -573,7 +573,7 @@ impl Bench {
             self.wall += 10;
             let ids: Vec<NodeId> = self.hosts.keys().copied().collect();
             for id in ids {
-                self.tell_time(id);
+                self.report_time(id);
                 self.event(id, Event::Tick);
                 self.turn(id);
             }

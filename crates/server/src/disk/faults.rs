@@ -64,7 +64,7 @@ impl Faults {
     /// # Errors
     /// If the write is to fail.
     pub fn before_write(&self) -> io::Result<()> {
-        self.error_if_told("write-fail", "write-full")
+        self.injected_error("write-fail", "write-full")
     }
 
     /// Injects sync faults, and may block for long. Call it before each sync of the log.
@@ -81,11 +81,11 @@ impl Faults {
         if let Some(millis) = number_in(&text, "sync-delay-ms ") {
             std::thread::sleep(Duration::from_millis(millis));
         }
-        self.error_if_told("sync-fail", "sync-full")
+        self.injected_error("sync-fail", "sync-full")
     }
 
     /// Returns an I/O error if the fault file contains `fail`, or a full-disk error if it contains `full`.
-    fn error_if_told(&self, fail: &str, full: &str) -> io::Result<()> {
+    fn injected_error(&self, fail: &str, full: &str) -> io::Result<()> {
         if self.says(fail) {
             Err(io::Error::from_raw_os_error(EIO))
         } else if self.says(full) {

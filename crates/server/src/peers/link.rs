@@ -35,7 +35,7 @@ const fn queue_bytes_max(link: Link) -> usize {
 
 /// Best-effort frames, such as pub/sub messages, are dropped if more than this is queued on a link: log
 /// entries must not wait behind them.
-const TOLD_QUEUE_BYTES_MAX: usize = 4 << 20;
+const PUSH_QUEUE_BYTES_MAX: usize = 4 << 20;
 
 /// The sending side of a link.
 #[derive(Debug)]
@@ -251,9 +251,9 @@ impl Core {
     }
 
     /// Sends a best-effort frame. Drops it if the queue is long, so that it cannot delay log entries.
-    pub(crate) fn tell(&mut self, event_loop: &Rc<EventLoop>, node: NodeId, frame: Vec<Bytes>) {
+    pub(crate) fn notify(&mut self, event_loop: &Rc<EventLoop>, node: NodeId, frame: Vec<Bytes>) {
         let out = self.peers.get(node, Link::Bulk);
-        if out.is_some_and(|out| out.queue_bytes <= TOLD_QUEUE_BYTES_MAX) {
+        if out.is_some_and(|out| out.queue_bytes <= PUSH_QUEUE_BYTES_MAX) {
             self.send(event_loop, node, Link::Bulk, frame);
         } else {
             self.metrics.peer_messages_dropped.one();

@@ -86,7 +86,7 @@ impl Hub {
                 published = self.publish(&mut sockets);
             }
             while !stopped {
-                sockets.tell(Event::EndOfTurn);
+                sockets.deliver(Event::EndOfTurn);
                 let mut effects = std::mem::take(&mut sockets.effects);
                 for effect in effects.drain(..) {
                     stopped |= matches!(effect, Effect::Stop);
@@ -110,7 +110,7 @@ impl Hub {
 
     /// Publishes the router's status to the control thread, and returns the current time.
     fn publish(&self, sockets: &mut Sockets<RouterCore>) -> Instant {
-        sockets.tell_process();
+        sockets.report_process();
         let role = Role::of(sockets.host.front().catalog());
         self.shared.publish(sockets.host.status(), role);
         Instant::now()

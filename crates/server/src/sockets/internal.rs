@@ -47,19 +47,19 @@ impl<H: Host> Sockets<H> {
                 reply_to,
             },
         );
-        self.tell_clocks();
-        self.tell(Event::Opened {
+        self.report_clocks();
+        self.deliver(Event::Opened {
             conn,
             address: &address,
             local_address: &address,
             mode: PortMode::Redis,
         });
         self.host.front().mark_internal(conn, is_trusted);
-        self.tell(Event::Bytes {
+        self.deliver(Event::Bytes {
             conn,
             data: &requests,
         });
-        self.tell(Event::Ended { conn });
+        self.deliver(Event::Ended { conn });
     }
 
     /// Appends an internal client's pending output to its collected replies.

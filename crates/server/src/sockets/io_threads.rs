@@ -207,8 +207,8 @@ impl<H: Host> Sockets<H> {
         }
         // An end of input needs no replay: the event loop will read it again.
         if !unread.is_empty() {
-            self.tell_clocks();
-            self.tell(Event::Bytes {
+            self.report_clocks();
+            self.deliver(Event::Bytes {
                 conn,
                 data: &unread,
             });
@@ -219,7 +219,7 @@ impl<H: Host> Sockets<H> {
     fn take_reports(&mut self, keeper: &Rc<impl Keeper>, batch: Reports) {
         if !batch.bytes.is_empty() {
             // All of the batch's sockets have been read, so one clock reading serves them all.
-            self.tell_clocks();
+            self.report_clocks();
         }
         let mut bytes = &batch.bytes[..];
         for (conn, report) in batch.reports {

@@ -148,19 +148,19 @@ impl<H: Host> Sockets<H> {
             drained: Vec::new(),
             dead: Vec::new(),
         };
-        sockets.tell_clocks();
+        sockets.report_clocks();
         Ok(sockets)
     }
 
     /// Passes an event to the host. Only the driver calls this, so no wake-up is needed.
     #[inline]
-    pub(crate) fn tell(&mut self, event: Event<'_>) {
+    pub(crate) fn deliver(&mut self, event: Event<'_>) {
         self.host.hear(event, &mut self.effects);
     }
 
     /// Passes an event to the host, and wakes the driver.
     pub(crate) fn step(&mut self, event: Event<'_>) {
-        self.tell(event);
+        self.deliver(event);
         self.wakeup.notify();
     }
 
@@ -207,10 +207,10 @@ impl<H: Host> Sockets<H> {
     }
 
     /// Reports the process's resource usage to the host.
-    pub(crate) fn tell_process(&mut self) {
+    pub(crate) fn report_process(&mut self) {
         self.follow_demand();
         let usage = usage::now();
-        self.tell(Event::Process(Process {
+        self.deliver(Event::Process(Process {
             id: std::process::id(),
             memory_bytes: usage.memory_bytes,
             machine_memory_bytes: usage.machine_memory_bytes,

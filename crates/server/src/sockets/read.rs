@@ -64,7 +64,7 @@ impl<H: Host> Sockets<H> {
 
     /// Passes the first `len` bytes of the scratch buffer to the host.
     fn hand_in(&mut self, id: SocketId, len: usize) {
-        self.tell_clocks();
+        self.report_clocks();
         let event = match id {
             SocketId::Client(conn) => {
                 self.count_read(len);

@@ -53,25 +53,25 @@ pub(crate) async fn tick(keeper: Rc<impl Keeper>) {
 impl<H: Host> Sockets<H> {
     /// Passes both clocks to the host. Call it after reading a socket, and before passing in its bytes.
     #[inline]
-    pub(crate) fn tell_clocks(&mut self) {
+    pub(crate) fn report_clocks(&mut self) {
         let now_us = self.clocks.now_us();
         if !std::mem::replace(&mut self.clocks.is_awake, true) {
-            self.tell(Event::Moment(now_us));
+            self.deliver(Event::Moment(now_us));
         }
-        self.tell(Event::Clocks(now_us, UnixMillis(unix_ms())));
+        self.deliver(Event::Clocks(now_us, UnixMillis(unix_ms())));
     }
 
     /// The driver's first step in a turn.
     pub(crate) fn begin_turn(&mut self) {
         self.metrics.turns.one();
-        self.tell_clocks();
+        self.report_clocks();
     }
 
     /// Passes a tick to the host if one is due, and returns true if so.
     pub(crate) fn maybe_tick(&mut self) -> bool {
         let is_due = std::mem::take(&mut self.clocks.tick_due);
         if is_due {
-            self.tell(Event::Tick);
+            self.deliver(Event::Tick);
             self.exchange_credentials();
         }
         is_due
@@ -79,7 +79,7 @@ impl<H: Host> Sockets<H> {
 
     /// Reports the end of the turn to the host. The driver calls it last, after the replies are written.
     pub(crate) fn finish_turn(&mut self) {
-        self.tell(Event::Moment(self.clocks.now_us()));
+        self.deliver(Event::Moment(self.clocks.now_us()));
         self.clocks.is_awake = false;
     }
 }

@@ -12,7 +12,7 @@ use super::Shard;
 use crate::executed::{Executed, Ran};
 use crate::execution::{Runner, each_logged};
 use crate::format::entry::{self, Content};
-use crate::limits::TOLD_BYTES_PER_UNIT;
+use crate::limits::REPLY_BYTES_PER_UNIT;
 use crate::precautions::Precautions;
 
 /// A job for another thread: apply the next commands of the current entry.
@@ -92,7 +92,7 @@ impl ApplyJob {
                 changes: keyspace.effects_mut().take_changes(),
                 calls: keyspace.effects().take_calls(),
             });
-            keyspace.spent() - spent + reply_bytes / TOLD_BYTES_PER_UNIT < units_max
+            keyspace.spent() - spent + reply_bytes / REPLY_BYTES_PER_UNIT < units_max
         });
         applied.units = keyspace.meter().certain() - certain;
         applied

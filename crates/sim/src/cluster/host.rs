@@ -408,7 +408,7 @@ impl Host {
         cluster.unserve(self.index);
         if end == End::Killed {
             process.sockets.close_all();
-            cluster.tell_peers_of_reset(self.index);
+            cluster.notify_peers_of_reset(self.index);
         }
     }
 

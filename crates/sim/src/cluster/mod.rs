@@ -469,7 +469,7 @@ impl Cluster {
     }
 
     /// The peers' systems notice that a process is gone.
-    fn tell_peers_of_reset(self: &Rc<Self>, index: usize) {
+    fn notify_peers_of_reset(self: &Rc<Self>, index: usize) {
         for host in self
             .hosts()
             .into_iter()

@@ -198,7 +198,7 @@ impl<'a> Loader<'a> {
             _ => outline.loss.take(),
         };
         if let Some(loss) = loss {
-            loss.tell(report, key.database, name);
+            loss.add_to(report, key.database, name);
             return None;
         }
         report.hashes_with_ends += u64::from(outline.first_end.is_some());

@@ -50,7 +50,7 @@ enum Loss {
 }
 
 impl Loss {
-    fn tell(self, report: &mut Report, database: u64, key: &[u8]) {
+    fn add_to(self, report: &mut Report, database: u64, key: &[u8]) {
         let name = name_in(database, key);
         match self {
             Self::Type(kind) => {

@@ -82,8 +82,10 @@ impl Follower {
             match contained_job(|| self.follow(connector, password_hash, is_duty)) {
                 Ok(()) | Err(Error::TakenOver) => sleep(POLL),
                 Err(error) => {
-                    self.tell(|status| status.failure = Some(for_all_to_read(&error.to_string())));
-                    self.tell(|status| status.failures += 1);
+                    self.update_status(|status| {
+                        status.failure = Some(for_all_to_read(&error.to_string()))
+                    });
+                    self.update_status(|status| status.failures += 1);
                     sleep(if error.is_reply("OOM") {
                         FULL_PAUSE
                     } else {
@@ -106,7 +108,7 @@ impl Follower {
         let database = own_database(&access.nodes.put_rows(&[])?).ok_or(Error::TakenOver)?;
         let observer = |checkpoint: &Checkpoint| {
             self.show(checkpoint);
-            self.tell(|status| (status.steps, status.failure) = (status.steps + 1, None));
+            self.update_status(|status| (status.steps, status.failure) = (status.steps + 1, None));
             is_duty().then_some(()).ok_or(Error::TakenOver)
         };
         let mut copy = access.open(database, &observer)?;
@@ -118,7 +120,7 @@ impl Follower {
                     .into(),
             );
         } else if checkpoint.is_paused {
-            self.tell(|status| status.failure = None);
+            self.update_status(|status| status.failure = None);
             while is_duty() {
                 sleep(POLL);
                 copy.ledger.check(&mut copy.cluster)?;
@@ -161,7 +163,7 @@ impl Follower {
 
     fn show(&self, checkpoint: &Checkpoint) {
         let position = checkpoint.reachable();
-        self.tell(|status| {
+        self.update_status(|status| {
             if status.order != checkpoint.order {
                 // Reset the status: the command that gave the new order waits for progress made since.
                 *status = Status {
@@ -181,7 +183,7 @@ impl Follower {
         });
     }
 
-    fn tell(&self, change: impl FnOnce(&mut Status)) {
+    fn update_status(&self, change: impl FnOnce(&mut Status)) {
         let mut report = self.lock();
         let report = report.get_or_insert_with(|| Report {
             status: Status::default(),
@@ -209,7 +211,7 @@ impl Term<'_, '_> {
         }
         let idle = self.archive.idle()?.filter(|idle| idle.id == applied.batch);
         let idle_ms = idle.map(|idle| idle.moment_ms);
-        self.follower.tell(|status| {
+        self.follower.update_status(|status| {
             (status.moment_ms, status.waits) = (status.moment_ms.max(idle_ms), status.waits + 1);
         });
         // Clients wait while the source is closed, and a promotion waits for the listing.
@@ -228,7 +230,7 @@ impl Term<'_, '_> {
                 Ordering::Greater => return self.archive.batch(number + 1).map(drop),
                 Ordering::Equal => self.checked = Some(Instant::now()),
             }
-            self.follower.tell(|status| {
+            self.follower.update_status(|status| {
                 (status.ends_reached, status.failure) = (status.ends_reached + 1, None);
             });
             self.explain_silence(applied)?;
@@ -257,7 +259,7 @@ impl Term<'_, '_> {
         } else {
             // Verify first, or a damaged batch would be staged again and again.
             batch.each_frame(|_| {
-                self.follower.tell(|status| status.steps += 1);
+                self.follower.update_status(|status| status.steps += 1);
                 Ok(())
             })?;
         }
@@ -299,8 +301,9 @@ impl Term<'_, '_> {
         }
         self.check_recovery(&header, false)?;
         self.check_base(&header)?;
-        self.follower.tell(|status| status.base = Some(base.name()));
-        let step = || self.follower.tell(|status| status.steps += 1);
+        self.follower
+            .update_status(|status| status.base = Some(base.name()));
+        let step = || self.follower.update_status(|status| status.steps += 1);
         let check = |rdb_file| crate::backup::check(&folder, base, rdb_file, |_, _| step());
         let loaded = base.files.iter().try_for_each(check).and_then(|()| {
             self.replace(&header, |put| {
@@ -314,7 +317,7 @@ impl Term<'_, '_> {
                 put(frame.finish())
             })
         });
-        self.follower.tell(|status| status.base = None);
+        self.follower.update_status(|status| status.base = None);
         loaded
     }
 
@@ -399,7 +402,7 @@ impl Term<'_, '_> {
     fn explain_silence(&mut self, applied: Position) -> Result<()> {
         let (checkpoint, mut moment_ms) = (self.copy.checkpoint(), applied.moment_ms);
         self.follower
-            .tell(|status| moment_ms = status.moment_ms.unwrap_or(moment_ms));
+            .update_status(|status| moment_ms = status.moment_ms.unwrap_or(moment_ms));
         if !is_late(self.follower.unchanged_ms(), applied.every_ms)
             || self
                 .explained
@@ -435,7 +438,8 @@ impl Term<'_, '_> {
                  journal, or was replaced by a new one"
             ),
         };
-        self.follower.tell(|status| status.silence = Some(text));
+        self.follower
+            .update_status(|status| status.silence = Some(text));
         Ok(())
     }
 

@@ -89,7 +89,7 @@ impl Remote {
         };
         words.extend(port.as_ref().map(String::as_bytes));
         let link = self.touch(index);
-        link.tells_calls = challenge.map(|_| false);
+        link.pushes_calls = challenge.map(|_| false);
         link.key = provable.map(|(key, _)| key);
         link.challenge = challenge.unwrap_or_default().to_vec();
         let awaited = Awaited::Opening { is_numbered };
@@ -191,7 +191,7 @@ impl Remote {
             Awaited::Map => {
                 env.counters.maps += 1;
                 return Ok(Heard::Map {
-                    has_changed: self.map_told(reply),
+                    has_changed: self.receive_map(reply),
                 });
             }
             Awaited::Time(sent_us) => self.time.note(env, sent_us, integer()),

@@ -104,9 +104,9 @@ pub(crate) struct Link {
     /// The request number of the next answer, once the node has sent that number.
     pub(super) number: Option<u32>,
     /// Whether the node pushes the commands that scripts call, for MONITOR; `None` if it cannot.
-    pub(super) tells_calls: Option<bool>,
+    pub(super) pushes_calls: Option<bool>,
     /// The free memory for replies that was last reported to the node.
-    pub(super) told_headroom: Option<usize>,
+    pub(super) reported_headroom: Option<usize>,
     /// The outcome tag that applies to the next answer; `None` if the link has no tags.
     pub(super) tag: Option<Tag>,
     pub(crate) reader: ReplyReader,
@@ -211,16 +211,16 @@ impl Link {
 
     /// Turns on or off the node's pushes of the commands that scripts call, for MONITOR.
     pub(crate) fn ask_for_calls(&mut self, is_wanted: bool, now_tick: u64) {
-        if self.tells_calls == Some(!is_wanted) {
-            self.tells_calls = Some(is_wanted);
+        if self.pushes_calls == Some(!is_wanted) {
+            self.pushes_calls = Some(is_wanted);
             let mode = if is_wanted { "ON" } else { "OFF" };
             self.put_text(&["KVORUM.LINK", "CALLS", mode], Awaited::Nobody, now_tick);
         }
     }
 
     /// Reports this process's free memory for replies to the node, if it has changed; `None` for enough.
-    pub(crate) fn tell_headroom(&mut self, bytes: Option<usize>, now_tick: u64) {
-        if std::mem::replace(&mut self.told_headroom, bytes) != bytes {
+    pub(crate) fn report_headroom(&mut self, bytes: Option<usize>, now_tick: u64) {
+        if std::mem::replace(&mut self.reported_headroom, bytes) != bytes {
             let bytes = bytes.map(|bytes| bytes.to_string()).unwrap_or_default();
             self.put_text(
                 &["KVORUM.LINK", "HEADROOM", &bytes],

@@ -53,7 +53,7 @@ impl Map {
     }
 
     /// Records a range from a CLUSTER SLOTS sent at `asked_tick`, except for slots redirected since.
-    pub(crate) fn told(&mut self, first: u16, last: u16, node: NodeAt, asked_tick: u64) {
+    pub(crate) fn record_range(&mut self, first: u16, last: u16, node: NodeAt, asked_tick: u64) {
         for at in usize::from(first)..=usize::from(last) {
             if self.redirect_ticks[at] < asked_tick {
                 self.changes += u64::from(self.owners[at].replace(node) != Some(node));
@@ -175,12 +175,12 @@ mod tests {
     fn a_redirect_is_newer_than_a_map_that_was_asked_for_before_it() {
         let (a, b) = (NodeAt(0), NodeAt(1));
         let mut map = Map::default();
-        map.told(0, 10, a, 5);
+        map.record_range(0, 10, a, 5);
         map.redirected(Slot(3), b, 7);
-        map.told(0, 16383, a, 7);
+        map.record_range(0, 16383, a, 7);
         assert_eq!(map.owner(Slot(3)), Some(b));
         assert_eq!(map.owner(Slot(4)), Some(a));
-        map.told(0, 10, a, 8);
+        map.record_range(0, 10, a, 8);
         assert_eq!(map.owner(Slot(3)), Some(a));
         assert_eq!(map.changes, 16383 + 1 + 1 + 1);
     }

@@ -357,7 +357,7 @@ impl Remote {
     }
 
     /// Updates the slot map from a reply to CLUSTER SLOTS. Returns true if an owner has changed.
-    fn map_told(&mut self, reply: &[u8]) -> bool {
+    fn receive_map(&mut self, reply: &[u8]) -> bool {
         self.map_asked_at = None;
         let Some(ranges) = parse_slots(reply) else {
             self.want_map();
@@ -367,7 +367,7 @@ impl Remote {
         for range in ranges {
             let node = self.node_at(&range.primary, false);
             self.map
-                .told(range.run.0, range.run.1, node, self.map_asked_tick);
+                .record_range(range.run.0, range.run.1, node, self.map_asked_tick);
             let nodes = range.replicas.iter().map(|at| self.node_at(at, true));
             replicas.push((range.run, nodes.collect()));
         }

@@ -231,7 +231,7 @@ impl Pipelines {
         if self.speculations.has_work() {
             self.speculations.run_due(cx, groups);
         }
-        self.tell_askers(cx);
+        self.answer_requesters(cx);
     }
 
     pub(crate) fn confirm_speculations(
@@ -243,7 +243,7 @@ impl Pipelines {
         for waiter in self.speculations.shared.take(owner) {
             self.speculations.confirm(cx, waiter, replica);
         }
-        self.tell_askers(cx);
+        self.answer_requesters(cx);
     }
 
     pub(crate) fn speculation_answered(
@@ -260,7 +260,7 @@ impl Pipelines {
         } else {
             self.speculations.answered(cx, owner, spec, outcome);
         }
-        self.tell_askers(cx);
+        self.answer_requesters(cx);
     }
 
     pub(crate) fn end_long_speculation(
@@ -270,17 +270,17 @@ impl Pipelines {
         groups: &mut dyn Groups,
     ) {
         self.speculations.end_long_run(cx, job, groups);
-        self.tell_askers(cx);
+        self.answer_requesters(cx);
     }
 
     pub(crate) fn give_up_speculations(&mut self, cx: &mut Context) {
         while let Some(number) = self.speculations.all.keys().next().copied() {
             self.speculations.end(number, Err(GivenUp::default()));
         }
-        self.tell_askers(cx);
+        self.answer_requesters(cx);
     }
 
-    fn tell_askers(&mut self, cx: &mut Context) {
+    fn answer_requesters(&mut self, cx: &mut Context) {
         while let Some((one, ending)) = self.speculations.ended.pop_front() {
             let Speculation { asked, .. } = *one;
             let counters = &mut cx.env.counters;
@@ -304,7 +304,7 @@ impl Pipelines {
                     if let Some(link) = cx.clients.get_mut(asked.conn) {
                         link.bursts.insert(asked.seq, stamps);
                     }
-                    (cx.clients).reply(asked, |out| burst::tell_answers(&answered, &note, out));
+                    (cx.clients).reply(asked, |out| burst::reply_answers(&answered, &note, out));
                 }
                 (Asker::ClusterClient(script), Ok(replies)) => {
                     writers.note_reply(script);
@@ -336,7 +336,9 @@ impl Pipelines {
             if let (Prospect::Candidate(script), None) = (member.prospect, busy) {
                 self.speculations.writers.note_reply(script);
             }
-            self.answer_member(cx, &member, |replies| Outcome::Done(reply).tell(replies));
+            self.answer_member(cx, &member, |replies| {
+                Outcome::Done(reply).write_reply(replies)
+            });
         }
         self.note_progress(cx, id, cut.filter(|_| busy.is_none()));
         self.queues.end_flight(id);

@@ -153,7 +153,7 @@ fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Resul
 fn apply<const OPERATION: u16>(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let (slots, name) = (sweep::logged_slots(args), args.get(1));
     if let Err(why) = keyspace.pin(name, slots.clone(), MARK_LIFE_MS) {
-        return view::tell_not_pinned(why, replies);
+        return view::reply_not_pinned(why, replies);
     }
     keyspace.views_mut().mark(name);
     sweep::covers(&slots, replies);

@@ -156,11 +156,11 @@ fn apply_pin(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
             sweep::covers_ranges(&slots, keyspace.table().seam(None, &slots), replies);
             replies.ok();
         }
-        Err(why) => tell_not_pinned(why, replies),
+        Err(why) => reply_not_pinned(why, replies),
     }
 }
 
-pub(super) fn tell_not_pinned(why: NotPinned, replies: &mut Replies<'_>) {
+pub(super) fn reply_not_pinned(why: NotPinned, replies: &mut Replies<'_>) {
     match why {
         NotPinned::Exists => replies.error("ERR there is a view of this name"),
         NotPinned::TooMany => replies.error(&format!(

@@ -269,7 +269,7 @@ pub(crate) fn flush(keyspace: &mut Keyspace, database: Option<u8>) -> bool {
     can
 }
 
-pub(crate) fn tell(keys: &[Listed<'_>], replies: &mut Replies<'_>) {
+pub(crate) fn write_reply(keys: &[Listed<'_>], replies: &mut Replies<'_>) {
     replies.array(keys.len());
     keys.iter().for_each(|(_, key, _)| replies.bulk(key));
 }
@@ -291,7 +291,7 @@ pub(crate) fn keys(keyspace: &Keyspace, pattern: &[u8], replies: &mut Replies<'_
         return crate::command::cost::void(replies);
     }
     match listing.complete(keyspace, others, false) {
-        Page { keys, next: END } => tell(&keys, replies),
+        Page { keys, next: END } => write_reply(&keys, replies),
         _ => crate::refusal::Refusal::new(TOO_MANY)
             .stopping(keyspace)
             .reply(replies),
@@ -330,11 +330,11 @@ pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Rep
         .filter(|page| from < page.next)
         .unwrap_or_else(|| listing.elsewhere(keyspace));
     let page = listing.complete(keyspace, others, request.type_name.is_some());
-    tell_page(keyspace, request, listing, page, replies);
+    reply_page(keyspace, request, listing, page, replies);
 }
 
 /// Replies to SCAN with the first keys of a page.
-pub(crate) fn tell_page(
+pub(crate) fn reply_page(
     keyspace: &Keyspace,
     request: &Request<'_>,
     listing: Listing<'_>,
@@ -357,7 +357,7 @@ pub(crate) fn tell_page(
     });
     replies.array(2);
     replies.bulk(if next == END { 0 } else { next }.to_string().as_bytes());
-    tell(&keys, replies);
+    write_reply(&keys, replies);
 }
 
 /// Returns a random key from the first page of keys of all shards.

@@ -42,14 +42,14 @@ pub(crate) const SPECS: &[Spec] = &[
     keyspace(Spec::read(TTL, "ttl", 2, ttl))
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
-        .clock(Clock::Told)
+        .clock(Clock::UsedWithTime)
         .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "1.0.0")
         .summary("Returns a key's remaining TTL in seconds."),
     keyspace(Spec::read(PTTL, "pttl", 2, pttl))
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
-        .clock(Clock::Told)
+        .clock(Clock::UsedWithTime)
         .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "2.6.0")
         .summary("Returns a key's remaining TTL in milliseconds."),
@@ -163,7 +163,7 @@ fn apply_persist(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
 }
 
 /// Replies with `what` applied to a key's expiry time, or with -2 for a missing key and -1 for no TTL.
-fn tell(
+fn write_reply(
     keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
@@ -177,22 +177,22 @@ fn tell(
 
 fn ttl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
-    tell(keyspace, args, replies, |expiry| {
+    write_reply(keyspace, args, replies, |expiry| {
         ((expiry - clock) + 500) / 1000
     });
 }
 
 fn pttl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
-    tell(keyspace, args, replies, |expiry| expiry - clock);
+    write_reply(keyspace, args, replies, |expiry| expiry - clock);
 }
 
 fn expiretime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell(keyspace, args, replies, |expiry| {
+    write_reply(keyspace, args, replies, |expiry| {
         (expiry.get() + 500) / 1000
     });
 }
 
 fn pexpiretime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell(keyspace, args, replies, UnixMillis::get);
+    write_reply(keyspace, args, replies, UnixMillis::get);
 }

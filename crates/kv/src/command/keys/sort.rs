@@ -51,9 +51,9 @@ const TARGET: Keys = Keys::Storing {
     from: 2,
     options: &[("by", 1), ("get", 1), ("limit", 2), ("store", 1)],
 };
-const TELLS: &[&str] = &["RO", "access"];
+const READ_ACCESS: &[&str] = &["RO", "access"];
 const PATTERNS: KeyHint = KeyHint {
-    access: TELLS,
+    access: READ_ACCESS,
     notes: "For the optional BY/GET keyword. It is marked 'unknown' because the key names derive from the \
             content of the key we sort",
     behind: None,
@@ -70,7 +70,7 @@ pub(crate) const SPECS: &[Spec] = &[
     ))
     .flags(Flags::DENYOOM)
     .keys(TARGET, &["OW", "update"])
-    .first_key(TELLS)
+    .first_key(READ_ACCESS)
     .hints(&[
         PATTERNS,
         KeyHint {
@@ -85,7 +85,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .docs(Group::Generic, "1.0.0")
     .summary("Sorts a key's elements, and returns or stores them."),
     sorting(Spec::shard_read(SORT_RO, "sort_ro", -2, sort_ro))
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .hints(&[PATTERNS])
         .docs(Group::Generic, "7.0.0")
         .summary("Sorts a key's elements and returns them; read-only."),
@@ -220,12 +220,12 @@ fn parse_get(pattern: &[u8], slot: Option<Slot>) -> Result<Get<'_>, Refusal> {
 
 /// A string that SORT returns or sorts by: another key's value, or a collection's element.
 #[derive(Clone, Copy)]
-enum Told<'k> {
+enum SortString<'k> {
     Key(Text<'k>),
     Element(WordBytes<'k>),
 }
 
-impl<'k> Told<'k> {
+impl<'k> SortString<'k> {
     /// Returns the string's bytes. It is never chunked, since [`Looker::look`] refuses chunked strings.
     fn bytes(self) -> WordBytes<'k> {
         match self {
@@ -264,7 +264,11 @@ impl<'k> Looker<'k> {
     }
 
     /// Returns the string at the key that a pattern names for an element.
-    fn look(&mut self, pattern: Pattern<'_>, element: &[u8]) -> Result<Option<Told<'k>>, Refusal> {
+    fn look(
+        &mut self,
+        pattern: Pattern<'_>,
+        element: &[u8],
+    ) -> Result<Option<SortString<'k>>, Refusal> {
         self.spend(1, pattern.len() + element.len())?;
         if pattern.before.len() + element.len() + pattern.after.len() > KEY_BYTES_MAX {
             return Ok(None);
@@ -277,14 +281,14 @@ impl<'k> Looker<'k> {
         self.keyspace.need(&name, true);
         let value = self.keyspace.get(&name).map(|found| found.value);
         let found = match (value, pattern.field) {
-            (Some(ValueRef::String(text)), None) => Some(Told::Key(text)),
+            (Some(ValueRef::String(text)), None) => Some(SortString::Key(text)),
             (Some(ValueRef::Collection(hash)), Some(field)) if hash.kind() == Kind::Hash => {
                 let element = find_member(self.keyspace, &Finder::default(), hash, field);
-                element.map(|element| Told::Element(element.value.bytes()))
+                element.map(|element| SortString::Element(element.value.bytes()))
             }
             _ => None,
         };
-        if let Some(Told::Key(Text::Chunked(_))) = found {
+        if let Some(SortString::Key(Text::Chunked(_))) = found {
             return Err(
                 fixed("ERR SORT meets a string of more than 32 MiB").stopping(self.keyspace)
             );
@@ -295,12 +299,16 @@ impl<'k> Looker<'k> {
     }
 
     /// Returns the result of a GET option for an element.
-    fn get(&mut self, get: Get<'_>, element: WordBytes<'k>) -> Result<Option<Told<'k>>, Refusal> {
+    fn get(
+        &mut self,
+        get: Get<'_>,
+        element: WordBytes<'k>,
+    ) -> Result<Option<SortString<'k>>, Refusal> {
         match get {
             Get::Of(pattern) => self.look(pattern, &element),
             Get::Itself => {
                 self.spend(1, element.len())?;
-                Ok(Some(Told::Element(element)))
+                Ok(Some(SortString::Element(element)))
             }
             Get::Nothing => {
                 self.spend(1, 0)?;
@@ -398,7 +406,7 @@ fn sorted<'k>(
     for element in row.iter().map(|element| element_of(kind, &element)) {
         let text = match request.by {
             None => Some(element),
-            Some(pattern) => looker.look(pattern, &element)?.map(Told::bytes),
+            Some(pattern) => looker.look(pattern, &element)?.map(SortString::bytes),
         };
         weighed.push(if request.is_text {
             Weighed::by_text(text, element)
@@ -427,7 +435,7 @@ fn results<'k>(
     key: &[u8],
     mut request: Request<'_>,
     stores: bool,
-) -> Result<Vec<Option<Told<'k>>>, Refusal> {
+) -> Result<Vec<Option<SortString<'k>>>, Refusal> {
     let source = match keyspace.get(key).map(|found| found.value) {
         None => return Ok(Vec::new()),
         Some(ValueRef::Collection(source))
@@ -453,7 +461,7 @@ fn results<'k>(
         false => sorted(&request, source, &mut looker)?,
     };
     if request.gets.is_empty() {
-        let itself = |element| Some(Told::Element(element));
+        let itself = |element| Some(SortString::Element(element));
         return Ok(elements.into_iter().map(itself).collect());
     }
     let count = elements.len() * request.gets.len();
@@ -471,11 +479,11 @@ fn results<'k>(
     Ok(results)
 }
 
-fn lens_of(results: &[Option<Told<'_>>]) -> impl Iterator<Item = usize> {
+fn lens_of(results: &[Option<SortString<'_>>]) -> impl Iterator<Item = usize> {
     (results.iter()).map(|text| text.map_or(0, |text| text.bytes().len()))
 }
 
-fn tell(keyspace: &Keyspace, results: &[Option<Told<'_>>], replies: &mut Replies<'_>) {
+fn write_reply(keyspace: &Keyspace, results: &[Option<SortString<'_>>], replies: &mut Replies<'_>) {
     let bytes = lens_of(results).map(|len| len as u64 + LISTED_ELEMENT_BYTES);
     if !keyspace.has_room_for_reply(bytes.sum()) {
         return void(replies);
@@ -483,8 +491,8 @@ fn tell(keyspace: &Keyspace, results: &[Option<Told<'_>>], replies: &mut Replies
     replies.array(results.len());
     for told in results {
         match told {
-            Some(Told::Key(text)) => reply_text(Some(*text), replies),
-            _ => replies.bulk_or_null(told.map(Told::bytes).as_deref()),
+            Some(SortString::Key(text)) => reply_text(Some(*text), replies),
+            _ => replies.bulk_or_null(told.map(SortString::bytes).as_deref()),
         }
     }
 }
@@ -496,7 +504,7 @@ fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         keyspace.current_step().reach() == Some(Reach::Cluster),
     );
     match request.and_then(|request| results(keyspace, args.get(1), request, false)) {
-        Ok(results) => tell(keyspace, &results, replies),
+        Ok(results) => write_reply(keyspace, &results, replies),
         Err(refusal) => refusal.reply(replies),
     }
 }
@@ -517,7 +525,7 @@ fn apply_sort(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         Err(refusal) => return refusal.reply(replies),
     };
     let Some(target) = target else {
-        return tell(keyspace, &results, replies);
+        return write_reply(keyspace, &results, replies);
     };
     let Some(mut elements) = buffer_to_store(keyspace, lens_of(&results)) else {
         return void(replies);
@@ -527,7 +535,7 @@ fn apply_sort(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         put(
             &mut elements,
             b"",
-            text.map(Told::bytes).as_deref().unwrap_or_default(),
+            text.map(SortString::bytes).as_deref().unwrap_or_default(),
         );
     }
     let at = keyspace.locate(target);

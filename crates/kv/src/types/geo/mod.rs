@@ -25,7 +25,7 @@ const GEOPOS: u16 = 212;
 
 const UNKNOWN_UNIT: Refusal = fixed("ERR unsupported unit provided. please use M, KM, FT, MI");
 
-const TELLS: &[&str] = &["RO", "access"];
+const READ_ACCESS: &[&str] = &["RO", "access"];
 const PER_MEMBER: &str = "O(N log M) for N members that are named, of M";
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -36,21 +36,21 @@ pub(crate) const SPECS: &[Spec] = &[
         .summary("Adds or updates locations in a sorted set.")
         .complexity(PER_MEMBER),
     Spec::read(GEODIST, "geodist", -4, refusing!(geodist))
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
         .summary("Measures the distance between two members.")
         .complexity("O(log N) in the number of members"),
     Spec::read(GEOHASH, "geohash", -2, refusing!(geohash))
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
         .summary("Returns the geohashes of members.")
         .complexity(PER_MEMBER),
     Spec::read(GEOPOS, "geopos", -2, refusing!(geopos))
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
@@ -114,14 +114,14 @@ fn find_place(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> Op
 }
 
 /// Replies a distance with four decimals.
-fn tell_distance(distance: f64, replies: &mut Replies<'_>) {
+fn reply_distance(distance: f64, replies: &mut Replies<'_>) {
     let parts = (distance * 10_000.0).round_ties_even() as u64;
     let text = format!("{}.{:04}", parts / 10_000, parts % 10_000);
     replies.bulk(text.as_bytes());
 }
 
 /// Replies both coordinates at full precision, without trailing zeros.
-fn tell_place(place: Coordinates, replies: &mut Replies<'_>) {
+fn reply_coordinates(place: Coordinates, replies: &mut Replies<'_>) {
     replies.array(2);
     for number in [place.longitude, place.latitude] {
         let text = format!("{number:.17}");
@@ -139,7 +139,7 @@ fn geodist(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> D
     let set = typed(keyspace.get(args.get(1)), Kind::SortedSet)?;
     let [one, other] = [2, 3].map(|at| find_place(keyspace, set, args.get(at)));
     match (one, other) {
-        (Some(one), Some(other)) => tell_distance(meters(one, other) / unit, replies),
+        (Some(one), Some(other)) => reply_distance(meters(one, other) / unit, replies),
         _ => replies.null(),
     }
     Ok(())
@@ -148,7 +148,7 @@ fn geodist(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> D
 fn geohash(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     /// The length of a GEOHASH string. Each letter encodes five bits; missing bits at the end are zeros.
-    const LETTERS_TOLD: u32 = 11;
+    const GEOHASH_LETTERS: u32 = 11;
     let set = typed(keyspace.get(args.get(1)), Kind::SortedSet)?;
     keyspace.meter().on_places(args.len() as u64 - 2);
     replies.array(args.len() - 2);
@@ -162,7 +162,7 @@ fn geohash(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> D
             Some(unused) => LETTERS[(bits >> unused) as usize % LETTERS.len()],
             None => LETTERS[0],
         };
-        let text: Vec<u8> = (0..LETTERS_TOLD).map(letter).collect();
+        let text: Vec<u8> = (0..GEOHASH_LETTERS).map(letter).collect();
         replies.bulk(&text);
     }
     Ok(())
@@ -174,7 +174,7 @@ fn geopos(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Do
     replies.array(args.len() - 2);
     for member in args.iter().skip(2) {
         match find_place(keyspace, set, member) {
-            Some(place) => tell_place(place, replies),
+            Some(place) => reply_coordinates(place, replies),
             None => replies.null_array(),
         }
     }

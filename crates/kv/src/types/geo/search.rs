@@ -10,7 +10,7 @@ use kvorum_keyspace::collection::{CollectionRef, Kind, Rank, WordBytes, put, sco
 use kvorum_resp::{Args, Replies, Words};
 
 use super::cells::{Coordinates, Shape, place_of};
-use super::{TELLS, find_place, parse_place, parse_unit, tell_distance, tell_place};
+use super::{READ_ACCESS, find_place, parse_place, parse_unit, reply_coordinates, reply_distance};
 use crate::encode::Encoder;
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, STOPPED, SYNTAX, fixed, printed};
@@ -63,7 +63,7 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::verbatim::<GEORADIUS>("georadius", -6, apply_georadius)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .keys(OLD_TARGET, UPDATES)
-        .first_key(TELLS)
+        .first_key(READ_ACCESS)
         .hints(&TARGETS_FROM_6)
         .deprecated(
             "6.2.0",
@@ -76,7 +76,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .summary("Returns or stores the members within a radius of a point.")
         .complexity(IN_AREA),
     Spec::read(GEORADIUS_RO, "georadius_ro", -6, georadius_ro)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")
         .clock(Clock::Unused)
         .docs(Group::Geo, "3.2.10")
@@ -85,7 +85,7 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::verbatim::<GEORADIUSBYMEMBER>("georadiusbymember", -5, apply_georadiusbymember)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .keys(OLD_TARGET, UPDATES)
-        .first_key(TELLS)
+        .first_key(READ_ACCESS)
         .hints(&TARGETS_FROM_5)
         .deprecated(
             "6.2.0",
@@ -103,7 +103,7 @@ pub(crate) const SPECS: &[Spec] = &[
         -5,
         georadiusbymember_ro,
     )
-    .keys(ONE_KEY, TELLS)
+    .keys(ONE_KEY, READ_ACCESS)
     .deprecated(
         "6.2.0",
         "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
@@ -113,7 +113,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .summary("Returns the members within a radius of a member.")
     .complexity(IN_AREA),
     Spec::read(GEOSEARCH, "geosearch", -7, geosearch)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::Geo, "6.2.0")
         .summary("Returns the members in a circle or a box.")
@@ -126,7 +126,7 @@ pub(crate) const SPECS: &[Spec] = &[
         apply_geosearchstore,
     )
     .flags(Flags::DENYOOM)
-    .keys(TWO_KEYS, TELLS)
+    .keys(TWO_KEYS, READ_ACCESS)
     .first_key(UPDATES)
     .clock(Clock::Unused)
     .traits(Traits::ONLY_DEL_EVENT)
@@ -392,7 +392,7 @@ impl Request {
         Ok(found)
     }
 
-    fn tell(&self, found: &[Found<'_>], replies: &mut Replies<'_>) {
+    fn write_reply(&self, found: &[Found<'_>], replies: &mut Replies<'_>) {
         let options = [self.with_distance, self.with_score, self.with_place];
         let options = options.into_iter().filter(|is_told| *is_told).count();
         replies.array(found.len());
@@ -402,13 +402,13 @@ impl Request {
             }
             replies.bulk(&one.member);
             if self.with_distance {
-                tell_distance(one.meters / self.unit, replies);
+                reply_distance(one.meters / self.unit, replies);
             }
             if self.with_score {
                 replies.integer(one.score as i64);
             }
             if self.with_place {
-                tell_place(one.place, replies);
+                reply_coordinates(one.place, replies);
             }
         }
     }
@@ -457,7 +457,7 @@ fn read(keyspace: &KeyAccess, args: Args<'_>, form: Form, name: &[u8], replies: 
         name,
     };
     if let Some((request, found)) = search(keyspace, args.get(1), way, args.skip(2), replies) {
-        request.tell(&found, replies);
+        request.write_reply(&found, replies);
     }
 }
 
@@ -491,7 +491,7 @@ fn apply(
         return;
     };
     let Some(target) = target else {
-        return request.tell(&found, replies);
+        return request.write_reply(&found, replies);
     };
     let Some(buffer) = buffer_to_store(keyspace, found.iter().map(|one| one.member.len())) else {
         return STOPPED.reply(replies);

@@ -8,7 +8,7 @@ use kvorum_keyspace::{KeyAccess, Located};
 use kvorum_resp::{Args, Replies};
 
 use super::request::{Change, Expire, only_fields};
-use super::{GROWS, PER_FIELD, RANDOM, TELLS};
+use super::{GROWS, PER_FIELD, RANDOM, READ_ACCESS};
 use crate::encode::{Encoder, LoggedExpiry, as_it_is};
 use crate::refusal::Refusal;
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec, Traits};
@@ -36,18 +36,18 @@ pub(super) const SPECS: &[Spec] = &[
     expiring::<HPEXPIRE>("Sets the TTL of hash fields in milliseconds."),
     expiring::<HEXPIREAT>("Makes hash fields expire at a Unix time in seconds."),
     expiring::<HPEXPIREAT>("Makes hash fields expire at a Unix time in milliseconds."),
-    telling(HTTL, "httl", httl)
+    reading_expiry(HTTL, "httl", httl)
         .summary("Returns the remaining TTL of hash fields in seconds.")
         .tips(RANDOM)
-        .clock(Clock::Told),
-    telling(HPTTL, "hpttl", hpttl)
+        .clock(Clock::UsedWithTime),
+    reading_expiry(HPTTL, "hpttl", hpttl)
         .summary("Returns the remaining TTL of hash fields in milliseconds.")
         .tips(RANDOM)
-        .clock(Clock::Told),
-    telling(HEXPIRETIME, "hexpiretime", hexpiretime)
+        .clock(Clock::UsedWithTime),
+    reading_expiry(HEXPIRETIME, "hexpiretime", hexpiretime)
         .summary("Returns when hash fields expire, as Unix times in seconds.")
         .clock(Clock::Used),
-    telling(HPEXPIRETIME, "hpexpiretime", hpexpiretime)
+    reading_expiry(HPEXPIRETIME, "hpexpiretime", hpexpiretime)
         .summary("Returns when hash fields expire, as Unix times in milliseconds.")
         .clock(Clock::Used),
     on_fields(Spec::verbatim::<HPERSIST>("hpersist", -5, apply_hpersist))
@@ -100,9 +100,9 @@ const fn expiring<const OPERATION: u16>(summary: &'static str) -> Spec {
         .event(Event::Own)
 }
 
-const fn telling(operation: u16, name: &'static str, read: Read) -> Spec {
+const fn reading_expiry(operation: u16, name: &'static str, read: Read) -> Spec {
     on_fields(Spec::read(operation, name, -5, read))
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .docs(Group::Hash, "7.4.0")
 }
 
@@ -292,7 +292,7 @@ fn apply_hsetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
 }
 
 /// Replies with `what` applied to each field's expiry time, or with -2 for a missing field and -1 for no TTL.
-fn tell_each(
+fn reply_each(
     keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
@@ -316,22 +316,22 @@ fn tell_each(
 
 fn httl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
-    tell_each(keyspace, args, replies, |expiry| {
+    reply_each(keyspace, args, replies, |expiry| {
         (expiry - clock).div_ceil(1000)
     });
 }
 
 fn hpttl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
-    tell_each(keyspace, args, replies, |expiry| expiry - clock);
+    reply_each(keyspace, args, replies, |expiry| expiry - clock);
 }
 
 fn hexpiretime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell_each(keyspace, args, replies, |expiry| {
+    reply_each(keyspace, args, replies, |expiry| {
         expiry.get().div_ceil(1000)
     });
 }
 
 fn hpexpiretime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell_each(keyspace, args, replies, UnixMillis::get);
+    reply_each(keyspace, args, replies, UnixMillis::get);
 }

@@ -14,7 +14,7 @@ use crate::decimal::Decimal;
 use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{NAN_OR_INFINITY, NOT_A_FLOAT, OVERFLOW, Refusal, fixed, wrong_arity};
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec, Traits};
-use crate::types::collections::{find_member, integer, look, scan, settle, take_out, tell_random};
+use crate::types::collections::{find_member, integer, look, reply_random, scan, settle, take_out};
 use crate::types::strings::READ_WRITE;
 
 pub(super) use description::TYPE;
@@ -40,7 +40,7 @@ const NOT_AN_INTEGER: Refusal = fixed("ERR hash value is not an integer");
 const VALUE_NOT_A_FLOAT: Refusal = fixed("ERR hash value is not a float");
 const NOT_FINITE: Refusal = fixed("ERR value is NaN or Infinity");
 
-const TELLS: &[&str] = &["RO", "access"];
+const READ_ACCESS: &[&str] = &["RO", "access"];
 const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 const RANDOM: &[&str] = &["nondeterministic_output"];
@@ -99,14 +99,14 @@ const SPECS: &[Spec] = &[
     .summary("Adds to the decimal number in a field of a hash."),
     Spec::read(HGET, "hget", 3, hget)
         .flags(Flags::FAST)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Returns one hash field's value."),
     Spec::read(HMGET, "hmget", -3, hmget)
         .flags(Flags::FAST)
         .cost(|_| Cost::Repeats)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Returns the values of the given hash fields.")
@@ -134,7 +134,7 @@ const SPECS: &[Spec] = &[
     whole_read(HKEYS, "hkeys", hkeys).summary("Lists all fields of a hash."),
     whole_read(HVALS, "hvals", hvals).summary("Lists all values of a hash."),
     Spec::read(HRANDFIELD, "hrandfield", -2, hrandfield)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .tips(RANDOM)
         .clock(Clock::Unused)
         .cost(Cost::of_draw)
@@ -142,7 +142,7 @@ const SPECS: &[Spec] = &[
         .summary("Picks random fields of a hash.")
         .complexity("O(N log M) for N of M fields"),
     Spec::read(HSCAN, "hscan", -3, hscan)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .tips(RANDOM)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
@@ -153,7 +153,7 @@ const SPECS: &[Spec] = &[
 
 const fn whole_read(operation: u16, name: &'static str, read: Read) -> Spec {
     Spec::read(operation, name, 2, read)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .tips(ANY_ORDER)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
@@ -341,7 +341,7 @@ fn hgetall(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn tell_all(
+fn reply_all(
     keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
@@ -358,15 +358,15 @@ fn tell_all(
 }
 
 fn hkeys(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell_all(keyspace, args, replies, |element| element.name);
+    reply_all(keyspace, args, replies, |element| element.name);
 }
 
 fn hvals(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell_all(keyspace, args, replies, |element| element.value);
+    reply_all(keyspace, args, replies, |element| element.value);
 }
 
 fn hrandfield(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell_random(keyspace, args, Kind::Hash, replies);
+    reply_random(keyspace, args, Kind::Hash, replies);
 }
 
 fn hscan(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {

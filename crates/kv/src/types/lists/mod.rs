@@ -127,21 +127,21 @@ const SPECS: &[Spec] = &[
         .docs(Group::List, "1.0.0")
         .summary("Counts the elements of a list."),
     Spec::read(LINDEX, "lindex", 3, lindex)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::List, "1.0.0")
         .summary("Returns the list element at an index.")
         .complexity("O(log N) in the length of the list"),
     Spec::read(LRANGE, "lrange", 4, lrange)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::List, "1.0.0")
         .summary("Returns the list elements in a range of indexes.")
         .complexity("O(N) in the length of the range"),
     Spec::read(LPOS, "lpos", -3, lpos)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Search)
         .docs(Group::List, "6.0.6")
@@ -157,7 +157,7 @@ const fn pushing<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec
         .complexity(PER_ELEMENT)
 }
 
-const TELLS: &[&str] = &["RO", "access"];
+const READ_ACCESS: &[&str] = &["RO", "access"];
 const TAKES: &[&str] = &["RW", "access", "delete"];
 
 /// Resolves a list index, where a negative one counts from the end. Returns `None` if it is out of range.

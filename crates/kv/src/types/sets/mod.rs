@@ -20,8 +20,8 @@ use crate::spec::{
 };
 use crate::types::collections::{
     Combination, TOO_MUCH_REMOVED, amount, as_most, at_least, buffer_to_store, check_work,
-    distinct, find_member, is_looked_for, look, may_take_out, resolve_counted_pop, scan, settle,
-    take_out, tell_random,
+    distinct, find_member, is_looked_for, look, may_take_out, reply_random, resolve_counted_pop,
+    scan, settle, take_out,
 };
 use crate::types::lists::NUMKEYS;
 
@@ -52,7 +52,7 @@ const DIFFERENCE: u8 = 2;
 pub(super) const LIMIT_NEGATIVE: Refusal = fixed("ERR LIMIT can't be negative");
 const TOO_MANY_KEYS: Refusal = fixed("ERR Number of keys can't be greater than number of args");
 
-const TELLS: &[&str] = &["RO", "access"];
+const READ_ACCESS: &[&str] = &["RO", "access"];
 const TARGET: &[&str] = &["OW", "update"];
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 const RANDOM: &[&str] = &["nondeterministic_output"];
@@ -109,7 +109,7 @@ const SPECS: &[Spec] = &[
         .summary("Checks whether a set has a member."),
     Spec::read(SMISMEMBER, "smismember", -3, smismember)
         .flags(Flags::FAST)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::Set, "6.2.0")
         .summary("Checks which of the given members a set has.")
@@ -120,25 +120,25 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
         .summary("Counts the members of a set."),
-    combine(SMEMBERS, "smembers", 2, tell::<UNION>)
-        .keys(ONE_KEY, TELLS)
+    combine(SMEMBERS, "smembers", 2, write_reply::<UNION>)
+        .keys(ONE_KEY, READ_ACCESS)
         .cost(|_| Cost::Reply)
         .summary("Lists all members of a set.")
         .complexity("O(N) in the number of members"),
-    combine(SINTER, "sinter", -2, tell::<INTERSECTION>)
+    combine(SINTER, "sinter", -2, write_reply::<INTERSECTION>)
         .summary("Computes the intersection of sets."),
-    combine(SUNION, "sunion", -2, tell::<UNION>).summary("Computes the union of sets."),
-    combine(SDIFF, "sdiff", -2, tell::<DIFFERENCE>)
+    combine(SUNION, "sunion", -2, write_reply::<UNION>).summary("Computes the union of sets."),
+    combine(SDIFF, "sdiff", -2, write_reply::<DIFFERENCE>)
         .summary("Computes the first set minus the others."),
     Spec::read(SINTERCARD, "sintercard", -3, sintercard)
         .flags(Flags::MOVABLEKEYS)
-        .keys(COUNTED_KEYS, TELLS)
+        .keys(COUNTED_KEYS, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::Set, "7.0.0")
         .summary("Counts the members that several sets have in common.")
         .complexity(ALL_MEMBERS),
     Spec::read(SRANDMEMBER, "srandmember", -2, srandmember)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .tips(RANDOM)
         .clock(Clock::Unused)
         .cost(Cost::of_draw)
@@ -146,7 +146,7 @@ const SPECS: &[Spec] = &[
         .summary("Picks random members of a set.")
         .complexity("O(N log M) for N of M members"),
     Spec::read(SSCAN, "sscan", -3, sscan)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .tips(RANDOM)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
@@ -158,7 +158,7 @@ const SPECS: &[Spec] = &[
 /// Builds the spec of a command that returns a union, intersection or difference.
 const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec {
     Spec::read(operation, name, arity, run)
-        .keys(ALL_KEYS, TELLS)
+        .keys(ALL_KEYS, READ_ACCESS)
         .tips(ANY_ORDER)
         .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
@@ -169,7 +169,7 @@ const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> S
 const fn store<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
     Spec::verbatim::<OPERATION>(name, -3, apply)
         .flags(Flags::DENYOOM)
-        .keys(ALL_KEYS, TELLS)
+        .keys(ALL_KEYS, READ_ACCESS)
         .first_key(TARGET)
         .clock(Clock::Unused)
         .traits(Traits::ONLY_DEL_EVENT)
@@ -371,7 +371,11 @@ fn combined<'a>(
     found
 }
 
-fn tell<const OPERATION: u8>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn write_reply<const OPERATION: u8>(
+    keyspace: &KeyAccess,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
     let Some(sets) = sets(keyspace, args.skip(1), OPERATION, true, replies) else {
         return;
     };
@@ -436,7 +440,7 @@ fn keys_and_limit(args: Args<'_>) -> Result<(Args<'_>, usize), Refusal> {
 }
 
 fn srandmember(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell_random(keyspace, args, Kind::Set, replies);
+    reply_random(keyspace, args, Kind::Set, replies);
 }
 
 fn sscan(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {

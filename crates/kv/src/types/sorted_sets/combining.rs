@@ -9,7 +9,7 @@ use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put, s
 use kvorum_keyspace::{KeyAccess, Locator, Rule, ValueRef};
 use kvorum_resp::{Args, Replies, Words};
 
-use super::{TELLS, parse_score, tell_pairs};
+use super::{READ_ACCESS, parse_score, reply_pairs};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Done, Refusal, STOPPED, SYNTAX, WRONG_TYPE, fixed, refusing};
 use crate::spec::{
@@ -42,13 +42,13 @@ pub(super) const SPECS: &[Spec] = &[
     store::<ZDIFFSTORE>("zdiffstore")
         .docs(Group::SortedSet, "6.2.0")
         .summary("Stores the first sorted set minus the others."),
-    combine(ZUNION, "zunion", refusing!(tell::<ZUNION>))
+    combine(ZUNION, "zunion", refusing!(write_reply::<ZUNION>))
         .docs(Group::SortedSet, "6.2.0")
         .summary("Computes the union of sorted sets."),
-    combine(ZINTER, "zinter", refusing!(tell::<ZINTER>))
+    combine(ZINTER, "zinter", refusing!(write_reply::<ZINTER>))
         .docs(Group::SortedSet, "6.2.0")
         .summary("Computes the intersection of sorted sets."),
-    combine(ZDIFF, "zdiff", refusing!(tell::<ZDIFF>))
+    combine(ZDIFF, "zdiff", refusing!(write_reply::<ZDIFF>))
         .docs(Group::SortedSet, "6.2.0")
         .summary("Computes the first sorted set minus the others."),
     combine(ZINTERCARD, "zintercard", refusing!(zintercard))
@@ -60,7 +60,7 @@ const fn store<const OPERATION: u16>(name: &'static str) -> Spec {
     let apply: Apply = refusing!(apply_store::<OPERATION>);
     Spec::write(OPERATION, name, -4, resolve::<OPERATION>, apply)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
-        .keys(TARGET_AND_COUNTED_KEYS, TELLS)
+        .keys(TARGET_AND_COUNTED_KEYS, READ_ACCESS)
         .first_key(&["OW", "update"])
         .complexity(ALL_MEMBERS)
         .clock(Clock::Unused)
@@ -71,7 +71,7 @@ const fn store<const OPERATION: u16>(name: &'static str) -> Spec {
 const fn combine(operation: u16, name: &'static str, run: Read) -> Spec {
     Spec::read(operation, name, -3, run)
         .flags(Flags::MOVABLEKEYS)
-        .keys(COUNTED_KEYS, TELLS)
+        .keys(COUNTED_KEYS, READ_ACCESS)
         .options_known(|_, level, args| are_options_known(level, args.skip(1)))
         .complexity(ALL_MEMBERS)
         .clock(Clock::Unused)
@@ -311,7 +311,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn tell<const OPERATION: u16>(
+fn write_reply<const OPERATION: u16>(
     keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
@@ -320,7 +320,7 @@ fn tell<const OPERATION: u16>(
     let with_scores = request.with_scores;
     let found = request.combined(keyspace.locator(), OPERATION);
     if with_scores {
-        tell_pairs(&found, replies);
+        reply_pairs(&found, replies);
         return Ok(());
     }
     replies.array(found.len());

@@ -11,8 +11,8 @@ use crate::spec::{
     Apply, COUNTED_KEYS, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec, Split, Traits,
 };
 use crate::types::collections::{
-    TOO_MUCH_REMOVED, amount, look, may_take_out, pops_from, resolve_counted_pop, scan, settle,
-    take_out, tell_random,
+    TOO_MUCH_REMOVED, amount, look, may_take_out, pops_from, reply_random, resolve_counted_pop,
+    scan, settle, take_out,
 };
 use crate::types::lists::taken_of;
 
@@ -47,7 +47,7 @@ const NOT_A_NUMBER: Refusal = fixed("ERR resulting score is not a number (NaN)")
 /// The flag value that selects the highest scores first.
 const MAX: bool = true;
 
-const TELLS: &[&str] = &["RO", "access"];
+const READ_ACCESS: &[&str] = &["RO", "access"];
 const TAKES: &[&str] = &["RW", "access", "delete"];
 const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const RANDOM: &[&str] = &["nondeterministic_output"];
@@ -99,34 +99,34 @@ const SPECS: &[Spec] = &[
         .summary("Counts the members of a sorted set."),
     Spec::read(ZSCORE, "zscore", 3, zscore)
         .flags(Flags::FAST)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Returns a member's score.")
         .complexity(LOGARITHMIC),
     Spec::read(ZMSCORE, "zmscore", -3, zmscore)
         .flags(Flags::FAST)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "6.2.0")
         .summary("Returns the scores of the given members.")
         .complexity(PER_MEMBER),
     Spec::read(ZRANK, "zrank", -3, rank::<false>)
         .flags(Flags::FAST)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
         .summary("Returns a member's rank, from the lowest score.")
         .complexity(LOGARITHMIC),
     Spec::read(ZREVRANK, "zrevrank", -3, rank::<MAX>)
         .flags(Flags::FAST)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
         .summary("Returns a member's rank, from the highest score.")
         .complexity(LOGARITHMIC),
     Spec::read(ZRANDMEMBER, "zrandmember", -2, zrandmember)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .tips(RANDOM)
         .clock(Clock::Unused)
         .cost(Cost::of_draw)
@@ -134,7 +134,7 @@ const SPECS: &[Spec] = &[
         .summary("Picks random members of a sorted set.")
         .complexity("O(N log M) for N of M members"),
     Spec::read(ZSCAN, "zscan", -3, zscan)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .tips(RANDOM)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
@@ -283,11 +283,11 @@ pub(super) fn apply_zadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut
     } else if !has(how::INCR) {
         replies.integer(done.added + if has(how::CH) { done.updated } else { 0 });
     } else {
-        tell_score(done.score, replies);
+        reply_score(done.score, replies);
     }
 }
 
-fn tell_score(score: Option<f64>, replies: &mut Replies<'_>) {
+fn reply_score(score: Option<f64>, replies: &mut Replies<'_>) {
     match score {
         Some(score) => replies.double(score),
         None => replies.null(),
@@ -311,7 +311,7 @@ fn apply_pop<const IS_MAX: bool>(
         return;
     };
     if count.is_some() {
-        tell_pairs(&popped, replies);
+        reply_pairs(&popped, replies);
     } else {
         // A single member is a flat array in both RESP2 and RESP3.
         replies.array(popped.len() * 2);
@@ -323,7 +323,7 @@ fn apply_pop<const IS_MAX: bool>(
 }
 
 /// Replies members with their scores; in RESP3 each pair is an array.
-fn tell_pairs<M: AsRef<[u8]>>(pairs: &[(M, f64)], replies: &mut Replies<'_>) {
+fn reply_pairs<M: AsRef<[u8]>>(pairs: &[(M, f64)], replies: &mut Replies<'_>) {
     replies.pairs(pairs.len());
     for (member, score) in pairs {
         replies.pair();
@@ -409,7 +409,7 @@ fn zcard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 
 fn zscore(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
-        tell_score(set.score_of(keyspace.locator(), args.get(2)), replies);
+        reply_score(set.score_of(keyspace.locator(), args.get(2)), replies);
     }
 }
 
@@ -417,7 +417,7 @@ fn zmscore(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
         replies.array(args.len() - 2);
         for member in args.iter().skip(2) {
-            tell_score(set.score_of(keyspace.locator(), member), replies);
+            reply_score(set.score_of(keyspace.locator(), member), replies);
         }
     }
 }
@@ -457,7 +457,7 @@ fn rank<const IS_MAX: bool>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut 
 }
 
 /// Replies the members of elements, with their scores on request.
-fn tell_elements(elements: &[Element<'_>], with_scores: bool, replies: &mut Replies<'_>) {
+fn reply_elements(elements: &[Element<'_>], with_scores: bool, replies: &mut Replies<'_>) {
     if with_scores {
         replies.pairs(elements.len());
     } else {
@@ -475,7 +475,7 @@ fn tell_elements(elements: &[Element<'_>], with_scores: bool, replies: &mut Repl
 }
 
 fn zrandmember(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell_random(keyspace, args, Kind::SortedSet, replies);
+    reply_random(keyspace, args, Kind::SortedSet, replies);
 }
 
 fn zscan(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -9,7 +9,7 @@ use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{Args, Replies};
 
 use super::lex::{self, Bytes};
-use super::{TELLS, tell_elements};
+use super::{READ_ACCESS, reply_elements};
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, STOPPED, SYNTAX, fixed};
@@ -51,33 +51,37 @@ const OF_PART: &str = "O(log N + M) for M of N members";
 const REMOVED: &str = "O(M log N) for M of N members";
 
 pub(super) const SPECS: &[Spec] = &[
-    range_read(ZRANGE, "zrange", tell::<ANY, false>)
+    range_read(ZRANGE, "zrange", write_reply::<ANY, false>)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Returns a range of a sorted set by rank, score or member."),
-    range_read(ZREVRANGE, "zrevrange", tell::<PLACES, FALLING>)
+    range_read(ZREVRANGE, "zrevrange", write_reply::<PLACES, FALLING>)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` argument")
         .docs(Group::SortedSet, "1.2.0")
         .summary("Returns the members between two ranks, highest score first."),
-    range_read(ZRANGEBYSCORE, "zrangebyscore", tell::<SCORES, false>)
+    range_read(ZRANGEBYSCORE, "zrangebyscore", write_reply::<SCORES, false>)
         .deprecated("6.2.0", "`ZRANGE` with the `BYSCORE` argument")
         .docs(Group::SortedSet, "1.0.5")
         .summary("Returns the members between two scores."),
     range_read(
         ZREVRANGEBYSCORE,
         "zrevrangebyscore",
-        tell::<SCORES, FALLING>,
+        write_reply::<SCORES, FALLING>,
     )
     .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
     .docs(Group::SortedSet, "2.2.0")
     .summary("Returns the members between two scores, highest first."),
-    range_read(ZRANGEBYLEX, "zrangebylex", tell::<BYTES, false>)
+    range_read(ZRANGEBYLEX, "zrangebylex", write_reply::<BYTES, false>)
         .deprecated("6.2.0", "`ZRANGE` with the `BYLEX` argument")
         .docs(Group::SortedSet, "2.8.9")
         .summary("Returns the members in a lexicographic range."),
-    range_read(ZREVRANGEBYLEX, "zrevrangebylex", tell::<BYTES, FALLING>)
-        .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")
-        .docs(Group::SortedSet, "2.8.9")
-        .summary("Returns the members in a lexicographic range, last first."),
+    range_read(
+        ZREVRANGEBYLEX,
+        "zrevrangebylex",
+        write_reply::<BYTES, FALLING>,
+    )
+    .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")
+    .docs(Group::SortedSet, "2.8.9")
+    .summary("Returns the members in a lexicographic range, last first."),
     Spec::write(
         ZRANGESTORE,
         "zrangestore",
@@ -86,7 +90,7 @@ pub(super) const SPECS: &[Spec] = &[
         apply_zrangestore,
     )
     .flags(Flags::DENYOOM)
-    .keys(TWO_KEYS, TELLS)
+    .keys(TWO_KEYS, READ_ACCESS)
     .first_key(&["OW", "update"])
     .clock(Clock::Unused)
     .traits(Traits::ONLY_DEL_EVENT)
@@ -95,14 +99,14 @@ pub(super) const SPECS: &[Spec] = &[
     .complexity(OF_PART),
     Spec::read(ZCOUNT, "zcount", 4, count::<SCORES>)
         .flags(Flags::FAST)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
         .summary("Counts the members between two scores.")
         .complexity("O(log N) in the number of members"),
     Spec::read(ZLEXCOUNT, "zlexcount", 4, count::<BYTES>)
         .flags(Flags::FAST)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.8.9")
         .summary("Counts the members in a lexicographic range.")
@@ -120,7 +124,7 @@ pub(super) const SPECS: &[Spec] = &[
 
 const fn range_read(operation: u16, name: &'static str, read: Read) -> Spec {
     Spec::read(operation, name, -4, read)
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .complexity(OF_PART)
@@ -295,7 +299,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn tell<const BY: u8, const IS_FALLING: bool>(
+fn write_reply<const BY: u8, const IS_FALLING: bool>(
     keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
@@ -311,7 +315,7 @@ fn tell<const BY: u8, const IS_FALLING: bool>(
         if request.is_falling {
             elements.reverse();
         }
-        tell_elements(&elements, request.with_scores, replies);
+        reply_elements(&elements, request.with_scores, replies);
     }
 }
 

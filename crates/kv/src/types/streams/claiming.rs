@@ -5,8 +5,8 @@ use kvorum_keyspace::{KeyAccess, LEVEL_MAX, Rule};
 use kvorum_resp::{Args, Replies};
 
 use super::ids::{parse_end, parse_id, parse_ids, parse_start};
-use super::ranges::{tell_entry, tell_id};
-use super::{ANY_OUTPUT, PER_ID, Room, TELLS, edit, look, no_group, settle, stream_of};
+use super::ranges::{reply_entry, reply_id};
+use super::{ANY_OUTPUT, PER_ID, READ_ACCESS, Room, edit, look, no_group, settle, stream_of};
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::{Done, NOT_AN_INTEGER, Refusal, SYNTAX, fixed, refusing, shown};
@@ -42,9 +42,9 @@ pub(super) const SPECS: &[Spec] = &[
         .summary("Acknowledges entries, so that they are no longer pending.")
         .complexity(PER_ID),
     Spec::read(XPENDING, "xpending", -3, refusing!(xpending))
-        .keys(ONE_KEY, TELLS)
+        .keys(ONE_KEY, READ_ACCESS)
         .tips(ANY_OUTPUT)
-        .clock(Clock::Told)
+        .clock(Clock::UsedWithTime)
         .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
         .summary("Lists or summarizes a consumer group's pending entries.")
@@ -158,13 +158,13 @@ fn xpending(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> 
         return Err(no_group(args.get(1), args.get(2), b""));
     };
     match range {
-        None => tell_summary(keyspace, stream, group.number, replies),
-        Some(range) => tell_range(keyspace, stream, group.number, &range, replies),
+        None => reply_summary(keyspace, stream, group.number, replies),
+        Some(range) => reply_range(keyspace, stream, group.number, &range, replies),
     }
     Ok(())
 }
 
-fn tell_summary(
+fn reply_summary(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,
     group: u64,
@@ -179,8 +179,8 @@ fn tell_summary(
         replies.null();
         return replies.null_array();
     };
-    tell_id(first, replies);
-    tell_id(last, replies);
+    reply_id(first, replies);
+    reply_id(last, replies);
     let consumers = stream.consumers(group).map(|(name, consumer)| {
         let held = stream.held_len(group, consumer.number);
         (name, held)
@@ -194,7 +194,7 @@ fn tell_summary(
     }
 }
 
-fn tell_range(
+fn reply_range(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,
     group: u64,
@@ -218,7 +218,7 @@ fn tell_range(
             holder = (pending.consumer, name);
         }
         replies.array(4);
-        tell_id(id, replies);
+        reply_id(id, replies);
         replies.bulk(holder.1);
         replies.integer(match pending.is_released() {
             true => -1,
@@ -364,7 +364,7 @@ fn apply_xclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
         }
         claim_all(stream, group.number, name, &claim, now_ms)
     });
-    tell_claimed(keyspace, key, &claimed, claim.is_only_ids, replies);
+    reply_claimed(keyspace, key, &claimed, claim.is_only_ids, replies);
     Ok(())
 }
 
@@ -402,7 +402,7 @@ fn claim_all(
     claimed
 }
 
-fn tell_claimed(
+fn reply_claimed(
     keyspace: &KeyAccess,
     key: &[u8],
     claimed: &[Id],
@@ -413,11 +413,11 @@ fn tell_claimed(
     replies.array(claimed.len());
     for id in claimed {
         if is_only_ids {
-            tell_id(*id, replies);
+            reply_id(*id, replies);
         } else {
             let place = stream.place(*id);
             let entry = place.and_then(|place| stream.entry(place));
-            tell_entry(keyspace, *id, entry, replies);
+            reply_entry(keyspace, *id, entry, replies);
         }
     }
 }
@@ -482,9 +482,9 @@ fn apply_xautoclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
     });
     let is_only_ids = request.claim.is_only_ids;
     replies.array(3);
-    tell_id(claimed.next, replies);
-    tell_claimed(keyspace, key, &claimed.ids, is_only_ids, replies);
-    tell_claimed(keyspace, key, &claimed.gone, true, replies);
+    reply_id(claimed.next, replies);
+    reply_claimed(keyspace, key, &claimed.ids, is_only_ids, replies);
+    reply_claimed(keyspace, key, &claimed.gone, true, replies);
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use kvorum_rdb::{Counters, Part};
 use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
 
-use super::ranges::tell_entries;
+use super::ranges::reply_entries;
 use super::{claiming, deleting, groups, info, producers, reading, releasing};
 use crate::types::client::{Browsing, Page, Rows};
 use crate::types::rdb::{Place, Sink, Source};
@@ -54,7 +54,7 @@ pub(crate) static TYPE: ValueType = ValueType {
 
 fn reply(keyspace: &KeyAccess, all: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
     let stream = all.as_stream();
-    tell_entries(keyspace, stream, 0..stream.len(), replies);
+    reply_entries(keyspace, stream, 0..stream.len(), replies);
 }
 
 fn saved(id: Id) -> kvorum_rdb::Id {

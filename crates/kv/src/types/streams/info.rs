@@ -8,8 +8,8 @@ use kvorum_keyspace::collection::stream::{Consumer, Extension, Group, Id, Stream
 use kvorum_resp::{Args, Replies};
 
 use super::progress::Progress;
-use super::ranges::{tell_entries, tell_entry, tell_id};
-use super::{ANY_OUTPUT, TELLS, groups, look};
+use super::ranges::{reply_entries, reply_entry, reply_id};
+use super::{ANY_OUTPUT, READ_ACCESS, groups, look};
 use crate::limits::STREAM_ENTRIES_AT_ONCE;
 use crate::refusal::{Done, Refusal, refusing, wrong_subcommand_of};
 use crate::spec::{Clock, Cost, Flags, Group as Page, Read, SECOND_KEY, Spec};
@@ -33,7 +33,7 @@ pub(super) const SPECS: &[Spec] = &[Spec::container("xinfo", XINFO)
 const XINFO: &[Spec] = &[
     info(CONSUMERS, "xinfo|consumers", 4, refusing!(consumers))
         .tips(ANY_OUTPUT)
-        .clock(Clock::Told)
+        .clock(Clock::UsedWithTime)
         .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
         .summary("Lists the consumers of a group.")
@@ -56,7 +56,7 @@ const XINFO: &[Spec] = &[
 ];
 
 const fn info(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec {
-    Spec::read(operation, name, arity, run).keys(SECOND_KEY, TELLS)
+    Spec::read(operation, name, arity, run).keys(SECOND_KEY, READ_ACCESS)
 }
 
 /// Looks up a subcommand's stream, which must exist.
@@ -81,7 +81,7 @@ fn known(title: &str, value: Option<i64>, replies: &mut Replies<'_>) {
 
 fn id(title: &str, id: Id, replies: &mut Replies<'_>) {
     replies.bulk(title.as_bytes());
-    tell_id(id, replies);
+    reply_id(id, replies);
 }
 
 /// Parses XINFO STREAM. Returns `None` without FULL, else the COUNT of entries, where zero means all.
@@ -113,14 +113,14 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Do
     number("entries-added", head.added, replies);
     id("recorded-first-entry-id", stream.first_id(), replies);
     if let Some(extension) = extension {
-        tell_producers(keyspace, stream, extension, replies);
+        reply_producers(keyspace, stream, extension, replies);
     }
     let Some(count) = count else {
         number("groups", stream.groups_len(), replies);
         for (title, place) in [("first-entry", Some(0)), ("last-entry", len.checked_sub(1))] {
             replies.bulk(title.as_bytes());
             match place.and_then(|place| stream.entry(place)) {
-                Some(entry) => tell_entry(keyspace, entry.id, Some(entry), replies),
+                Some(entry) => reply_entry(keyspace, entry.id, Some(entry), replies),
                 None => replies.null(),
             }
         }
@@ -131,7 +131,7 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Do
         count => count.min(STREAM_ENTRIES_AT_ONCE),
     };
     replies.bulk(b"entries");
-    tell_entries(keyspace, stream, 0..len.min(count), replies);
+    reply_entries(keyspace, stream, 0..len.min(count), replies);
     replies.bulk(b"groups");
     replies.array(stream.groups_len() as usize);
     let full = FullInfo {
@@ -141,12 +141,12 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Do
         count,
     };
     for (name, group) in stream.groups() {
-        full.tell_group(name, group, replies);
+        full.reply_group(name, group, replies);
     }
     Ok(())
 }
 
-fn tell_producers(
+fn reply_producers(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,
     extension: Extension,
@@ -173,7 +173,7 @@ struct FullInfo<'a> {
 }
 
 impl FullInfo<'_> {
-    fn tell_group(&self, name: &[u8], group: Group, replies: &mut Replies<'_>) {
+    fn reply_group(&self, name: &[u8], group: Group, replies: &mut Replies<'_>) {
         let (keyspace, stream, count) = (self.keyspace, self.stream, self.count);
         let is_extended = stream.extension().is_some();
         replies.map(7 + usize::from(is_extended));
@@ -197,7 +197,7 @@ impl FullInfo<'_> {
         let all = stream.pending(group.number, Id::MIN, Id::MAX);
         for (id, pending) in all.take(pending.min(count) as usize) {
             replies.array(4);
-            tell_id(id, replies);
+            reply_id(id, replies);
             replies.bulk(stream.consumer_name(group.number, pending.consumer));
             replies.integer(pending.delivered_ms as i64);
             replies.integer(pending.times as i64);
@@ -206,11 +206,11 @@ impl FullInfo<'_> {
         replies.array(stream.consumers_len(group.number) as usize);
         for (name, mut consumer) in stream.consumers(group.number) {
             consumer.seen_ms = keyspace.last_poll_ms(self.key, group.number, &consumer);
-            self.tell_consumer(group.number, name, consumer, replies);
+            self.reply_consumer(group.number, name, consumer, replies);
         }
     }
 
-    fn tell_consumer(
+    fn reply_consumer(
         &self,
         group: u64,
         name: &[u8],
@@ -236,7 +236,7 @@ impl FullInfo<'_> {
         replies.array(pending.len());
         for (id, pending) in pending {
             replies.array(3);
-            tell_id(id, replies);
+            reply_id(id, replies);
             replies.integer(pending.delivered_ms as i64);
             replies.integer(pending.times as i64);
         }

@@ -20,7 +20,7 @@ use crate::types::collections::typed;
 use crate::types::lists::NO_SUCH_KEY;
 use adding::{Options, Wanted};
 use ids::{parse_id, parse_ids};
-use ranges::tell_id;
+use ranges::reply_id;
 
 pub(super) use description::TYPE;
 
@@ -71,7 +71,7 @@ const ADDED_TOO_FEW: Refusal =
 /// One in this many plain XADDs also removes idle producers, seldom enough to cost other streams nothing.
 const ADDS_PER_SWEEP: u64 = 64;
 
-const TELLS: &[&str] = &["RO", "access"];
+const READ_ACCESS: &[&str] = &["RO", "access"];
 const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
 const PER_ID: &str = "O(log N) for each id, of N entries";
 const OF_PART: &str = "O(log N + M) for M of N entries";
@@ -122,20 +122,30 @@ const SPECS: &[Spec] = &[
         .clock(Clock::Used)
         .docs(Group::Stream, "5.0.0")
         .summary("Counts the entries of a stream."),
-    Spec::read(XRANGE, "xrange", -4, refusing!(ranges::tell::<false>))
-        .keys(ONE_KEY, TELLS)
-        .clock(Clock::Used)
-        .cost(|_| Cost::Reply)
-        .docs(Group::Stream, "5.0.0")
-        .summary("Returns the entries between two ids.")
-        .complexity(OF_PART),
-    Spec::read(XREVRANGE, "xrevrange", -4, refusing!(ranges::tell::<true>))
-        .keys(ONE_KEY, TELLS)
-        .clock(Clock::Used)
-        .cost(|_| Cost::Reply)
-        .docs(Group::Stream, "5.0.0")
-        .summary("Returns the entries between two ids, newest first.")
-        .complexity(OF_PART),
+    Spec::read(
+        XRANGE,
+        "xrange",
+        -4,
+        refusing!(ranges::write_reply::<false>),
+    )
+    .keys(ONE_KEY, READ_ACCESS)
+    .clock(Clock::Used)
+    .cost(|_| Cost::Reply)
+    .docs(Group::Stream, "5.0.0")
+    .summary("Returns the entries between two ids.")
+    .complexity(OF_PART),
+    Spec::read(
+        XREVRANGE,
+        "xrevrange",
+        -4,
+        refusing!(ranges::write_reply::<true>),
+    )
+    .keys(ONE_KEY, READ_ACCESS)
+    .clock(Clock::Used)
+    .cost(|_| Cost::Reply)
+    .docs(Group::Stream, "5.0.0")
+    .summary("Returns the entries between two ids, newest first.")
+    .complexity(OF_PART),
 ];
 
 /// The remaining reply budget of a request. The first entry always fits, however long it is.
@@ -243,7 +253,7 @@ fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
         && let Some(id) = stream_of(keyspace, args.get(0)).added_by(producer, name, now)
     {
         edit(keyspace, at, |stream| stream.count_duplicate());
-        tell_id(id, replies);
+        reply_id(id, replies);
         return Ok(());
     }
     let (id, trimmed) = edit(keyspace, at, |stream| {
@@ -265,7 +275,7 @@ fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
     if trimmed > 0 {
         keyspace.note_besides("xtrim", at.key());
     }
-    tell_id(id, replies);
+    reply_id(id, replies);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use super::ids::{parse_end, parse_start};
 use super::look;
 use crate::refusal::{Done, Refusal, SYNTAX};
 
-pub(super) fn tell_id(id: Id, replies: &mut Replies<'_>) {
+pub(super) fn reply_id(id: Id, replies: &mut Replies<'_>) {
     let mut text = Vec::with_capacity(41);
     put_unsigned(&mut text, id.ms);
     text.push(b'-');
@@ -20,25 +20,25 @@ pub(super) fn tell_id(id: Id, replies: &mut Replies<'_>) {
 }
 
 /// Replies an entry, or its id without fields if it was deleted.
-pub(super) fn tell_entry(
+pub(super) fn reply_entry(
     keyspace: &KeyAccess,
     id: Id,
     entry: Option<Entry<'_>>,
     replies: &mut Replies<'_>,
 ) {
     replies.array(2);
-    tell_id_and_fields(keyspace, id, entry, replies);
+    reply_id_and_fields(keyspace, id, entry, replies);
 }
 
 /// Writes the id and the fields of an entry as two elements of an open array.
-pub(super) fn tell_id_and_fields(
+pub(super) fn reply_id_and_fields(
     keyspace: &KeyAccess,
     id: Id,
     entry: Option<Entry<'_>>,
     replies: &mut Replies<'_>,
 ) {
     keyspace.meter().on_places(1);
-    tell_id(id, replies);
+    reply_id(id, replies);
     let Some(entry) = entry else {
         return replies.null_array();
     };
@@ -52,7 +52,7 @@ pub(super) fn tell_id_and_fields(
 }
 
 /// Replies with the entries at the indexes `places`.
-pub(crate) fn tell_entries(
+pub(crate) fn reply_entries(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,
     places: Range<u64>,
@@ -60,7 +60,7 @@ pub(crate) fn tell_entries(
 ) {
     replies.array((places.end - places.start) as usize);
     for entry in stream.entries(places) {
-        tell_entry(keyspace, entry.id, Some(entry), replies);
+        reply_entry(keyspace, entry.id, Some(entry), replies);
     }
 }
 
@@ -96,7 +96,7 @@ impl Request {
     }
 }
 
-pub(super) fn tell<const IS_REVERSE: bool>(
+pub(super) fn write_reply<const IS_REVERSE: bool>(
     keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
@@ -114,13 +114,13 @@ pub(super) fn tell<const IS_REVERSE: bool>(
     let Range { start, end } = stream.places(request.from, request.to);
     let count = request.count.unwrap_or(u64::MAX).min(end - start);
     if !IS_REVERSE {
-        tell_entries(keyspace, stream, start..start + count, replies);
+        reply_entries(keyspace, stream, start..start + count, replies);
         return Ok(());
     }
     let entries: Vec<Entry<'_>> = stream.entries(end - count..end).collect();
     replies.array(entries.len());
     for entry in entries.iter().rev() {
-        tell_entry(keyspace, entry.id, Some(*entry), replies);
+        reply_entry(keyspace, entry.id, Some(*entry), replies);
     }
     Ok(())
 }

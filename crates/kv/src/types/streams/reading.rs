@@ -15,9 +15,9 @@ use super::claiming::delivered_again;
 use super::idle::find_claimed;
 use super::ids::parse_id;
 use super::progress::Progress;
-use super::ranges::{tell_entries, tell_entry, tell_id_and_fields};
+use super::ranges::{reply_entries, reply_entry, reply_id_and_fields};
 use super::waiting::{FOR_ENTRIES, FOR_NEW_ENTRIES};
-use super::{Room, TELLS, edit, look, no_group, settle, stream_of};
+use super::{READ_ACCESS, Room, edit, look, no_group, settle, stream_of};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Done, Refusal, SYNTAX, fixed, refusing};
 use crate::spec::keys::{keys_at, words_of};
@@ -60,7 +60,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::read(XREAD, "xread", -4, refusing!(xread))
         .flags(Flags::MOVABLEKEYS)
         .waits(FOR_ENTRIES)
-        .keys(Keys::Streams { from: 1 }, TELLS)
+        .keys(Keys::Streams { from: 1 }, READ_ACCESS)
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)
         .split(Split::Streams)
@@ -76,7 +76,7 @@ pub(super) const SPECS: &[Spec] = &[
     )
     .flags(Flags::MOVABLEKEYS)
     .waits(FOR_NEW_ENTRIES)
-    .keys(Keys::Streams { from: 4 }, TELLS)
+    .keys(Keys::Streams { from: 4 }, READ_ACCESS)
     .clock(Clock::Used)
     .split(Split::Streams)
     .options_known(Spec::resolves_at)
@@ -220,7 +220,7 @@ fn xread(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Don
     for (key, stream, places) in told {
         replies.row();
         replies.bulk(key_of(key));
-        tell_entries(keyspace, stream, places, replies);
+        reply_entries(keyspace, stream, places, replies);
     }
     Ok(())
 }
@@ -265,14 +265,14 @@ pub(crate) fn group_reading_apart(args: Args<'_>) -> Option<&[u8]> {
 }
 
 /// The entries to return from one stream: each id, with its index unless the entry was deleted.
-type Told = Vec<(Id, Option<u64>)>;
+type Returned = Vec<(Id, Option<u64>)>;
 
 /// The entries of one stream that a consumer gets.
 struct Share<'a> {
     key: &'a [u8],
     /// The claimed entries in their old state; `None` unless the consumer asked for new entries with CLAIM.
     claimed: Option<Vec<(Id, Pending)>>,
-    told: Told,
+    returned: Returned,
 }
 
 fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
@@ -304,13 +304,17 @@ fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
             ..request
         };
         let at = keyspace.locate(key);
-        let told = edit(keyspace, at, |stream| {
+        let returned = edit(keyspace, at, |stream| {
             take_over(stream, delivery, taken);
             deliver(stream, &rest, delivery, wanted, &mut room)
         });
-        if told.is_some() || !taken.is_empty() {
-            let told = told.unwrap_or_default();
-            shares.push(Share { key, claimed, told });
+        if returned.is_some() || !taken.is_empty() {
+            let returned = returned.unwrap_or_default();
+            shares.push(Share {
+                key,
+                claimed,
+                returned,
+            });
         }
     }
     match shares.len() {
@@ -318,30 +322,33 @@ fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
         len => replies.table(len),
     }
     for share in shares {
-        tell_share(keyspace, &share, replies);
+        reply_share(keyspace, &share, replies);
     }
     Ok(())
 }
 
 /// Writes one stream's part of the reply. With CLAIM each entry adds its idle time and delivery count.
-fn tell_share(keyspace: &KeyAccess, share: &Share<'_>, replies: &mut Replies<'_>) {
+fn reply_share(keyspace: &KeyAccess, share: &Share<'_>, replies: &mut Replies<'_>) {
     let (stream, now_ms) = (stream_of(keyspace, share.key), keyspace.clock().get());
     replies.row();
     replies.bulk(key_of(share.key));
-    replies.array(share.claimed.as_ref().map_or(0, Vec::len) + share.told.len());
+    replies.array(share.claimed.as_ref().map_or(0, Vec::len) + share.returned.len());
     let claimed = share.claimed.iter().flatten().map(|(id, old)| {
         let past = [now_ms.saturating_sub(old.delivered_ms), old.times];
         (*id, stream.place(*id), past)
     });
-    let others = share.told.iter().map(|(id, place)| (*id, *place, [0, 0]));
+    let others = share
+        .returned
+        .iter()
+        .map(|(id, place)| (*id, *place, [0, 0]));
     for (id, place, past) in claimed.chain(others) {
         let entry = place.and_then(|place| stream.entry(place));
         if share.claimed.is_none() {
-            tell_entry(keyspace, id, entry, replies);
+            reply_entry(keyspace, id, entry, replies);
             continue;
         }
         replies.array(4);
-        tell_id_and_fields(keyspace, id, entry, replies);
+        reply_id_and_fields(keyspace, id, entry, replies);
         for number in past {
             replies.integer(number as i64);
         }
@@ -386,7 +393,7 @@ fn deliver(
     delivery: Delivery<'_>,
     wanted: Wanted,
     room: &mut Room,
-) -> Option<Told> {
+) -> Option<Returned> {
     let mut group = stream.view().group(delivery.group)?;
     let mut consumer = stream.consumer(group.number, delivery.consumer, delivery.now_ms);
     consumer.seen_ms = delivery.now_ms;
@@ -395,7 +402,7 @@ fn deliver(
         _ if room.is_full() => None,
         Wanted::Own(id) => {
             let ids = own(stream.view(), &group, &consumer, id, request.count, room);
-            Some(tell_again(
+            Some(count_redelivery(
                 stream,
                 group.number,
                 ids,
@@ -445,7 +452,7 @@ fn own(
     id: Id,
     count: u64,
     room: &mut Room,
-) -> Told {
+) -> Returned {
     let Some(next) = id.next() else {
         return Vec::new();
     };
@@ -461,13 +468,13 @@ fn own(
 }
 
 /// Records one more delivery of each entry that still exists.
-fn tell_again(
+fn count_redelivery(
     stream: &mut StreamEdit<'_, '_>,
     group: u64,
-    told: Told,
+    told: Returned,
     now_ms: u64,
     level: u32,
-) -> Told {
+) -> Returned {
     for (id, place) in &told {
         let pending = stream.view().pending_at(group, *id);
         if let Some(pending) = pending.filter(|_| place.is_some()) {

@@ -263,7 +263,7 @@ fn apply_bitfield(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replie
     runs.clone()
         .for_each(|steps| keyspace.meter().on_bytes(reach(steps).len()));
     if text_or_reply(keyspace.settled(at), replies).is_some() {
-        tell(
+        write_reply(
             &runs
                 .flat_map(|steps| run_together(keyspace, at, steps))
                 .collect::<Vec<_>>(),
@@ -309,7 +309,7 @@ fn window(reach: &Range<usize>, text: Text<'_>) -> Vec<u8> {
     window
 }
 
-fn tell(results: &[Option<i64>], replies: &mut Replies<'_>) {
+fn write_reply(results: &[Option<i64>], replies: &mut Replies<'_>) {
     replies.array(results.len());
     for result in results {
         match result {
@@ -337,7 +337,7 @@ fn bitfield_ro(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) 
     let results: Vec<_> = (steps.iter())
         .map(|step| Some(step.signed(read(&bytes_of(step), step.offset as usize % 8, step.width))))
         .collect();
-    tell(&results, replies);
+    write_reply(&results, replies);
 }
 
 fn only_gets(request: Args<'_>) -> bool {

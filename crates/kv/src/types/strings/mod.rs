@@ -26,7 +26,7 @@ use crate::spec::{
 };
 use crate::types::expiry::Unit;
 use crate::types::strings::conditional::Comparison;
-use set_flags::{IF_ABSENT, IF_PRESENT, TELL_NUMBER, TELL_OLD};
+use set_flags::{IF_ABSENT, IF_PRESENT, REPLY_NUMBER, REPLY_OLD};
 
 pub(super) use changes::changes;
 pub(super) use description::TYPE;
@@ -295,9 +295,9 @@ mod set_flags {
     /// Only if the key exists.
     pub(super) const IF_PRESENT: u8 = 2;
     /// Reply the old value.
-    pub(super) const TELL_OLD: u8 = 4;
+    pub(super) const REPLY_OLD: u8 = 4;
     /// Reply 1 or 0, as SETNX does.
-    pub(super) const TELL_NUMBER: u8 = 8;
+    pub(super) const REPLY_NUMBER: u8 = 8;
 }
 
 /// Encodes SET for the log: key, value, flags and expiry (empty for a plain SET), then any comparison and
@@ -358,7 +358,7 @@ impl<'a> Options<'a> {
             } else if is_set && is(b"xx") && options.flags & IF_ABSENT == 0 {
                 options.flags |= IF_PRESENT;
             } else if matches!(taker, Taker::Set(_)) && is(b"get") {
-                options.flags |= TELL_OLD;
+                options.flags |= REPLY_OLD;
             } else if is_set && is(b"keepttl") && no_time {
                 options.keep = true;
             } else if !is_set && is(b"persist") && no_time {
@@ -416,7 +416,7 @@ fn resolve_set(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 fn resolve_setnx(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let flags = IF_ABSENT | TELL_NUMBER;
+    let flags = IF_ABSENT | REPLY_NUMBER;
     encode_set(
         out,
         args.get(1),
@@ -442,7 +442,7 @@ fn resolve_getset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
         out,
         args.get(1),
         args.get(2),
-        TELL_OLD,
+        REPLY_OLD,
         LoggedExpiry::Never,
         None,
     )
@@ -450,7 +450,7 @@ fn resolve_getset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
 
 /// Returns true if a logged SET returns or compares the old value.
 fn reads_old(args: Args<'_>) -> bool {
-    args.len() > 3 || (args.get(2).first()).is_some_and(|flags| flags & TELL_OLD != 0)
+    args.len() > 3 || (args.get(2).first()).is_some_and(|flags| flags & REPLY_OLD != 0)
 }
 
 /// Returns true if a logged SET has an expiry, which follows its one byte of flags.
@@ -490,12 +490,12 @@ fn apply_set(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>
             Err(refusal) => return refusal.reply(replies),
         }
     }
-    if flags & TELL_OLD != 0 {
+    if flags & REPLY_OLD != 0 {
         let Some(text) = text_or_reply(keyspace.found(at), replies) else {
             return;
         };
         reply_text(text, replies);
-    } else if flags & TELL_NUMBER != 0 {
+    } else if flags & REPLY_NUMBER != 0 {
         replies.integer(i64::from(is_met));
     } else if is_met {
         replies.ok();

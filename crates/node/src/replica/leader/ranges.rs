@@ -39,7 +39,7 @@ use crate::replica::requests::batch::{BatchNumber, Batches};
 pub(crate) struct RangeDriver {
     loads: BTreeMap<Slot, Load>,
     /// On a follower: the number of reads since the last sample sent to the primary.
-    untold_reads: u64,
+    unreported_reads: u64,
     /// The write batch that holds the last proposed step of a split or join.
     proposed: BatchNumber,
     /// The shard's key count at the previous step, while a split or join is in progress.
@@ -47,7 +47,7 @@ pub(crate) struct RangeDriver {
     /// True if the bounds have changed, so the next split or join need not wait for the next second.
     is_due: bool,
     /// Checksum of the ranges as last reported to the nodes.
-    told: Option<u64>,
+    reported: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -191,8 +191,8 @@ impl RangeDriver {
         if raft.leading(executor) {
             return self.count_load(name, 1, limits, executor);
         }
-        self.untold_reads = (self.untold_reads + 1) % limits.requests_per_sample();
-        if self.untold_reads == 0
+        self.unreported_reads = (self.unreported_reads + 1) % limits.requests_per_sample();
+        if self.unreported_reads == 0
             && let Some(primary) = raft.primary()
         {
             peers.send_if_known(
@@ -230,7 +230,7 @@ impl RangeDriver {
         let state = executor.summary().filter(|_| may_drive);
         let Some(state) = state.filter(|state| state.ordered() != 0) else {
             *self = Self {
-                untold_reads: self.untold_reads,
+                unreported_reads: self.unreported_reads,
                 ..Self::default()
             };
             return;
@@ -261,8 +261,8 @@ impl RangeDriver {
             sum.wrapping_mul(65_599)
                 .wrapping_add(u64::from(slot.get()) << 1 | u64::from(range.goal.is_some()))
         });
-        self.is_due |= self.told.is_some_and(|told| told != sum);
-        if self.told.replace(sum) == Some(sum) && !is_second {
+        self.is_due |= self.reported.is_some_and(|told| told != sum);
+        if self.reported.replace(sum) == Some(sum) && !is_second {
             return;
         }
         for (slot, range) in keyspace.ranges().in_order() {

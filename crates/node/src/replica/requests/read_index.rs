@@ -41,7 +41,7 @@ pub(super) struct ReadIndexRequests {
     number: u64,
     sent_tick: u64,
     /// The last read index received, and its term. It may overtake its entry, which uses another connection.
-    told: Option<(Index, Term)>,
+    received: Option<(Index, Term)>,
     /// Until this tick the local front end sends reads to the primary, because this follower has lagged.
     lags_until_tick: u64,
 }
@@ -84,10 +84,10 @@ impl Requests {
     }
 
     /// Advances the commit index to the last read index from the primary, once the log has that entry.
-    pub(crate) fn commit_told(&mut self, raft: &mut Consensus) {
+    pub(crate) fn commit_to_read_index(&mut self, raft: &mut Consensus) {
         if let Some((index, term)) = self
             .read_index
-            .told
+            .received
             .take_if(|(index, _)| *index <= raft.last_index())
         {
             raft.learn_commit(index, term);
@@ -150,7 +150,7 @@ impl Requests {
     }
 
     /// Handles the primary's answer to a read index request.
-    pub(crate) fn read_index_told(
+    pub(crate) fn receive_read_index(
         &mut self,
         ask: &Ask,
         index: Index,
@@ -162,8 +162,8 @@ impl Requests {
         if is_own {
             let nobody = |_, _| {};
             (self.reads).confirmed(By::Primary, ask.number, index, env.now(), nobody);
-            self.commit_told(raft);
-            self.read_index.told = ask.term.map(|term| (index, term));
+            self.commit_to_read_index(raft);
+            self.read_index.received = ask.term.map(|term| (index, term));
         }
     }
 }

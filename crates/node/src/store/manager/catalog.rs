@@ -25,7 +25,7 @@ use crate::turn::Outbox;
 pub(crate) struct Catalogs {
     newest: Arc<Catalog>,
     /// The version last announced to the other nodes.
-    told: u64,
+    announced: u64,
     /// Earliest tick for the next request for a catalog.
     next_ask_tick: u64,
     /// The cluster-wide settings in force, and the node's own memory and move limits that they override.
@@ -53,7 +53,7 @@ impl Catalogs {
         front.take_catalog(&self.newest);
         self.newest = Arc::clone(front.catalog());
         let version = self.newest.version();
-        let is_news = std::mem::replace(&mut self.told, version) != version;
+        let is_news = std::mem::replace(&mut self.announced, version) != version;
         if is_news || env.now_tick.is_multiple_of(CATALOG_TICKS) {
             (shared.peers).broadcast_manager(&ManagerMessage::HasCatalog(version));
         }

@@ -53,7 +53,7 @@ impl Host {
             return;
         }
         let mut effects = Vec::new();
-        process.tell_time(now_us as u32, wall, &mut effects);
+        process.report_time(now_us as u32, wall, &mut effects);
         process.work(cpu, cluster.world.now(), &mut effects);
         let reads_before = process.counted.reads;
         let counters = *process.node.counters();
@@ -176,7 +176,7 @@ impl Host {
                     cluster.hit(Mark::Recycled);
                     state.free_segment(segment);
                 }
-                Effect::Send { to, frame, .. } | Effect::Tell { to, frame } => {
+                Effect::Send { to, frame, .. } | Effect::Notify { to, frame } => {
                     self.send(state, to, &frame);
                 }
                 Effect::Front(effect) => self.carry_out_at_sockets(state, effect, cluster),
@@ -344,7 +344,7 @@ impl State {
 }
 
 impl Process {
-    fn tell_time(&mut self, now_us: u32, wall: UnixMillis, effects: &mut Vec<Effect>) {
+    fn report_time(&mut self, now_us: u32, wall: UnixMillis, effects: &mut Vec<Effect>) {
         let moment = kvorum_front::Event::Moment(now_us);
         self.node.step(Event::Front(moment), effects);
         self.node.step(Event::Clocks(now_us, wall), effects);

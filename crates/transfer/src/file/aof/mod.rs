@@ -215,7 +215,7 @@ impl<'a> Log<'a> {
                 }
             }
             lost.extend(replay.lost_digests(&self.swaps));
-            replay.tell_losses(&self.swaps, pattern, report);
+            replay.report_losses(&self.swaps, pattern, report);
         }
         let len = dump.finish()?;
         Ok((Opened::of_file(path, file, len), lost))

@@ -141,13 +141,13 @@ impl Replay {
             .map(|(database, key)| digest_of((swaps.present(*database), key)))
     }
 
-    pub(super) fn tell_losses(self, swaps: &Swaps, pattern: &[u8], report: &mut Report) {
+    pub(super) fn report_losses(self, swaps: &Swaps, pattern: &[u8], report: &mut Report) {
         for ((database, key), loss) in self
             .lost
             .into_iter()
             .filter(|((_, key), _)| matches(pattern, key))
         {
-            loss.tell(report, swaps.present(database), &key);
+            loss.add_to(report, swaps.present(database), &key);
         }
         for (database, key, what) in self
             .lacking

@@ -48,7 +48,7 @@ use crate::state::Keyspace;
 pub(crate) use apply::{each_logged, keys_of_logged, logged_members, run_trial};
 pub use plan::Plan;
 pub(crate) use reads::has_long_reads;
-pub use reads::{Flag, Wish, is_shared, may_tell_time, runs_members, versions};
+pub use reads::{Flag, Wish, is_shared, may_return_time, runs_members, versions};
 
 const OPERATION: u16 = 164;
 
@@ -78,7 +78,7 @@ pub static READS: Spec = Spec::shard_read(0, "kvorum.reads", -5, reads::read)
 
 /// The spec of a burst that may turn out to only read. A front end runs it speculatively, a shard never.
 pub static TRIED: Spec = Spec::shard_read(0, "kvorum.try", -5, |_, _, replies| {
-    tell_answers(&[], &[], replies);
+    reply_answers(&[], &[], replies);
 })
 .keys(Keys::Burst, &[])
 .cost(|_| Cost::Reply);
@@ -243,7 +243,7 @@ impl<'a> Answers<'a> {
 }
 
 /// Writes the reply that [`Answers::parse`] reads. `answered` is already in the receiver's RESP version.
-pub fn tell_answers(answered: &[Vec<u8>], versions: &[u8], replies: &mut Replies<'_>) {
+pub fn reply_answers(answered: &[Vec<u8>], versions: &[u8], replies: &mut Replies<'_>) {
     replies.array(answered.len() + 2);
     for reply in answered {
         replies.encoded(reply);

@@ -24,7 +24,7 @@ const HAS_LONG_READS: u8 = 4;
 pub(super) const WISHES_TIMES: u8 = 8;
 /// This bit and the next are ignored by nodes before level 6.
 const IS_SHARED: u8 = 16;
-const TELLS_TIME: u8 = 32;
+const RETURNS_TIME: u8 = 32;
 
 /// What a burst of reads asks the shard to return: replies, key versions, or both.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,8 +90,8 @@ impl Flag {
 /// Returns the bits that a member adds to the wish byte: whether it may be long, or may report a time.
 pub(super) fn flags_of(spec: &Spec, args: Args<'_>) -> u8 {
     let is_long = spec.is_read() && may_be_long(spec, args);
-    let tells_time = spec.tells_time() || finds_keys(spec);
-    (HAS_LONG_READS * u8::from(is_long)) | (TELLS_TIME * u8::from(tells_time))
+    let tells_time = spec.returns_time() || finds_keys(spec);
+    (HAS_LONG_READS * u8::from(is_long)) | (RETURNS_TIME * u8::from(tells_time))
 }
 
 fn has(args: Args<'_>, bit: u8) -> bool {
@@ -104,8 +104,8 @@ pub(crate) fn has_long_reads(args: Args<'_>) -> bool {
 
 /// Returns true if a member of a burst of reads may report a TTL or an idle time.
 #[must_use]
-pub fn may_tell_time(args: Args<'_>) -> bool {
-    has(args, TELLS_TIME)
+pub fn may_return_time(args: Args<'_>) -> bool {
+    has(args, RETURNS_TIME)
 }
 
 /// Returns true for a burst of several clients' reads, which itself checks for moved and locked keys.

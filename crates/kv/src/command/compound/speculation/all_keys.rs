@@ -75,7 +75,7 @@ fn read_shards(
             let (database, pattern) = parts_of(args.get(1));
             let page =
                 list(reader, whole(database, ALL, pattern)).filter(|page| page.next == END)?;
-            everywhere::tell(&page.keys, replies);
+            everywhere::write_reply(&page.keys, replies);
         }
         AllKeys::Random => {
             let keys = list(reader, whole(database(args), LISTED_PAGE_KEYS, b"*"))?.keys;
@@ -86,7 +86,7 @@ fn read_shards(
             Ok(request) => {
                 let listing = everywhere::listing_of(reader.blank(), &request);
                 let page = list(reader, listing)?;
-                everywhere::tell_page(reader.blank(), &request, listing, page, replies);
+                everywhere::reply_page(reader.blank(), &request, listing, page, replies);
             }
             Err(refusal) => refusal.reply(replies),
         },

@@ -29,7 +29,7 @@ pub struct ReadSet {
     pub(super) written: ArgsBuf,
     pub(super) times: Times,
     /// The time that TIME has returned, if it was called.
-    pub(super) told: Option<UnixMillis>,
+    pub(super) returned_time: Option<UnixMillis>,
     /// True if a command on all keys has met a locked key.
     pub(super) has_met_lock: bool,
 }
@@ -96,7 +96,9 @@ impl ReadSet {
     pub fn is_coherent(&self) -> bool {
         !self.has_met_lock
             && self.times.expiry >= self.times.estimated
-            && self.told.is_none_or(|told| told >= self.times.logged)
+            && self
+                .returned_time
+                .is_none_or(|told| told >= self.times.logged)
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {

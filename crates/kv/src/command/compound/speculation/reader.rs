@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
         }
         let (mut reads, now) = (self.reads.borrow_mut(), home.keyspace.reading_clock());
         reads.at(home, slot, self.blank);
-        reads.told = Some(now);
+        reads.returned_time = Some(now);
         (now, home.keyspace.table().slot_version(slot) % 1000)
     }
 
@@ -212,7 +212,7 @@ impl<'a> Reader<'a> {
                 Some(Split::Streams) => self.give_up(replies),
                 _ => self.read_copies(spec, args, replies),
             },
-            _ if spec.tells_time() && self.is_better_at_primary(first) => {
+            _ if spec.returns_time() && self.is_better_at_primary(first) => {
                 self.stop(Stop::NeedsPrimary);
                 cost::void(replies);
             }
@@ -310,7 +310,7 @@ impl<'a> Reader<'a> {
         let slot = self.replicas.slot_of(name);
         let replica = self.replica_at(slot).filter(|replica| {
             !replica.is_away
-                && (replica.is_primary || !spec.tells_time())
+                && (replica.is_primary || !spec.returns_time())
                 && replica.keyspace.serves(name)
                 && !is_locked(replica.keyspace, name)
         });
@@ -329,7 +329,7 @@ impl<'a> Reader<'a> {
         Role::of(spec, args) == Some(Role::Read)
             && !self.requests.has_one_shard
             && !draws_members(spec)
-            && (self.fetched.is_empty() || self.reads.borrow().told.is_none())
+            && (self.fetched.is_empty() || self.reads.borrow().returned_time.is_none())
     }
 
     /// Returns true if the run may continue with a command. After a miss it might never end by itself.

@@ -18,7 +18,7 @@ const CELLS: usize = 1 << 15;
 /// A read this soon after the key's last use is not recorded. `OBJECT IDLETIME` reports whole seconds.
 const RESOLUTION_TICKS: u32 = 50;
 /// The interval at which reads are reported to the other replicas. Batching them saves frames.
-const TELL_TICKS: u64 = 20;
+const REPORT_TICKS: u64 = 20;
 /// The number of reads per interval that are reported immediately: their client may query the idle time next.
 const PROMPT_READS_MAX: usize = 8;
 
@@ -30,10 +30,10 @@ pub(crate) struct IdleTimes {
     /// The replica's slots, compared by address, and the tick since which it has had them.
     slots: Option<Arc<SlotSet>>,
     since_tick: u32,
-    untold: Vec<UsageCell>,
+    unreported: Vec<UsageCell>,
     /// The end of the current interval, and the number of reads reported in it.
-    next_tell_tick: u64,
-    told_count: usize,
+    next_report_tick: u64,
+    reported_count: usize,
 }
 
 impl IdleTimes {
@@ -62,16 +62,16 @@ impl IdleTimes {
         for &hash in hashes {
             if self.ticks_since_touch(hash, now_tick) >= RESOLUTION_TICKS {
                 self.touch(hash, now_tick);
-                self.untold.push((hash, 0, 1));
+                self.unreported.push((hash, 0, 1));
             }
         }
-        if now_tick >= self.next_tell_tick {
-            (self.next_tell_tick, self.told_count) = (now_tick + TELL_TICKS, 0);
-        } else if self.told_count >= PROMPT_READS_MAX {
+        if now_tick >= self.next_report_tick {
+            (self.next_report_tick, self.reported_count) = (now_tick + REPORT_TICKS, 0);
+        } else if self.reported_count >= PROMPT_READS_MAX {
             return Vec::new();
         }
-        self.told_count += self.untold.len();
-        std::mem::take(&mut self.untold)
+        self.reported_count += self.unreported.len();
+        std::mem::take(&mut self.unreported)
     }
 
     pub(super) fn idle_ticks(&self, hash: KeyHash, now_tick: u64) -> u32 {

@@ -28,7 +28,7 @@ use crate::clients::ReadyRead;
 use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::format::eviction::Hint;
-use crate::limits::{EVICTION_SAMPLES, TOLD_READS_PER_TICK};
+use crate::limits::{EVICTION_SAMPLES, REPORTED_READS_PER_TICK};
 use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
@@ -42,7 +42,7 @@ const FREQUENCY_OFFSET: u8 = 4;
 
 #[derive(Default, Debug)]
 pub(crate) struct Evictor {
-    untold_reads: Vec<KeyHash>,
+    unreported_reads: Vec<KeyHash>,
     idle_times: idle::IdleTimes,
     transfers: usage_transfer::UsageTransfers,
     /// The mean size of the evictable keys, if the shard also has other keys.
@@ -62,7 +62,7 @@ pub(crate) struct Evictor {
 
 impl Evictor {
     /// Answers `OBJECT FREQ` or `OBJECT IDLETIME`.
-    pub(crate) fn tell_usage(
+    pub(crate) fn reply_usage(
         &self,
         keyspace: &Keyspace,
         read: ReadyRead<'_>,
@@ -124,8 +124,8 @@ impl Evictor {
     }
 
     /// Sends the other replicas the hashes of the keys read here in this tick, for their LRU/LFU statistics.
-    pub(crate) fn tell_reads(&mut self, raft: &Raft, peers: &mut Peers) {
-        let reads = std::mem::take(&mut self.untold_reads);
+    pub(crate) fn report_reads(&mut self, raft: &Raft, peers: &mut Peers) {
+        let reads = std::mem::take(&mut self.unreported_reads);
         if !reads.is_empty() {
             for node in raft.membership().nodes.values() {
                 peers.send_hint(*node, Hint::KeysRead(reads.clone()));
@@ -178,8 +178,8 @@ impl Evictor {
         );
         if counts_reads {
             eviction.touch(&reads, 0);
-            let untold = &mut self.untold_reads;
-            untold.extend(reads.iter().take(TOLD_READS_PER_TICK - untold.len()));
+            let untold = &mut self.unreported_reads;
+            untold.extend(reads.iter().take(REPORTED_READS_PER_TICK - untold.len()));
         }
     }
 }

@@ -267,7 +267,7 @@ impl Primary<'_> {
                         loan.is_slow |= loan.asked.is_some();
                         loan.asked = Some((age, now_tick));
                         let ask = LoanNote::Ask(age, loan.knows_sizes, Arc::clone(&loan.wants));
-                        self.tell(loan.lender, *id, ask);
+                        self.send_note(loan.lender, *id, ask);
                     }
                     !self.is_retired(loan.lender)
                 }
@@ -311,7 +311,7 @@ impl Primary<'_> {
         // Borrowed data may take at most half of the free memory for requests.
         let bytes_max = BORROWED_BYTES_MAX.min(self.travel_room(lender) / 2 * TRAVEL_COPIES);
         match self.work.home.loans.get_mut(&id) {
-            None if applied.is_none() => self.tell(
+            None if applied.is_none() => self.send_note(
                 lender,
                 id,
                 LoanNote::Return(since, self.no_changes(self.work.term)),
@@ -322,7 +322,7 @@ impl Primary<'_> {
             })
             | None => {}
             Some(_) if !chunk.follows(received) => {
-                self.tell(lender, id, LoanNote::More(received.0, received.1));
+                self.send_note(lender, id, LoanNote::More(received.0, received.1));
             }
             Some(_)
                 if chunk.bytes.len() as u64 >= KEPT_LARGE_BYTES
@@ -399,7 +399,7 @@ impl Primary<'_> {
             Some(applied) if applied.phase == Phase::Arriving => {
                 loan.stage = Stage::AwaitsMore;
                 let (stream, offset) = applied.received();
-                self.tell(applied.lender, id, LoanNote::More(stream, offset));
+                self.send_note(applied.lender, id, LoanNote::More(stream, offset));
             }
             _ => self.work.home.remove(id),
         }

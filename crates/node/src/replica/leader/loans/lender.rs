@@ -85,7 +85,7 @@ impl Primary<'_> {
         if is_of_epoch && !lender.asks.contains_key(&id) {
             match self.resolve_parts(&wants) {
                 Some(resolved) => wants = Arc::new(resolved),
-                None => return self.tell(id.home, id, LoanNote::NotHere),
+                None => return self.send_note(id.home, id, LoanNote::NotHere),
             }
         }
         let (lender, heard_tick) = (&mut self.work.lender, self.env.now_tick);
@@ -115,11 +115,11 @@ impl Primary<'_> {
         if ask.wants.keys.len() <= MANY_KEYS && !self.keyspace.table().can_lend(&ask.wants)
             || !self.may_try(&ask.wants)
         {
-            return self.tell(id.home, id, LoanNote::NotHere);
+            return self.send_note(id.home, id, LoanNote::NotHere);
         }
         let (bytes, large) = self.sizes_of(&ask.wants);
         if !ask.knows_sizes && !large.is_empty() {
-            return self.tell(id.home, id, LoanNote::Large(large));
+            return self.send_note(id.home, id, LoanNote::Large(large));
         }
         let locks = self.locks_in_the_way(&ask.wants);
         let is_sealing = self
@@ -136,7 +136,7 @@ impl Primary<'_> {
             self.keep_waiting(id, ask, locks, reserved);
         } else if bytes > self.loan_bytes_max(id.home) || ask.wants.bytes() > self.step_bytes_max()
         {
-            self.tell(id.home, id, LoanNote::TooLarge);
+            self.send_note(id.home, id, LoanNote::TooLarge);
         } else {
             let step = LoanStep::Lend(id, Cow::Borrowed(&ask.wants));
             self.propose(Proposed::Lend, id, &step);
@@ -176,7 +176,7 @@ impl Primary<'_> {
             reserved.add(&ask.wants);
             ask.met = Some(locks);
         } else if ask.is_of_epoch {
-            return self.tell(id.home, id, LoanNote::NotHere);
+            return self.send_note(id.home, id, LoanNote::NotHere);
         }
         self.work.lender.asks.insert(id, ask);
     }
@@ -240,7 +240,7 @@ impl Primary<'_> {
                     .lender
                     .recalled
                     .insert(id, (age, self.env.now_tick));
-                self.tell(id.home, id, LoanNote::Recall(age));
+                self.send_note(id.home, id, LoanNote::Recall(age));
             }
         }
     }
@@ -267,7 +267,7 @@ impl Primary<'_> {
             self.offer(id);
         } else {
             lender.recalled.remove(&id);
-            self.tell(id.home, id, LoanNote::NotHere);
+            self.send_note(id.home, id, LoanNote::NotHere);
         }
     }
 
@@ -317,7 +317,7 @@ impl Primary<'_> {
             None if (self.work.term, self.applied) < since => return,
             None => LoanNote::Returned(since),
         };
-        self.tell(id.home, id, note);
+        self.send_note(id.home, id, note);
     }
 
     /// Resends the offers of keys that are still lent, and drops loan requests that are no longer repeated.

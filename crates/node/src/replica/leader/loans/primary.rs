@@ -105,7 +105,7 @@ impl<'a> Primary<'a> {
                 .iter()
                 .filter(|(_, message)| matches!(message.note, LoanNote::Ask(..)))
             {
-                self.tell(ask.from, ask.id, LoanNote::NotHere);
+                self.send_note(ask.from, ask.id, LoanNote::NotHere);
             }
             return;
         }
@@ -162,7 +162,7 @@ impl<'a> Primary<'a> {
         self.work.proposed.push_back((batch, kind, id));
     }
 
-    pub(super) fn tell(&mut self, to: GroupId, id: LoanId, note: LoanNote) {
+    pub(super) fn send_note(&mut self, to: GroupId, id: LoanId, note: LoanNote) {
         if let Some(node) = self.peers.primary_of(to)
             && self.peers.can_apply(node, self.keyspace.level())
         {
@@ -252,7 +252,7 @@ impl<'a> Primary<'a> {
             LoanNote::Offer
         };
         let (to, since) = (parcel.to, parcel.since);
-        self.tell(to, id, note(since, chunk));
+        self.send_note(to, id, note(since, chunk));
     }
 
     /// Returns the data with which a borrower gives keys back unchanged, as a single chunk.

@@ -221,7 +221,7 @@ impl Mover<'_> {
         }
     }
 
-    pub(crate) fn tell(&mut self, node: NodeId, to: GroupId, note: MoveNote) {
+    pub(crate) fn send_note(&mut self, node: NodeId, to: GroupId, note: MoveNote) {
         let message = MoveMessage {
             from: self.raft.group(),
             to,

@@ -309,7 +309,7 @@ impl Mover<'_> {
             let sealed_ticks = source.sealed_tick.map_or(0, |since| now_tick - since);
             let cancel = self.moving.orders.get(id).is_some_and(|order| order.cancel);
             let refuse = out.sealed.is_some() && (cancel || sealed_ticks >= MOVE_SEAL_TICKS);
-            self.tell(node, out.to, MoveNote::Ask { id, refuse });
+            self.send_note(node, out.to, MoveNote::Ask { id, refuse });
         }
         match &out.sealed {
             None if source.may_seal(now_tick)
@@ -411,7 +411,7 @@ impl Mover<'_> {
         // Send the current feature level: a chunk encoded at a lower level is valid at this one too.
         for bytes in chunks {
             self.out.counters.move_bytes += bytes.len() as u64;
-            self.tell(node, out.to, MoveNote::Chunk { level, room, bytes });
+            self.send_note(node, out.to, MoveNote::Chunk { level, room, bytes });
         }
     }
 
@@ -434,7 +434,7 @@ impl Mover<'_> {
                 hash: sealed.hash,
                 clock: sealed.clock,
             });
-            self.tell(node, out.to, finish);
+            self.send_note(node, out.to, finish);
         }
     }
 

@@ -22,7 +22,7 @@ pub(crate) struct IncomingStream {
     /// The node of the source's primary.
     node: NodeId,
     source: GroupId,
-    told: Option<Progress>,
+    reported: Option<Progress>,
 }
 
 impl Mover<'_> {
@@ -49,14 +49,14 @@ impl Mover<'_> {
                 0
             }
             Progress::Unknown => 0,
-            _ => return self.tell_progress(node, source, id),
+            _ => return self.report_progress(node, source, id),
         };
         let expected = match self.driver.targets.get(&id) {
             Some(target) if target.attempt == attempt && target.last > applied => target.proposed,
             _ => staged,
         };
         if number != expected {
-            return self.tell_progress(node, source, id);
+            return self.report_progress(node, source, id);
         }
         if self.raft.uncommitted_bytes() > MOVE_UNCOMMITTED_BYTES {
             return;
@@ -66,7 +66,7 @@ impl Mover<'_> {
             self.peers.level_in_use = self.peers.level_in_use.max(level);
             // This group's feature level will rise soon, since all binaries support it. Until then the source
             // resends the chunk.
-            return self.tell_progress(node, source, id);
+            return self.report_progress(node, source, id);
         }
         // Apply never refuses moved data, since it must equal the source's. So check the memory before each
         // chunk: the slots grow while they are sent.
@@ -79,14 +79,18 @@ impl Mover<'_> {
         if !self.propose_move(&entry) {
             return;
         }
-        let told = self.driver.targets.get(&id).and_then(|target| target.told);
+        let reported = self
+            .driver
+            .targets
+            .get(&id)
+            .and_then(|target| target.reported);
         let target = IncomingStream {
             attempt,
             proposed: number + 1,
             last: self.raft.last_index(),
             node,
             source,
-            told,
+            reported,
         };
         self.driver.targets.insert(id, target);
     }
@@ -111,7 +115,7 @@ impl Mover<'_> {
         };
         let lacks_chunks = self.progress_of(stream.id) != whole;
         if lacks_chunks && !self.env.config.planted.has(bugs::RECEIVED_UNCHECKED) {
-            return self.tell_progress(node, source, stream.id);
+            return self.report_progress(node, source, stream.id);
         }
         let received = MoveEntry::Received(stream);
         if self.driver.is_due(stream.id, 9, self.env.now_tick) && self.propose_move(&received) {
@@ -126,7 +130,7 @@ impl Mover<'_> {
             self.propose_move(&MoveEntry::Refused { id });
             self.expect(id, node, source);
         }
-        self.tell_progress(node, source, id);
+        self.report_progress(node, source, id);
     }
 
     /// Records the source's address, so that it gets a report as soon as the move progresses.
@@ -138,14 +142,14 @@ impl Mover<'_> {
             last,
             node,
             source,
-            told: None,
+            reported: None,
         });
         (target.last, target.node, target.source) = (last, node, source);
     }
 
-    fn tell_progress(&mut self, node: NodeId, to: GroupId, id: MoveId) {
+    fn report_progress(&mut self, node: NodeId, to: GroupId, id: MoveId) {
         let progress = self.progress_of(id);
-        self.tell(node, to, MoveNote::State { id, progress });
+        self.send_note(node, to, MoveNote::State { id, progress });
     }
 
     /// Reports to each source any progress applied since the last report.
@@ -156,10 +160,10 @@ impl Mover<'_> {
             let Some(target) = self.driver.targets.get_mut(&id) else {
                 continue;
             };
-            if target.told != Some(progress) {
-                target.told = Some(progress);
+            if target.reported != Some(progress) {
+                target.reported = Some(progress);
                 let (node, source) = (target.node, target.source);
-                self.tell(node, source, MoveNote::State { id, progress });
+                self.send_note(node, source, MoveNote::State { id, progress });
             }
             if matches!(progress, Progress::Received | Progress::Refused) {
                 self.driver.targets.remove(&id);
