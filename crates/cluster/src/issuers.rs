@@ -21,7 +21,7 @@ pub(crate) struct Issuer {
     /// The reply to that command, for a retry.
     pub(crate) reply: Reply,
     /// The index of the client's last logged command, for LRU eviction.
-    pub(crate) heard: Index,
+    pub(crate) last_index: Index,
 }
 
 /// The deduplication records of all clients that number their commands.
@@ -36,7 +36,10 @@ impl Issuers {
     /// Registers a new issuer, with the entry's index as its id. Evicts the least recently used if full.
     pub(crate) fn open(&mut self, index: Index) -> IssuerId {
         if self.known.len() >= ISSUERS_MAX {
-            let silent = self.known.iter().min_by_key(|(_, issuer)| issuer.heard);
+            let silent = self
+                .known
+                .iter()
+                .min_by_key(|(_, issuer)| issuer.last_index);
             let silent = *silent.expect("the table is full").0;
             self.known.remove(&silent);
         }
@@ -44,7 +47,7 @@ impl Issuers {
         let issuer = Issuer {
             sequence: 0,
             reply: Reply::Done,
-            heard: index,
+            last_index: index,
         };
         self.known.insert(id, issuer);
         id
@@ -56,7 +59,7 @@ impl Issuers {
         let Some(issuer) = self.known.get_mut(&id) else {
             return Some(Reply::Refused(Refusal::NoSuchIssuer));
         };
-        issuer.heard = index;
+        issuer.last_index = index;
         match sequence {
             0 => Some(Reply::Refused(Refusal::Malformed)),
             _ if sequence == issuer.sequence => Some(issuer.reply.clone()),

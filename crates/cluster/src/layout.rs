@@ -91,7 +91,7 @@ fields! {
     Config { number, shards, slots }
     Counters { node, group, replica, order, session }
     Founding { name, nodes }
-    Issuer { sequence, reply, heard }
+    Issuer { sequence, reply, last_index }
     Issuers { known }
     Members { id, voters, learners }
     Move { slots, from, to, order, cancel_requested }

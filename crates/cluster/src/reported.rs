@@ -83,7 +83,7 @@ pub struct ReportedState {
 
 impl ReportedState {
     /// Records a report of a group's primary. Returns whether its term is newer than the known one.
-    pub fn hear_primary(&mut self, group: GroupId, term: Term, node: NodeId) -> bool {
+    pub fn receive_primary(&mut self, group: GroupId, term: Term, node: NodeId) -> bool {
         let said = Primary { term, node };
         let known = self.primaries.get(&group);
         let news = known.is_none_or(|known| said.term > known.term);
@@ -94,13 +94,13 @@ impl ReportedState {
     }
 
     /// Records a report of a move's progress, unless a further one is known.
-    pub fn hear_progress(&mut self, id: MoveId, said: Progress) {
+    pub fn receive_progress(&mut self, id: MoveId, said: Progress) {
         let known = self.moves.entry(id).or_default();
         *known = said.max(*known);
     }
 
     /// Records the reported size of a shard, and of some of its slots.
-    pub fn hear_sizes(
+    pub fn receive_sizes(
         &mut self,
         group: GroupId,
         bytes: u64,
@@ -111,7 +111,7 @@ impl ReportedState {
     }
 
     /// Records one node's report that two slots are used together. The rates of different nodes add up.
-    pub fn hear_meeting(&mut self, one: Slot, other: Slot, said: Reason) {
+    pub fn receive_meeting(&mut self, one: Slot, other: Slot, said: Reason) {
         let known = self.meetings.entry((one.min(other), one.max(other)));
         known
             .and_modify(|known| match (known, said) {
@@ -145,11 +145,11 @@ mod tests {
     #[test]
     fn the_highest_term_wins() {
         let mut reported = ReportedState::default();
-        assert!(reported.hear_primary(GroupId(1), Term(4), NodeId(1)));
-        assert!(!reported.hear_primary(GroupId(1), Term(3), NodeId(2)));
-        assert!(!reported.hear_primary(GroupId(1), Term(4), NodeId(1)));
+        assert!(reported.receive_primary(GroupId(1), Term(4), NodeId(1)));
+        assert!(!reported.receive_primary(GroupId(1), Term(3), NodeId(2)));
+        assert!(!reported.receive_primary(GroupId(1), Term(4), NodeId(1)));
         assert_eq!(reported.primary(GroupId(1)), Some(NodeId(1)));
-        assert!(reported.hear_primary(GroupId(1), Term(5), NodeId(3)));
+        assert!(reported.receive_primary(GroupId(1), Term(5), NodeId(3)));
         assert_eq!(reported.primary(GroupId(1)), Some(NodeId(3)));
     }
 
@@ -162,10 +162,10 @@ mod tests {
             bytes_done,
             ..Progress::default()
         };
-        reported.hear_progress(MoveId(1), at(1, Phase::Sealed, 900));
-        reported.hear_progress(MoveId(1), at(1, Phase::Sending, 500));
+        reported.receive_progress(MoveId(1), at(1, Phase::Sealed, 900));
+        reported.receive_progress(MoveId(1), at(1, Phase::Sending, 500));
         assert_eq!(reported.moves[&MoveId(1)], at(1, Phase::Sealed, 900));
-        reported.hear_progress(MoveId(1), at(2, Phase::Sending, 100));
+        reported.receive_progress(MoveId(1), at(2, Phase::Sending, 100));
         assert_eq!(reported.moves[&MoveId(1)], at(2, Phase::Sending, 100));
     }
 }

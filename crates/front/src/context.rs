@@ -144,7 +144,7 @@ impl Context {
     }
 
     /// At a router: updates the table of key ranges from a node's report.
-    pub(crate) fn hear_ranges(&mut self, report: &[u8]) {
+    pub(crate) fn receive_ranges(&mut self, report: &[u8]) {
         let before = self.env.ranges.changes;
         Arc::make_mut(&mut self.env.ranges).learn(report);
         if self.env.ranges.changes != before {

@@ -27,7 +27,7 @@ pub(crate) struct Pause {
     is_busy: bool,
     own_ticks: u64,
     own_large_request_ticks: u64,
-    heard_ticks: u64,
+    contact_ticks: u64,
     of_nodes: BTreeMap<NodeId, Stall>,
     /// The monotonic clock, in ticks, up to which busy time is counted; `None` before the first tick.
     counted_until: Option<u64>,
@@ -59,7 +59,7 @@ impl Pause {
             true => ticks_max.min(self.own_ticks + passed.min(LARGE_REQUEST_TICKS)),
             false => self.own_ticks.saturating_sub(1),
         };
-        self.heard_ticks = ticks_max.min(self.heard_ticks.saturating_sub(1));
+        self.contact_ticks = ticks_max.min(self.contact_ticks.saturating_sub(1));
         // The large request's entry may not be logged yet, for example while it waits for borrowed keys.
         self.own_large_request_ticks = self
             .own_large_request_ticks
@@ -74,13 +74,13 @@ impl Pause {
     }
 
     /// Records the busy ticks that another process reports, with a margin for growth until its next report.
-    pub(crate) fn hear(&mut self, ticks: u32) {
-        self.heard_ticks = self.heard_ticks.max(with_margin(ticks));
+    pub(crate) fn receive(&mut self, ticks: u32) {
+        self.contact_ticks = self.contact_ticks.max(with_margin(ticks));
     }
 
     /// Records the busy ticks that another node reports, and whether a large request causes them.
-    pub(crate) fn hear_node(&mut self, node: NodeId, ticks: u32, is_large_request: bool) {
-        self.hear(ticks);
+    pub(crate) fn receive_node_pause(&mut self, node: NodeId, ticks: u32, is_large_request: bool) {
+        self.receive(ticks);
         let stall = self.of_nodes.entry(node).or_default();
         stall.ticks = stall.ticks.max(with_margin(ticks));
         if is_large_request {
@@ -100,7 +100,7 @@ impl Pause {
     }
 
     pub(crate) fn ticks(&self) -> u64 {
-        self.own_ticks.max(self.heard_ticks)
+        self.own_ticks.max(self.contact_ticks)
     }
 }
 

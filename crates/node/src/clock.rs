@@ -70,7 +70,7 @@ struct PeerClock {
     current: Reading,
     previous: Reading,
     window_tick: u64,
-    heard_tick: u64,
+    contact_tick: u64,
 }
 
 impl Reading {
@@ -91,7 +91,7 @@ impl PeerClock {
             current: reading,
             previous: reading,
             window_tick: now_tick,
-            heard_tick: now_tick,
+            contact_tick: now_tick,
         }
     }
 
@@ -100,7 +100,7 @@ impl PeerClock {
             (self.previous, self.current, self.window_tick) = (self.current, reading, now_tick);
         }
         self.current = self.current.max(reading);
-        self.heard_tick = now_tick;
+        self.contact_tick = now_tick;
     }
 
     fn best(&self) -> Reading {
@@ -134,7 +134,7 @@ impl Clocks {
 
     /// Records the wall clock in a peer's frame. The monotonic clock must have been read after the frame
     /// arrived, or the reading would run ahead.
-    pub(crate) fn heard(&mut self, node: NodeId, wall: UnixMillis, now_tick: u64) {
+    pub(crate) fn record_frame(&mut self, node: NodeId, wall: UnixMillis, now_tick: u64) {
         if wall == UnixMillis::ZERO {
             return;
         }
@@ -201,7 +201,7 @@ impl Clocks {
         if node == self.own {
             return (self.wall > UnixMillis::ZERO).then_some(self.wall);
         }
-        let is_recent = |clock: &&PeerClock| now_tick - clock.heard_tick <= self.keep_ticks;
+        let is_recent = |clock: &&PeerClock| now_tick - clock.contact_tick <= self.keep_ticks;
         let clock = self.peers.get(&node).filter(is_recent)?;
         let time = clock.best().at(self.now_us);
         // Nodes with equal clocks then agree to the millisecond.
@@ -293,20 +293,20 @@ mod tests {
             None,
             "one of three is no majority"
         );
-        clocks.heard(NodeId(2), UnixMillis(900_000_000), 0);
+        clocks.record_frame(NodeId(2), UnixMillis(900_000_000), 0);
         assert_eq!(
             clocks.median(nodes(), 0),
             Some(UnixMillis(1_000)),
             "the lower of two"
         );
-        clocks.heard(NodeId(3), UnixMillis(1_005), 0);
+        clocks.record_frame(NodeId(3), UnixMillis(1_005), 0);
         assert_eq!(clocks.median(nodes(), 0), Some(UnixMillis(1_005)));
     }
 
     #[test]
     fn readings_advance_between_ticks_and_grow_old() {
         let mut clocks = clocks();
-        clocks.heard(NodeId(2), UnixMillis(1_000), 5);
+        clocks.record_frame(NodeId(2), UnixMillis(1_000), 5);
         clocks.set_own(7_000, UnixMillis(1));
         assert_eq!(clocks.of(NodeId(2), 5), Some(UnixMillis(1_007)));
         assert_eq!(clocks.of(NodeId(2), 406), None);
@@ -345,9 +345,9 @@ mod tests {
     fn of_two_clocks_neither_is_off() {
         let mut clocks = clocks();
         clocks.set_own(0, UnixMillis(1_000));
-        clocks.heard(NodeId(2), UnixMillis(9_000), 0);
+        clocks.record_frame(NodeId(2), UnixMillis(9_000), 0);
         assert_eq!(clocks.skew_ms(nodes(), 0), Some(0));
-        clocks.heard(NodeId(3), UnixMillis(9_005), 0);
+        clocks.record_frame(NodeId(3), UnixMillis(9_005), 0);
         assert_eq!(clocks.skew_ms(nodes(), 0), Some(8_000));
     }
 
@@ -361,7 +361,7 @@ mod tests {
     ) -> (Option<u64>, u64) {
         clocks.set_own(us, UnixMillis(walls[0]));
         for (node, wall) in nodes().zip(walls).skip(1) {
-            clocks.heard(node, UnixMillis(*wall), tick);
+            clocks.record_frame(node, UnixMillis(*wall), tick);
         }
         let doubt = clocks.tick(nodes(), tick, UnixMillis(logged), 1_000);
         (

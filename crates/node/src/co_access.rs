@@ -149,7 +149,7 @@ impl CoAccess {
     }
 
     /// Records a node's report of the slot pairs that its requests use together.
-    pub(crate) fn hear(&mut self, from: NodeId, meetings: Vec<Meeting>, now_tick: u64) {
+    pub(crate) fn receive(&mut self, from: NodeId, meetings: Vec<Meeting>, now_tick: u64) {
         self.reports.insert(from, (meetings, now_tick));
         let all = self.reports.values().flat_map(|(meetings, _)| meetings);
         let large = all.filter(|(_, reason)| *reason == Reason::Large);
@@ -171,7 +171,7 @@ impl CoAccess {
                 .get(pair)
                 .is_none_or(|tick| *tick < sizes_tick)
             {
-                reported.hear_meeting(pair.0, pair.1, *reason);
+                reported.receive_meeting(pair.0, pair.1, *reason);
             }
         }
     }
@@ -201,7 +201,7 @@ impl CoAccess {
                 let message = ManagerMessage::Meetings(news);
                 peers.send_manager(node, message);
             }
-            _ => self.hear(config.node, news, env.now_tick),
+            _ => self.receive(config.node, news, env.now_tick),
         }
     }
 }
@@ -320,7 +320,7 @@ mod tests {
     fn large_values_wait_for_sizes_that_are_newer() {
         let mut meetings = counting();
         for now_tick in [100, 200] {
-            meetings.hear(NodeId(1), vec![(pair("a", "b"), Reason::Large)], now_tick);
+            meetings.receive(NodeId(1), vec![(pair("a", "b"), Reason::Large)], now_tick);
         }
         for (sizes_tick, count) in [(100, 0), (101, 1)] {
             let mut reported = ReportedState::default();

@@ -46,7 +46,7 @@ impl Headrooms {
         (self.reported).retain(|_, (_, tick)| env.now_tick < *tick + 5 * HEADROOM_REPORT_TICKS);
     }
 
-    pub(crate) fn hear(&mut self, from: NodeId, bytes: u64, now_tick: u64) {
+    pub(crate) fn receive(&mut self, from: NodeId, bytes: u64, now_tick: u64) {
         self.reported.insert(from, (bytes, now_tick));
     }
 

@@ -122,7 +122,7 @@ pub const MOVE_SHRINKING: u64 = 8;
 pub const MOVE_PASSES_FREE: u32 = 6;
 
 /// Ticks since its last message during which the target of a move counts as reachable.
-pub const MOVE_HEARD_TICKS: u64 = 10;
+pub const MOVE_CONTACT_TICKS: u64 = 10;
 
 /// Ticks without an acknowledgement after which the chunks of a move are sent again.
 pub const MOVE_RETRY_TICKS: u64 = 30;

@@ -312,7 +312,8 @@ impl Node {
         let election_ticks = u64::from(self.store.env.config.election_ticks_min);
         let heard_since = self.store.env.now_tick.saturating_sub(election_ticks);
         let peers = &self.store.shared.peers;
-        let has_heirs = |group: &Replica| peers.hears_any(voter_nodes(&group.raft), heard_since);
+        let has_heirs =
+            |group: &Replica| peers.has_contact_with_any(voter_nodes(&group.raft), heard_since);
         let owes = |group: &Replica| group.raft.is_leader() || group.raft.awaits_successor();
         let mut groups = self.store.groups.iter();
         let busy = groups.any(|group| group.is_busy() || owes(group) && has_heirs(group))

@@ -119,7 +119,7 @@ impl Raft {
                 flow,
                 in_flight,
                 snapshot: peer.sending.is_some(),
-                silent_ticks: self.now - peer.heard_at,
+                silent_ticks: self.now - peer.contact_at,
             }
         });
         peers.collect()

@@ -50,7 +50,7 @@ impl Raft {
         if self.is_leader() {
             self.restart_sending(replica);
         } else if self.leader == Some(replica) && matches!(self.role, Role::Follower) {
-            self.leader_heard_at = None;
+            self.leader_contact_at = None;
             let voters = self.history.newest().voters.iter();
             let rank = voters
                 .filter(|id| **id != replica)
@@ -81,7 +81,7 @@ impl Raft {
         if matches!(self.role, Role::Follower)
             && self.leader.is_some()
             && self
-                .leader_heard_at
+                .leader_contact_at
                 .is_some_and(|at| self.now - at < self.grace_ticks)
         {
             return;
@@ -121,9 +121,9 @@ impl Raft {
 
     /// Returns whether this replica leads, or has had a leader's message within the shortest election
     /// timeout. It then refuses to vote for a challenger.
-    pub(crate) fn hears_leader(&self) -> bool {
+    pub(crate) fn has_leader_contact(&self) -> bool {
         let lately = |at: u64| self.now - at < u64::from(self.config.election_ticks_min);
-        self.is_leader() || self.leader_heard_at.is_some_and(lately)
+        self.is_leader() || self.leader_contact_at.is_some_and(lately)
     }
 
     /// Becomes a follower of `leader` in `term`, or waits for a leader. Drops all state of the earlier role.
@@ -145,7 +145,7 @@ impl Raft {
             }
         }
         self.leader = leader;
-        self.leader_heard_at = leader.map(|_| self.now);
+        self.leader_contact_at = leader.map(|_| self.now);
         self.reset_election_timer();
     }
 
@@ -156,7 +156,7 @@ impl Raft {
             transfer: false,
         });
         self.leader = None;
-        self.leader_heard_at = None;
+        self.leader_contact_at = None;
         self.reset_election_timer();
         self.ask_voters();
         self.count_votes();
@@ -178,7 +178,7 @@ impl Raft {
             transfer,
         });
         self.leader = None;
-        self.leader_heard_at = None;
+        self.leader_contact_at = None;
         self.reset_election_timer();
         self.set_hard_state(term, Some(self.config.id));
     }
@@ -261,7 +261,7 @@ impl Raft {
             transfer: None,
         }));
         self.leader = Some(self.config.id);
-        self.leader_heard_at = None;
+        self.leader_contact_at = None;
         // Append a no-op. A leader may commit older entries only through one of its own term, so an idle
         // group would otherwise never commit or serve a read.
         self.append_own(Payload::Empty, None);
@@ -276,7 +276,7 @@ impl Raft {
             if id == self.config.id {
                 self.now
             } else {
-                leader.peers.get(&id).map_or(0, |peer| peer.heard_at)
+                leader.peers.get(&id).map_or(0, |peer| peer.contact_at)
             }
         });
         if self.now - heard >= u64::from(self.config.election_ticks_max) + self.grace_ticks {
@@ -324,7 +324,7 @@ impl Raft {
     pub(crate) fn move_to_newer_term(&mut self, from: ReplicaId, term: Term, body: &Body) -> bool {
         let leader = match body {
             Body::Vote { transfer, .. } => {
-                if !transfer && self.hears_leader() {
+                if !transfer && self.has_leader_contact() {
                     return false;
                 }
                 None
@@ -341,12 +341,12 @@ impl Raft {
     /// Accepts `from` as the leader of the current term. Returns `false` if the term has another leader.
     pub(crate) fn follow(&mut self, from: ReplicaId) -> bool {
         if self.leader == Some(from) && matches!(self.role, Role::Follower) {
-            if self.leader_heard_at.is_none() {
+            if self.leader_contact_at.is_none() {
                 // A reset of the leader's connection had shortened the election timeout.
                 self.reset_election_timer();
             }
             self.election_elapsed = 0;
-            self.leader_heard_at = Some(self.now);
+            self.leader_contact_at = Some(self.now);
             return true;
         }
         if self.leader.is_some() {
@@ -367,7 +367,7 @@ impl Raft {
     ) {
         let granted = self.can_vote
             && term > self.hard_state.term
-            && !self.hears_leader()
+            && !self.has_leader_contact()
             && self.log.is_up_to_date(last_index, last_term);
         // A grant carries the requested term. A refusal carries this replica's term, which the sender may
         // have missed.

@@ -143,7 +143,7 @@ pub(crate) struct Progress {
     pub(crate) flow: Flow,
     pub(crate) backlog: Backlog,
     /// The tick of the last message from the follower.
-    pub(crate) heard_at: u64,
+    pub(crate) contact_at: u64,
     /// The newest ReadIndex round that the follower has acknowledged.
     pub(crate) read: u64,
     /// The commit index that was last sent to the follower.
@@ -167,7 +167,7 @@ impl Progress {
             next,
             flow: Flow::Probe { sent_at: None },
             backlog: Backlog::default(),
-            heard_at: now,
+            contact_at: now,
             read: 0,
             commit_sent: Index::ZERO,
             sending: None,

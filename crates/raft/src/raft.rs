@@ -70,7 +70,7 @@ pub struct Raft {
     /// Ticks since the start.
     pub(crate) now: u64,
     /// The tick of the last message from the current leader; `None` also after its connection was reset.
-    pub(crate) leader_heard_at: Option<u64>,
+    pub(crate) leader_contact_at: Option<u64>,
     pub(crate) election_elapsed: u32,
     pub(crate) election_timeout: u32,
     /// The newest ReadIndex round since the process started; never decreases. A leader never keeps its term
@@ -167,7 +167,7 @@ impl Raft {
             role: Role::Follower,
             leader: None,
             now: 0,
-            leader_heard_at: None,
+            leader_contact_at: None,
             election_elapsed: 0,
             election_timeout: 0,
             read_number: 0,
@@ -243,7 +243,7 @@ impl Raft {
             Body::TimeoutNow => self.on_timeout_now(from),
             Body::Chunk(chunk) => self.on_chunk(from, chunk),
             Body::ChunkReply { snapshot, next } => {
-                self.heard(from);
+                self.record_contact(from);
                 self.on_chunk_reply(from, snapshot, next);
             }
         }
@@ -342,11 +342,11 @@ impl Raft {
         self.out.persist(Persist::HardState(saved));
     }
 
-    pub(crate) fn heard(&mut self, from: ReplicaId) {
+    pub(crate) fn record_contact(&mut self, from: ReplicaId) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peers.get_mut(&from)
         {
-            peer.heard_at = self.now;
+            peer.contact_at = self.now;
         }
     }
 

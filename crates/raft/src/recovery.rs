@@ -80,7 +80,7 @@ impl Raft {
         let own = self.config.id;
         let newest = self.history.newest();
         let node = *newest.nodes.get(&own).ok_or(RecoveryRefused::NoMember)?;
-        if self.hears_leader() {
+        if self.has_leader_contact() {
             return Err(RecoveryRefused::HasLeader);
         }
         if self.state_lost || self.is_installing() {

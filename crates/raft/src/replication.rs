@@ -131,7 +131,7 @@ impl Raft {
         let prev_index = peer.next.prev();
         if first_bytes.is_none() {
             // Old entries and snapshots cost memory, so request none for a follower that may be dead.
-            let is_heard = now - peer.heard_at < u64::from(self.config.election_ticks_max);
+            let is_heard = now - peer.contact_at < u64::from(self.config.election_ticks_max);
             let request = match self.config.has_stored_entries && !peer.state_lost {
                 _ if !is_heard => None,
                 true => peer.backlog.maybe_ask(to, prev_index),
@@ -189,7 +189,7 @@ impl Raft {
         prev_index: Index,
         outcome: AppendOutcome,
     ) {
-        self.heard(from);
+        self.record_contact(from);
         match outcome {
             AppendOutcome::Matched(index) if index <= self.log.last_index() => {
                 self.on_matched(from, prev_index, index);
@@ -273,7 +273,7 @@ impl Raft {
     }
 
     pub(crate) fn on_heartbeat_reply(&mut self, from: ReplicaId, read: u64) {
-        self.heard(from);
+        self.record_contact(from);
         let newest = self.read_number;
         let Role::Leader(leader) = &mut self.role else {
             return;

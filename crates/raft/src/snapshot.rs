@@ -320,7 +320,7 @@ impl Raft {
             return;
         };
         for (to, peer) in &mut leader.peers {
-            if now - peer.heard_at < timeout {
+            if now - peer.contact_at < timeout {
                 continue;
             }
             peer.backlog.clear();

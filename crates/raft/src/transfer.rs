@@ -97,7 +97,7 @@ impl Raft {
             .peers
             .iter()
             .filter(|(id, peer)| {
-                self.history.newest().voters.contains(id) && self.now - peer.heard_at < lately
+                self.history.newest().voters.contains(id) && self.now - peer.contact_at < lately
             })
             .max_by_key(|(id, peer)| {
                 let whole = peer.sending.is_none();

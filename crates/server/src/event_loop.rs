@@ -251,7 +251,7 @@ impl Host for Node {
     type Effect = Effect;
 
     #[inline]
-    fn hear(&mut self, event: front::Event<'_>, effects: &mut Vec<Effect>) {
+    fn receive(&mut self, event: front::Event<'_>, effects: &mut Vec<Effect>) {
         // Ticks and clocks go to the whole node, not only to its front end.
         let event = match event {
             front::Event::Tick => Event::Tick,

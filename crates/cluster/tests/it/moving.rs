@@ -246,7 +246,7 @@ fn moves_are_small_and_no_more_than_may_be_open() {
     // One slot has 40 MB and goes alone; the others have 10 MB each, so three go together.
     let megabytes = |slot: u16| if slot == 4 { 40 } else { 10 };
     let sizes = (0..300).map(|slot| (Slot(slot), megabytes(slot) << 20));
-    world.reported.hear_sizes(A, 1 << 30, sizes);
+    world.reported.receive_sizes(A, 1 << 30, sizes);
     let plan = next_commands(&world.state, &world.reported);
     let planned: Vec<(GroupId, String)> = plan
         .iter()
@@ -372,7 +372,7 @@ fn what_is_over_is_forgotten() {
         phase: Phase::Sending,
         ..Progress::default()
     };
-    world.reported.hear_progress(id, progress);
+    world.reported.receive_progress(id, progress);
     world.reported.forget_what_is_over(&world.state);
     assert_eq!(world.reported.moves.len(), 1);
     world.receive();

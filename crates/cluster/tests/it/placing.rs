@@ -188,7 +188,7 @@ fn a_node_that_is_full_gets_nothing() {
     }
     assert_eq!(world.apply(small), Reply::Node(NodeId(4)));
     for group in 1..=3 {
-        world.reported.hear_sizes(GroupId(group), 600, []);
+        world.reported.receive_sizes(GroupId(group), 600, []);
     }
     world.settle();
     assert_eq!(world.load()[&NodeId(4)], 1, "one shard fits");

@@ -174,7 +174,7 @@ impl World {
 
     fn lead(&mut self, group: GroupId, node: NodeId) {
         self.terms += 1;
-        self.reported.hear_primary(group, Term(self.terms), node);
+        self.reported.receive_primary(group, Term(self.terms), node);
     }
 
     fn group(&mut self, group: GroupId) -> &mut Obedient {

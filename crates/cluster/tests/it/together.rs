@@ -28,7 +28,7 @@ fn begun(plan: &Plan) -> World {
 fn hear(world: &mut World, pairs: &[(u16, u16)]) {
     for (one, other) in pairs {
         let pair = (Slot(*one), Slot(*other));
-        world.reported.hear_meeting(pair.0, pair.1, OFTEN);
+        world.reported.receive_meeting(pair.0, pair.1, OFTEN);
     }
 }
 
@@ -119,7 +119,7 @@ fn small_slots_go_to_a_large_one_unless_its_shard_has_too_many_bytes() {
     for (shard_bytes, expected) in [(200 << 20, [3, 3, 3]), (2 << 30, [1, 1, 1])] {
         let mut world = world();
         let large = [(Slot(410), 200 << 20)];
-        world.reported.hear_sizes(GroupId(3), shard_bytes, large);
+        world.reported.receive_sizes(GroupId(3), shard_bytes, large);
         meet(&mut world, &[(10, 20), (20, 410)]);
         assert_eq!(owners(&world, [10, 20, 410]), expected);
     }
@@ -134,7 +134,9 @@ fn slots_stay_apart_where_the_nodes_have_no_room() {
     let mut world = begun(&plan);
     for (shard, slot) in [(1, 10), (2, 210)] {
         let large = [(Slot(slot), 200 << 20)];
-        world.reported.hear_sizes(GroupId(shard), 200 << 20, large);
+        world
+            .reported
+            .receive_sizes(GroupId(shard), 200 << 20, large);
     }
     meet(&mut world, &[(10, 210)]);
     assert_eq!(owners(&world, [10, 210]), [1, 2]);

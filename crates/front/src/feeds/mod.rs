@@ -140,7 +140,7 @@ impl Feeds {
     }
 
     /// Invalidates the keys in a batch of changes. That is right even if its feed is no longer followed.
-    pub(crate) fn hear(&mut self, cx: &mut Context, bytes: &[u8]) {
+    pub(crate) fn receive(&mut self, cx: &mut Context, bytes: &[u8]) {
         let Ok(Batch { position, content }) = Batch::decode(bytes) else {
             return;
         };

@@ -23,7 +23,7 @@ const USERS_CHANGED: RequestRefusal = RequestRefusal::unavailable(
 );
 
 impl Front {
-    pub(super) fn hear_catalog(&mut self, encoded: &[u8]) {
+    pub(super) fn receive_catalog(&mut self, encoded: &[u8]) {
         if let Some(catalog) = Catalog::decode(encoded) {
             self.take_catalog(&Arc::new(catalog));
         }

@@ -262,7 +262,7 @@ impl Front {
             Owner::Sweep => self.fanout.sweep_answered(cx, request, outcome),
             Owner::Search(number) => {
                 if let Some(catalog) = self.searches.answered(cx, number, request, outcome) {
-                    self.hear_catalog(&catalog);
+                    self.receive_catalog(&catalog);
                     self.searches.restart(&mut self.cx, number);
                 }
             }
@@ -281,7 +281,7 @@ impl Front {
             Owner::Tries(number) => self.blocking.tries_answered(cx, number, outcome),
             Owner::Manager(_) => {
                 if let Some((_, catalog)) = read_answer(outcome) {
-                    self.hear_catalog(catalog);
+                    self.receive_catalog(catalog);
                 }
                 let (acl, fanout) = (&mut self.acl, &mut self.fanout);
                 (self.changes).answered(&mut self.cx, acl, fanout, request, outcome);

@@ -6,7 +6,7 @@ use super::Front;
 use crate::backend::Via;
 use crate::backend::local::Groups;
 use crate::backend::remote::SUBSCRIPTION_LINK;
-use crate::backend::remote::life::Heard;
+use crate::backend::remote::life::Received;
 use crate::backend::remote::wire::ReplyReader;
 use crate::blocking::End;
 use crate::connection::client::Client;
@@ -143,7 +143,7 @@ impl Front {
         let Some(link) = self.cx.router.remote.link(id) else {
             return;
         };
-        link.heard_tick = self.cx.env.now_tick;
+        link.contact_tick = self.cx.env.now_tick;
         let mut reader = std::mem::take(&mut link.reader);
         let memory = &mut self.cx.clients.memory;
         memory.passing_bytes = memory.passing_bytes.saturating_sub(reader.partial_bytes());
@@ -181,34 +181,38 @@ impl Front {
     fn take_reply(&mut self, id: LinkId, reply: &[u8]) -> Result<(), String> {
         let Context { env, router, .. } = &mut self.cx;
         let heard = router.remote.replied(env, id.index, reply)?;
-        self.take_heard(id, heard);
+        self.take_received(id, heard);
         Ok(())
     }
 
-    fn take_heard(&mut self, link: LinkId, heard: Heard<'_>) {
+    fn take_received(&mut self, link: LinkId, heard: Received<'_>) {
         match heard {
-            Heard::Nothing => return,
-            Heard::Outcome(ticket, outcome) => self.attempt_ended(ticket, &outcome),
-            Heard::Opened if link.index == SUBSCRIPTION_LINK => self.pubsub.hear_anew(&mut self.cx),
-            Heard::Opened => self.cx.router.wake_all(),
-            Heard::Map { has_changed } => self.cx.router.follow_map(&self.cx.env, has_changed),
-            Heard::Ready(number) => {
+            Received::Nothing => return,
+            Received::Outcome(ticket, outcome) => self.attempt_ended(ticket, &outcome),
+            Received::Opened if link.index == SUBSCRIPTION_LINK => {
+                self.pubsub.resubscribe(&mut self.cx)
+            }
+            Received::Opened => self.cx.router.wake_all(),
+            Received::Map { has_changed } => self.cx.router.follow_map(&self.cx.env, has_changed),
+            Received::Ready(number) => {
                 self.blocking
                     .woken(&mut self.cx, Via::Link(link), number, None);
             }
-            Heard::Offer(number, place) => {
+            Received::Offer(number, place) => {
                 self.blocking
                     .woken(&mut self.cx, Via::Link(link), number, Some(place));
             }
-            Heard::Catalog(encoded) => self.hear_catalog(encoded),
-            Heard::Changed(batch) => self.feeds.hear(&mut self.cx, batch),
-            Heard::Ranges(report) => self.cx.hear_ranges(report),
-            Heard::AboutClients(words) => self.client_commands().answer_node(link, words.as_args()),
-            Heard::Called(line) => {
+            Received::Catalog(encoded) => self.receive_catalog(encoded),
+            Received::Changed(batch) => self.feeds.receive(&mut self.cx, batch),
+            Received::Ranges(report) => self.cx.receive_ranges(report),
+            Received::AboutClients(words) => {
+                self.client_commands().answer_node(link, words.as_args())
+            }
+            Received::Called(line) => {
                 self.monitors
                     .show(&mut self.cx, None, &String::from_utf8_lossy(line));
             }
-            Heard::Published(word, rest) => _ = self.pubsub.heard(&mut self.cx, word, rest),
+            Received::Published(word, rest) => _ = self.pubsub.receive(&mut self.cx, word, rest),
         }
         self.settle();
     }
@@ -216,7 +220,7 @@ impl Front {
     /// Ends a turn: emits one write effect for each socket that has output.
     pub fn flush(&mut self) {
         for batch in self.sources.flush(&mut self.cx) {
-            self.feeds.hear(&mut self.cx, &batch);
+            self.feeds.receive(&mut self.cx, &batch);
         }
         self.cx.clients.end_tracking_turn();
         self.pipelines.end_turn();

@@ -136,7 +136,7 @@ impl Listeners {
     }
 
     /// Returns true if any client subscribes to keyspace notifications.
-    pub(crate) fn hears_of_keys(&self) -> bool {
+    pub(crate) fn wants_key_events(&self) -> bool {
         self.names.has_key_events()
     }
 

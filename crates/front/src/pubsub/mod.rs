@@ -186,7 +186,10 @@ impl PubSub {
             cx.clients.reply_error(call.asked, text);
             return Ok(());
         }
-        if begins && cx.env.is_router() && !self.hears_all(cx, call.asked, kind, args.skip(1)) {
+        if begins
+            && cx.env.is_router()
+            && !self.has_confirmed_all(cx, call.asked, kind, args.skip(1))
+        {
             return Err(Cause::SubscriptionLink);
         }
         let client = &cx.clients[conn];
@@ -218,7 +221,7 @@ impl PubSub {
         } else if begins {
             self.deliver_early_messages(cx, call.asked);
         } else {
-            self.stop_hearing(cx, conn, names);
+            self.unsubscribe(cx, conn, names);
         }
         if begins {
             self.ask_for_key_events(cx);
@@ -241,7 +244,7 @@ impl PubSub {
     pub(crate) fn stop_listening(&mut self, cx: &mut Context, conn: ConnId) {
         let left = self.listeners.leave(conn);
         match cx.env.is_router() {
-            true => self.stop_hearing(cx, conn, self.subscription_link.names_of(conn)),
+            true => self.unsubscribe(cx, conn, self.subscription_link.names_of(conn)),
             false => self.reporter.note(left),
         }
     }
@@ -386,8 +389,8 @@ impl PubSub {
             WANTS_KEY_EVENTS => self.wanted_until_tick = cx.env.now_tick + KEY_EVENTS_TICKS,
             SCRIPT_LOADED => drop(scripts.learn(text)),
             SCRIPTS_FLUSHED => scripts.forget(),
-            COUNTS => self.hear_report(&cx.env, from.node, text, false),
-            LEASED_COUNTS if from.is_current => self.hear_report(&cx.env, from.node, text, true),
+            COUNTS => self.receive_report(&cx.env, from.node, text, false),
+            LEASED_COUNTS if from.is_current => self.receive_report(&cx.env, from.node, text, true),
             COUNTS_ACKNOWLEDGED if from.is_current && text.starts_with(&own()) => {
                 let epoch = Reader::new(&text[own().len()..]).u64("epoch");
                 self.reporter.acknowledge(from.node, epoch.unwrap_or(0));
@@ -395,12 +398,17 @@ impl PubSub {
             WANTS_COUNTS if text == own() => self.reporter.list_for(from.node),
             SENTINEL_HELLO => {
                 if let Some(sentinel) = sentinel {
-                    sentinel.hear(text, cx.env.wall.get());
+                    sentinel.receive(text, cx.env.wall.get());
                 }
             }
             // An older node does not say why it is busy, so assume a large request.
-            BUSY => cx.env.pause.hear_node(from.node, ticks(), !from.is_current),
-            LARGE_REQUEST if from.is_current => cx.env.pause.hear_node(from.node, ticks(), true),
+            BUSY => cx
+                .env
+                .pause
+                .receive_node_pause(from.node, ticks(), !from.is_current),
+            LARGE_REQUEST if from.is_current => {
+                cx.env.pause.receive_node_pause(from.node, ticks(), true)
+            }
             LEASED_COUNTS | COUNTS_ACKNOWLEDGED | WANTS_COUNTS | LARGE_REQUEST => {}
             _ if self.may_deliver() => self.deliver(cx, message),
             _ => self.backlog.push_from_peer(&mut cx.env, message),
@@ -409,9 +417,9 @@ impl PubSub {
 
     /// Applies a node's subscriber report; a malformed one counts as lost. The acknowledgement holds the
     /// sender's incarnation and the epoch, 8 bytes each.
-    fn hear_report(&mut self, env: &Env, from: NodeId, report: &[u8], has_lease: bool) {
+    fn receive_report(&mut self, env: &Env, from: NodeId, report: &[u8], has_lease: bool) {
         if let Ok(Some((incarnation, epoch))) =
-            self.subscriber_counts.hear(env, from, report, has_lease)
+            self.subscriber_counts.receive(env, from, report, has_lease)
         {
             let text = [incarnation, epoch].map(u64::to_le_bytes);
             self.answers.push(Delivery::brief(
@@ -455,7 +463,7 @@ impl PubSub {
     /// Returns true if a client of any node subscribes to keyspace notifications.
     pub(crate) fn wants_key_events(&self, cx: &Context) -> bool {
         cx.env.now_tick < self.wanted_until_tick
-            || self.listeners.hears_of_keys()
+            || self.listeners.wants_key_events()
             || self.subscriber_counts.wants_key_events()
     }
 
@@ -465,7 +473,7 @@ impl PubSub {
     }
 
     pub(crate) fn ask_for_key_events(&mut self, cx: &Context) {
-        if !cx.env.is_router() && self.listeners.hears_of_keys() {
+        if !cx.env.is_router() && self.listeners.wants_key_events() {
             let wish = Message::new(WANTS_KEY_EVENTS, b"");
             self.for_peers.push(wish);
         }

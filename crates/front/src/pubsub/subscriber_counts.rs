@@ -34,8 +34,8 @@ struct Source {
     is_gapless: bool,
     /// True if the last report had a lease, and its counts were complete.
     has_lease: bool,
-    heard_tick: u64,
-    heard_us: u64,
+    contact_tick: u64,
+    contact_us: u64,
     /// The lowest offset seen between a report's local arrival time and its send time on the sender's clock.
     least_offset_us: Option<i64>,
     /// How much longer the last report took to arrive than the quickest one.
@@ -49,7 +49,7 @@ impl Source {
     /// Estimates the delay of a report that arrives now, from the sender's clock in it.
     fn measure_delay(&mut self, env: &Env, sent_us: u64) {
         let offset_us = env.now_us.wrapping_sub(sent_us).cast_signed();
-        let drift_us = (env.now_us - self.heard_us) / DRIFT_DIVISOR;
+        let drift_us = (env.now_us - self.contact_us) / DRIFT_DIVISOR;
         let least_us = self
             .least_offset_us
             .map(|least| least.saturating_add_unsigned(drift_us));
@@ -60,8 +60,8 @@ impl Source {
 
     /// Returns the time since the last report. A stalled process misses ticks, so the clock is checked too.
     fn silent_ms(&self, env: &Env) -> u64 {
-        env.ms_since(self.heard_tick)
-            .max((env.now_us - self.heard_us) / 1000)
+        env.ms_since(self.contact_tick)
+            .max((env.now_us - self.contact_us) / 1000)
     }
 }
 
@@ -76,7 +76,7 @@ impl SubscriberCounts {
     /// Applies a node's subscriber report. Returns the sender's incarnation and the epoch to ack, if any.
     ///
     /// An epoch is acknowledged even after a lost report, since the sender then gets all messages anyway.
-    pub(super) fn hear(
+    pub(super) fn receive(
         &mut self,
         env: &Env,
         from: NodeId,
@@ -104,7 +104,7 @@ impl SubscriberCounts {
         }
         source.has_lease = header.lease.is_some_and(|lease| !lease.is_unfinished);
         (source.incarnation, source.number) = (header.incarnation, header.number);
-        (source.heard_tick, source.heard_us) = (env.now_tick, env.now_us);
+        (source.contact_tick, source.contact_us) = (env.now_tick, env.now_us);
         for (kind, name, count) in counts {
             let nodes = self.names.get_or_insert(kind, name);
             source.name_count -= usize::from(nodes.remove(&from).is_some());
@@ -130,7 +130,7 @@ impl SubscriberCounts {
     /// Drops the counts of the nodes that no longer report.
     pub(super) fn forget_silent(&mut self, env: &Env) {
         self.sources.retain(|node, source| {
-            let is_heard = env.ms_since(source.heard_tick) <= SUBSCRIBER_COUNTS_FORGET_MS;
+            let is_heard = env.ms_since(source.contact_tick) <= SUBSCRIBER_COUNTS_FORGET_MS;
             if !is_heard {
                 remove_counts(&mut self.names, *node, source);
             }

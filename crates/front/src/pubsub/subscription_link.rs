@@ -64,7 +64,7 @@ impl SubscriptionLink {
 
 impl PubSub {
     /// Returns true if the node has confirmed all these subscriptions of a client. Sends the new ones.
-    pub(crate) fn hears_all(
+    pub(crate) fn has_confirmed_all(
         &mut self,
         cx: &mut Context,
         asked: Asked,
@@ -112,7 +112,7 @@ impl PubSub {
     }
 
     /// Sends all subscriptions again, after the link to a node has come up.
-    pub(crate) fn hear_anew(&mut self, cx: &mut Context) {
+    pub(crate) fn resubscribe(&mut self, cx: &mut Context) {
         self.subscription_link = SubscriptionLink {
             turn: self.subscription_link.turn,
             ..SubscriptionLink::default()
@@ -126,7 +126,7 @@ impl PubSub {
     }
 
     /// Cancels a client's subscriptions to these names at the node.
-    pub(crate) fn stop_hearing(&mut self, cx: &mut Context, conn: ConnId, names: Vec<Name>) {
+    pub(crate) fn unsubscribe(&mut self, cx: &mut Context, conn: ConnId, names: Vec<Name>) {
         let SubscriptionLink {
             places: by_client,
             counts,
@@ -151,7 +151,7 @@ impl PubSub {
     }
 
     /// Handles a message or a subscription confirmation that the node has pushed to this router.
-    pub(crate) fn heard(
+    pub(crate) fn receive(
         &mut self,
         cx: &mut Context,
         word: &[u8],

@@ -59,9 +59,9 @@ impl Pair {
             .collect()
     }
 
-    fn hear(&mut self, reports: &[Message]) {
+    fn receive(&mut self, reports: &[Message]) {
         for report in reports {
-            let heard = self.subscriber_counts.hear(
+            let heard = self.subscriber_counts.receive(
                 &self.env,
                 NODE,
                 &report.text,
@@ -75,7 +75,7 @@ impl Pair {
 
     fn exchange(&mut self) {
         let reports = self.take_reports();
-        self.hear(&reports);
+        self.receive(&reports);
     }
 
     fn heartbeat(&mut self) {
@@ -98,7 +98,7 @@ fn a_lost_report_ends_filtering_until_it_is_made_up_for() {
     let mut pair = Pair::new();
     pair.subscribe(Kind::Channel, "news");
     let early = pair.take_reports();
-    pair.hear(&early);
+    pair.receive(&early);
     assert!(pair.filters());
     pair.subscribe(Kind::Pattern, "n*");
     let epoch = pair.reporter.open_epoch();
@@ -107,7 +107,7 @@ fn a_lost_report_ends_filtering_until_it_is_made_up_for() {
 
     pair.subscribe(Kind::Channel, "news");
     pair.exchange();
-    pair.hear(&early);
+    pair.receive(&early);
     assert_eq!(pair.reporter.acknowledged_epoch(), Some(epoch));
     assert_eq!((pair.filters(), pair.reached("news")), (false, 2));
     assert_eq!(Vec::from_iter(pair.subscriber_counts.gaps()), [(NODE, 7)]);
@@ -135,7 +135,7 @@ fn a_list_in_pieces_counts_only_when_it_is_whole() {
         pair.subscribe(kind, name);
     }
     let fragments = pair.take_reports();
-    pair.hear(&fragments[..2]);
+    pair.receive(&fragments[..2]);
     assert_eq!((fragments.len(), pair.filters()), (3, false));
 
     pair.reporter.list_for(NODE);
@@ -237,7 +237,7 @@ fn a_report_that_was_held_up_gives_no_lease() {
     pair.reporter.tick(true);
     let late = pair.take_reports();
     pair.env.now_us += 2 * SUBSCRIBER_COUNTS_LEASE_MS * 1000;
-    pair.hear(&late);
+    pair.receive(&late);
     assert!(!pair.filters());
     pair.heartbeat();
     assert!(pair.filters());

@@ -27,7 +27,7 @@ const LINK_BROKE: Outcome<'_> = Outcome::Unknown(
 const RECEIPT_GONE: Outcome<'_> = Outcome::Unknown(
     b"UNKNOWN it may or may not have happened: its reply was lost, and its shard has no copy of it",
 );
-const NOT_HEARD: Outcome<'_> = Outcome::Done(b":0\r\n");
+const NO_RECEIVERS: Outcome<'_> = Outcome::Done(b":0\r\n");
 
 pub(super) fn words_of(question: &Question) -> ArgsBuf {
     [&b"KVORUM.LINK"[..], b"RECEIPT", &question.encode()]
@@ -103,7 +103,7 @@ impl Router {
         match (request.class, request.question) {
             (Class::Read, _) => {}
             (Class::Once, _) => request.is_in_doubt = true,
-            (Class::Message, _) => return self.end(id, NOT_HEARD),
+            (Class::Message, _) => return self.end(id, NO_RECEIVERS),
             (Class::Write, Some(_)) => request.is_in_doubt = !request.is_harmless(),
             // Without a receipt nobody can tell whether the write has run, so it must not be sent again.
             (Class::Write, None) => is_lost = true,

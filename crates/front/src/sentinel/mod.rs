@@ -152,7 +152,7 @@ impl Sentinel {
         format!("{} {since} {redis} {sentinel} {vote}", own.node.0)
     }
 
-    pub(crate) fn hear(&mut self, text: &[u8], now_ms: u64) {
+    pub(crate) fn receive(&mut self, text: &[u8], now_ms: u64) {
         if let Some(hello) = Hello::parse(text) {
             self.others.insert(hello.node, (hello, now_ms));
         }

@@ -6,7 +6,7 @@ struct Three {
     nodes: [Sentinel; 3],
     now_ms: u64,
     /// When each node has last heard each other one.
-    heard_ms: [[u64; 3]; 3],
+    contact_ms: [[u64; 3]; 3],
     /// The times from which the third node is cut off from the first, and from the second.
     cut_ms: [u64; 2],
 }
@@ -26,7 +26,7 @@ impl Three {
         let mut three = Self {
             nodes: [1, 2, 3].map(node),
             now_ms: 5000,
-            heard_ms: [[5000; 3]; 3],
+            contact_ms: [[5000; 3]; 3],
             cut_ms: [u64::MAX; 2],
         };
         three.run([HEALTHY; 3]);
@@ -49,7 +49,7 @@ impl Three {
             let silent = others.map(|other| {
                 (
                     self.nodes[other].own.node,
-                    self.now_ms - self.heard_ms[at][other],
+                    self.now_ms - self.contact_ms[at][other],
                 )
             });
             let seen = Observation {
@@ -66,8 +66,8 @@ impl Three {
                 if at.max(other) == 2 && self.now_ms >= self.cut_ms[at.min(other)] {
                     continue;
                 }
-                self.heard_ms[other][at] = self.now_ms;
-                self.nodes[other].hear(hello.as_bytes(), self.now_ms);
+                self.contact_ms[other][at] = self.now_ms;
+                self.nodes[other].receive(hello.as_bytes(), self.now_ms);
             }
         }
         switches
@@ -94,8 +94,8 @@ fn a_late_hello_of_a_replaced_master_moves_no_client() {
     let late = three.nodes[0].hello();
     assert_eq!(three.run([None, HEALTHY, HEALTHY]), ["m ::1 1 ::1 2"]);
     for at in [1, 2] {
-        three.heard_ms[at][0] = three.now_ms;
-        three.nodes[at].hear(late.as_bytes(), three.now_ms);
+        three.contact_ms[at][0] = three.now_ms;
+        three.nodes[at].receive(late.as_bytes(), three.now_ms);
     }
     assert_eq!(three.run_for(9, [None, HEALTHY, HEALTHY]), [""; 0]);
     assert_eq!(three.masters()[1..], [2; 2]);
@@ -158,7 +158,7 @@ fn a_master_that_is_heard_again_before_its_hello_stays() {
         let mut three = Three::new();
         three.cut_ms[0] = three.now_ms;
         (0..steps).for_each(|_| drop(three.run([HEALTHY; 3])));
-        three.heard_ms[2][0] = three.now_ms;
+        three.contact_ms[2][0] = three.now_ms;
         assert_eq!(three.run([HEALTHY; 3]), [""; 0]);
     }
 }

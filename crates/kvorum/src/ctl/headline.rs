@@ -4,7 +4,7 @@ use kvorum_base::words::counted;
 use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::health::Facts;
 use kvorum_server::control::overview::RouterView;
-use kvorum_server::control::status::last_heard;
+use kvorum_server::control::status::last_contact;
 
 use super::survey::{Group, Survey};
 
@@ -120,7 +120,7 @@ fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
     let level_max = |node: u64| match facts.status(node) {
         Some(status) => Some(status.level_max),
         // Releases before 0.5.0 report a peer's hold as the high byte of its level.
-        None => Some(last_heard(node, survey.running())?.level_max? % 256),
+        None => Some(last_contact(node, survey.running())?.level_max? % 256),
     };
     let newest = survey
         .members

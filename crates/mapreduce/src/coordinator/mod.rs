@@ -360,7 +360,7 @@ impl Coordinator {
         let now = self.now;
         match self.task(id.task).attempt(id) {
             Some(attempt) if attempt.worker == worker => {
-                attempt.heard = now;
+                attempt.last_contact = now;
                 if units > attempt.units {
                     attempt.advanced = now;
                     attempt.units = units;

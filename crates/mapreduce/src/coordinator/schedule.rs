@@ -23,7 +23,7 @@ impl Coordinator {
         let mut lost: Vec<(AttemptId, WorkerId, &str)> = Vec::new();
         for task in self.maps.iter().chain(&self.reduces) {
             for attempt in &task.running {
-                let why = if now - attempt.heard >= rules.lease_ticks {
+                let why = if now - attempt.last_contact >= rules.lease_ticks {
                     "its worker was silent for too long"
                 } else if now - attempt.advanced >= rules.stall_ticks {
                     "the attempt made no progress for too long"
@@ -71,7 +71,7 @@ impl Coordinator {
             id: attempt,
             worker,
             started: now,
-            heard: now,
+            last_contact: now,
             advanced: now,
             units: 0,
             counters: Counters::new(),

@@ -10,7 +10,7 @@ pub(super) struct Attempt {
     pub(super) worker: WorkerId,
     pub(super) started: u64,
     /// The tick of its worker's last message.
-    pub(super) heard: u64,
+    pub(super) last_contact: u64,
     /// The tick at which the attempt last made progress.
     pub(super) advanced: u64,
     pub(super) units: u64,

@@ -23,7 +23,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An event from a connection, or from the thread that writes results to the store.
-pub(crate) enum Heard {
+pub(crate) enum Received {
     /// A worker has connected and proved the secret.
     Joined {
         worker: WorkerId,
@@ -59,7 +59,7 @@ pub(crate) struct Door {
 
 /// Starts listening, and returns the address with the bound port. Workers whose [`wire::TABLE_RULES`] are
 /// below `table_rules_min` are refused.
-pub(crate) fn listen(door: &Door, table_rules_min: u32, to: Sender<Heard>) -> Result<String> {
+pub(crate) fn listen(door: &Door, table_rules_min: u32, to: Sender<Received>) -> Result<String> {
     let (listener, address) = bind(&door.listen, door.tls)?;
     let door = door.clone();
     std::thread::spawn(move || {
@@ -132,7 +132,7 @@ fn serve(
     worker: WorkerId,
     door: &Door,
     table_rules_min: u32,
-    to: &Sender<Heard>,
+    to: &Sender<Received>,
 ) {
     let prepare = || -> std::io::Result<(Stream, Stream)> {
         stream.set_nodelay(true)?;
@@ -166,7 +166,7 @@ fn serve(
     if stream.socket().set_read_timeout(None).is_err() {
         return;
     }
-    let joined = Heard::Joined {
+    let joined = Received::Joined {
         worker,
         pid,
         place,
@@ -176,9 +176,9 @@ fn serve(
         return;
     }
     while let Ok(Some(message)) = wire::receive(&mut reader) {
-        if to.send(Heard::Said { worker, message }).is_err() {
+        if to.send(Received::Said { worker, message }).is_err() {
             return;
         }
     }
-    let _ = to.send(Heard::Ended { worker });
+    let _ = to.send(Received::Ended { worker });
 }

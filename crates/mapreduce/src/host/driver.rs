@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::coordinator::{AttemptId, Coordinator, Effect, Event, Outcome, Phase, Rules, WorkerId};
 use crate::counters::{Counters, SKIPPED_RECORDS};
 use crate::error::{Error, Result};
-use crate::host::connections::{Door, Heard, listen, publish};
+use crate::host::connections::{Door, Received, listen, publish};
 use crate::host::ledger::Ledger;
 use crate::host::progress::Progress;
 use crate::host::results::Results;
@@ -106,7 +106,7 @@ pub(crate) fn run(
     let coordinator = Coordinator::new(maps, reduces, rules(&job), planted, &records, &mut effects);
     let exporter = job.keys.clone().map(|target| {
         Exporter::start(target, coordinator.epoch(), move |reduce, result| {
-            let _ = to.send(Heard::Written { reduce, result });
+            let _ = to.send(Received::Written { reduce, result });
         })
     });
     let mut driver = Driver {
@@ -159,16 +159,16 @@ impl Driver {
         self.renew()
     }
 
-    fn serve(&mut self, heard: &Receiver<Heard>) -> Result<()> {
+    fn serve(&mut self, heard: &Receiver<Received>) -> Result<()> {
         let mut next_tick = Instant::now() + TICK;
         while self.outcome.is_none() {
             let wait = next_tick.saturating_duration_since(Instant::now());
             match heard.recv_timeout(wait) {
                 Ok(first) => {
-                    self.hear(first);
+                    self.receive(first);
                     // All messages that arrived meanwhile share one write and one sync.
                     while let Ok(more) = heard.try_recv() {
-                        self.hear(more);
+                        self.receive(more);
                     }
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -215,9 +215,9 @@ impl Driver {
         Ok(())
     }
 
-    fn hear(&mut self, heard: Heard) {
+    fn receive(&mut self, heard: Received) {
         match heard {
-            Heard::Joined {
+            Received::Joined {
                 worker,
                 pid,
                 place,
@@ -230,7 +230,7 @@ impl Driver {
                 self.connections.insert(worker, Connection { stream, pid });
                 self.say(worker, &ToWorker::Welcome(Box::new(self.job.clone())));
             }
-            Heard::Ended { worker } => {
+            Received::Ended { worker } => {
                 let Some(connection) = self.connections.remove(&worker) else {
                     return;
                 };
@@ -239,14 +239,14 @@ impl Driver {
                 // Replace a dead worker immediately, not at the next tick.
                 let _ = self.workers.replace_dead();
             }
-            Heard::Written { reduce, result } => self.events.push(match result {
+            Received::Written { reduce, result } => self.events.push(match result {
                 Ok(()) => Event::Published(reduce),
                 Err(error) => Event::OutputLost {
                     reduce,
                     error: error.to_string(),
                 },
             }),
-            Heard::Said {
+            Received::Said {
                 message:
                     ToCoordinator::Log {
                         attempt,
@@ -255,7 +255,7 @@ impl Driver {
                     },
                 ..
             } => self.keep_log(attempt, &text, &warning.unwrap_or_default()),
-            Heard::Said { worker, message } => {
+            Received::Said { worker, message } => {
                 if let Some(event) = self.event_of(worker, message) {
                     self.events.push(event);
                 } else {

@@ -67,7 +67,7 @@ pub(super) fn listen(mut from: impl Read, pulse: &Pulse, logged: bool) -> io::Re
             .map_or(block.len().saturating_sub(TAIL_BYTES), |end| end + 1);
         for line in block[..whole].split_inclusive(|byte| *byte == b'\n') {
             let last = line.strip_suffix(END.as_bytes());
-            let said = errors.hear(last.unwrap_or(line));
+            let said = errors.receive(last.unwrap_or(line));
             if logged {
                 pulse.log().write(said);
             }
@@ -82,14 +82,14 @@ pub(super) fn listen(mut from: impl Read, pulse: &Pulse, logged: bool) -> io::Re
 
 impl Errors {
     /// Parses a line of standard error, and returns the part that is meant for the user.
-    fn hear<'a>(&mut self, line: &'a [u8]) -> &'a [u8] {
+    fn receive<'a>(&mut self, line: &'a [u8]) -> &'a [u8] {
         // Messages of later stages about their broken input would hide the cause.
         let is_shown = !self.stages.is_certain();
         let report = memchr::memmem::find(line, FAILED.as_bytes());
         let (said, report) = line.split_at(report.unwrap_or(line.len()));
         if let Some(report) = report.get(FAILED.len()..) {
             self.stages
-                .hear(String::from_utf8_lossy(report).trim(), &self.tail);
+                .receive(String::from_utf8_lossy(report).trim(), &self.tail);
         }
         if let Some((name, amount)) = counter(said) {
             self.counters.add(&name, amount);

@@ -6,7 +6,7 @@
 
 use crate::streaming::shell::{Pipeline, Stage, pipelines};
 
-/// The prefix of a stage's report, which [`Verdict::hear`] parses.
+/// The prefix of a stage's report, which [`Verdict::receive`] parses.
 pub(super) const FAILED: &str = "kvorum-stage-failed:";
 /// The programs whose status 1 says that nothing matched.
 const GREPS: [&str; 8] = [
@@ -171,7 +171,7 @@ pub(super) struct Verdict {
 
 impl Verdict {
     /// Records a stage's report: an exit status and a keyword. `said` is the end of standard error so far.
-    pub(super) fn hear(&mut self, report: &str, said: &[u8]) {
+    pub(super) fn receive(&mut self, report: &str, said: &[u8]) {
         let (status, word) = report.split_once(' ').unwrap_or((report, ""));
         let status = status.parse().unwrap_or(1);
         let said = String::from_utf8_lossy(said).to_lowercase();

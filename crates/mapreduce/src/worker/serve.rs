@@ -212,7 +212,7 @@ pub(crate) fn session(
     let hearing = {
         let (shared, station) = (Arc::clone(&shared), station.clone());
         std::thread::spawn(move || {
-            let good = hear(&mut reader, &shared, &station, &tasks, lease);
+            let good = receive(&mut reader, &shared, &station, &tasks, lease);
             if at_end == AtEnd::Exit {
                 std::process::exit(i32::from(!good));
             }
@@ -236,7 +236,7 @@ pub(crate) fn session(
 }
 
 /// Reads the coordinator's messages until the connection ends. Returns true if it announced the end.
-fn hear(
+fn receive(
     reader: &mut BufReader<Stream>,
     shared: &Shared,
     station: &Station,

@@ -56,7 +56,7 @@ impl DiskSpace {
         self.short_ticks > SHORT_OF_DISK_TICKS
     }
 
-    pub(crate) fn hear(&mut self, node: NodeId) {
+    pub(crate) fn receive(&mut self, node: NodeId) {
         let shortage = self.others.entry(node).or_default();
         shortage.ticks = shortage.ticks.max(1);
         shortage.believed_ticks = 5 * SHORT_OF_DISK_TICKS;
@@ -132,7 +132,7 @@ impl Env {
                     .others
                     .get(node)
                     .is_none_or(|shortage| shortage.ticks <= ticks)
-                    && self.hears(*node, peers)
+                    && self.is_in_contact(*node, peers)
             }
         };
         2 * voter_nodes(raft).filter(has_space).count() > members.voters.len()

@@ -55,11 +55,11 @@ impl Fitness {
         self.complaints.is_empty()
     }
 
-    pub(crate) fn hear_complaint(&mut self, from: NodeId) {
+    pub(crate) fn receive_complaint(&mut self, from: NodeId) {
         self.complaints.insert(from, SYMPTOM_SECONDS);
     }
 
-    pub(crate) fn hear(&mut self, node: NodeId, is_fit: bool) {
+    pub(crate) fn receive(&mut self, node: NodeId, is_fit: bool) {
         match is_fit {
             true => self.unfit.remove(&node),
             false => self.unfit.insert(node, SYMPTOM_SECONDS),
@@ -135,7 +135,7 @@ impl Env {
     pub(crate) fn watch_links(&mut self, failed: &[NodeId], peers: &mut Peers, out: &mut Outbox) {
         let others = (self.config.members.keys().copied()).filter(|node| *node != self.config.node);
         let (down, up): (Vec<_>, Vec<_>) = others
-            .filter(|node| self.hears(*node, peers))
+            .filter(|node| self.is_in_contact(*node, peers))
             .partition(|node| failed.contains(node));
         let earlier = std::mem::take(&mut self.fitness.unreached);
         for node in down

@@ -135,12 +135,12 @@ impl Env {
     }
 
     /// Returns whether a group has a known primary whose node does not count as down.
-    pub(crate) fn hears_primary_of(&self, group: GroupId, peers: &Peers) -> bool {
-        (peers.primary_of(group)).is_some_and(|node| self.hears(node, peers))
+    pub(crate) fn reaches_primary_of(&self, group: GroupId, peers: &Peers) -> bool {
+        (peers.primary_of(group)).is_some_and(|node| self.is_in_contact(node, peers))
     }
 
     /// Returns whether a frame from `node` has arrived recently enough that it does not count as down.
-    pub(crate) fn hears(&self, node: NodeId, peers: &Peers) -> bool {
+    pub(crate) fn is_in_contact(&self, node: NodeId, peers: &Peers) -> bool {
         peers.silent_ticks(node, self.now_tick) <= self.silent_ticks_max()
     }
 

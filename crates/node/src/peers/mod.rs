@@ -45,7 +45,7 @@ struct Peer {
     /// The tick at which the peer became known as a member.
     known_tick: u64,
     /// The tick at which the peer's last frame arrived.
-    heard_tick: Option<u64>,
+    contact_tick: Option<u64>,
     /// The highest level that the peer can apply; `None` before its first frame.
     level: Option<u16>,
     hold: Hold,
@@ -223,7 +223,7 @@ impl Peers {
     }
 
     /// Records that a node claims to lead a group. The highest term counts.
-    pub(crate) fn heard_of_primary(&mut self, group: GroupId, said: (Term, NodeId)) {
+    pub(crate) fn record_primary(&mut self, group: GroupId, said: (Term, NodeId)) {
         let known = self.primaries.entry(group).or_insert(said);
         *known = (*known).max(said);
     }
@@ -290,16 +290,16 @@ impl Peers {
     }
 
     /// Passes a member's sync report to the witness, which detects nodes with old data.
-    pub(crate) fn hear_report(&mut self, node: NodeId, report: &SyncReport) {
+    pub(crate) fn receive_report(&mut self, node: NodeId, report: &SyncReport) {
         if self.peers.contains_key(&node) {
-            self.witness.hear(node, report);
+            self.witness.receive(node, report);
         }
     }
 
     /// Updates a peer's status from the header of its frame.
-    pub(crate) fn heard(&mut self, node: NodeId, header: &PeerHeader, now_tick: u64) {
+    pub(crate) fn record_frame(&mut self, node: NodeId, header: &PeerHeader, now_tick: u64) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            (peer.heard_tick, peer.is_reset) = (Some(now_tick), false);
+            (peer.contact_tick, peer.is_reset) = (Some(now_tick), false);
             peer.memory_limit = header.memory_limit;
             peer.memory_used = header.memory_used;
             (peer.level, peer.hold) = (Some(header.level), header.hold);
@@ -313,12 +313,12 @@ impl Peers {
     }
 
     /// Returns whether a frame from any of these peers has arrived since `since_tick`.
-    pub(crate) fn hears_any(
+    pub(crate) fn has_contact_with_any(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,
         since_tick: u64,
     ) -> bool {
-        let heard = |node| self.peers.get(&node).and_then(|peer| peer.heard_tick);
+        let heard = |node| self.peers.get(&node).and_then(|peer| peer.contact_tick);
         nodes
             .into_iter()
             .filter_map(heard)
@@ -342,7 +342,7 @@ impl Peers {
     pub(crate) fn memory_at(&self, node: NodeId) -> Option<(u64, u64)> {
         match self.peers.get(&node) {
             Some(peer) => peer
-                .heard_tick
+                .contact_tick
                 .map(|_| (peer.memory_used, peer.memory_limit)),
             None => Some((self.header.memory_used, self.header.memory_limit)),
         }
@@ -389,7 +389,7 @@ impl Peers {
     pub(crate) fn silent_ticks(&self, node: NodeId, now_tick: u64) -> u64 {
         let peer = self.peers.get(&node);
         peer.map_or(0, |peer| {
-            now_tick - peer.heard_tick.unwrap_or(peer.known_tick)
+            now_tick - peer.contact_tick.unwrap_or(peer.known_tick)
         })
     }
 

@@ -51,7 +51,9 @@ impl Peers {
 
     pub(crate) fn describe(&self, node: NodeId, is_recent: impl Fn(u64) -> bool) -> front::Peer {
         let peer = self.peers.get(&node).filter(|peer| !peer.lost);
-        let is_alive = peer.and_then(|peer| peer.heard_tick).is_some_and(is_recent);
+        let is_alive = peer
+            .and_then(|peer| peer.contact_tick)
+            .is_some_and(is_recent);
         let is_current = is_alive && self.shares_level(node, super::LEVEL_SCALED);
         front::Peer { node, is_current }
     }

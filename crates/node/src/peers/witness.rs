@@ -119,7 +119,7 @@ impl Witness {
         }
     }
 
-    pub(super) fn hear(&mut self, from: NodeId, report: &SyncReport) {
+    pub(super) fn receive(&mut self, from: NodeId, report: &SyncReport) {
         if !report.is_suspended && !self.convicts(from, report) {
             self.raise_watermark(from, report.own);
         }

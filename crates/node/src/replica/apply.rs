@@ -242,8 +242,12 @@ impl Replica {
     fn maybe_judge_checkpoint(&mut self, shared: &mut Shared) {
         if let Some(index) = self.checkpoints.take_due() {
             self.judge_checkpoint(index, shared);
-            self.members
-                .hear_learners(index, &self.raft, &mut self.checkpoints, &mut shared.peers);
+            self.members.receive_learners(
+                index,
+                &self.raft,
+                &mut self.checkpoints,
+                &mut shared.peers,
+            );
         }
     }
 

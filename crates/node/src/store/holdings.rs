@@ -16,14 +16,14 @@ use crate::replica::leader::eviction::pressure::Load;
 #[derive(Default, Debug)]
 pub(super) struct Holdings {
     /// Each node's last report on the sizes of groups without a local replica, and its tick.
-    heard: BTreeMap<NodeId, (u64, Vec<Holding>)>,
+    reports: BTreeMap<NodeId, (u64, Vec<Holding>)>,
     /// The tick and the group sizes of the last report sent to each node that shares a group with this one.
     reported: BTreeMap<NodeId, (u64, Vec<Holding>)>,
 }
 
 impl Holdings {
-    pub(super) fn hear(&mut self, from: NodeId, holdings: Vec<Holding>, now_tick: u64) {
-        self.heard.insert(from, (now_tick, holdings));
+    pub(super) fn receive(&mut self, from: NodeId, holdings: Vec<Holding>, now_tick: u64) {
+        self.reports.insert(from, (now_tick, holdings));
     }
 
     /// Sends each node that shares a group with this one the sizes of the local groups that it does not host.
@@ -44,7 +44,7 @@ impl Holdings {
         }
         let neighbours = groups.neighbours(env);
         let kept_ticks = u64::from(env.config.election_ticks_max);
-        self.heard
+        self.reports
             .retain(|_, (tick, _)| *tick + kept_ticks >= now_tick);
         self.reported.retain(|node, _| neighbours.contains(node));
         let sizes = |group: &Replica| {
@@ -89,7 +89,7 @@ impl Holdings {
         loads.retain(|node, load| {
             (load.evictable, load.replicas) =
                 (load.evictable_here, env.topology.replicas_on(*node));
-            let told = self.heard.get(node).into_iter().flat_map(|(_, all)| all);
+            let told = self.reports.get(node).into_iter().flat_map(|(_, all)| all);
             for (_, bytes, evictable) in
                 told.filter(|(id, ..)| groups.by_id(*id).and_then(Replica::summary).is_none())
             {

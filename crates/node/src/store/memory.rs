@@ -37,7 +37,7 @@ impl Memory {
         }
     }
 
-    pub(super) fn hear_hint(
+    pub(super) fn receive_hint(
         &mut self,
         from: NodeId,
         hint: Hint,
@@ -48,9 +48,9 @@ impl Memory {
         let (eviction, now_tick) = (&mut shared.eviction, env.now_tick);
         match hint {
             Hint::KeysRead(hashes) => eviction.touch(&hashes, 0),
-            Hint::Holdings(all) => self.holdings.hear(from, all, now_tick),
+            Hint::Holdings(all) => self.holdings.receive(from, all, now_tick),
             Hint::ExpiryBacklog(group) => shared.backlogs.note(from, group, now_tick),
-            Hint::Headroom(bytes) => shared.headrooms.hear(from, bytes, now_tick),
+            Hint::Headroom(bytes) => shared.headrooms.receive(from, bytes, now_tick),
             Hint::UsageWanted(id) => {
                 if eviction.is_on()
                     && let Some(group) = groups.by_id_mut(id)
@@ -66,7 +66,7 @@ impl Memory {
                     }
                 }
                 if let Some(group) = groups.by_id_mut(id) {
-                    group.evictor.hear_usage(&cells, eviction, now_tick);
+                    group.evictor.receive_usage(&cells, eviction, now_tick);
                 }
             }
         }
@@ -125,7 +125,7 @@ impl Memory {
         peers.set_memory_used((used - evictable).max(least));
         // Estimate a silent node's usage: the last report of one that died full must not block writes.
         for &node in env.config.members.keys() {
-            if !env.hears(node, peers) {
+            if !env.is_in_contact(node, peers) {
                 let hosted = (groups.iter()).filter(|group| group.raft.has_replica_on(node));
                 let lasting = hosted
                     .map(|group| group.executor.memory_bytes() - group.evictable_bytes(eviction));

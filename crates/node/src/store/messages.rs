@@ -30,12 +30,12 @@ impl Store {
             return;
         }
         let report = header.report.filter(|_| self.lost.is_none());
-        if report.is_some_and(|report| !self.hear_report(from, &report, &messages)) {
+        if report.is_some_and(|report| !self.receive_report(from, &report, &messages)) {
             return;
         }
         let now_tick = self.env.now_tick;
-        self.env.clocks.heard(from, header.wall, now_tick);
-        self.shared.peers.heard(from, &header, now_tick);
+        self.env.clocks.record_frame(from, header.wall, now_tick);
+        self.shared.peers.record_frame(from, &header, now_tick);
         if self.lost.is_some() {
             // This node has lost its data, so it only replies `Lost`. It does not reply to a frame with
             // nothing but `Lost`, or two such nodes would answer each other for ever.
@@ -62,18 +62,18 @@ impl Store {
                 message,
             } => self.raft_message(from, group, replica, to, message),
             PeerMessage::Lost => shared.peer_lost(from),
-            PeerMessage::ShortOfDisk => env.disk_space.hear(from),
-            PeerMessage::Fitness(is_fit) => env.fitness.hear(from, is_fit),
-            PeerMessage::PortUnreachable => env.fitness.hear_complaint(from),
+            PeerMessage::ShortOfDisk => env.disk_space.receive(from),
+            PeerMessage::Fitness(is_fit) => env.fitness.receive(from, is_fit),
+            PeerMessage::PortUnreachable => env.fitness.receive_complaint(from),
             PeerMessage::ClockWrong => env.clocks.disown(from),
-            PeerMessage::Hint(hint) => self.memory.hear_hint(from, hint, groups, env, shared),
+            PeerMessage::Hint(hint) => self.memory.receive_hint(from, hint, groups, env, shared),
             PeerMessage::RangeRead(group, name) => self.range_read_elsewhere(group, &name),
             PeerMessage::Storing(group) => {
                 if let Some(group) = groups.by_id_mut(group) {
                     group.snapshots.stored_elsewhere(env.now_tick);
                 }
             }
-            PeerMessage::LogFloor(group, floor) => self.hear_log_floor(group, floor),
+            PeerMessage::LogFloor(group, floor) => self.receive_log_floor(group, floor),
             // Ignored: the log defines the members, and only orders create or delete replicas.
             PeerMessage::Gone { .. } | PeerMessage::VotedInError(_) => {}
             PeerMessage::Hash {
@@ -100,13 +100,13 @@ impl Store {
                     group.asked_by_follower(from, ask, wish, env, shared);
                 }
             }
-            PeerMessage::ReadIndex(ask, index) => self.hear_read_index(&ask, index),
+            PeerMessage::ReadIndex(ask, index) => self.receive_read_index(&ask, index),
             PeerMessage::Manager(said) => self.manager.receive(from, said, groups, env, shared),
             PeerMessage::Published(message) => {
                 front.receive_peer(self.shared.peers.describe(from, self.is_recent()), &message);
             }
             PeerMessage::Leads { group, term } => {
-                shared.peers.heard_of_primary(group, (term, from));
+                shared.peers.record_primary(group, (term, from));
             }
             PeerMessage::Diverged {
                 group,
@@ -145,11 +145,11 @@ impl Store {
             // The node still routes requests to the group's primary, which announces itself only to
             // non-members.
             if is_heartbeat(&message) {
-                self.shared.peers.heard_of_primary(id, (message.term, from));
+                self.shared.peers.record_primary(id, (message.term, from));
             }
             return;
         }
-        if !group.raft.hears_from(replica, from) {
+        if !group.raft.record_sender(replica, from) {
             return;
         }
         if group.raft.is_contradicted_by(replica, &message) {
@@ -167,14 +167,14 @@ impl Store {
     }
 
     /// Records that a group's leader keeps no entries up to `floor` for any member.
-    fn hear_log_floor(&mut self, id: GroupId, floor: Index) {
+    fn receive_log_floor(&mut self, id: GroupId, floor: Index) {
         let group = self.groups.by_id_mut(id);
         if let Some(group) = group.filter(|group| !group.raft.is_leader()) {
             group.raft.retention.set_floor(floor);
         }
     }
 
-    fn hear_read_index(&mut self, ask: &Ask, index: Index) {
+    fn receive_read_index(&mut self, ask: &Ask, index: Index) {
         if let Some(group) = self.groups.by_id_mut(ask.group) {
             let (raft, peers) = (&mut group.raft, &self.shared.peers);
             (group.requests).receive_read_index(ask, index, raft, &self.env, peers);

@@ -28,7 +28,7 @@ impl Store {
         let status_of = |group: &Replica| {
             let status = group.status(config.tick_ms);
             let homes = status.lent.iter().map(|(home, _)| *home);
-            let stuck = homes.filter(|home| !self.env.hears_primary_of(GroupId(*home), peers));
+            let stuck = homes.filter(|home| !self.env.reaches_primary_of(GroupId(*home), peers));
             GroupStatus {
                 log_bytes: log.bytes_since_snapshot(group.id),
                 stuck_at: stuck.collect(),

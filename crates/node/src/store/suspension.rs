@@ -10,14 +10,14 @@ use crate::format::peer::PeerMessage;
 
 impl Store {
     /// Checks a frame's report on synced log positions. Returns false if its messages must be ignored.
-    pub(super) fn hear_report(
+    pub(super) fn receive_report(
         &mut self,
         from: NodeId,
         report: &SyncReport,
         messages: &[PeerMessage],
     ) -> bool {
         let was_suspended = self.shared.peers.witness.is_suspended();
-        self.shared.peers.hear_report(from, report);
+        self.shared.peers.receive_report(from, report);
         if !was_suspended && self.shared.peers.witness.is_suspended() {
             self.follow_witness();
         }

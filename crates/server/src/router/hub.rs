@@ -25,7 +25,7 @@ struct Hub {
 impl Host for RouterCore {
     type Effect = Effect;
 
-    fn hear(&mut self, event: Event<'_>, effects: &mut Vec<Effect>) {
+    fn receive(&mut self, event: Event<'_>, effects: &mut Vec<Effect>) {
         self.step(event, effects);
     }
 

@@ -73,7 +73,7 @@ pub(crate) trait Host: 'static {
     type Effect;
 
     /// Handles one event, and appends the resulting effects.
-    fn hear(&mut self, event: Event<'_>, effects: &mut Vec<Self::Effect>);
+    fn receive(&mut self, event: Event<'_>, effects: &mut Vec<Self::Effect>);
     /// Returns the front end, which buffers the output of the sockets.
     fn front(&mut self) -> &mut Front;
 }
@@ -155,7 +155,7 @@ impl<H: Host> Sockets<H> {
     /// Passes an event to the host. Only the driver calls this, so no wake-up is needed.
     #[inline]
     pub(crate) fn deliver(&mut self, event: Event<'_>) {
-        self.host.hear(event, &mut self.effects);
+        self.host.receive(event, &mut self.effects);
     }
 
     /// Passes an event to the host, and wakes the driver.

@@ -79,7 +79,7 @@ impl<H: Host> Sockets<H> {
                 data: &self.scratch[..len],
             },
         };
-        self.host.hear(event, &mut self.effects);
+        self.host.receive(event, &mut self.effects);
         self.wakeup.notify();
     }
 

@@ -26,13 +26,13 @@ use crate::world::{Promise, Time, World, ms, promise};
 const TRAVEL_US_MAX: u64 = 600;
 
 /// What comes back on a connection.
-pub(crate) enum Heard {
+pub(crate) enum Received {
     Bytes(Vec<u8>),
     /// It was closed from the other side.
     Broken,
 }
 
-pub(crate) type Listener = Box<dyn Fn(Heard)>;
+pub(crate) type Listener = Box<dyn Fn(Received)>;
 
 struct Waiting {
     /// Replies still to come.
@@ -164,7 +164,7 @@ impl Connection {
         let connection = Rc::clone(self);
         self.world.after(self.arrival(&self.to_client), move || {
             if let Some(listener) = &connection.listener {
-                return listener(Heard::Bytes(bytes));
+                return listener(Received::Bytes(bytes));
             }
             connection.bytes.borrow_mut().extend_from_slice(&bytes);
             connection.read();
@@ -193,7 +193,7 @@ impl Connection {
             connection.is_broken.set(true);
             connection.waiting.borrow_mut().take();
             if let Some(listener) = &connection.listener {
-                listener(Heard::Broken);
+                listener(Received::Broken);
             }
         });
     }

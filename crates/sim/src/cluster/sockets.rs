@@ -8,7 +8,7 @@ use kvorum_front::{Effect, Event, Front, LinkId, PortMode};
 use kvorum_resp::OutBuf;
 
 use super::Cluster;
-use super::client::{Connection, Heard, Listener};
+use super::client::{Connection, Listener, Received};
 use super::options::port_at;
 
 /// What has happened at a socket, and waits for the next turn.
@@ -166,8 +166,8 @@ impl Sockets {
         let (host, listener) = (cluster.hosts().get(node).cloned(), tell.clone());
         cluster.world.after(cluster.options.latency, move || {
             let listener = Box::new(move |heard| match heard {
-                Heard::Bytes(bytes) => listener(Arrival::LinkBytes(link, bytes)),
-                Heard::Broken => listener(Arrival::LinkDown(link)),
+                Received::Bytes(bytes) => listener(Arrival::LinkBytes(link, bytes)),
+                Received::Broken => listener(Arrival::LinkDown(link)),
             });
             tell(
                 match host.and_then(|host| host.connect(mode, Some(listener))) {

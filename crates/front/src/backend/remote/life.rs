@@ -14,7 +14,7 @@ use crate::proof::proof;
 
 /// A reply or push from a node that other parts of the front end must handle.
 #[derive(Debug)]
-pub(crate) enum Heard<'a> {
+pub(crate) enum Received<'a> {
     Nothing,
     Outcome(Ticket, Outcome<'a>),
     /// The handshake is complete, and the link accepts requests.
@@ -150,9 +150,9 @@ impl Remote {
         env: &mut Env,
         index: u32,
         reply: &'a [u8],
-    ) -> Result<Heard<'a>, String> {
+    ) -> Result<Received<'a>, String> {
         if reply.starts_with(b">") {
-            return Ok(self.pushed(env, index, reply).unwrap_or(Heard::Nothing));
+            return Ok(self.pushed(env, index, reply).unwrap_or(Received::Nothing));
         }
         let (is_error, integer) = (reply.starts_with(b"-"), || Elements::new(reply).integer());
         let text = || String::from_utf8_lossy(&reply[1..]).trim_end().to_owned();
@@ -160,7 +160,7 @@ impl Remote {
         let link = &mut self[index];
         if link.is_numbered && link.number.is_none() {
             link.number = Some(integer().ok_or_else(unasked)? as u32);
-            return Ok(Heard::Nothing);
+            return Ok(Received::Nothing);
         }
         let number = link.number.take().unwrap_or(link.sent.first);
         let tag = link.tag.as_mut().map(std::mem::take);
@@ -171,7 +171,7 @@ impl Remote {
                     Some(Tag::Done) => legacy::outcome_of_run(spec, reply),
                     Some(tag) => tag.with(reply),
                 };
-                return Ok(Heard::Outcome(ticket, outcome));
+                return Ok(Received::Outcome(ticket, outcome));
             }
             Awaited::Hello if is_error && env.config.links.key.is_some() => {
                 link.login_error.get_or_insert_with(text);
@@ -185,21 +185,21 @@ impl Remote {
             },
             Awaited::Opening { is_numbered } => {
                 (link.is_numbered, link.tag) = (is_numbered, integer().map(|_| Tag::Done));
-                return self.opened(env, index).map(|()| Heard::Opened);
+                return self.opened(env, index).map(|()| Received::Opened);
             }
             Awaited::Renewal(offer) if offer == link.offers && !is_error => link.key = link.offered,
             Awaited::Map => {
                 env.counters.maps += 1;
-                return Ok(Heard::Map {
+                return Ok(Received::Map {
                     has_changed: self.receive_map(reply),
                 });
             }
             Awaited::Time(sent_us) => self.time.note(env, sent_us, integer()),
             Awaited::Probe(sent_us) => link.distance.note_round_trip(env.now_us - sent_us),
-            Awaited::Still(number) if integer() != Some(1) => return Ok(Heard::Ready(number)),
+            Awaited::Still(number) if integer() != Some(1) => return Ok(Received::Ready(number)),
             Awaited::Hello | Awaited::Renewal(_) | Awaited::Still(_) | Awaited::Nobody => {}
         }
-        Ok(Heard::Nothing)
+        Ok(Received::Nothing)
     }
 
     /// Logs that a node has refused a link, and returns `why`.
@@ -228,25 +228,25 @@ impl Remote {
     }
 
     /// Handles a push from a node.
-    fn pushed<'a>(&mut self, env: &mut Env, index: u32, push: &'a [u8]) -> Option<Heard<'a>> {
+    fn pushed<'a>(&mut self, env: &mut Env, index: u32, push: &'a [u8]) -> Option<Received<'a>> {
         let mut elements = Elements::new(push);
         elements.array()?;
         Some(match elements.text()? {
-            wire::READY => Heard::Ready(elements.integer()? as u64),
+            wire::READY => Received::Ready(elements.integer()? as u64),
             wire::OFFER => {
                 elements.array()?;
-                Heard::Offer(elements.integer()? as u64, elements.integer()? as usize)
+                Received::Offer(elements.integer()? as u64, elements.integer()? as usize)
             }
-            wire::CATALOG => Heard::Catalog(elements.text()?),
-            wire::RANGES => Heard::Ranges(elements.text()?),
-            wire::CHANGED => Heard::Changed(elements.text()?),
-            wire::CALLED => Heard::Called(elements.text()?),
+            wire::CATALOG => Received::Catalog(elements.text()?),
+            wire::RANGES => Received::Ranges(elements.text()?),
+            wire::CHANGED => Received::Changed(elements.text()?),
+            wire::CALLED => Received::Called(elements.text()?),
             wire::OUTCOME => {
                 *self[index].tag.as_mut()? = elements
                     .text()
                     .and_then(Tag::decode)
                     .unwrap_or(Tag::Unknown);
-                Heard::Nothing
+                Received::Nothing
             }
             wire::LEADS => {
                 let before = self[index].led.take().unwrap_or_default();
@@ -257,45 +257,45 @@ impl Remote {
                     self.follow_lead(self[index].node, &led, env.now_tick);
                 }
                 self[index].led = Some(led);
-                is_news.then_some(Heard::Map { has_changed: true })?
+                is_news.then_some(Received::Map { has_changed: true })?
             }
             wire::MEMBERS => {
                 let texts = (0..elements.array()?)
                     .map(|_| String::from_utf8(elements.text()?.to_vec()).ok());
                 self.learn_members(&texts.collect::<Option<Vec<_>>>()?, &env.config.seeds);
-                Heard::Nothing
+                Received::Nothing
             }
             wire::HOSTS => {
                 for _ in 0..elements.array()? / 2 {
                     let mut text = || str::from_utf8(elements.text()?).ok();
                     self.learn_ip(text()?, text()?);
                 }
-                Heard::Nothing
+                Received::Nothing
             }
             wire::CLIENTS => {
                 let words = (0..elements.array()?).map(|_| elements.text());
-                Heard::AboutClients(words.collect::<Option<_>>()?)
+                Received::AboutClients(words.collect::<Option<_>>()?)
             }
             wire::BUSY => {
-                env.pause.hear(elements.integer()?.try_into().ok()?);
-                Heard::Nothing
+                env.pause.receive(elements.integer()?.try_into().ok()?);
+                Received::Nothing
             }
             wire::BURSTS => {
                 self[index].takes_bursts = elements.integer()? == 1;
                 self.follow_rules(env);
-                Heard::Nothing
+                Received::Nothing
             }
             wire::LARGE_VALUES => {
                 self[index].takes_large_values = elements.integer()? == 1;
                 self.follow_rules(env);
-                Heard::Nothing
+                Received::Nothing
             }
             wire::LEVEL => {
                 self[index].level = elements.integer()?.try_into().ok()?;
                 self.follow_rules(env);
-                Heard::Nothing
+                Received::Nothing
             }
-            word => Heard::Published(word, elements),
+            word => Received::Published(word, elements),
         })
     }
 

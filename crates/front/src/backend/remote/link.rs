@@ -113,7 +113,7 @@ pub(crate) struct Link {
     /// The script texts that were already sent on this link.
     pub(super) texts: SentTexts,
     /// The tick of the node's last bytes, or of the first unanswered request if that is later.
-    pub(crate) heard_tick: u64,
+    pub(crate) contact_tick: u64,
     /// The number of consecutive failures. Below it: the last cause, and the earliest tick to reconnect.
     pub(super) failures: u32,
     pub(super) reason: String,
@@ -137,7 +137,7 @@ impl Link {
 
     /// Returns true if the link has unanswered requests, and has received nothing for over `ticks`.
     pub(crate) fn is_silent(&self, now_tick: u64, ticks: u64) -> bool {
-        self.sent.len > 0 && now_tick.saturating_sub(self.heard_tick) > ticks
+        self.sent.len > 0 && now_tick.saturating_sub(self.contact_tick) > ticks
     }
 
     pub(crate) fn has_search(&self) -> bool {
@@ -175,7 +175,7 @@ impl Link {
         now_tick: u64,
     ) {
         if self.sent.len == 0 {
-            self.heard_tick = now_tick;
+            self.contact_tick = now_tick;
         }
         self.say(words);
         self.sent.push((awaited, self.put_bytes));

@@ -120,11 +120,11 @@ impl Browser {
                 assert!(message["error"].is_null(), "{method}: {}", message["error"]);
                 return message["result"].clone();
             }
-            self.hear(&message);
+            self.receive(&message);
         }
     }
 
-    fn hear(&mut self, event: &Value) {
+    fn receive(&mut self, event: &Value) {
         let about = &event["params"];
         let is_complaint = match event["method"].as_str() {
             Some("Runtime.exceptionThrown") => true,

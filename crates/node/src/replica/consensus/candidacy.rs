@@ -241,13 +241,13 @@ impl Consensus {
             return;
         }
         self.next_lost_note_tick = now + LOST_NOTE_TICKS;
-        if hears_majority(members, env, peers) {
+        if reaches_majority(members, env, peers) {
             return;
         }
         let silent = members
             .nodes
             .values()
-            .filter(|node| !is_heard(**node, env, peers));
+            .filter(|node| !is_reachable(**node, env, peers));
         let silent: Vec<String> = silent.map(ToString::to_string).collect();
         let name = match self.group {
             MANAGER => "manager".to_owned(),
@@ -264,20 +264,20 @@ impl Consensus {
 }
 
 /// Returns whether a node has sent a frame recently and has not lost its data. True just after start-up.
-fn is_heard(node: NodeId, env: &Env, peers: &Peers) -> bool {
+fn is_reachable(node: NodeId, env: &Env, peers: &Peers) -> bool {
     let timeout = 2 * u64::from(env.config.election_ticks_max);
     let Some(since) = env.now_tick.checked_sub(timeout) else {
         return true;
     };
     let is_here = node == env.config.node;
-    is_here || (!peers.is_lost(node) && peers.hears_any([node], since))
+    is_here || (!peers.is_lost(node) && peers.has_contact_with_any([node], since))
 }
 
 /// Returns whether a majority of each voter set is reachable. If so, a forced recovery is refused.
-pub(crate) fn hears_majority(members: &Membership, env: &Env, peers: &Peers) -> bool {
+pub(crate) fn reaches_majority(members: &Membership, env: &Env, peers: &Peers) -> bool {
     let heard = |replica: &&ReplicaId| {
         let node = members.nodes.get(*replica);
-        node.is_some_and(|node| is_heard(*node, env, peers)) && !peers.witness.bars(**replica)
+        node.is_some_and(|node| is_reachable(*node, env, peers)) && !peers.witness.bars(**replica)
     };
     let sets = [&members.voters, &members.outgoing];
     let mut sets = sets.iter().filter(|set| !set.is_empty());

@@ -151,7 +151,7 @@ impl Consensus {
     }
 
     /// Records which node a message's sender is on. Returns false if the membership names another node.
-    pub(crate) fn hears_from(&mut self, replica: ReplicaId, node: NodeId) -> bool {
+    pub(crate) fn record_sender(&mut self, replica: ReplicaId, node: NodeId) -> bool {
         /// Only the newest unknown senders get replies. The others retry.
         const STRANGERS_MAX: usize = 16;
         if let Some(lives) = self.raft.membership().nodes.get(&replica) {
@@ -209,7 +209,7 @@ impl Consensus {
         let members = self.raft.membership();
         let others = (members.voters.iter()).filter(|voter| **voter != self.raft.id());
         let nodes = others.filter_map(|voter| members.nodes.get(voter));
-        let heard = nodes.filter(|node| env.hears(**node, peers));
+        let heard = nodes.filter(|node| env.is_in_contact(**node, peers));
         let is_dispensable = executor.has_state() || 2 * heard.count() > members.voters.len();
         let reads_its_disk = self
             .primary()

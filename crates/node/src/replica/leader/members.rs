@@ -249,7 +249,7 @@ impl MemberDriver {
     }
 
     /// Compares the learners' reports that arrived before this replica applied the checkpoint.
-    pub(crate) fn hear_learners(
+    pub(crate) fn receive_learners(
         &mut self,
         index: Index,
         raft: &Consensus,

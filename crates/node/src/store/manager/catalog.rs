@@ -68,7 +68,7 @@ impl Catalogs {
     }
 
     /// Requests a node's catalog if the version that it has announced is newer than the local one.
-    pub(super) fn hear_version(
+    pub(super) fn receive_version(
         &mut self,
         from: NodeId,
         version: u64,

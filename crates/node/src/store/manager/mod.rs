@@ -52,7 +52,7 @@ use catalog::Catalogs;
 use evidence::Evidences;
 use plan::Planner;
 use reports::Reports;
-use watch::{Watchers, hear_state_changes, maybe_pass_state_on};
+use watch::{Watchers, maybe_pass_state_on, receive_state_changes};
 
 /// A node's state for talking to the shard manager. It is not persisted.
 #[derive(Debug, Default)]
@@ -138,18 +138,18 @@ impl Manager {
                     shared.peer_lost(*node);
                 }
                 maybe_pass_state_on(from, report.held, env, &mut shared.peers);
-                self.reports.hear(from, report, now);
+                self.reports.receive(from, report, now);
             }
-            ManagerMessage::Load(load) => self.reports.hear_load(from, *load, now),
-            ManagerMessage::Meetings(meetings) => shared.co_access.hear(from, meetings, now),
+            ManagerMessage::Load(load) => self.reports.receive_load(from, *load, now),
+            ManagerMessage::Meetings(meetings) => shared.co_access.receive(from, meetings, now),
             ManagerMessage::HasCatalog(version) => {
-                (self.catalogs).hear_version(from, version, now, &mut shared.peers);
+                (self.catalogs).receive_version(from, version, now, &mut shared.peers);
             }
             ManagerMessage::WantsCatalog => self.catalogs.send(from, &mut shared.peers),
             ManagerMessage::Catalog(encoded) => self.catalogs.receive(&encoded),
             ManagerMessage::Ranges(report) => Arc::make_mut(&mut env.ranges).learn(&report),
             ManagerMessage::StateChanges { old, new, changes } => {
-                hear_state_changes(from, old, new, &changes, env, shared);
+                receive_state_changes(from, old, new, &changes, env, shared);
             }
             ManagerMessage::WantsState => self.watchers.forget(from),
             ManagerMessage::State(bytes) => {

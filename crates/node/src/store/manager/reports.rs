@@ -64,7 +64,7 @@ impl Reports {
         self.acknowledged = report.held;
         match primary.filter(|node| *node != own) {
             Some(node) => peers.send_manager(node, ManagerMessage::Report(report.clone())),
-            None => self.hear(own, report.clone(), now),
+            None => self.receive(own, report.clone(), now),
         }
         let is_heard = primary.is_some_and(|node| peers.silent_ticks(node, now) < 2 * REPORT_TICKS);
         // A barred replica applies nothing, so its node needs the state from the other nodes.
@@ -78,18 +78,18 @@ impl Reports {
     pub(crate) fn send_load(&mut self, load: NodeLoad, env: &Env, peers: &mut Peers) {
         let has_begun = |cluster: &State| cluster.balancing().mode != BalanceMode::NotBegun;
         match (peers.primary_of(MANAGER)).filter(|_| env.cluster().is_some_and(has_begun)) {
-            Some(node) if node == env.config.node => self.hear_load(node, load, env.now_tick),
+            Some(node) if node == env.config.node => self.receive_load(node, load, env.now_tick),
             Some(node) => peers.send_manager(node, ManagerMessage::Load(Box::new(load))),
             None => {}
         }
     }
 
-    pub(super) fn hear_load(&mut self, from: NodeId, load: NodeLoad, now_tick: u64) {
+    pub(super) fn receive_load(&mut self, from: NodeId, load: NodeLoad, now_tick: u64) {
         (self.loads).retain(|_, (_, tick)| now_tick - *tick <= LOAD_FRESH_TICKS);
         self.loads.insert(from, (load, now_tick));
     }
 
-    pub(super) fn hear(&mut self, from: NodeId, report: Report, now_tick: u64) {
+    pub(super) fn receive(&mut self, from: NodeId, report: Report, now_tick: u64) {
         self.by_node.insert(from, (report, now_tick));
     }
 
@@ -117,8 +117,8 @@ impl Reports {
         let mut reported = ReportedState::default();
         for (node, (report, _)) in &self.by_node {
             for led in &report.led {
-                if reported.hear_primary(led.group, led.term, *node) {
-                    reported.hear_sizes(led.group, led.bytes, []);
+                if reported.receive_primary(led.group, led.term, *node) {
+                    reported.receive_sizes(led.group, led.bytes, []);
                 }
             }
             // Skip a dead node's last report: if it said "full", moves would wait for ever.

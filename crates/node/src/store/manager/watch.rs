@@ -102,7 +102,7 @@ impl Watchers {
 }
 
 /// Applies a delta to the local copy of the manager's state. If that fails, requests the full state.
-pub(super) fn hear_state_changes(
+pub(super) fn receive_state_changes(
     from: NodeId,
     old: Index,
     new: Index,

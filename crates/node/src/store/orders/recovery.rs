@@ -23,7 +23,7 @@ use kvorum_shard::members_of;
 use crate::effect::Level;
 use crate::env::Env;
 use crate::replica::Replica;
-use crate::replica::consensus::candidacy::hears_majority;
+use crate::replica::consensus::candidacy::reaches_majority;
 use crate::shared::Shared;
 use crate::store::replicas::Replicas;
 
@@ -60,7 +60,7 @@ pub(super) fn recover_group(
     let group = groups.by_id_mut(id);
     let group = group.filter(|group| group.executor.has_state() && is_sane && is_able);
     let group = group.ok_or(cannot)?;
-    if hears_majority(group.raft.membership(), env, &shared.peers) {
+    if reaches_majority(group.raft.membership(), env, &shared.peers) {
         return Err(Refusal::HasMajority(id));
     }
     match group.raft.recover(term, floor) {

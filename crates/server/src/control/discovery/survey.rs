@@ -19,7 +19,7 @@ use crate::control::client::{Error, get_soon};
 use crate::control::cluster::{ClusterLayout, NodeInfo};
 use crate::control::overview::address_taken;
 use crate::control::status::ranges::RangeInfo;
-use crate::control::status::{GroupStatus, NodeStatus, ProcessStatus, last_heard};
+use crate::control::status::{GroupStatus, NodeStatus, ProcessStatus, last_contact};
 
 /// The group of the shard manager.
 pub const MANAGER: u64 = 0;
@@ -347,7 +347,7 @@ impl Survey {
 
     /// Seconds since any other node heard from `node`, if they report that.
     pub fn silent_s(&self, node: u64) -> Option<u64> {
-        last_heard(node, self.running()).map(|peer| peer.silent_ms / 1000)
+        last_contact(node, self.running()).map(|peer| peer.silent_ms / 1000)
     }
 
     /// Returns a text that says for how long and why a member is down; `None` if it is up.

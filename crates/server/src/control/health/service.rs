@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Facts, Fault, Kind, named};
-use crate::control::status::{GroupStatus, last_heard};
+use crate::control::status::{GroupStatus, last_contact};
 
 /// A replica counts as out of sync if its primary has received nothing from it for this long.
 pub const SILENT_MS: u64 = 1000;
@@ -58,7 +58,7 @@ impl Facts<'_> {
             self.of_nodes(Kind::NodeDamaged, "DAMAGED", damage),
             self.of_nodes(Kind::NodeDown, "DOWN", down),
             self.of_nodes(Kind::NodeNotReady, "not ready", not_ready),
-            self.unheard(),
+            self.unreachable(),
             Fault::of(Kind::RouterNotReady, "a router is not ready", routers),
             self.too_few_replicas(),
             outage,
@@ -89,7 +89,7 @@ impl Facts<'_> {
     /// messages.
     fn has_primary(&self, replicas: &[&GroupStatus]) -> bool {
         let is_only_heard = |node| {
-            let heard = last_heard(node, self.members.values().flatten().copied());
+            let heard = last_contact(node, self.members.values().flatten().copied());
             self.process(node).is_none() && heard.is_some_and(|peer| peer.silent_ms < SILENT_MS)
         };
         let newest = replicas
@@ -101,7 +101,7 @@ impl Facts<'_> {
                 .is_some_and(is_only_heard)
     }
 
-    fn unheard(&self) -> Option<Fault> {
+    fn unreachable(&self) -> Option<Fault> {
         let leaders: Vec<_> = self
             .needed_groups()
             .values()

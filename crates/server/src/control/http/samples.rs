@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::benchmarks;
 use crate::config::Advertised;
 use crate::control::data::balance::Balance;
-use crate::control::overview::{Heard, Sources, traffic};
+use crate::control::overview::{PollResult, Sources, traffic};
 use crate::control::status::load::LoadStatus;
 use crate::control::status::routing::Routing;
 use crate::control::status::statistics::Statistics;
@@ -193,8 +193,8 @@ fn router() -> RouterReport {
     }
 }
 
-fn heard(node: u64, answer: Result<ProcessStatus, String>) -> Heard<ProcessStatus> {
-    Heard {
+fn heard(node: u64, answer: Result<ProcessStatus, String>) -> PollResult<ProcessStatus> {
+    PollResult {
         http: address(node).http,
         silent_ms: if answer.is_err() { 2400 } else { 0 },
         answer,
@@ -213,7 +213,7 @@ fn an_overview() {
             heard(2, Ok(process(2, &state))),
             heard(3, Err("the process is not running".to_owned())),
         ],
-        routers: &[Heard {
+        routers: &[PollResult {
             http: "127.0.0.1:7380".to_owned(),
             answer: Ok(router()),
             silent_ms: 0,
@@ -334,7 +334,7 @@ fn a_primary_that_does_not_answer_here_is_known_by_its_followers() {
 
 #[test]
 fn a_router_that_is_met_under_two_addresses_is_one() {
-    let heard = |http: &str, answer| Heard {
+    let heard = |http: &str, answer| PollResult {
         http: http.to_owned(),
         answer,
         silent_ms: 0,

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::{ClusterLayout, ShardInfo};
 use super::health::{Facts, Fault, Milestones};
-use super::status::{GroupStatus, MoveStatus, NodeStatus, ProcessStatus, last_heard};
+use super::status::{GroupStatus, MoveStatus, NodeStatus, ProcessStatus, last_contact};
 use crate::control::cluster::together::TogetherInfo;
 use crate::control::journal::Journal;
 use crate::control::standby::Standby;
@@ -243,7 +243,7 @@ pub struct MoveView {
 
 /// The result of polling a process.
 #[derive(Clone, Debug)]
-pub struct Heard<T> {
+pub struct PollResult<T> {
     /// The process's HTTP address.
     pub http: String,
     /// The response, or why there is none.
@@ -262,9 +262,9 @@ pub struct Sources<'a> {
     /// The queried node's copy of the shard manager's state.
     pub manager: Option<&'a State>,
     /// The poll results of all nodes, including the queried one.
-    pub nodes: &'a [Heard<ProcessStatus>],
+    pub nodes: &'a [PollResult<ProcessStatus>],
     /// The poll results of the routers.
-    pub routers: &'a [Heard<RouterReport>],
+    pub routers: &'a [PollResult<RouterReport>],
 }
 
 impl Sources<'_> {
@@ -344,7 +344,7 @@ impl Sources<'_> {
             let status = said.and_then(|said| said.status.as_ref());
             let is_spare = known.replicas == 0 && said.is_some_and(|said| said.holds_no_data());
             let silent_ms = || {
-                let by_peers = last_heard(known.node, all_said.nodes.values().copied());
+                let by_peers = last_contact(known.node, all_said.nodes.values().copied());
                 let by_looks = heard.map_or(0, |heard| heard.silent_ms);
                 by_peers.map_or(0, |peer| peer.silent_ms).max(by_looks)
             };
@@ -409,7 +409,7 @@ struct Said<'a> {
 }
 
 impl<'a> Said<'a> {
-    fn by(nodes: &'a [Heard<ProcessStatus>], own: &ProcessStatus) -> Self {
+    fn by(nodes: &'a [PollResult<ProcessStatus>], own: &ProcessStatus) -> Self {
         let mut all = Self::default();
         for said in nodes.iter().filter_map(|heard| heard.answer.as_ref().ok()) {
             let Some(node) = said.node().filter(|_| said.cluster == own.cluster) else {
@@ -550,8 +550,8 @@ fn slots(state: &State) -> Vec<SlotsView> {
     .collect()
 }
 
-impl From<&Heard<RouterReport>> for RouterView {
-    fn from(heard: &Heard<RouterReport>) -> Self {
+impl From<&PollResult<RouterReport>> for RouterView {
+    fn from(heard: &PollResult<RouterReport>) -> Self {
         let http = heard.http.clone();
         match &heard.answer {
             Ok(said) => Self {

@@ -20,7 +20,7 @@ use crate::control::discovery::ask::{Answer, Question, ask_all};
 use crate::control::discovery::ports::STATUS_PATH;
 use crate::control::health::MilestoneHistory;
 use crate::control::http::auth::unix_ms;
-use crate::control::overview::{Heard, Overview, Sources};
+use crate::control::overview::{Overview, PollResult, Sources};
 use crate::control::status::ProcessStatus;
 use crate::control::status::ranges::RangeInfo;
 use crate::control::{Shared, http};
@@ -158,13 +158,16 @@ impl Seen {
         &mut self,
         others: Vec<String>,
         own: &ProcessStatus,
-    ) -> (Vec<Heard<ProcessStatus>>, Vec<Heard<RouterReport>>) {
+    ) -> (
+        Vec<PollResult<ProcessStatus>>,
+        Vec<PollResult<RouterReport>>,
+    ) {
         let (began, known) = (Instant::now(), self.routers.addresses());
         let is_first = known.is_empty();
         let (nodes, routers) = tokio::join!(ask_all(others, OF_NODES), ask_all(known, OF_ROUTERS));
         let now = Instant::now();
-        let mut nodes = self.silent.hear(nodes, began, now);
-        nodes.push(Heard {
+        let mut nodes = self.silent.receive(nodes, began, now);
+        nodes.push(PollResult {
             http: own.addresses.http.clone(),
             answer: Ok(own.clone()),
             silent_ms: 0,
@@ -175,7 +178,7 @@ impl Seen {
             true => ask_all(self.routers.addresses(), OF_ROUTERS).await,
             false => routers,
         };
-        let mut routers = self.silent.hear(routers, began, now);
+        let mut routers = self.silent.receive(routers, began, now);
         routers.retain(|router| self.routers.has(&router.http));
         let is_asked = |address: &String| {
             nodes.iter().any(|node| node.http == *address) || self.routers.has(address)
@@ -187,7 +190,12 @@ impl Seen {
 
 impl Silent {
     /// Updates the silence time of each address, and attaches it to the answer.
-    fn hear<T>(&mut self, answers: Vec<Answer<T>>, asked: Instant, now: Instant) -> Vec<Heard<T>> {
+    fn receive<T>(
+        &mut self,
+        answers: Vec<Answer<T>>,
+        asked: Instant,
+        now: Instant,
+    ) -> Vec<PollResult<T>> {
         let heard = answers.into_iter().map(|(http, answer)| {
             let since = match answer {
                 Ok(_) => {
@@ -197,7 +205,7 @@ impl Silent {
                 Err(_) => *self.0.entry(http.clone()).or_insert(asked),
             };
             let silent = now.saturating_duration_since(since);
-            Heard {
+            PollResult {
                 silent_ms: u64::try_from(silent.as_millis()).unwrap_or(u64::MAX),
                 http,
                 answer,
@@ -215,7 +223,7 @@ mod tests {
     fn silence(seen: &mut Seen, now: Instant) -> u64 {
         assert!(seen.begin(now).is_none(), "the last look is too old");
         let answers = vec![("a:1".to_owned(), Err::<(), _>("silent".to_owned()))];
-        let heard = seen.silent.hear(answers, now, now);
+        let heard = seen.silent.receive(answers, now, now);
         let look = Look::new(Overview::default(), None);
         seen.last = Some((now, Arc::new(look)));
         heard[0].silent_ms / 1000
@@ -234,7 +242,7 @@ mod tests {
         assert_eq!(silence(&mut seen, at(32_403)), 3);
         let answers = vec![("a:1".to_owned(), Ok(()))];
         assert_eq!(
-            seen.silent.hear(answers, at(32_404), at(32_404))[0].silent_ms,
+            seen.silent.receive(answers, at(32_404), at(32_404))[0].silent_ms,
             0
         );
         assert_eq!(silence(&mut seen, at(32_405)), 0);

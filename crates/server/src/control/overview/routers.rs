@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::control::overview::Heard;
+use crate::control::overview::PollResult;
 use crate::control::status::ProcessStatus;
 use crate::identity::split_address;
 
@@ -40,7 +40,7 @@ impl Routers {
     }
 
     /// Learns routers from the links that nodes report, and forgets routers without a recent link.
-    pub(crate) fn meet(&mut self, nodes: &[Heard<ProcessStatus>], now: Instant) {
+    pub(crate) fn meet(&mut self, nodes: &[PollResult<ProcessStatus>], now: Instant) {
         let is_known = |met: &Met| now.saturating_duration_since(met.last) < FAREWELL;
         self.0.retain(|_, met| is_known(met));
         for heard in nodes {

@@ -145,7 +145,7 @@ pub struct NodeStatus {
 ///
 /// A process that started after the node fell silent knows only a part of the silence. So it counts only if
 /// no process has had contact, and then the longest silence is the best estimate.
-pub fn last_heard<'a>(
+pub fn last_contact<'a>(
     node: u64,
     processes: impl Iterator<Item = &'a ProcessStatus>,
 ) -> Option<&'a PeerStatus> {

@@ -9,7 +9,7 @@ use kvorum_front::PortMode;
 use super::requests::{Mode, Step};
 use crate::checkers::tracking::Cache;
 use crate::cluster::Cluster;
-use crate::cluster::client::{Client, Connection, Heard, encode};
+use crate::cluster::client::{Client, Connection, Received, encode};
 use crate::cluster::coverage::Mark;
 use crate::cluster::reply::Reply;
 
@@ -60,7 +60,7 @@ impl Caching {
         let weak = (Rc::downgrade(cluster), Rc::downgrade(&state));
         let listener = Box::new(move |heard| {
             if let Some((cluster, state)) = weak.0.upgrade().zip(weak.1.upgrade()) {
-                state.borrow_mut().hear(&cluster, heard);
+                state.borrow_mut().receive(&cluster, heard);
             }
         });
         let socket = match router {
@@ -93,8 +93,8 @@ impl State {
         }
     }
 
-    fn hear(&mut self, cluster: &Cluster, heard: Heard) {
-        let Heard::Bytes(bytes) = heard else {
+    fn receive(&mut self, cluster: &Cluster, heard: Received) {
+        let Received::Bytes(bytes) = heard else {
             (self.is_over, self.cache) = (true, Cache::default());
             return;
         };

@@ -79,7 +79,12 @@ impl Evictor {
             .push(UsageTransfer { node, slots, next });
     }
 
-    pub(crate) fn hear_usage(&mut self, cells: &[UsageCell], eviction: &Eviction, now_tick: u64) {
+    pub(crate) fn receive_usage(
+        &mut self,
+        cells: &[UsageCell],
+        eviction: &Eviction,
+        now_tick: u64,
+    ) {
         if !eviction.is_on() {
             for (hash, ..) in cells {
                 self.idle_times.touch(*hash, now_tick);

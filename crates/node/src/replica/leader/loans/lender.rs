@@ -27,7 +27,7 @@ struct Ask {
     age: Age,
     knows_sizes: bool,
     wants: Arc<Wants>,
-    heard_tick: u64,
+    contact_tick: u64,
     /// The locks that blocked this request at the last check, if it reserved its keys then.
     met: Option<BTreeSet<LoanId>>,
     /// True once this request has let the lender's own requests go first.
@@ -88,17 +88,17 @@ impl Primary<'_> {
                 None => return self.send_note(id.home, id, LoanNote::NotHere),
             }
         }
-        let (lender, heard_tick) = (&mut self.work.lender, self.env.now_tick);
+        let (lender, contact_tick) = (&mut self.work.lender, self.env.now_tick);
         let ask = lender.asks.entry(id).or_insert(Ask {
             age,
             knows_sizes,
             wants,
-            heard_tick,
+            contact_tick,
             met: None,
             has_yielded: false,
             is_of_epoch,
         });
-        (ask.age, ask.heard_tick) = (ask.age.min(age), heard_tick);
+        (ask.age, ask.contact_tick) = (ask.age.min(age), contact_tick);
     }
 
     /// Grants, refuses or requeues another shard's request to borrow keys, when its turn in the queue comes.
@@ -325,7 +325,7 @@ impl Primary<'_> {
         let now_tick = self.env.now_tick;
         self.work.lender.asks.retain(|_, ask| {
             now_tick
-                < ask.heard_tick
+                < ask.contact_tick
                     + 3 * (LOAN_RETRY_TICKS
                         + ask.wants.keys.len() as u64 / super::home::ASKED_KEYS_PER_TICK)
         });

@@ -110,7 +110,7 @@ impl<'a> Primary<'a> {
             return;
         }
         for (node, message) in inbox {
-            self.hear(node, message);
+            self.receive(node, message);
         }
         let now_tick = self.env.now_tick;
         if now_tick >= self.work.looked_tick + LOAN_LOOK_TICKS {
@@ -126,12 +126,12 @@ impl<'a> Primary<'a> {
         }
     }
 
-    fn hear(&mut self, node: NodeId, message: LoanMessage) {
+    fn receive(&mut self, node: NodeId, message: LoanMessage) {
         let (from, id, note) = (message.from, message.id, message.note);
         self.work.stamp = self.work.stamp.max(message.stamp);
         self.work.needs_pass |= !matches!(note, LoanNote::Returned(_));
         if from == id.home && node != self.env.config.node && matches!(note, LoanNote::Ask(..)) {
-            self.peers.heard_of_primary(from, (id.term, node));
+            self.peers.record_primary(from, (id.term, node));
         }
         match note {
             LoanNote::Ask(age, knows_sizes, wants) => self.asked(id, age, knows_sizes, wants),
@@ -281,7 +281,7 @@ impl<'a> Primary<'a> {
 
     /// Returns whether a group has a primary from which this node has received frames recently.
     pub(super) fn is_reachable(&self, group: GroupId) -> bool {
-        self.env.hears_primary_of(group, self.peers)
+        self.env.reaches_primary_of(group, self.peers)
     }
 
     /// Returns whether a move or backup is about to freeze all slots of this shard, which must not borrow.

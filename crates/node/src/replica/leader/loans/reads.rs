@@ -101,7 +101,7 @@ impl LockedRead {
             env.deadline_ticks()
         } else if self
             .locks(keyspace)
-            .all(|lock| env.hears_primary_of(lock.home, peers))
+            .all(|lock| env.reaches_primary_of(lock.home, peers))
         {
             super::bursts::timeout_ticks(&env.config)
         } else {

@@ -25,7 +25,7 @@ use crate::env::Env;
 use crate::format::delta::put_change;
 use crate::format::moves::{Chunk, MoveEntry, MoveNote, Progress, StreamSummary, put_chunk};
 use crate::limits::{
-    MOVE_ASK_TICKS, MOVE_CHUNK_BYTES, MOVE_HEARD_TICKS, MOVE_PASSES_FREE, MOVE_RETRY_TICKS,
+    MOVE_ASK_TICKS, MOVE_CHUNK_BYTES, MOVE_CONTACT_TICKS, MOVE_PASSES_FREE, MOVE_RETRY_TICKS,
     MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW, PART_TIMEOUT_TICKS,
     STALL_NOTICE_TICKS, VALUE_BYTES_MAX,
 };
@@ -68,7 +68,7 @@ pub(crate) struct OutgoingStream {
     /// The chunks that the target has not acknowledged, from number `next - unconfirmed.len()` on.
     unconfirmed: VecDeque<Bytes>,
     /// When the target last answered, and when it last acknowledged a chunk.
-    heard_tick: u64,
+    contact_tick: u64,
     progress_tick: u64,
     asked_tick: u64,
     sealed_tick: Option<u64>,
@@ -93,7 +93,7 @@ impl OutgoingStream {
     /// Returns whether writes to a slot must wait so that the move can finish. Never if the target is silent.
     pub(super) fn holds_back(&self, slot: Slot, now_tick: u64) -> bool {
         let is_late = self.passes >= MOVE_PASSES_FREE && !self.is_made;
-        is_late && self.is_heard(now_tick) && self.slots.contains(slot)
+        is_late && self.is_reachable(now_tick) && self.slots.contains(slot)
     }
 
     /// Returns whether the next chunk is rate-limited by the background budget. The first pass is. So is the
@@ -120,8 +120,8 @@ impl OutgoingStream {
         );
     }
 
-    fn is_heard(&self, now_tick: u64) -> bool {
-        now_tick.saturating_sub(self.heard_tick) <= MOVE_HEARD_TICKS
+    fn is_reachable(&self, now_tick: u64) -> bool {
+        now_tick.saturating_sub(self.contact_tick) <= MOVE_CONTACT_TICKS
     }
 
     fn is_pass_over(&self) -> bool {
@@ -137,10 +137,10 @@ impl OutgoingStream {
         let is_small = self.pass_bytes <= MOVE_SEAL_BYTES
             && self.unconfirmed.len() * MOVE_CHUNK_BYTES <= MOVE_SEAL_BYTES;
         // The older the last pass, the more changes have accumulated.
-        let is_fresh = now_tick - self.pass_tick <= MOVE_HEARD_TICKS;
+        let is_fresh = now_tick - self.pass_tick <= MOVE_CONTACT_TICKS;
         // Require an acknowledged chunk of this feature level: a target below it answers but stores nothing.
         let is_staging = self.next - self.unconfirmed.len() as u64 > self.level_from;
-        let is_there = is_staging && self.is_heard(now_tick);
+        let is_there = is_staging && self.is_reachable(now_tick);
         self.passes > 0 && self.is_pass_over() && is_small && is_fresh && is_there
     }
 
@@ -258,7 +258,7 @@ impl MoveDriver {
     pub(crate) fn may_stall(&self, now_tick: u64) -> bool {
         self.sources.values().any(|source| {
             source.may_stall
-                && now_tick < source.heard_tick.max(source.since_tick) + PART_TIMEOUT_TICKS
+                && now_tick < source.contact_tick.max(source.since_tick) + PART_TIMEOUT_TICKS
         })
     }
 
@@ -384,7 +384,7 @@ impl Mover<'_> {
             if source.is_pass_over() {
                 // Start another pass only if the previous one is acknowledged, and too large to seal.
                 let has_arrived =
-                    source.unconfirmed.is_empty() && source.is_heard(self.env.now_tick);
+                    source.unconfirmed.is_empty() && source.is_reachable(self.env.now_tick);
                 let is_worth_it = has_arrived && !source.may_seal(self.env.now_tick);
                 if !is_last && source.passes > 0 && !is_worth_it {
                     break;
@@ -482,7 +482,7 @@ impl Mover<'_> {
         let Some(source) = driver.sources.get_mut(&id) else {
             return;
         };
-        source.heard_tick = now_tick;
+        source.contact_tick = now_tick;
         match progress {
             Progress::Received if may_drop => {
                 self.propose_move(&MoveEntry::Dropped { id });
