@@ -109,7 +109,7 @@ pub fn post<T: DeserializeOwned>(
 ///
 /// # Errors
 /// If all fail, with all their errors.
-pub fn ask_any<T>(
+pub fn query_any<T>(
     addresses: &[String],
     ask: impl Fn(&str) -> Result<T, Error>,
 ) -> Result<T, String> {
@@ -148,7 +148,7 @@ pub(crate) async fn request(
     let mut response = send(&request).await?;
     // Send a password only to a port that demands a login and has not accepted the secret.
     for credential in [proof_header(path), login_header()] {
-        if credential.is_some() && response.asks_for_login {
+        if credential.is_some() && response.needs_login {
             request.credential = credential;
             response = send(&request).await?;
         }

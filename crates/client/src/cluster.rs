@@ -1,6 +1,6 @@
 //! Connections to the nodes or routers of a cluster, and the loop that follows redirects.
 //!
-//! [`Cluster::ask`] repeats a request until it has a final reply, also after an unknown outcome. So its
+//! [`Cluster::query`] repeats a request until it has a final reply, also after an unknown outcome. So its
 //! requests must be idempotent. A caller with other requests uses [`Cluster::pipeline`], which sends once.
 
 use std::collections::BTreeMap;
@@ -90,7 +90,7 @@ pub struct Cluster {
     pub reply_timeout: Duration,
 }
 
-/// The state of one call of [`Cluster::ask`].
+/// The state of one call of [`Cluster::query`].
 struct Attempt {
     /// For each request the server that gave its final reply, and that reply.
     replies: Vec<Option<(u16, Vec<u8>)>>,
@@ -138,7 +138,7 @@ impl Cluster {
     }
 
     /// Retries requests for up to `timeout`, until each has a final reply. Returns the replies in order.
-    pub async fn ask(&mut self, requests: &[Request], timeout: Duration) -> Result<Vec<Vec<u8>>> {
+    pub async fn query(&mut self, requests: &[Request], timeout: Duration) -> Result<Vec<Vec<u8>>> {
         let owners = requests
             .iter()
             .map(|request| self.places.owner(request.slot));
@@ -147,7 +147,7 @@ impl Cluster {
     }
 
     /// Retries one keyless request, starting at `address`. Returns the address that answered, and its reply.
-    pub async fn ask_from(
+    pub async fn query_from(
         &mut self,
         address: &str,
         words: &[&[u8]],
@@ -162,7 +162,7 @@ impl Cluster {
     }
 
     /// Sends one request to one server, once.
-    pub async fn ask_at(&mut self, address: &str, words: &[&[u8]]) -> Result<Vec<u8>> {
+    pub async fn query_at(&mut self, address: &str, words: &[&[u8]]) -> Result<Vec<u8>> {
         let (mut replies, error) = self
             .pipeline(address, &Request::new(b"", words).bytes, 1)
             .await;
@@ -191,7 +191,7 @@ impl Cluster {
     }
 
     /// Sends short requests to their servers, once, and only then waits for the replies.
-    pub async fn ask_together(&mut self, requests: &[(&str, Vec<u8>)]) -> Result<Vec<Vec<u8>>> {
+    pub async fn query_together(&mut self, requests: &[(&str, Vec<u8>)]) -> Result<Vec<Vec<u8>>> {
         let exchange = async {
             for (address, _) in requests {
                 self.link(address).await?;
@@ -264,7 +264,7 @@ impl Cluster {
         let redirects = replies.iter().filter(|reply| reply.starts_with(b"-MOVED "));
         if !has_failed && redirects.count() >= REDIRECTS_FOR_MAP {
             // Without the map, keys sorted by slot would all be sent twice. Redirects work without it.
-            let map = self.ask_at(&address, &[b"CLUSTER", b"SLOTS"]).await;
+            let map = self.query_at(&address, &[b"CLUSTER", b"SLOTS"]).await;
             drop(map.and_then(|map| self.places.learn(&map)));
         }
         for (&at, reply) in indexes.iter().zip(replies) {
@@ -333,7 +333,7 @@ impl Cluster {
         }
         if self.purpose == Purpose::Keys {
             // A server that refuses it has no ordered database.
-            link.ask(&[b"KVORUM.ROUTED"]).await?;
+            link.query(&[b"KVORUM.ROUTED"]).await?;
         }
         Ok(link)
     }

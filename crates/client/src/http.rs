@@ -45,7 +45,7 @@ pub struct Request<'a> {
 pub struct Response {
     pub status: u16,
     /// Whether the server has refused or redacted the response for lack of a login.
-    pub asks_for_login: bool,
+    pub needs_login: bool,
     pub body: Vec<u8>,
 }
 
@@ -101,7 +101,7 @@ impl Request<'_> {
                 let body = Limited::new(body, self.bytes_max).collect().await.ok();
                 hyper::Result::Ok(body.map(|body| Response {
                     status: head.status.as_u16(),
-                    asks_for_login: head.headers.contains_key(WWW_AUTHENTICATE),
+                    needs_login: head.headers.contains_key(WWW_AUTHENTICATE),
                     body: body.to_bytes().into(),
                 }))
             };

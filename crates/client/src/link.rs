@@ -152,7 +152,7 @@ impl Link {
 
     /// Sends a setup command, such as AUTH or SELECT. An error reply becomes [`Error::Login`].
     pub(crate) async fn set_up(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
-        let reply = self.ask(words).await?;
+        let reply = self.query(words).await?;
         error_text(&reply).map_or(Ok(reply), |text| {
             Err(Error::Login(self.address.clone(), text))
         })
@@ -196,7 +196,7 @@ impl Link {
     }
 
     /// Sends one request and returns its reply.
-    pub async fn ask(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
+    pub async fn query(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
         let mut request = Vec::new();
         put_words(&mut request, words);
         Ok(self.exchange(&request, 1).await?.swap_remove(0))

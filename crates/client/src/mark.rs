@@ -112,7 +112,7 @@ pub async fn try_once(
             shards.retain(|shard| shard.primary != *primary);
         }
     }
-    drop(ask_all(cluster, &shards, |_| "END".to_owned()).await);
+    drop(query_all(cluster, &shards, |_| "END".to_owned()).await);
     marked
 }
 
@@ -123,11 +123,11 @@ async fn pin_and_check(
     is_forced: bool,
 ) -> Result<Mark, Failure> {
     if !is_forced {
-        ask_all(cluster, shards, |_| format!("CALM {}", 2 * hold_ms)).await?;
+        query_all(cluster, shards, |_| format!("CALM {}", 2 * hold_ms)).await?;
     }
     let begin = if is_forced { "FORCE" } else { "BEGIN" };
-    let begun = ask_all(cluster, shards, |view| format!("{begin} {view} {hold_ms}")).await?;
-    let checks = ask_all(cluster, shards, |view| format!("CHECK {view}")).await?;
+    let begun = query_all(cluster, shards, |view| format!("{begin} {view} {hold_ms}")).await?;
+    let checks = query_all(cluster, shards, |view| format!("CHECK {view}")).await?;
     if checks.iter().any(|check| number(check) != Some(1)) {
         return Err(Failure::Late(hold_ms));
     }
@@ -147,7 +147,7 @@ async fn pin_and_check(
 
 /// Sends one `KVORUM.MARK` step to all shards concurrently, and returns their results. `step` makes the
 /// arguments from the name of a view.
-async fn ask_all(
+async fn query_all(
     cluster: &mut Cluster,
     shards: &[&Shard],
     step: impl Fn(&str) -> String,
@@ -162,7 +162,7 @@ async fn ask_all(
         );
         (shard.primary.as_str(), bytes)
     }));
-    let replies = cluster.ask_together(&requests).await;
+    let replies = cluster.query_together(&requests).await;
     let replies = replies.map_err(|error| Failure::Spoiled(error.to_string()))?;
     let result = |(shard, reply): (&&Shard, &Vec<u8>)| match Covered::read(reply) {
         Some(covered) if covered.slots == shard.slots => Ok(covered.result.rest().to_vec()),

@@ -44,7 +44,7 @@ pub async fn client_address_of_http(http: &str) -> Result<String> {
 /// Returns the client address, if a new link has reached an HTTP port. The server may be any Redis, so HTTP
 /// is sent only after the server has answered in HTTP.
 pub(crate) async fn other_port(link: &mut Link) -> Result<Option<String>> {
-    match link.ask(&[b"PING"]).await {
+    match link.query(&[b"PING"]).await {
         Ok(reply) if error_text(&reply).is_some_and(|text| text.ends_with(PLAIN_REFUSAL)) => {
             Err(Error::NeedsTls(link.address().to_owned()))
         }

@@ -12,7 +12,7 @@ use crate::bugs;
 use crate::connection::Clients;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::request::{Asked, Call, Cause};
+use crate::request::{Call, Cause, RequestId};
 use crate::router::Router;
 use crate::router::table::{Class, Owner, Replica, SubRequest};
 
@@ -35,7 +35,13 @@ impl Context {
     }
 
     /// Sends a command that the front end has generated on behalf of a client's request.
-    pub(crate) fn ask(&mut self, call: &Call<'_>, words: &ArgsBuf, slot: Slot, owner: Owner) {
+    pub(crate) fn send_generated(
+        &mut self,
+        call: &Call<'_>,
+        words: &ArgsBuf,
+        slot: Slot,
+        owner: Owner,
+    ) {
         self.send(&call.with(spec_of(words), words), slot, owner);
     }
 
@@ -47,16 +53,23 @@ impl Context {
     }
 
     /// Sends a change of the catalog to the shard manager, even if it comes from a cluster client.
-    pub(crate) fn ask_manager(&mut self, asked: Asked, words: &ArgsBuf, deadline_tick: u64) {
-        let call = own_call(asked, words, deadline_tick);
+    pub(crate) fn send_to_manager(
+        &mut self,
+        request_id: RequestId,
+        words: &ArgsBuf,
+        deadline_tick: u64,
+    ) {
+        let call = own_call(request_id, words, deadline_tick);
         self.send(&call, Slot::default(), Owner::Manager(None));
     }
 
     /// Hands a sub-request to the router. Reads prefer the local replica, or after READONLY any follower.
     pub(crate) fn send_request(&mut self, mut request: SubRequest) {
-        let SubRequest { asked, owner, .. } = request;
+        let SubRequest {
+            request_id, owner, ..
+        } = request;
 
-        if let Some(client) = self.clients.get_mut(asked.conn) {
+        if let Some(client) = self.clients.get_mut(request_id.conn) {
             client.request_bytes += request.args.memory_bytes();
             if matches!(owner, Owner::Speculation(..)) {
                 return self.router.push(request, self.env.now_tick);
@@ -66,7 +79,7 @@ impl Context {
                 owner,
                 Owner::Sweep | Owner::Search(_) | Owner::InOrder | Owner::Broadcast(_)
             ) {
-                request.version = client.connection.version(asked.seq);
+                request.version = client.connection.version(request_id.seq);
             }
             request.is_tracked = client.tracker.is_some()
                 && matches!(owner, Owner::Client | Owner::Whole | Owner::Wait(_));
@@ -90,7 +103,7 @@ impl Context {
     /// Returns a finished sub-request's bytes to its client's quota. Call it before replying to the client.
     #[inline]
     pub(crate) fn release(&mut self, request: &SubRequest) {
-        if let Some(client) = self.clients.touch(request.asked.conn) {
+        if let Some(client) = self.clients.touch(request.request_id.conn) {
             client.request_bytes -= request.args.memory_bytes();
         }
         if self.clients.stamps.is_on() && !request.is_read_here {
@@ -154,10 +167,10 @@ impl Context {
 }
 
 /// Builds a request of the front end itself. It is routed as at a one-Redis port.
-pub(crate) fn own_call(asked: Asked, words: &ArgsBuf, deadline_tick: u64) -> Call<'_> {
+pub(crate) fn own_call(request_id: RequestId, words: &ArgsBuf, deadline_tick: u64) -> Call<'_> {
     let args = words.as_args();
     let spec = kvorum_kv::find(args).expect("a command of the table");
-    Call::new(asked, PortMode::Redis, spec, args, deadline_tick)
+    Call::new(request_id, PortMode::Redis, spec, args, deadline_tick)
 }
 
 /// Looks up the spec of a command that the front end has generated or already validated.

@@ -54,7 +54,7 @@ fn qualifies(clients: &Clients, client: &Client, reader: Reader, call: &Call<'_>
     let Call { spec, args, .. } = *call;
     spec.may_read_locally()
         && !call.was_held
-        && client.connection.is_next(call.asked.seq)
+        && client.connection.is_next(call.request_id.seq)
         && client.connection.output_bytes() < OUTPUT_BYTES_PAUSE
         && client.watched.is_empty()
         && clients.room_for_large_reads() > 0
@@ -106,8 +106,8 @@ impl LocalReads {
 
     fn answer(&mut self, cx: &mut Context, call: &Call<'_>, groups: &mut dyn Groups) -> bool {
         let Context { env, clients, .. } = cx;
-        let (asked, spec, args) = (call.asked, call.spec, call.args);
-        let client = &clients[asked.conn];
+        let (request_id, spec, args) = (call.request_id, call.spec, call.args);
+        let client = &clients[request_id.conn];
         let reader = Reader::of(client).with_bugs(env.config.planted);
         let qualifies = qualifies(clients, client, reader, call);
         let Some(first) = keys_of(spec, args).next().filter(|_| qualifies) else {
@@ -133,7 +133,7 @@ impl LocalReads {
         };
         env.counters.local_reads += u64::from(age_ms_max > 0);
         let spent = keyspace.spent();
-        clients.reply(asked, |replies| {
+        clients.reply(request_id, |replies| {
             kvorum_kv::command::read_contained(spec, args, keyspace, replies);
         });
         let units = keyspace.spent() - spent;

@@ -27,13 +27,13 @@ pub(crate) fn pop_due<T: Ord>(
 
 /// Identifies a request: its connection, its sequence number there, and its stamp for the statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct RequestId {
     pub(crate) conn: ConnId,
     pub(crate) seq: u32,
     pub(crate) stamp: Stamp,
 }
 
-impl Asked {
+impl RequestId {
     /// Returns the identity of a request that the front end makes for itself.
     pub(crate) fn by_nobody(seq: u32) -> Self {
         Self {
@@ -51,7 +51,7 @@ impl Asked {
 /// A request that has passed the permission checks. Its keys are qualified with their database.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call<'a> {
-    pub(crate) asked: Asked,
+    pub(crate) request_id: RequestId,
     pub(crate) mode: PortMode,
     pub(crate) spec: &'static Spec,
     pub(crate) args: Args<'a>,
@@ -67,14 +67,14 @@ pub(crate) struct Call<'a> {
 
 impl<'a> Call<'a> {
     pub(crate) fn new(
-        asked: Asked,
+        request_id: RequestId,
         mode: PortMode,
         spec: &'static Spec,
         args: Args<'a>,
         deadline_tick: u64,
     ) -> Self {
         Self {
-            asked,
+            request_id,
             mode,
             spec,
             args,
@@ -170,7 +170,7 @@ pub struct ReplyTo {
 const _: () = assert!(size_of::<ReplyTo>() <= 24);
 
 impl ReplyTo {
-    pub(crate) fn new(Asked { conn, seq, stamp }: Asked, origin: Origin) -> Self {
+    pub(crate) fn new(RequestId { conn, seq, stamp }: RequestId, origin: Origin) -> Self {
         Self {
             conn,
             seq,
@@ -201,9 +201,9 @@ impl ReplyTo {
         (self.conn, self.seq, self.origin)
     }
 
-    pub(crate) fn asked(self) -> Asked {
+    pub(crate) fn request_id(self) -> RequestId {
         let (conn, seq, stamp) = (self.conn, self.seq, self.stamp);
-        Asked { conn, seq, stamp }
+        RequestId { conn, seq, stamp }
     }
 
     /// Returns an ordering key. Reads with equal keys must run in order; others must not wait for each other.

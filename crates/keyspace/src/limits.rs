@@ -162,10 +162,10 @@ pub(crate) const POLLS_MAX: usize = 1 << 15;
 
 /// A key of up to this logical size is lent with its value even if the request does not read it: the next
 /// request may.
-pub(crate) const LENT_UNASKED_BYTES_MAX: u64 = 512;
+pub(crate) const LENT_UNREQUESTED_BYTES_MAX: u64 = 512;
 
 /// Once a loan's parcel has this size, it includes no more values that the request does not read.
-pub(crate) const PARCEL_UNASKED_BYTES_MAX: usize = 16 << 10;
+pub(crate) const PARCEL_UNREQUESTED_BYTES_MAX: usize = 16 << 10;
 
 /// The limit on the logical bytes of one loan's values, and on their growth: they must be transferred within
 /// a request's deadline. More is refused with an error that says what to do, and nothing is done.

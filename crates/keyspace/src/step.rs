@@ -229,7 +229,7 @@ impl Step {
     }
 
     /// Returns the lenders' answers to `question`. Coverage is counted in slots, so no moving slot is missed.
-    pub(crate) fn ask_others<'a>(
+    pub(crate) fn query_others<'a>(
         &self,
         database: u8,
         question: &[u8],

@@ -63,7 +63,7 @@ pub use command::compound::transaction::{Part, Transaction};
 pub use command::compound::trial::run_trial;
 pub use command::cost::{may_be_long, pace_of};
 pub use command::keys::everywhere::answer_question;
-pub use command::keys::object::{NO_LFU, asks_for_frequency, asks_for_usage};
+pub use command::keys::object::{NO_LFU, queries_frequency, queries_usage};
 pub use command::keys::scan::{cursor_in, scan_within};
 pub use command::naming::named;
 pub use command::operation::Operation;

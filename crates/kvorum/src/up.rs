@@ -222,14 +222,14 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         let mut cluster = Cluster::new(options)?;
         let result = tokio::select! {
             result = cluster.live() => result,
-            () = asked_to_stop() => Ok(()),
+            () = stop_requested() => Ok(()),
         };
         cluster.stop().await;
         result
     })
 }
 
-async fn asked_to_stop() {
+async fn stop_requested() {
     let (Ok(mut terminate), Ok(mut interrupt), Ok(mut hang_up)) = (
         signal(SignalKind::terminate()),
         signal(SignalKind::interrupt()),
@@ -597,7 +597,7 @@ impl Cluster {
     pub(crate) async fn stop(&mut self) {
         self.say("stopping");
         if let Some(router) = &mut self.router {
-            router.ask_to_stop();
+            router.request_stop();
             let begin = Instant::now();
             while router.is_running() {
                 if begin.elapsed() > ROUTER_STOP_TIMEOUT {

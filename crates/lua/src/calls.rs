@@ -131,13 +131,13 @@ impl Run<'_> {
     /// As [`Self::call_with`], but returns only the first result.
     pub(crate) fn call_for_one(&mut self, function: &Value, arguments: &[Value]) -> Outcome<Value> {
         let line = self.line;
-        let done = self.ask(function, arguments, 0);
+        let done = self.call_metamethod(function, arguments, 0);
         self.line = line;
         done
     }
 
     /// Calls a metamethod from source line `line`, and returns its first result.
-    pub(crate) fn ask(
+    pub(crate) fn call_metamethod(
         &mut self,
         function: &Value,
         arguments: &[Value],

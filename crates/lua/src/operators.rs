@@ -95,7 +95,7 @@ impl Run<'_> {
                 Value::Nil if matches!(of, Value::Table(_)) => return Ok(Value::Nil),
                 Value::Nil => return Err(self.wrong("index", &of, None, line)),
                 function @ (Value::Closure(_) | Value::Native(_)) => {
-                    return self.ask(&function, &[of, key.clone()], line);
+                    return self.call_metamethod(&function, &[of, key.clone()], line);
                 }
                 next => of = next,
             }
@@ -120,7 +120,7 @@ impl Run<'_> {
                 Value::Nil => return Err(self.wrong("index", &of, None, line)),
                 function @ (Value::Closure(_) | Value::Native(_)) => {
                     return self
-                        .ask(&function, &[of, key.clone(), value], line)
+                        .call_metamethod(&function, &[of, key.clone(), value], line)
                         .map(drop);
                 }
                 next => of = next,
@@ -168,7 +168,7 @@ impl Run<'_> {
             Arithmetic::Modulo => "__mod",
             Arithmetic::Power => "__pow",
         };
-        if let Some(value) = self.ask_either(name, left, right, frame.line())? {
+        if let Some(value) = self.call_binary(name, left, right, frame.line())? {
             return Ok(value);
         }
         let (operand, culprit) = match numbers.0 {
@@ -179,7 +179,7 @@ impl Run<'_> {
     }
 
     /// Calls the binary metamethod `name` of the left operand, or else of the right; `None` without one.
-    fn ask_either(
+    fn call_binary(
         &mut self,
         name: &str,
         left: &Value,
@@ -193,7 +193,7 @@ impl Run<'_> {
         if function == Value::Nil {
             return Ok(None);
         }
-        self.ask(&function, &[left.clone(), right.clone()], line)
+        self.call_metamethod(&function, &[left.clone(), right.clone()], line)
             .map(Some)
     }
 
@@ -201,7 +201,7 @@ impl Run<'_> {
         if let Some(number) = of.to_number() {
             return Ok(Value::Number(-number));
         }
-        let value = self.ask_either("__unm", of, of, frame.line())?;
+        let value = self.call_binary("__unm", of, of, frame.line())?;
         value.ok_or_else(|| self.wrong_operand(frame, 0, "perform arithmetic on", of))
     }
 
@@ -223,7 +223,7 @@ impl Run<'_> {
         while let Some(left) = values.pop() {
             right = if is_text(&left) && is_text(&right) {
                 self.join(&[left, right])?
-            } else if let Some(value) = self.ask_either("__concat", &left, &right, frame.line())? {
+            } else if let Some(value) = self.call_binary("__concat", &left, &right, frame.line())? {
                 value
             } else {
                 let (culprit, place) = match is_text(&left) {
@@ -283,12 +283,12 @@ impl Run<'_> {
         if !matches!((left, right), (Value::Table(_), Value::Table(_))) {
             return Ok(false);
         }
-        let is_equal = self.ask_both("__eq", left, right, line)?;
+        let is_equal = self.call_comparison("__eq", left, right, line)?;
         Ok(is_equal.is_some_and(|value| value.is_true()))
     }
 
     /// Calls the comparison metamethod `name`, if both operands have the same one.
-    fn ask_both(
+    fn call_comparison(
         &mut self,
         name: &str,
         left: &Value,
@@ -299,7 +299,7 @@ impl Run<'_> {
         if function == Value::Nil || function != self.metamethod(right, name) {
             return Ok(None);
         }
-        self.ask(&function, &[left.clone(), right.clone()], line)
+        self.call_metamethod(&function, &[left.clone(), right.clone()], line)
             .map(Some)
     }
 
@@ -311,7 +311,7 @@ impl Run<'_> {
                 self.count_text(left);
                 Ok(left.to_text() < right.to_text())
             }
-            _ => match self.ask_both("__lt", left, right, line)? {
+            _ => match self.call_comparison("__lt", left, right, line)? {
                 Some(value) => Ok(value.is_true()),
                 None => Err(self.not_comparable(left, right, line)),
             },
@@ -327,10 +327,10 @@ impl Run<'_> {
             }
             _ => {}
         }
-        if let Some(value) = self.ask_both("__le", left, right, line)? {
+        if let Some(value) = self.call_comparison("__le", left, right, line)? {
             return Ok(value.is_true());
         }
-        match self.ask_both("__lt", right, left, line)? {
+        match self.call_comparison("__lt", right, left, line)? {
             Some(value) => Ok(!value.is_true()),
             None => Err(self.not_comparable(left, right, line)),
         }

@@ -131,7 +131,7 @@ pub const MOVE_RETRY_TICKS: u64 = 30;
 pub const MOVE_PROPOSE_TICKS: u64 = 20;
 
 /// Ticks between the source's queries for the progress of a move's target.
-pub const MOVE_ASK_TICKS: u64 = 20;
+pub const MOVE_QUERY_TICKS: u64 = 20;
 
 /// Ticks after which a move's source asks the target to abort, so that it can serve its sealed slots again.
 pub const MOVE_SEAL_TICKS: u64 = 200;
@@ -155,7 +155,7 @@ pub const ROUND_TRIP_BYTES: u64 = 8 << 10;
 pub(crate) const ROUND_TRIP_VALUES_MAX: u64 = 4;
 
 /// The most requests of a borrowing shard that make round trips for one remote key: one runs, one is next.
-pub(crate) const ASKING_RIVALS_MAX: u64 = 2;
+pub(crate) const REQUESTING_RIVALS_MAX: u64 = 2;
 
 /// Round trips after which a request borrows the remote values instead, if it can, to meet its deadline.
 pub(crate) const ROUND_TRIPS_MAX: u64 = 64;

@@ -111,7 +111,7 @@ impl Bucket {
     }
 
     /// Starts a request about `key` immediately, and returns its pending result.
-    fn ask<T, F>(
+    fn start_request<T, F>(
         &self,
         key: &str,
         question: impl FnOnce(Arc<dyn ObjectStore>, Path) -> F,
@@ -145,7 +145,7 @@ impl Bucket {
         if key.is_empty() {
             return Ok(None);
         }
-        let size = self.ask(key, async |store, path| match store.head(&path).await {
+        let size = self.start_request(key, async |store, path| match store.head(&path).await {
             Ok(meta) => Ok(Some(meta.size)),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -155,7 +155,7 @@ impl Bucket {
 
     /// Fetches the first `len` bytes of an object, and its version.
     pub fn head(&self, key: &str, len: u64) -> Coming<(Vec<u8>, Version)> {
-        self.ask(key, async move |store, path| {
+        self.start_request(key, async move |store, path| {
             let error = match bytes_of(&store, &path, 0, len).await {
                 Ok(found) => return Ok(found),
                 Err(error) => error,
@@ -172,14 +172,14 @@ impl Bucket {
 
     /// Fetches `len` bytes of an object from offset `from`, fewer at its end, and its version.
     pub fn bytes(&self, key: &str, from: u64, len: u64) -> Coming<(Vec<u8>, Version)> {
-        self.ask(key, async move |store, path| {
+        self.start_request(key, async move |store, path| {
             bytes_of(&store, &path, from, len).await
         })
     }
 
     /// Fetches a whole small object; `None` if it does not exist.
     pub fn content(&self, key: &str) -> Result<Option<Vec<u8>>> {
-        let content = self.ask(key, async |store, path| match store.get(&path).await {
+        let content = self.start_request(key, async |store, path| match store.get(&path).await {
             Ok(found) => Ok(Some(found.bytes().await?.into())),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -189,7 +189,7 @@ impl Bucket {
 
     /// Writes an object only if it does not exist yet. Returns false if it does.
     pub fn put_new(&self, key: &str, content: Vec<u8>) -> Result<bool> {
-        let put = self.ask(key, async |store, path| {
+        let put = self.start_request(key, async |store, path| {
             let put = store.put_opts(&path, content.into(), PutMode::Create.into());
             match put.await {
                 Ok(_) => Ok(true),
@@ -222,7 +222,7 @@ impl Bucket {
         }
         let is_ended = Arc::new(AtomicBool::new(false));
         let sees_end = Arc::clone(&is_ended);
-        let put = patient.ask(key, async move |store, path| {
+        let put = patient.start_request(key, async move |store, path| {
             if size <= part_bytes {
                 let bytes = part(&content, 0, size)?;
                 return store.put(&path, bytes.into()).await.map(drop);
@@ -257,12 +257,12 @@ impl Bucket {
 
     /// Removes an object.
     pub fn remove(&self, key: &str) -> Coming<()> {
-        self.ask(key, async |store, path| store.delete(&path).await)
+        self.start_request(key, async |store, path| store.delete(&path).await)
     }
 
     /// Lists the objects and subfolders of a folder.
     pub fn list(&self, folder: &str) -> Result<Listing> {
-        let listed = self.ask(folder, async |store, path| {
+        let listed = self.start_request(folder, async |store, path| {
             store.list_with_delimiter(Some(&path)).await
         });
         let listed = listed.wait()?;

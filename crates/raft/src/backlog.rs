@@ -26,7 +26,7 @@ pub(crate) struct Backlog {
     base: Option<(Index, Term)>,
     entries: VecDeque<Entry>,
     /// The index after which entries were requested from the caller, while that request is pending.
-    asked_after: Option<Index>,
+    requested_after: Option<Index>,
     /// The conflict term from the follower's refusal of an append. The next request for entries consumes it.
     follower_term: Option<Term>,
 }
@@ -67,9 +67,9 @@ impl Backlog {
     }
 
     /// Returns a request to read the entries after `after` from disk, unless a request is already pending.
-    pub(crate) fn maybe_ask(&mut self, to: ReplicaId, after: Index) -> Option<Effect> {
-        self.asked_after.is_none().then(|| {
-            self.asked_after = Some(after);
+    pub(crate) fn maybe_request(&mut self, to: ReplicaId, after: Index) -> Option<Effect> {
+        self.requested_after.is_none().then(|| {
+            self.requested_after = Some(after);
             Effect::EntriesWanted {
                 to,
                 after,
@@ -104,7 +104,7 @@ impl Raft {
         let Some(peer) = leader.peers.get_mut(&to) else {
             return;
         };
-        let is_current = peer.backlog.asked_after.take() == Some(peer.next.prev());
+        let is_current = peer.backlog.requested_after.take() == Some(peer.next.prev());
         if is_current && matches!(peer.flow, Flow::Probe { sent_at: None }) {
             peer.next = peer.next.min(base.0.max(peer.matched).next());
         }
@@ -122,7 +122,7 @@ impl Raft {
         let Some(peer) = leader.peers.get_mut(&to) else {
             return;
         };
-        if peer.backlog.asked_after.take() != Some(peer.next.prev()) {
+        if peer.backlog.requested_after.take() != Some(peer.next.prev()) {
             return self.send_appends(to);
         }
         if let Some(effect) = peer.wait_for_snapshot(to) {
@@ -145,7 +145,7 @@ mod tests {
         follower.wait_for_snapshot(to);
         let term_max = None;
         assert_eq!(
-            follower.backlog.maybe_ask(to, after),
+            follower.backlog.maybe_request(to, after),
             Some(Effect::EntriesWanted {
                 to,
                 after,

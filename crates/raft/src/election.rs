@@ -92,7 +92,7 @@ impl Raft {
                 .election_elapsed
                 .is_multiple_of(self.config.heartbeat_ticks)
             {
-                self.ask_voters();
+                self.request_votes();
             }
             return;
         }
@@ -158,7 +158,7 @@ impl Raft {
         self.leader = None;
         self.leader_contact_at = None;
         self.reset_election_timer();
-        self.ask_voters();
+        self.request_votes();
         self.count_votes();
     }
 
@@ -185,7 +185,7 @@ impl Raft {
 
     /// Sends PreVote or RequestVote to the voters that have not replied yet. Repeated at every heartbeat
     /// interval, so that a lost request or reply does not cost a whole election timeout.
-    fn ask_voters(&mut self) {
+    fn request_votes(&mut self) {
         let (last_index, last_term) = (self.log.last_index(), self.log.last_term());
         let (term, body, votes) = match &self.role {
             Role::PreCandidate(candidacy) => {
@@ -224,7 +224,7 @@ impl Raft {
         {
             // The voters must sync their votes too, so this replica's own sync must not use up the timeout.
             self.reset_election_timer();
-            self.ask_voters();
+            self.request_votes();
             self.count_votes();
         }
     }
@@ -381,7 +381,7 @@ impl Raft {
             && candidacy.votes.get(&from) == Some(&false)
         {
             candidacy.votes.remove(&from);
-            self.ask_voters();
+            self.request_votes();
         }
     }
 

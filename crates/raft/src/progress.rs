@@ -62,7 +62,7 @@ pub(crate) struct Window {
     in_flight: VecDeque<InFlight>,
     bytes: usize,
     /// The tick at which the leader last sent an empty append to check for lost appends.
-    asked_at: Option<u64>,
+    requested_at: Option<u64>,
 }
 
 impl Window {
@@ -101,15 +101,15 @@ impl Window {
 
     /// Returns whether to probe for lost appends now, and records the probe. One is due when both the oldest
     /// unacknowledged append and the last probe are at least `timeout` ticks old.
-    pub(crate) fn asks(&mut self, now: u64, timeout: u64) -> bool {
+    pub(crate) fn should_probe(&mut self, now: u64, timeout: u64) -> bool {
         let Some(oldest) = self.in_flight.front().map(|append| append.sent_at) else {
             return false;
         };
-        let since = self.asked_at.map_or(oldest, |asked| asked.max(oldest));
+        let since = self.requested_at.map_or(oldest, |asked| asked.max(oldest));
         if now - since < timeout {
             return false;
         }
-        self.asked_at = Some(now);
+        self.requested_at = Some(now);
         true
     }
 
@@ -243,14 +243,14 @@ mod tests {
     #[test]
     fn a_loss_is_asked_for_once_per_patience() {
         let mut window = Window::default();
-        assert!(!window.asks(100, 20));
+        assert!(!window.should_probe(100, 20));
         window.sent(Index(5), 9, 100);
-        assert!(!window.asks(119, 20));
-        assert!(window.asks(120, 20));
-        assert!(!window.asks(139, 20));
-        assert!(window.asks(140, 20));
+        assert!(!window.should_probe(119, 20));
+        assert!(window.should_probe(120, 20));
+        assert!(!window.should_probe(139, 20));
+        assert!(window.should_probe(140, 20));
         window.arrived(Index(5));
-        assert!(!window.asks(999, 20));
+        assert!(!window.should_probe(999, 20));
     }
 
     #[test]

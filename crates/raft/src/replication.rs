@@ -134,7 +134,7 @@ impl Raft {
             let is_heard = now - peer.contact_at < u64::from(self.config.election_ticks_max);
             let request = match self.config.has_stored_entries && !peer.state_lost {
                 _ if !is_heard => None,
-                true => peer.backlog.maybe_ask(to, prev_index),
+                true => peer.backlog.maybe_request(to, prev_index),
                 false => peer.wait_for_snapshot(to),
             };
             request.into_iter().for_each(|effect| self.out.emit(effect));
@@ -313,7 +313,7 @@ impl Raft {
                 self.send_append(to, place, Vec::new());
             }
             Flow::Replicate(window) => {
-                if window.asks(now, 2 * probe_timeout) {
+                if window.should_probe(now, 2 * probe_timeout) {
                     self.send_append(to, place, Vec::new());
                 } else {
                     self.send_appends(to);

@@ -58,7 +58,7 @@ pub(crate) struct Running {
     /// The highest value that `sent` has reached.
     sent_max: u64,
     /// True while the leader waits for the caller to supply chunk `sent`.
-    asked: bool,
+    requested: bool,
     /// The number of the snapshot's last chunk, once known.
     last: Option<u64>,
     /// The tick at which the transfer began or `acked` last changed.
@@ -70,19 +70,19 @@ pub(crate) struct Running {
 impl Running {
     /// Returns the next chunk to request from the caller, unless a request is pending, the window is full,
     /// or the last chunk was sent.
-    fn maybe_ask(&mut self, in_flight_max: u64) -> Option<u64> {
+    fn maybe_request(&mut self, in_flight_max: u64) -> Option<u64> {
         let ended = self.last.is_some_and(|last| self.sent > last);
-        if self.asked || ended || self.sent >= self.acked + in_flight_max {
+        if self.requested || ended || self.sent >= self.acked + in_flight_max {
             return None;
         }
-        self.asked = true;
+        self.requested = true;
         Some(self.sent)
     }
 
     /// Rewinds the transfer to resend from the first unacknowledged chunk.
     fn repeat(&mut self, now: u64) {
         self.sent = self.acked;
-        self.asked = false;
+        self.requested = false;
         self.sent_at = now;
     }
 }
@@ -130,7 +130,7 @@ impl Raft {
                 acked: 0,
                 sent: 0,
                 sent_max: 0,
-                asked: false,
+                requested: false,
                 last: None,
                 moved_at: now,
                 sent_at: now,
@@ -177,10 +177,10 @@ impl Raft {
         let Some(Sending::Running(running)) = self.sending_mut(to) else {
             return;
         };
-        if running.id != snapshot || !running.asked || running.sent != seq {
+        if running.id != snapshot || !running.requested || running.sent != seq {
             return;
         }
-        running.asked = false;
+        running.requested = false;
         running.sent += 1;
         running.sent_max = running.sent_max.max(running.sent);
         running.sent_at = now;
@@ -249,7 +249,7 @@ impl Raft {
             running.moved_at = now;
             if running.sent < next {
                 running.sent = next;
-                running.asked = false;
+                running.requested = false;
             }
         } else if next < running.acked && now - running.moved_at >= timeout {
             // While the transfer progresses, a lower `next` is only a late reply. Once it has stalled, it
@@ -283,7 +283,7 @@ impl Raft {
             return;
         };
         let snapshot = running.id;
-        if let Some(seq) = running.maybe_ask(in_flight_max) {
+        if let Some(seq) = running.maybe_request(in_flight_max) {
             self.out.emit(Effect::ChunkWanted { to, snapshot, seq });
         }
     }
@@ -295,7 +295,7 @@ impl Raft {
         let now = self.now;
         match self.sending_mut(to) {
             Some(Sending::Running(running))
-                if !running.asked && now - running.sent_at >= timeout =>
+                if !running.requested && now - running.sent_at >= timeout =>
             {
                 running.repeat(now);
                 self.want_chunk(to);

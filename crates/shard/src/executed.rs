@@ -25,7 +25,7 @@ pub enum Executed {
     /// The command was refused, because the shard is closed to clients.
     Closed,
     /// The command is a front end's query for the stored reply (receipt) of an earlier write.
-    Asked(Box<Question>),
+    ReceiptQuery(Box<Question>),
     /// The number of evicted keys.
     Evicted(u64),
     /// The lender has applied this loan's `Lend` step. The keys are locked, unless they were unavailable.

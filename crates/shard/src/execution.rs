@@ -107,7 +107,7 @@ impl Runner<'_> {
     /// Runs an internal command: a receipt query, an eviction or a step of a loan.
     fn execute_internal(&self, keyspace: &mut Keyspace, logged: &[u8]) -> Executed {
         if let Some(question) = Question::decode(logged) {
-            Executed::Asked(Box::new(question))
+            Executed::ReceiptQuery(Box::new(question))
         } else if is_eviction(logged) {
             Executed::Evicted(apply_eviction(keyspace, logged))
         } else {

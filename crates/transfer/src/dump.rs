@@ -243,7 +243,7 @@ impl<'a> Dump<'a> {
     fn small(&mut self, store: &mut impl Store, group: &[(&[u8], PlainType)]) -> Result<()> {
         let reads = group.iter().flat_map(|&(key, kind)| {
             [
-                ask_end(key),
+                expiry_request(key),
                 Request::with(key, |out| kind.put_read(key, out)),
             ]
         });
@@ -257,8 +257,9 @@ impl<'a> Dump<'a> {
             values.extend(value.map(|(end, words)| (key, kind, end, words)));
         }
         let hashes = values.iter().filter(|(_, kind, ..)| kind.has_expiries());
-        let asks = hashes
-            .map(|(key, .., words)| Request::with(key, |out| fields::put_ask(key, words, out)));
+        let asks = hashes.map(|(key, .., words)| {
+            Request::with(key, |out| fields::put_expiry_query(key, words, out))
+        });
         let mut told = store.exchange(&asks.collect::<Vec<_>>())?.into_iter();
         for (key, kind, end, words) in values {
             let told = (kind.has_expiries()).then(|| told.next()).flatten();
@@ -329,7 +330,7 @@ impl<'a> Dump<'a> {
         is_timed: Option<bool>,
     ) -> Result<()> {
         let LargeKey { key, kind, .. } = large;
-        let reply = store.ask(ask_end(key))?;
+        let reply = store.query(expiry_request(key))?;
         let Some(end) = end_in(store, &reply)? else {
             return Ok(());
         };
@@ -420,7 +421,7 @@ fn put(value: &mut ValueWriter<'_, &File>, part: Part<'_>, is_timed: bool) -> io
     })
 }
 
-fn ask_end(key: &[u8]) -> Request {
+fn expiry_request(key: &[u8]) -> Request {
     Request::new(key, &[b"PEXPIRETIME", key])
 }
 

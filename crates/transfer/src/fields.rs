@@ -13,7 +13,7 @@ use crate::streams::{Words, words};
 use crate::target::END_TOLERANCE_MS;
 
 /// Appends an HPEXPIRETIME request for the fields in `pairs`, which alternates fields and values.
-pub(crate) fn put_ask(key: &[u8], pairs: &[&[u8]], out: &mut Vec<u8>) {
+pub(crate) fn put_expiry_query(key: &[u8], pairs: &[&[u8]], out: &mut Vec<u8>) {
     let count = (pairs.len() / 2).to_string();
     let mut request = vec![&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()];
     request.extend(pairs.iter().step_by(2));

@@ -87,7 +87,7 @@ pub(crate) fn digest(cursor: u64, chunk: &[u8]) -> u64 {
 pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u8]) -> Result<()> {
     let (mut chunks, name) = (Chunks::default(), making.name.clone());
     while let Some(cursor) = chunks.cursor() {
-        let reply = source.ask(&[SCANDUMP, key, &cursor]).await?;
+        let reply = source.query(&[SCANDUMP, key, &cursor]).await?;
         let (cursor, chunk) = chunks.next(&reply)?;
         making
             .add_all(loading(&name, cursor, chunk).collect())
@@ -97,7 +97,7 @@ pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u
 }
 
 pub(crate) async fn compare(source: &mut Source, target: &mut Target, key: &[u8]) -> Result<bool> {
-    let here = whole_digest(async |words| source.ask(words).await, key).await?;
+    let here = whole_digest(async |words| source.query(words).await, key).await?;
     Ok(here == whole_digest(async |words| target.read(key, words).await, key).await?)
 }
 

@@ -412,7 +412,7 @@ impl Import {
         for first in (0..).step_by(REQUEST_BYTES) {
             let [first, last] = [first, first + REQUEST_BYTES - 1].map(|at| at.to_string());
             let words = [b"GETRANGE", key, first.as_bytes(), last.as_bytes()];
-            match source.ask(&words).await? {
+            match source.query(&words).await? {
                 chunk if chunk != self.target.read(key, &words).await? => return Ok(false),
                 chunk if chunk.starts_with(b"$0") => break,
                 _ => {}

@@ -47,7 +47,9 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
     pub(crate) fn run(&self, cluster: &mut Cluster<'_>, commands: &Transaction) -> Result<()> {
         let version = self.version(cluster)?;
         self.check(cluster)?;
-        cluster.ask(commands.request(self.key, &version)).map(drop)
+        cluster
+            .query(commands.request(self.key, &version))
+            .map(drop)
     }
 
     /// Runs the commands, and sets or removes the checkpoint. This happens once, however often it is called
@@ -72,7 +74,7 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
                 _ => {}
             }
             if let Some(failures) =
-                failures_in(&cluster.ask(transaction.request(self.key, &version))?)
+                failures_in(&cluster.query(transaction.request(self.key, &version))?)
             {
                 break failures;
             }
@@ -82,13 +84,13 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
     }
 
     fn version(&self, cluster: &mut Cluster<'_>) -> Result<Vec<u8>> {
-        texts(&self.ask(cluster, b"KVORUM.VERSIONS")?)
+        texts(&self.query(cluster, b"KVORUM.VERSIONS")?)
             .pop()
             .ok_or(Error::Protocol)
     }
 
     fn stored(&self, cluster: &mut Cluster<'_>) -> Result<Option<T>> {
-        let reply = self.ask(cluster, b"GET")?;
+        let reply = self.query(cluster, b"GET")?;
         let checkpoint = Elements::new(&reply)
             .text()
             .map(serde_json::from_slice)
@@ -101,9 +103,9 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Ledger<T> {
         })
     }
 
-    fn ask(&self, cluster: &mut Cluster<'_>, command: &[u8]) -> Result<Vec<u8>> {
+    fn query(&self, cluster: &mut Cluster<'_>, command: &[u8]) -> Result<Vec<u8>> {
         cluster.target.select(self.database);
-        cluster.ask(Request::new(self.key, &[command, self.key]))
+        cluster.query(Request::new(self.key, &[command, self.key]))
     }
 }
 

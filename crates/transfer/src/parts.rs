@@ -38,14 +38,14 @@ pub(crate) fn read(store: &mut impl Store, large: LargeKey<'_>, visit: Visit<'_>
         bytes,
         version: Vec::new(),
     };
-    reading.version = reading.ask(&[b"KVORUM.VERSIONS", key])?;
+    reading.version = reading.query(&[b"KVORUM.VERSIONS", key])?;
     match PlainType::of_file(kind) {
         Some(kind) if kind.is_string() => visit(Part::Text(&reading.string()?))?,
         Some(kind) => reading.collection(kind, visit)?,
         None if kind == kvorum_rdb::Kind::Bloom => {
             let mut chunks = Chunks::default();
             while let Some(cursor) = chunks.cursor() {
-                visit(chunks.take(&reading.ask(&[SCANDUMP, key, &cursor])?)?)?;
+                visit(chunks.take(&reading.query(&[SCANDUMP, key, &cursor])?)?)?;
             }
         }
         None => reading.stream(visit)?,
@@ -80,8 +80,8 @@ struct Reading<'a, S> {
 }
 
 impl<S: Store> Reading<'_, S> {
-    fn ask(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
-        self.store.ask(Request::new(self.key, words))
+    fn query(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
+        self.store.query(Request::new(self.key, words))
     }
 
     fn string(&mut self) -> Result<Vec<u8>> {
@@ -89,7 +89,7 @@ impl<S: Store> Reading<'_, S> {
         loop {
             let [first, last] =
                 [text.len(), text.len() + PART_BYTES as usize - 1].map(|end| end.to_string());
-            let reply = self.ask(&[b"GETRANGE", self.key, first.as_bytes(), last.as_bytes()])?;
+            let reply = self.query(&[b"GETRANGE", self.key, first.as_bytes(), last.as_bytes()])?;
             match Elements::new(&reply).text().ok_or(Error::Protocol)? {
                 [] => return Ok(text),
                 chunk => text.extend_from_slice(chunk),
@@ -98,7 +98,7 @@ impl<S: Store> Reading<'_, S> {
     }
 
     fn has_changed(&mut self) -> Result<bool> {
-        Ok(self.ask(&[b"KVORUM.VERSIONS", self.key])? != self.version)
+        Ok(self.query(&[b"KVORUM.VERSIONS", self.key])? != self.version)
     }
 
     /// Returns how many of a collection's `len` elements to request at a time.
@@ -109,11 +109,11 @@ impl<S: Store> Reading<'_, S> {
     fn collection(&mut self, kind: PlainType, visit: Visit<'_>) -> Result<()> {
         let key = self.key;
         let ask_len = || Request::with(key, |out| kind.put_len(key, out));
-        let len = number(&self.store.ask(ask_len())?)?;
+        let len = number(&self.store.query(ask_len())?)?;
         let (count, mut cursor, mut index) = (self.at_once(len), Some(b"0".to_vec()), 0);
         while let Some(at) = cursor {
             let ask_part = || Request::with(key, |out| kind.put_walk(key, &at, index, count, out));
-            let mut reply = self.store.ask(ask_part())?;
+            let mut reply = self.store.query(ask_part())?;
             let is_last = !kind.is_indexed() && matches!(walked(&reply), Some((None, _)));
             if is_last && index > 0 && self.has_changed()? {
                 reply = self.last_part(kind, &[ask_len(), ask_part()])?;
@@ -139,7 +139,9 @@ impl<S: Store> Reading<'_, S> {
         if !kind.has_expiries() || words.is_empty() {
             return Ok(Vec::new());
         }
-        let request = Request::with(self.key, |out| fields::put_ask(self.key, words, out));
+        let request = Request::with(self.key, |out| {
+            fields::put_expiry_query(self.key, words, out)
+        });
         let reply = self
             .store
             .exchange(&[request])?
@@ -152,7 +154,7 @@ impl<S: Store> Reading<'_, S> {
     /// whatever the cursor, and only its length in the same step shows that members have come twice.
     fn last_part(&mut self, kind: PlainType, requests: &[Request; 2]) -> Result<Vec<u8>> {
         let commands = requests.each_ref().map(Request::words);
-        let both = lists(&self.store.ask(Request::step(self.key, &[], &commands))?);
+        let both = lists(&self.store.query(Request::step(self.key, &[], &commands))?);
         let [len, reply]: [Vec<u8>; 2] = both.try_into().map_err(|_| Error::Protocol)?;
         let told = walked(&reply)
             .and_then(|(_, part)| words_of(part))
@@ -167,8 +169,8 @@ impl<S: Store> Reading<'_, S> {
         if let Some(read) = self.store.read_stream(self.key, visit) {
             return read;
         }
-        let groups = lists(&self.ask(&[b"XINFO", b"GROUPS", self.key])?);
-        let info = self.ask(&[b"XINFO", b"STREAM", self.key])?;
+        let groups = lists(&self.query(&[b"XINFO", b"GROUPS", self.key])?);
+        let info = self.query(&[b"XINFO", b"STREAM", self.key])?;
         let counters = Counters {
             last: id_in(&info, b"last-generated-id")?,
             deleted: id_in(&info, b"max-deleted-entry-id")?,
@@ -201,7 +203,7 @@ impl<S: Store> Reading<'_, S> {
             id_in(group, b"last-delivered-id")?,
             read,
         ))?;
-        for consumer in lists(&self.ask(&[b"XINFO", b"CONSUMERS", self.key, &name])?) {
+        for consumer in lists(&self.query(&[b"XINFO", b"CONSUMERS", self.key, &name])?) {
             let seen_ms = now_ms() - number_in(&consumer, b"idle").unwrap_or(0) as i64;
             visit(Part::Consumer(
                 &text_in(&consumer, b"name").ok_or(Error::Protocol)?,
@@ -228,7 +230,7 @@ impl<S: Store> Reading<'_, S> {
         while seen < last {
             let (from, to) = (format!("({seen}"), last.to_string());
             let entries =
-                lists(&self.ask(&[before, &[from.as_bytes(), to.as_bytes()], behind].concat())?);
+                lists(&self.query(&[before, &[from.as_bytes(), to.as_bytes()], behind].concat())?);
             if entries.is_empty() {
                 break;
             }

@@ -134,13 +134,13 @@ impl Source {
 
     /// Returns the address and the slots of each primary; `None` if the server is no node of a cluster.
     pub(crate) async fn primaries(&mut self) -> Result<Option<Vec<(String, SlotSet)>>> {
-        let info = self.ask(&[b"INFO", b"cluster"]).await?;
+        let info = self.query(&[b"INFO", b"cluster"]).await?;
         if !String::from_utf8_lossy(&info).contains("cluster_enabled:1") {
             return Ok(None);
         }
         let mut places = Places::new(&[]);
         places
-            .learn(&self.ask(&[b"CLUSTER", b"SLOTS"]).await?)
+            .learn(&self.query(&[b"CLUSTER", b"SLOTS"]).await?)
             .map_err(Error::Source)?;
         let host = self.server.rsplit_once(':').map_or("", |(host, _)| host);
         let primaries = places.shares().into_iter().map(|(server, slots)| {
@@ -165,7 +165,7 @@ impl Source {
         source.select(address.database).await?;
         let mut request = Vec::new();
         put_words(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
-        fields::put_ask(b"kvorum", &[b"field", b""], &mut request);
+        fields::put_expiry_query(b"kvorum", &[b"field", b""], &mut request);
         let replies = source.exchange(&request, 2).await?;
         // In a cluster, another node may own the probe's key. A redirect also shows that the command exists.
         source.has_expiretime = replies[0].starts_with(b":") || replies[0].starts_with(b"-MOVED");
@@ -176,7 +176,7 @@ impl Source {
     /// Sends all further requests to this database.
     pub(crate) async fn select(&mut self, database: u32) -> Result<()> {
         if database != self.database {
-            self.ask(&[b"SELECT", database.to_string().as_bytes()])
+            self.query(&[b"SELECT", database.to_string().as_bytes()])
                 .await?;
             self.database = database;
         }
@@ -196,7 +196,7 @@ impl Source {
     }
 
     /// Sends one command, and fails on an error reply.
-    pub(crate) async fn ask(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
+    pub(crate) async fn query(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
         let reply = self.reply_to(words).await?;
         match reply.strip_prefix(b"-") {
             None => Ok(reply),
@@ -222,7 +222,7 @@ impl Source {
     }
 
     pub(crate) async fn keys(&mut self) -> Result<u64> {
-        let reply = self.ask(&[b"DBSIZE"]).await?;
+        let reply = self.query(&[b"DBSIZE"]).await?;
         Ok(Elements::new(&reply)
             .integer()
             .map_or(0, |keys| keys.max(0) as u64))
@@ -230,7 +230,7 @@ impl Source {
 
     /// Fetches from INFO the facts that reading the keys does not reveal.
     pub(crate) async fn facts(&mut self) -> Result<Facts> {
-        let info = self.ask(&[b"INFO", b"keyspace"]).await?;
+        let info = self.query(&[b"INFO", b"keyspace"]).await?;
         Ok(Facts::of(&String::from_utf8_lossy(&info), self.database))
     }
 
@@ -258,7 +258,7 @@ impl Source {
         if let Some(pattern) = pattern {
             words.extend([&b"MATCH"[..], pattern.as_bytes()]);
         }
-        let reply = self.ask(&words).await?;
+        let reply = self.query(&words).await?;
         let (next, keys) = walked(&reply).ok_or_else(|| self.refusal(b"SCAN", &reply))?;
         let keys = words_of(keys).unwrap_or_default();
         Ok((next, keys.into_iter().map(<[u8]>::to_vec).collect()))
@@ -357,7 +357,7 @@ impl Source {
         let (hashes, mut requests): (Vec<_>, _) =
             (records.iter_mut().filter(is_asked).collect(), Vec::new());
         for hash in &hashes {
-            fields::put_ask(&hash.key, &hash.words(), &mut requests);
+            fields::put_expiry_query(&hash.key, &hash.words(), &mut requests);
         }
         let replies = self.exchange(&requests, hashes.len()).await?;
         for (hash, reply) in hashes.into_iter().zip(replies) {
@@ -376,7 +376,7 @@ impl Source {
             return Ok(Vec::new());
         }
         let mut request = Vec::new();
-        fields::put_ask(&head.key, words, &mut request);
+        fields::put_expiry_query(&head.key, words, &mut request);
         let reply = self.exchange(&request, 1).await?.pop();
         self.expiries_in(&reply.unwrap_or_default())
     }

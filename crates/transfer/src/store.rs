@@ -35,7 +35,7 @@ pub(crate) trait Store {
         None
     }
 
-    /// Parses the expiry times of fields in a reply to [`fields::put_ask`].
+    /// Parses the expiry times of fields in a reply to [`fields::put_expiry_query`].
     fn field_expiries_in(&self, reply: &[u8]) -> Result<Vec<i64>> {
         let expiries = fields::expiries_in(reply)?.into_iter();
         Ok(expiries
@@ -49,7 +49,7 @@ pub(crate) trait Store {
     }
 
     /// Sends one request, and fails on an error reply.
-    fn ask(&mut self, request: Request) -> Result<Vec<u8>> {
+    fn query(&mut self, request: Request) -> Result<Vec<u8>> {
         let reply = self.exchange(&[request])?.pop().ok_or(Error::Protocol)?;
         match reply.starts_with(b"-") {
             true => Err(Error::of_reply(&reply)),
@@ -68,7 +68,7 @@ impl Cluster<'_> {
     /// Returns how many keys the selected database has.
     pub(crate) fn count(&mut self) -> Result<u64> {
         if !self.target.is_node {
-            return number(&self.ask(Request::new(b"", &[b"DBSIZE"]))?);
+            return number(&self.query(Request::new(b"", &[b"DBSIZE"]))?);
         }
         let (sign, mut next, mut count) = (sign_of(self.target.database()), Some(0), 0);
         while let Some(first) = next {
@@ -92,7 +92,7 @@ impl Cluster<'_> {
         let (first, last) = slots.into_inner();
         let run = [first, last].map(|slot| slot.to_string().into_bytes());
         let words = [&[&b"KVORUM.SLOTS"[..]], before, &[&run[0], &run[1]], behind].concat();
-        let reply = self.ask(Request {
+        let reply = self.query(Request {
             slot: first,
             ..Request::new(b"", &words)
         })?;
@@ -107,7 +107,7 @@ impl Cluster<'_> {
 
 impl Store for Cluster<'_> {
     fn exchange(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
-        self.runtime.block_on(self.target.ask(requests))
+        self.runtime.block_on(self.target.query(requests))
     }
 
     /// Scans slot by slot. A SCAN at each node would miss slots that move or get a new primary meanwhile.
@@ -166,7 +166,7 @@ fn scan_all(
         b"COUNT",
         KEYS_AT_ONCE,
     ];
-    scanned(&store.ask(Request::new(b"", &words))?).ok_or(Error::Protocol)
+    scanned(&store.query(Request::new(b"", &words))?).ok_or(Error::Protocol)
 }
 
 /// Parses a reply to SCAN or a similar command into the cursor and the elements.

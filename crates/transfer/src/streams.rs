@@ -132,7 +132,7 @@ pub(crate) fn claim(
 
 /// Copies a stream. Reads the groups first: a pending but deleted entry needs a placeholder entry.
 pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u8]) -> Result<()> {
-    let groups = groups(async |words| source.ask(words).await, key).await?;
+    let groups = groups(async |words| source.query(words).await, key).await?;
     let pending = groups
         .iter()
         .flat_map(|group| &group.pending)
@@ -153,7 +153,7 @@ pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u
         making.add_all(commands.take()).await?;
         from = next;
     }
-    let info = source.ask(&[b"XINFO", b"STREAM", key]).await?;
+    let info = source.query(&[b"XINFO", b"STREAM", key]).await?;
     builder.put(Part::Counters(Counters {
         last: id_in(&info, b"last-generated-id")?,
         // Redis reports these two only from version 7 on.
@@ -303,7 +303,7 @@ async fn groups(
 /// Returns true if a stream is the same at the target.
 pub(crate) async fn compare(source: &mut Source, target: &mut Target, key: &[u8]) -> Result<bool> {
     let asked: [&[u8]; 3] = [b"XINFO", b"STREAM", key];
-    let (here, there) = (source.ask(&asked).await?, target.read(key, &asked).await?);
+    let (here, there) = (source.query(&asked).await?, target.read(key, &asked).await?);
     for field in [&b"length"[..], b"last-generated-id", b"groups"] {
         if text_in(&here, field) != text_in(&there, field) {
             return Ok(false);
@@ -312,7 +312,7 @@ pub(crate) async fn compare(source: &mut Source, target: &mut Target, key: &[u8]
     let mut from = b"-".to_vec();
     loop {
         let asked = [b"XRANGE", key, &from, b"+", b"COUNT", ENTRIES_AT_ONCE];
-        let here = source.ask(&asked).await?;
+        let here = source.query(&asked).await?;
         if here != target.read(key, &asked).await? {
             return Ok(false);
         }
@@ -324,7 +324,7 @@ pub(crate) async fn compare(source: &mut Source, target: &mut Target, key: &[u8]
             None => break,
         }
     }
-    let here = groups(async |words| source.ask(words).await, key).await?;
+    let here = groups(async |words| source.query(words).await, key).await?;
     let there = groups(async |words| target.read(key, words).await, key).await?;
     Ok(here
         .iter()
@@ -339,7 +339,7 @@ async fn page(
     from: &[u8],
 ) -> Result<Option<(Vec<u8>, Vec<(Vec<u8>, Words)>)>> {
     let asked = [b"XRANGE", key, from, b"+", b"COUNT", ENTRIES_AT_ONCE];
-    let reply = source.ask(&asked).await?;
+    let reply = source.query(&asked).await?;
     let mut entries = Vec::new();
     for entry in lists(&reply) {
         let mut elements = Elements::new(&entry);

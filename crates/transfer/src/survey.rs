@@ -50,7 +50,7 @@ pub fn of_server(from: &Address, tls: &Tls, pattern: Option<&str>) -> Result<Sur
     let done: Result<()> = Runtime::new()?.block_on(async {
         for source in &mut Source::all(from, tls).await? {
             survey.add_commands(&String::from_utf8_lossy(
-                &source.ask(&[b"INFO", b"commandstats"]).await?,
+                &source.query(&[b"INFO", b"commandstats"]).await?,
             ));
             // Reading must not change which keys the server evicts next. Old servers lack this command.
             source.reply_to(&[b"CLIENT", b"NO-TOUCH", b"ON"]).await?;

@@ -103,7 +103,7 @@ impl Target {
         let seeds = [&addresses[at..], &addresses[..at]].concat();
         let mut cluster = Cluster::new(&seeds, login.clone(), Purpose::Keys);
         let info = cluster
-            .ask_at(address, &[b"INFO", b"server", b"cluster"])
+            .query_at(address, &[b"INFO", b"server", b"cluster"])
             .await?;
         let info = String::from_utf8_lossy(&info);
         if info.starts_with('-') {
@@ -114,7 +114,7 @@ impl Target {
                 "{address} is not a kvorum server: name a router or a node of the cluster"
             ));
         }
-        let ordered = Elements::new(&cluster.ask_at(address, ROUTED).await?)
+        let ordered = Elements::new(&cluster.query_at(address, ROUTED).await?)
             .integer()
             .unwrap_or(0) as u16;
         Ok(Self {
@@ -154,14 +154,14 @@ impl Target {
 
     /// Returns true if the selected database certainly has no key.
     pub(crate) async fn is_empty(&mut self) -> Result<bool> {
-        let reply = self.ask(&[Request::new(b"", &[b"DBSIZE"])]).await?;
+        let reply = self.query(&[Request::new(b"", &[b"DBSIZE"])]).await?;
         Ok(!self.is_node && reply[0] == b":0\r\n")
     }
 
     /// Returns those of `keys` that exist.
     pub(crate) async fn there(&mut self, mut keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>> {
         let requests = keys.iter().map(|key| Request::new(key, &[b"EXISTS", key]));
-        let replies = self.ask(&requests.collect::<Vec<_>>()).await?;
+        let replies = self.query(&requests.collect::<Vec<_>>()).await?;
         let mut replies = replies.iter();
         keys.retain(|_| replies.next().is_some_and(|reply| reply == b":1\r\n"));
         Ok(keys)
@@ -170,7 +170,7 @@ impl Target {
     /// Deletes keys, and returns how many existed.
     pub(crate) async fn remove(&mut self, keys: &[Vec<u8>]) -> Result<u64> {
         let requests = keys.iter().map(|key| Request::new(key, &[b"DEL", key]));
-        let replies = self.ask(&requests.collect::<Vec<_>>()).await?;
+        let replies = self.query(&requests.collect::<Vec<_>>()).await?;
         replies.iter().map(|reply| number(reply)).sum()
     }
 
@@ -197,11 +197,11 @@ impl Target {
             }
             if kind.has_expiries() {
                 requests.push(Request::with(key, |out| {
-                    fields::put_ask(key, &record.words(), out);
+                    fields::put_expiry_query(key, &record.words(), out);
                 }));
             }
         }
-        let replies = self.ask(&requests).await?;
+        let replies = self.query(&requests).await?;
         let mut replies = replies.iter();
         let mut next = || replies.next().map_or(&[][..], Vec::as_slice);
         let same = records.iter().map(|record| {
@@ -226,7 +226,7 @@ impl Target {
             Request::new(key, &[b"PEXPIRETIME", key]),
             Request::with(key, |out| kind.put_len(key, out)),
         ];
-        let replies = self.ask(&requests).await?;
+        let replies = self.query(&requests).await?;
         Ok(is_same_end(&replies[0], end) && is_len(&replies[1], len))
     }
 
@@ -243,9 +243,11 @@ impl Target {
             kind.put_look(key, words, index, out);
         })];
         if kind.has_expiries() {
-            requests.push(Request::with(key, |out| fields::put_ask(key, words, out)));
+            requests.push(Request::with(key, |out| {
+                fields::put_expiry_query(key, words, out)
+            }));
         }
-        let replies = self.ask(&requests).await?;
+        let replies = self.query(&requests).await?;
         Ok(kind.is_same(words, &replies[0])
             && replies
                 .get(1)
@@ -275,7 +277,7 @@ impl Target {
             Request::step(key, &[], &commands)
         });
         let requests: Vec<Request> = requests.collect();
-        let replies = self.ask(&requests).await?;
+        let replies = self.query(&requests).await?;
         replies.iter().map(|reply| outcome(reply)).collect()
     }
 
@@ -288,7 +290,7 @@ impl Target {
             Some(session) => session,
             None => {
                 let request = Request::new(b"", &[b"KVORUM.SESSION", SESSION_SECONDS]);
-                let reply = self.ask(&[request]).await?;
+                let reply = self.query(&[request]).await?;
                 let token = Elements::new(&reply[0]).text();
                 Session {
                     token: token.ok_or_else(|| Error::of_reply(&reply[0]))?.to_vec(),
@@ -331,7 +333,7 @@ impl Target {
 
     /// Sends an idempotent command, such as a read of `key`, and returns its reply.
     pub(crate) async fn read(&mut self, key: &[u8], words: &[&[u8]]) -> Result<Vec<u8>> {
-        let replies = self.ask(&[Request::new(key, words)]).await?;
+        let replies = self.query(&[Request::new(key, words)]).await?;
         Ok(replies.into_iter().next().unwrap_or_default())
     }
 
@@ -356,7 +358,7 @@ impl Target {
 
     /// Removes an unfinished collection that will not be completed.
     pub(crate) async fn abandon(&mut self, name: &[u8]) -> Result<()> {
-        self.ask(&[Request::new(name, &[b"DEL", name])])
+        self.query(&[Request::new(name, &[b"DEL", name])])
             .await
             .map(drop)
     }
@@ -378,13 +380,13 @@ impl Target {
         let number = session.number.to_string();
         let before = command(&[b"KVORUM.ONCE", &session.token, number.as_bytes()]);
         let request = Request::step(name, &before, commands);
-        let replies = self.ask(&[request]).await?;
+        let replies = self.query(&[request]).await?;
         outcome(&replies[0])
     }
 
     /// Retries requests until each has an answer, and returns the answers in their order.
-    pub(crate) async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
-        let mut replies = self.cluster.ask(requests, TIMEOUT).await?;
+    pub(crate) async fn query(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
+        let mut replies = self.cluster.query(requests, TIMEOUT).await?;
         // A pipeline gets only a share of the free memory at a time, so OOM is final only if it lasts. A
         // sibling may take that share again and again.
         let (mut sent, mut accepted_before, mut progressed) = (requests.len(), 0, Instant::now());
@@ -403,7 +405,7 @@ impl Target {
             let again = Vec::from_iter(refused.iter().map(|at| requests[*at].clone()));
             for (at, reply) in refused
                 .into_iter()
-                .zip(self.cluster.ask(&again, TIMEOUT).await?)
+                .zip(self.cluster.query(&again, TIMEOUT).await?)
             {
                 replies[at] = reply;
             }

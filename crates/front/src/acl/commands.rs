@@ -30,7 +30,7 @@ impl Acl {
         let args = call.args;
         let number = |given: i64| args.iter().nth(2).map_or(Some(given), parse_integer);
         match command {
-            AclCommand::Whoami => replies.bulk(&cx.clients[call.asked.conn].profile.user),
+            AclCommand::Whoami => replies.bulk(&cx.clients[call.request_id.conn].profile.user),
             AclCommand::Getuser => match self.users.get(args.get(2)) {
                 Some(user) => user.describe(replies),
                 None => replies.null(),

@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::event::Effect;
 use crate::limits::{FIRST_USERS_DEADLINE_TICKS, FIRST_USERS_TICKS};
 use crate::outcome::Outcome;
-use crate::request::Asked;
+use crate::request::RequestId;
 use crate::router::table::SubRequest;
 use crate::users::{DEFAULT, file};
 
@@ -103,8 +103,12 @@ impl Acl {
         };
         users.is_on_its_way = true;
         let words = kvorum_kv::putting(if is_second { &users.rows } else { &[] });
-        let asked = Asked::by_nobody(is_second.into());
-        cx.ask_manager(asked, &words, cx.env.now_tick + FIRST_USERS_DEADLINE_TICKS);
+        let request_id = RequestId::by_nobody(is_second.into());
+        cx.send_to_manager(
+            request_id,
+            &words,
+            cx.env.now_tick + FIRST_USERS_DEADLINE_TICKS,
+        );
     }
 
     /// Handles the end of an attempt to store the initial users. `was_put` is the shard manager's verdict, if
@@ -119,7 +123,7 @@ impl Acl {
         if let Some(users) = &mut self.first_users {
             users.is_on_its_way = false;
         }
-        let note = match (sub_request.asked.seq == 1, was_put, outcome) {
+        let note = match (sub_request.request_id.seq == 1, was_put, outcome) {
             (false, Some(_), _) if FirstUsers::are_wanted(&cx.env.catalog) => {
                 return self.put_first_users(cx, true);
             }

@@ -23,7 +23,7 @@ use crate::connection::handshake::Hello;
 use crate::context::Context;
 use crate::event::Effect;
 use crate::outcome::SYNTAX;
-use crate::request::{Asked, Call};
+use crate::request::{Call, RequestId};
 use crate::users::user::{User, hash_of};
 use crate::users::{DEFAULT, GivenPassword, Users};
 use denials::{Case, Denials};
@@ -102,7 +102,7 @@ impl Acl {
     pub(crate) fn hello(
         &mut self,
         cx: &mut Context,
-        Asked { conn, seq, .. }: Asked,
+        RequestId { conn, seq, .. }: RequestId,
         args: Args<'_>,
     ) -> Result<(), Vec<u8>> {
         let hello = Hello::parse(args)?;

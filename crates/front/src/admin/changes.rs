@@ -21,7 +21,7 @@ use crate::event::{Effect, PortMode};
 use crate::fanout::Fanout;
 use crate::limits::SETTING_SPREAD_TICKS;
 use crate::outcome::Outcome;
-use crate::request::{Asked, Call, NO_CLIENT, Ran};
+use crate::request::{Call, NO_CLIENT, Ran, RequestId};
 use crate::router::table::SubRequest;
 use crate::search::definitions;
 use crate::settings::{NOTIFICATIONS, is_of_shards, must_spread};
@@ -41,14 +41,20 @@ pub(crate) struct Changes {
     /// The changes that were sent to the shard manager, each with its request.
     sent: BTreeMap<ConnId, (ArgsBuf, Change)>,
     /// The committed changes that must reach all nodes first, each with the tick at which its reply is due.
-    spreading: VecDeque<(u64, Asked, Change)>,
+    spreading: VecDeque<(u64, RequestId, Change)>,
 }
 
 impl Changes {
     /// Begins a change of users, settings or indexes.
     pub(crate) fn begin(&mut self, cx: &mut Context, acl: &Acl, call: &Call<'_>) -> Ran {
         cx.clients.go_alone(call)?;
-        self.send(cx, acl, call.asked, call.args.into(), call.deadline_tick);
+        self.send(
+            cx,
+            acl,
+            call.request_id,
+            call.args.into(),
+            call.deadline_tick,
+        );
         Ok(())
     }
 
@@ -64,8 +70,8 @@ impl Changes {
             return self.begin(cx, acl, call);
         }
         cx.clients.go_alone(call)?;
-        let conn = call.asked.conn;
-        cx.clients[conn].at_file = Some(call.asked);
+        let conn = call.request_id.conn;
+        cx.clients[conn].at_file = Some(call.request_id);
         cx.env.effects.push(match command {
             AclCommand::Load => Effect::ReadUsers(conn),
             _ => Effect::WriteUsers(conn, file::write(acl.users())),
@@ -100,25 +106,25 @@ impl Changes {
         &mut self,
         cx: &mut Context,
         acl: &Acl,
-        asked: Asked,
+        request_id: RequestId,
         request: ArgsBuf,
         deadline_tick: u64,
     ) {
         let (spec, args) = (spec_of(&request), request.as_args());
         let change = match spec.run {
             Run::Node(NodeCommand::Acl(_)) => {
-                let mode = cx.clients[asked.conn].profile.mode;
+                let mode = cx.clients[request_id.conn].profile.mode;
                 acl.change_of_users(cx, args, mode != PortMode::Redis)
             }
             Run::Node(NodeCommand::ConfigSet) => change_of_settings(cx, acl, args),
-            _ => definitions::change(&cx.env.catalog, &cx.clients[asked.conn], (spec, args)),
+            _ => definitions::change(&cx.env.catalog, &cx.clients[request_id.conn], (spec, args)),
         };
         if change.rows.is_empty() && !change.rests_on_all {
-            return cx.clients.reply_stored(asked, &change.reply);
+            return cx.clients.reply_stored(request_id, &change.reply);
         }
         let words = kvorum_kv::putting(&change.rows);
-        self.sent.insert(asked.conn, (request, change));
-        cx.ask_manager(asked, &words, deadline_tick);
+        self.sent.insert(request_id.conn, (request, change));
+        cx.send_to_manager(request_id, &words, deadline_tick);
     }
 
     /// Handles the shard manager's answer to a change. The caller has already adopted the catalog in it.
@@ -130,29 +136,29 @@ impl Changes {
         sub_request: &SubRequest,
         outcome: &Outcome<'_>,
     ) {
-        let (asked, answer) = (sub_request.asked, read_answer(outcome));
+        let (request_id, answer) = (sub_request.request_id, read_answer(outcome));
         let was_put = answer.map(|(result, _)| Elements::new(result).integer() == Some(1));
-        if asked.key() == (NO_CLIENT, UNAWAITED_SEQ) {
+        if request_id.key() == (NO_CLIENT, UNAWAITED_SEQ) {
             return;
         }
-        if asked.conn == NO_CLIENT {
+        if request_id.conn == NO_CLIENT {
             return acl.first_users_answered(cx, sub_request, outcome, was_put);
         }
-        let change = self.sent.remove(&asked.conn);
+        let change = self.sent.remove(&request_id.conn);
         // A generated PUT gets a syntax error only from an older node that does not know one of its rows.
         if change.is_some() && outcome.value() == Err(b"ERR syntax error") {
-            return cx.clients.reply_error(asked, OLD_MANAGER);
+            return cx.clients.reply_error(request_id, OLD_MANAGER);
         }
         let Some((result, catalog)) = answer else {
             return cx
                 .clients
-                .reply(asked, |replies| outcome.write_reply(replies));
+                .reply(request_id, |replies| outcome.write_reply(replies));
         };
         match change {
             Some((request, change)) if was_put == Some(false) || has_missed_users(cx, &change) => {
                 match cx.env.now_tick < sub_request.deadline_tick {
-                    true => self.send(cx, acl, asked, request, sub_request.deadline_tick),
-                    false => cx.clients.reply_error(asked, CONTENDED),
+                    true => self.send(cx, acl, request_id, request, sub_request.deadline_tick),
+                    false => cx.clients.reply_error(request_id, CONTENDED),
                 }
             }
             Some((request, change))
@@ -163,11 +169,13 @@ impl Changes {
             }
             Some((_, change)) if change.rows.iter().any(must_spread) => {
                 let tick = cx.env.now_tick + SETTING_SPREAD_TICKS;
-                self.spreading.push_back((tick, asked, change));
+                self.spreading.push_back((tick, request_id, change));
             }
-            Some((_, change)) => cx.clients.reply_stored(asked, &change.reply),
+            Some((_, change)) => cx.clients.reply_stored(request_id, &change.reply),
             None if catalog.is_empty() || needs_no_shard(sub_request) => {
-                (cx.clients).reply(asked, |replies| Outcome::Done(result).write_reply(replies));
+                (cx.clients).reply(request_id, |replies| {
+                    Outcome::Done(result).write_reply(replies)
+                });
             }
             None => fanout.install(cx, &sub_request.call(&sub_request.args), catalog, result),
         }
@@ -189,7 +197,7 @@ impl Changes {
 pub(crate) fn change_libraries(cx: &mut Context, call: &Call<'_>) -> Ran {
     cx.clients.go_alone(call)?;
     let words = kvorum_kv::change_of_catalog(call.args, call.mode != PortMode::Redis);
-    cx.ask_manager(call.asked, &words, call.deadline_tick);
+    cx.send_to_manager(call.request_id, &words, call.deadline_tick);
     Ok(())
 }
 
@@ -205,9 +213,9 @@ pub(crate) fn config_set_queued(
     match &change.rows[..] {
         [] => {}
         [[row, ..]] if row[1..] == *NOTIFICATIONS.as_bytes() => {
-            let asked = Asked::by_nobody(UNAWAITED_SEQ);
+            let request_id = RequestId::by_nobody(UNAWAITED_SEQ);
             let words = kvorum_kv::putting(&change.rows);
-            cx.ask_manager(asked, &words, cx.env.deadline_tick());
+            cx.send_to_manager(request_id, &words, cx.env.deadline_tick());
         }
         _ => {
             return replies
@@ -240,7 +248,7 @@ pub(crate) fn flushes_indexes(cx: &Context, call: &Call<'_>) -> bool {
     is_flush
         && call.mode != PortMode::Replica
         && !cx.env.is_loading
-        && !cx.clients.is_link(call.asked.conn)
+        && !cx.clients.is_link(call.request_id.conn)
         && kvorum_kv::resolve(call.spec, call.args, &mut Vec::new()).is_ok()
 }
 

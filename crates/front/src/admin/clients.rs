@@ -33,12 +33,12 @@ pub(crate) struct ClientCommands<'a> {
 
 impl ClientCommands<'_> {
     pub(crate) fn answer_client(&mut self, call: &Call<'_>, replies: &mut Replies<'_>) {
-        let (asked, mode, spec, args) = (call.asked, call.mode, call.spec, call.args);
-        let mut rows = match self.run_on_clients(Some(asked.conn), mode, spec, args) {
+        let (request_id, mode, spec, args) = (call.request_id, call.mode, call.spec, call.args);
+        let mut rows = match self.run_on_clients(Some(request_id.conn), mode, spec, args) {
             Ok(rows) => rows,
             Err(text) => return replies.error_bytes(&text),
         };
-        let findings = self.fanout.findings(asked.conn);
+        let findings = self.fanout.findings(request_id.conn);
         let findings = findings.filter(|_| mode == PortMode::Redis);
         match findings.and_then(|findings| findings.rows(args)).cloned() {
             // A node's count already includes the subscribers of this router.
@@ -54,7 +54,7 @@ impl ClientCommands<'_> {
                 slow.write_reply(command, args, slow_entries_max(mode), &rows.0, replies);
             }
             (Run::Node(Is::HotKeys), ..) => {
-                if let Some(user) = &self.cx.clients[asked.conn].restricted {
+                if let Some(user) = &self.cx.clients[request_id.conn].restricted {
                     rows.0
                         .retain(|name, _| user.permissions.may_read(key_of(name)));
                 }
@@ -75,8 +75,8 @@ impl ClientCommands<'_> {
         let command = call.args.skip(3);
         let rows = self.run_for_other(command);
         match call.args.get(2) {
-            b"ROUTERS" => self.fanout.relay(self.cx, call.asked, command, rows),
-            _ => (self.cx.clients).reply(call.asked, |replies| rows.write_reply(replies)),
+            b"ROUTERS" => self.fanout.relay(self.cx, call.request_id, command, rows),
+            _ => (self.cx.clients).reply(call.request_id, |replies| rows.write_reply(replies)),
         }
     }
 

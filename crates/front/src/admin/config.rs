@@ -64,7 +64,7 @@ pub(crate) fn get(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>, replies: &mu
 
 /// Returns all settings of CONFIG GET, with their values at this port.
 fn settings(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>) -> Settings {
-    let port = port_for(&cx.env, &cx.clients[call.asked.conn]);
+    let port = port_for(&cx.env, &cx.clients[call.request_id.conn]);
     let limits = RequestLimits::default();
     let mut settings = BTreeMap::from([
         ("busy-reply-threshold", "5000".to_owned()),

@@ -98,7 +98,7 @@ impl Wait {
                 Stage::Ready(place) if reads_all || place == offered => {}
                 _ => cx
                     .router
-                    .leave_queue(&cx.env, part.at.take(), self.asked.conn, *number),
+                    .leave_queue(&cx.env, part.at.take(), self.request_id.conn, *number),
             }
             part.stage = Stage::Due;
         }
@@ -173,7 +173,7 @@ impl Blocking {
         number: u64,
         outcome: &Outcome<'_>,
     ) {
-        let (conn, at) = (sub_request.asked.conn, sub_request.via());
+        let (conn, at) = (sub_request.request_id.conn, sub_request.via());
         if at != Some(Via::Groups) {
             // A local group may have queued the probe and handed it back, before it went to another node.
             cx.router.wait_queues.leave((conn, number));
@@ -231,7 +231,7 @@ impl Blocking {
             self.numbers.remove(&number);
             cx.router.leave_queue(&cx.env, part.at, conn, number);
         }
-        wait.ask_for_pins();
+        wait.request_pins();
     }
 }
 

@@ -46,7 +46,7 @@ use crate::context::Context;
 use crate::event::PortMode;
 use crate::limits::{STILL_TICKS, WAITING_BYTES_MAX, WAITS_MAP_TICKS};
 use crate::outcome::{Outcome, Reason};
-use crate::request::{Asked, Call, Ran, pop_due};
+use crate::request::{Call, Ran, RequestId, pop_due};
 use crate::router::table::{Owner, SubRequest};
 use looks::{Part, Parts};
 use registrations::Registrations;
@@ -120,11 +120,11 @@ impl Blocking {
     /// Starts a blocking command that waits up to `ms` milliseconds for an element; 0 means for ever.
     pub(crate) fn wait_for_keys(&mut self, cx: &mut Context, call: &Call<'_>, ms: u64) -> Ran {
         if call.args.payload_bytes() > WAITING_BYTES_MAX {
-            cx.clients.reply_error(call.asked, TOO_LONG);
+            cx.clients.reply_error(call.request_id, TOO_LONG);
             return Ok(());
         }
         cx.clients.go_alone(call)?;
-        let conn = call.asked.conn;
+        let conn = call.request_id.conn;
         let client = &mut cx.clients[conn];
         client.profile.is_blocked = true;
         self.last_number += 1;
@@ -136,7 +136,7 @@ impl Blocking {
         };
         let mut wait = Wait {
             number: self.last_number,
-            asked: call.asked,
+            request_id: call.request_id,
             mode: call.mode,
             spec: call.spec,
             args: call.args.into(),
@@ -163,7 +163,7 @@ impl Blocking {
         let looks =
             call.mode == PortMode::Redis && !cx.env.is_upgrading && wait.may_span_shards(cx);
         if !looks {
-            wait.ask_for_pins();
+            wait.request_pins();
         }
         self.clients.insert(conn, wait);
         if looks {
@@ -196,13 +196,15 @@ impl Blocking {
         outcome: &Outcome<'_>,
     ) {
         // An attempt that ran at another shard entered no wait queue; registrations cover all of its keys.
-        let conn = sub_request.asked.conn;
+        let conn = sub_request.request_id.conn;
         let at = sub_request.via().filter(|_| sub_request.home.is_none());
         let Some(wait) = self.clients.get_mut(&conn) else {
             return cx.router.leave_queue(&cx.env, at, conn, number);
         };
         if matches!(outcome, Outcome::Unknown(_)) && wait.may_span_shards(cx) {
-            cx.clients[conn].connection.close_before(wait.asked.seq);
+            cx.clients[conn]
+                .connection
+                .close_before(wait.request_id.seq);
         }
         let is_nothing = matches!(outcome, Outcome::Done(reply) if wait.waits_on(reply));
         let was_not_tried =
@@ -243,10 +245,16 @@ impl Blocking {
     }
 
     fn wait_ends(&mut self, cx: &mut Context, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
-        if let Some((asked, spec)) = self.forget_wait(cx, conn) {
+        if let Some((request_id, spec)) = self.forget_wait(cx, conn) {
             // Restart the clock: the time spent blocked must not count as the command's latency.
             let stamp = cx.clients.statistics.stamp(spec);
-            cx.clients.reply(Asked { stamp, ..asked }, write);
+            cx.clients.reply(
+                RequestId {
+                    stamp,
+                    ..request_id
+                },
+                write,
+            );
         }
     }
 
@@ -255,14 +263,14 @@ impl Blocking {
         &mut self,
         cx: &mut Context,
         conn: ConnId,
-    ) -> Option<(Asked, &'static Spec)> {
+    ) -> Option<(RequestId, &'static Spec)> {
         let wait = self.clients.remove(&conn)?;
         self.due.remove(&(wait.until_tick, conn));
         for (number, at) in wait.registrations() {
             self.numbers.remove(&number);
             cx.router.leave_queue(&cx.env, at, conn, number);
         }
-        Some((wait.asked, wait.spec))
+        Some((wait.request_id, wait.spec))
     }
 
     /// Handles a wake-up of the waiter with this number: see [`crate::backend::wait_queues::Wake`].
@@ -314,7 +322,7 @@ impl Blocking {
             return;
         };
         match self.clients.get(&conn).filter(|wait| !wait.is_undecided()) {
-            Some(wait) => client.connection.close_before(wait.asked.seq),
+            Some(wait) => client.connection.close_before(wait.request_id.seq),
             None => client.connection.close_when_answered(),
         }
         self.end_wait(cx, conn, End::TimeOver);

@@ -48,7 +48,7 @@ impl Registration {
 impl Blocking {
     /// Queues a blocked client at its other keys, after an attempt of its command has found nothing.
     pub(super) fn register_at_keys(&mut self, cx: &mut Context, tried: &SubRequest) {
-        let conn = tried.asked.conn;
+        let conn = tried.request_id.conn;
         let Some(wait) = self.clients.get_mut(&conn) else {
             return;
         };
@@ -93,7 +93,7 @@ impl Blocking {
         number: u64,
         outcome: &Outcome<'_>,
     ) {
-        let conn = sub_request.asked.conn;
+        let conn = sub_request.request_id.conn;
         let at = sub_request.via().filter(|_| outcome.value().is_ok());
         let Some(registration) = self.registration(conn, number) else {
             return cx.router.leave_queue(&cx.env, at, conn, number);

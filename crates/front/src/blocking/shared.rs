@@ -77,9 +77,9 @@ impl SharedTries {
         let keys = wait.blocked().keys().take(wait.tried_places.end);
         let slots: Vec<Slot> = keys.map(|key| cx.env.ranges.slot_of(key)).collect();
         let home = cx.router.remote.group_of(slots[offered]);
-        let version = cx.clients[wait.asked.conn]
+        let version = cx.clients[wait.request_id.conn]
             .connection
-            .version(wait.asked.seq);
+            .version(wait.request_id.seq);
         let args = wait.args.as_args();
         self.waiting.push(Try {
             number: wait.number,
@@ -234,7 +234,9 @@ impl Blocking {
                     Outcome::Done(reply).write_reply(replies)
                 });
             } else if is_unknown && wait.spec.is_write() {
-                cx.clients[conn].connection.close_before(wait.asked.seq);
+                cx.clients[conn]
+                    .connection
+                    .close_before(wait.request_id.seq);
                 self.wait_ends(cx, conn, |replies| End::TimeOver.reply(replies));
             } else if own.len() == members {
                 wait.found_nothing(cx.env.now_tick);

@@ -13,14 +13,14 @@ use crate::backend::wait_queues::is_nothing;
 use crate::context::Context;
 use crate::event::PortMode;
 use crate::limits::OFFER_TICKS;
-use crate::request::{Asked, Call};
+use crate::request::{Call, RequestId};
 use crate::router::table::Owner;
 
 #[derive(Debug)]
 pub(super) struct Wait {
     /// The number that identifies this waiter at the primary.
     pub(super) number: u64,
-    pub(super) asked: Asked,
+    pub(super) request_id: RequestId,
     pub(super) mode: PortMode,
     pub(super) spec: &'static Spec,
     pub(super) args: ArgsBuf,
@@ -61,7 +61,7 @@ impl Wait {
 
     pub(super) fn call(&self, deadline_tick: u64) -> Call<'_> {
         Call::new(
-            self.asked,
+            self.request_id,
             self.mode,
             self.spec,
             self.args.as_args(),
@@ -91,7 +91,7 @@ impl Wait {
     }
 
     /// Rewrites an XREAD so that its next attempt returns the stream ids that `$` stands for.
-    pub(super) fn ask_for_pins(&mut self) {
+    pub(super) fn request_pins(&mut self) {
         if let Some(args) = kvorum_kv::begin_waiting(self.args.as_args()) {
             self.args = args;
         }

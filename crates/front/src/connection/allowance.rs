@@ -11,7 +11,7 @@ use kvorum_kv::spec::Flags;
 
 use super::Clients;
 use crate::limits::LARGE_READ_BUFFERS;
-use crate::request::Asked;
+use crate::request::RequestId;
 
 #[derive(Default, Debug)]
 pub(crate) struct Allowance {
@@ -48,9 +48,9 @@ impl Clients {
     /// Returns true if a large reply must be replaced by an error. A reply from another node cannot wait, so
     /// unread replies may reach twice the budget. A fast read is exempt: it mostly shares its value's memory.
     #[inline]
-    pub(super) fn refuses_large_reply(&self, asked: Asked) -> bool {
+    pub(super) fn refuses_large_reply(&self, request_id: RequestId) -> bool {
         !self.allowance.readers.is_empty()
-            && table::numbered(asked.stamp.command)
+            && table::numbered(request_id.stamp.command)
                 .is_some_and(|spec| spec.is_read() && !spec.flags.has(Flags::FAST))
             && self
                 .allowance

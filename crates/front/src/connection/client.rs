@@ -23,7 +23,7 @@ use crate::limits::{
     OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, RATIONED_BYTES_MAX,
 };
 use crate::receipt::ReceiptId;
-use crate::request::{Asked, Origin};
+use crate::request::{Origin, RequestId};
 use crate::settings::output_limits::OutputLimits;
 use crate::statistics::Stamp;
 use crate::statistics::pending::Pending;
@@ -50,7 +50,7 @@ pub(crate) struct Client {
     pub(crate) certified: Option<String>,
 
     /// The ACL LOAD or SAVE that waits for the shell to read or write the ACL file.
-    pub(crate) at_file: Option<Asked>,
+    pub(crate) at_file: Option<RequestId>,
     /// True if the connection has requested a link challenge, which no router of the first release does.
     pub(crate) is_challenged: bool,
     /// The [`crate::Config::incarnation`] that a front end (0.3.0 or later) sent with its challenge request.

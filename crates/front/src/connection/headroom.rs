@@ -18,7 +18,7 @@ use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 
 use super::Clients;
 use crate::limits::{GATHERED_BYTES_MAX, HOLDER_BYTES_MIN, SHORT_REPLY_BYTES, SMALL_READ_BYTES};
-use crate::request::Asked;
+use crate::request::RequestId;
 
 /// The free memory for replies that each front end has reported over its link.
 pub type LinkHeadrooms = Arc<BTreeMap<ConnId, u64>>;
@@ -69,12 +69,14 @@ impl Clients {
     /// Returns the size limit of one request's reply. Even if no memory is free, a client that reads its
     /// replies gets small ones. A write gets more, since the elements that it has removed exist nowhere else.
     #[inline]
-    pub(crate) fn room_for(&self, asked: Asked) -> usize {
+    pub(crate) fn room_for(&self, request_id: RequestId) -> usize {
         let (room, least) = (self.reply_room(), HEADROOM_BYTES_MIN as usize);
         room.max(match room < least {
-            true if table::numbered(asked.stamp.command).is_some_and(|spec| spec.is_read()) => {
+            true if table::numbered(request_id.stamp.command)
+                .is_some_and(|spec| spec.is_read()) =>
+            {
                 let held = self
-                    .get(asked.conn)
+                    .get(request_id.conn)
                     .map_or(0, |client| client.connection.held_bytes());
                 SMALL_READ_BYTES.saturating_sub(held).max(SHORT_REPLY_BYTES)
             }

@@ -12,7 +12,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies, is_before};
 use super::{Clients, command};
 use crate::env::Env;
 use crate::outcome::RequestRefusal;
-use crate::request::{Asked, Call, Cause, Ran};
+use crate::request::{Call, Cause, Ran, RequestId};
 
 const NO_SUBSCRIPTION_LINK: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends \
      messages to this router; try again";
@@ -20,7 +20,7 @@ const NO_SUBSCRIPTION_LINK: &str = "CLUSTERDOWN no node of the cluster has confi
 /// A request that cannot run yet, with its own copy of the arguments.
 #[derive(Debug)]
 pub(crate) struct Held {
-    pub(crate) asked: Asked,
+    pub(crate) request_id: RequestId,
     pub(crate) spec: &'static Spec,
     pub(crate) args: ArgsBuf,
     pub(crate) deadline_tick: u64,
@@ -93,7 +93,7 @@ impl Clients {
     #[cold]
     pub(crate) fn hold_call(&mut self, call: &Call<'_>, cause: Cause) {
         self.hold(Held {
-            asked: call.asked,
+            request_id: call.request_id,
             spec: call.spec,
             args: call.args.into(),
             deadline_tick: call.deadline_tick,
@@ -102,10 +102,10 @@ impl Clients {
     }
 
     pub(crate) fn hold(&mut self, held: Held) {
-        let Asked { conn, seq, .. } = held.asked;
+        let RequestId { conn, seq, .. } = held.request_id;
         if let Some(client) = self.get_mut(conn) {
             // Insert in order: a read that a group hands back may be older than the held requests.
-            let is_older = |other: &Held| is_before(other.asked.seq, seq);
+            let is_older = |other: &Held| is_before(other.request_id.seq, seq);
             let at = client.held.partition_point(is_older);
             client.held.insert(at, held);
             self.holding.insert(conn);
@@ -113,23 +113,23 @@ impl Clients {
     }
 
     /// Returns `Ok` only if all earlier requests of the connection are answered.
-    pub(crate) fn after_earlier(&self, asked: Asked) -> Ran {
-        let is_next = self[asked.conn].connection.is_next(asked.seq);
+    pub(crate) fn after_earlier(&self, request_id: RequestId) -> Ran {
+        let is_next = self[request_id.conn].connection.is_next(request_id.seq);
         is_next.then_some(()).ok_or(Cause::Earlier)
     }
 
     /// Like [`Self::after_earlier`], and later requests wait until this one is answered.
     pub(crate) fn go_alone(&mut self, call: &Call<'_>) -> Ran {
-        self.after_earlier(call.asked)?;
-        self[call.asked.conn].awaits = Some(call.asked.seq);
+        self.after_earlier(call.request_id)?;
+        self[call.request_id.conn].awaits = Some(call.request_id.seq);
         Ok(())
     }
 
     /// Makes a PUBLISH wait for its connection's earlier requests. On a link, the sender has already done so.
-    pub(crate) fn keep_message_behind(&self, asked: Asked) -> Ran {
-        match self.is_link(asked.conn) {
+    pub(crate) fn keep_message_behind(&self, request_id: RequestId) -> Ran {
+        match self.is_link(request_id.conn) {
             true => Ok(()),
-            false => self.after_earlier(asked),
+            false => self.after_earlier(request_id),
         }
     }
 
@@ -153,7 +153,7 @@ impl Clients {
         });
         self[conn].held = kept.into();
         for held in refused {
-            self.refuse(held.asked, held.args.as_args(), refusal.text());
+            self.refuse(held.request_id, held.args.as_args(), refusal.text());
             self.resumed.insert(conn);
         }
     }
@@ -164,7 +164,7 @@ impl Clients {
             while let Some(client) = self.get_mut(conn)
                 && let Some(held) = client.held.pop_front()
             {
-                self.conclude(held.asked, &RequestRefusal::NO_PRIMARY.into());
+                self.conclude(held.request_id, &RequestRefusal::NO_PRIMARY.into());
             }
         }
     }

@@ -87,7 +87,7 @@ impl Client {
 
 impl Clients {
     /// Makes a client with a large unfinished request wait, unless it has a permit or gets one now.
-    pub(crate) fn ask_for_permit(&mut self, env: &Env, conn: ConnId) {
+    pub(crate) fn request_permit(&mut self, env: &Env, conn: ConnId) {
         if !self.permits.holders.contains(&conn)
             && !std::mem::replace(&mut self[conn].awaits_permit, true)
         {
@@ -184,7 +184,7 @@ mod tests {
             client.trust(None);
             let (limits, mut scratch) = (client.input_limits(&env), kvorum_resp::Scratch::new());
             (client.connection).next_request_or_reply(&limits, &mut &begun[..], &mut scratch);
-            clients.ask_for_permit(&env, conn);
+            clients.request_permit(&env, conn);
         }
         let waiting =
             |clients: &Clients| conns.map(|conn| clients.get(conn).is_some_and(Client::must_wait));
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(waiting(&clients), [false, false, true]);
         env.now_tick = 500;
         clients.pass_permits_on(&env);
-        clients.ask_for_permit(&env, conns[1]);
+        clients.request_permit(&env, conns[1]);
         assert_eq!(waiting(&clients), [false, true, false]);
     }
 }

@@ -34,7 +34,7 @@ use kvorum_resp::{Args, Replies, Version};
 
 use crate::event::{Effect, PortMode};
 use crate::limits::{ALL_HELD_BYTES_MAX, HOLDER_BYTES_MIN, OUTPUT_BYTES_PAUSE};
-use crate::request::Asked;
+use crate::request::RequestId;
 use crate::settings::output_limits::OutputLimits;
 use crate::statistics::Statistics;
 use client::Client;
@@ -115,12 +115,18 @@ impl Clients {
     /// Records a request for the slow log and the hot keys. In `named` the keys are qualified by database. A
     /// request on a link was already recorded by the front end that sent it.
     #[inline]
-    pub(crate) fn observe(&mut self, asked: Asked, spec: &Spec, args: Args<'_>, named: Args<'_>) {
-        if let Some(client) = &mut self.table[asked.conn.index as usize]
+    pub(crate) fn observe(
+        &mut self,
+        request_id: RequestId,
+        spec: &Spec,
+        args: Args<'_>,
+        named: Args<'_>,
+    ) {
+        if let Some(client) = &mut self.table[request_id.conn.index as usize]
             && !(client.is_link() || client.is_internal)
         {
             self.statistics
-                .keep(&mut client.pending, asked.seq, spec, args);
+                .keep(&mut client.pending, request_id.seq, spec, args);
             self.statistics.hot.note(spec, named);
         }
     }

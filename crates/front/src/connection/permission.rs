@@ -13,7 +13,7 @@ use super::client::Client;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::ranges::not_for_cluster_clients;
-use crate::request::Asked;
+use crate::request::RequestId;
 use crate::sentinel::Sentinel;
 use crate::settings::LOADING;
 use crate::statistics::Stamp;
@@ -26,7 +26,7 @@ pub(crate) fn is_http(name: &[u8]) -> bool {
 }
 
 /// Returns true if a request is the first line of an HTTP request for the API.
-fn asks_for_api(args: Args<'_>) -> bool {
+fn is_api_request(args: Args<'_>) -> bool {
     args.len() == 3 && args.get(1).starts_with(b"/api/") && args.get(2) == b"HTTP/1.1"
 }
 
@@ -110,7 +110,7 @@ impl Client {
         } else if let (Some(user), Some(subcommand)) =
             (users.get(&self.profile.user), request.args.iter().nth(1))
             && request.args.get(0).eq_ignore_ascii_case(b"sentinel")
-            && !user.permissions.may_ask_sentinel(subcommand)
+            && !user.permissions.may_call_sentinel(subcommand)
         {
             Some("NOPERM this user has no permissions to run this subcommand of 'sentinel'")
         } else {
@@ -134,16 +134,16 @@ impl Clients {
     ) {
         let Request { seq, args } = *request;
         let stamp = Stamp::default();
-        let asked = Asked { conn, seq, stamp };
+        let request_id = RequestId { conn, seq, stamp };
         if is_http(args.get(0)) {
             // Only the earlier requests are answered.
             self[conn].connection.close_before(seq);
-        } else if asks_for_api(args) && !env.is_router() {
+        } else if is_api_request(args) && !env.is_router() {
             // `kvorum ctl` and `--join` parse the port from the end of this text.
             let port = env.config.http_port;
             let text = format!("ERR this port is for Redis clients; HTTP is on port {port}");
-            return self.refuse(asked, args, text.as_bytes());
+            return self.refuse(request_id, args, text.as_bytes());
         }
-        self.refuse(asked, args, text);
+        self.refuse(request_id, args, text);
     }
 }

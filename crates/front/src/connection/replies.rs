@@ -10,12 +10,12 @@ use crate::backend::remote::wire;
 use crate::backend::remote::wire::Tag;
 use crate::limits::{LINK_OUTPUT_BYTES_PAUSE, SHORT_REPLY_BYTES, SMALL_READ_BYTES, UNREAD_REPLIES};
 use crate::outcome::Outcome;
-use crate::request::{Asked, Origin, ReplyTo};
+use crate::request::{Origin, ReplyTo, RequestId};
 use crate::statistics::Stamp;
 
 #[derive(Debug)]
 pub(crate) struct Answered {
-    pub(crate) asked: Asked,
+    pub(crate) request_id: RequestId,
     pub(crate) kind: ReplyKind,
     /// For ACL LOG: the error text, if the request's script was denied a permission.
     pub(crate) denial: Option<Box<[u8]>>,
@@ -24,11 +24,11 @@ pub(crate) struct Answered {
 impl Clients {
     /// Answers a request and counts it. `write` is called even if the client is gone.
     #[inline]
-    pub(crate) fn reply(&mut self, asked: Asked, write: impl FnOnce(&mut Replies<'_>)) {
+    pub(crate) fn reply(&mut self, request_id: RequestId, write: impl FnOnce(&mut Replies<'_>)) {
         let (mut denial, mut code) = (None, None);
-        let must_be_small = self.refuses_large_reply(asked);
-        let room = self.room_for(asked);
-        let (kind, members) = self.write_reply(asked, |replies| {
+        let must_be_small = self.refuses_large_reply(request_id);
+        let room = self.room_for(request_id);
+        let (kind, members) = self.write_reply(request_id, |replies| {
             replies.limit(room);
             let start = must_be_small.then(|| replies.start());
             write(replies);
@@ -43,7 +43,7 @@ impl Clients {
             }
         });
         if self.tracked.clients() > 0 {
-            self.release_replies(asked.conn);
+            self.release_replies(request_id.conn);
         }
         if let Some(code) = code {
             self.statistics.note_code(&code);
@@ -52,10 +52,10 @@ impl Clients {
             Some(members) => members
                 .iter()
                 .for_each(|stamp| self.statistics.answered(*stamp, kind)),
-            None => self.statistics.answered(asked.stamp, kind),
+            None => self.statistics.answered(request_id.stamp, kind),
         }
         self.answered.push_back(Answered {
-            asked,
+            request_id,
             kind,
             denial,
         });
@@ -65,7 +65,7 @@ impl Clients {
     #[inline]
     fn write_reply(
         &mut self,
-        Asked { conn, seq, .. }: Asked,
+        RequestId { conn, seq, .. }: RequestId,
         write: impl FnOnce(&mut Replies<'_>),
     ) -> (ReplyKind, Option<Vec<Stamp>>) {
         let Some(client) = self.touch(conn).filter(|client| !client.is_overfull()) else {
@@ -114,22 +114,22 @@ impl Clients {
         self.answered.pop_front()
     }
 
-    pub(crate) fn conclude(&mut self, asked: Asked, outcome: &Outcome<'_>) {
+    pub(crate) fn conclude(&mut self, request_id: RequestId, outcome: &Outcome<'_>) {
         if !matches!(outcome, Outcome::Done(_))
-            && self.get(asked.conn).is_some_and(Client::is_tagged)
+            && self.get(request_id.conn).is_some_and(Client::is_tagged)
         {
-            self.push_on_link(asked.conn, wire::OUTCOME, |replies| {
+            self.push_on_link(request_id.conn, wire::OUTCOME, |replies| {
                 replies.bulk(&Tag::encode(outcome));
             });
         }
         if matches!(outcome, Outcome::Unknown(_))
             && let Some(tracker) = self
-                .get_mut(asked.conn)
+                .get_mut(request_id.conn)
                 .and_then(|client| client.tracker.as_mut())
         {
             tracker.has_stray_write = true;
         }
-        self.reply(asked, self.outcome_writer(outcome));
+        self.reply(request_id, self.outcome_writer(outcome));
     }
 
     /// Returns a function that writes `outcome` as a reply. It shares a long reply that is being passed on.
@@ -148,23 +148,23 @@ impl Clients {
         }
     }
 
-    pub(crate) fn reply_error(&mut self, asked: Asked, text: impl AsRef<[u8]>) {
-        self.reply(asked, |replies| replies.error_bytes(text.as_ref()));
+    pub(crate) fn reply_error(&mut self, request_id: RequestId, text: impl AsRef<[u8]>) {
+        self.reply(request_id, |replies| replies.error_bytes(text.as_ref()));
     }
 
     /// Answers with a reply that [`Replies::stored`] has written.
-    pub(crate) fn reply_stored(&mut self, asked: Asked, stored: &[u8]) {
-        self.reply(asked, |replies| replay(stored, replies));
+    pub(crate) fn reply_stored(&mut self, request_id: RequestId, stored: &[u8]) {
+        self.reply(request_id, |replies| replay(stored, replies));
     }
 
-    pub(crate) fn reply_ok(&mut self, asked: Asked, result: Result<(), &str>) {
-        self.reply(asked, |replies| replies.ok_or_error(result));
+    pub(crate) fn reply_ok(&mut self, request_id: RequestId, result: Result<(), &str>) {
+        self.reply(request_id, |replies| replies.ok_or_error(result));
     }
 
     /// Refuses a request before it runs. This also aborts a transaction that is being queued.
-    pub(crate) fn refuse(&mut self, asked: Asked, args: Args<'_>, text: &[u8]) {
-        let client = &mut self[asked.conn];
-        if client.awaits == Some(asked.seq) && client.database_after_exec.take().is_some() {
+    pub(crate) fn refuse(&mut self, request_id: RequestId, args: Args<'_>, text: &[u8]) {
+        let client = &mut self[request_id.conn];
+        if client.awaits == Some(request_id.seq) && client.database_after_exec.take().is_some() {
             client.awaits = None;
         }
         let mut text = text.to_vec();
@@ -175,8 +175,8 @@ impl Clients {
         } else if let Some(transaction) = client.connection.transaction() {
             transaction.refuse();
         }
-        (client.connection).reply(asked.seq, |replies| replies.error_bytes(&text));
-        self.statistics.refused(asked.stamp, args, &text);
+        (client.connection).reply(request_id.seq, |replies| replies.error_bytes(&text));
+        self.statistics.refused(request_id.stamp, args, &text);
     }
 
     /// Pushes a type name and one value on a link, in RESP3, which even a RESP2 link can tell from a reply.

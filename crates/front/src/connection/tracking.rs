@@ -36,7 +36,7 @@ use super::tracking_options::TrackingOptions;
 use crate::bugs;
 use crate::config::Config;
 use crate::limits::{INVALIDATION_DELAY_TICKS, SUSPECT_READERS_PER_TURN, TRACKED_BYTES_MAX};
-use crate::request::Asked;
+use crate::request::RequestId;
 
 /// The channel on which a RESP2 client subscribes to invalidations.
 const CHANNEL: &str = "__redis__:invalidate";
@@ -194,8 +194,14 @@ impl Clients {
     }
 
     /// Records the keys of a tracking client's command that is about to run, alone or in a transaction.
-    pub(crate) fn track(&mut self, config: &Config, asked: Asked, spec: &Spec, args: Args<'_>) {
-        let (conn, seq) = asked.key();
+    pub(crate) fn track(
+        &mut self,
+        config: &Config,
+        request_id: RequestId,
+        spec: &Spec,
+        args: Args<'_>,
+    ) {
+        let (conn, seq) = request_id.key();
         let Some(mut tracker) = self[conn].tracker.take_if(|_| spec.is_of_shards()) else {
             return;
         };

@@ -21,11 +21,11 @@ const NOT_OPTING: &str = "ERR CLIENT CACHING can be called only when the client 
 impl Clients {
     /// Records the keys of a tracking client's request. The keys of a transaction are recorded at EXEC.
     pub(crate) fn track_request(&mut self, config: &Config, call: &Call<'_>) {
-        self.track(config, call.asked, call.spec, call.args);
+        self.track(config, call.request_id, call.spec, call.args);
         if !matches!(call.spec.run, Run::Node(Is::Multi | Is::Exec))
             && !call.spec.name.starts_with("client|")
         {
-            self.end_tracked_command(call.asked.conn);
+            self.end_tracked_command(call.request_id.conn);
         }
     }
 
@@ -36,14 +36,14 @@ impl Clients {
         command: Is,
         replies: &mut Replies<'_>,
     ) {
-        let client = &mut self[call.asked.conn];
+        let client = &mut self[call.request_id.conn];
         match command {
             Is::ClientGetredir => replies.integer(client.profile.redirect_id()),
-            Is::ClientTrackinginfo => self.reply_tracking(call.asked.conn, replies),
+            Is::ClientTrackinginfo => self.reply_tracking(call.request_id.conn, replies),
             Is::ClientCaching => {
                 replies.ok_or_error(make_exception(client.tracker.as_deref_mut(), call.args));
             }
-            _ => replies.ok_or_error(self.set_tracking(env, call.asked.conn, call.args)),
+            _ => replies.ok_or_error(self.set_tracking(env, call.request_id.conn, call.args)),
         }
     }
 

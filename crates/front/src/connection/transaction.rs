@@ -32,7 +32,7 @@ use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{QUEUE_COPIES, WATCHED_BYTES_MAX, WATCHED_KEYS_MAX};
 use crate::outcome::{Outcome, RequestRefusal};
-use crate::request::{Asked, Call};
+use crate::request::{Call, RequestId};
 use crate::scripts::Scripts;
 use crate::settings::Setting;
 
@@ -146,7 +146,7 @@ impl Clients {
         call: &Call<'_>,
         groups: &mut dyn Groups,
     ) {
-        let (asked, spec, args) = (call.asked, call.spec, call.args);
+        let (request_id, spec, args) = (call.request_id, call.spec, call.args);
         let is_select = matches!(spec.run, Run::Node(NodeCommand::Select));
         let refusal = match slot_of_keys(keys_of(spec, args)) {
             _ if matches!(spec.run, Run::Node(NodeCommand::Search(_))) => {
@@ -159,14 +159,14 @@ impl Clients {
             Ok(slot) => slot.and_then(|slot| groups.redirection(call.mode, slot)),
         };
         if let Some(request_refusal) = refusal {
-            return self.refuse(asked, args, request_refusal.text());
+            return self.refuse(request_id, args, request_refusal.text());
         }
         if let Run::Node(NodeCommand::Script(load @ ScriptCommand::Load)) = spec.run {
             // Cache the script now, since a later command of the transaction may call it.
             scripts.answer(load, args, |_| false, &mut Replies::nobody());
         }
         let room = self.memory.headroom.unwrap_or(usize::MAX) / QUEUE_COPIES;
-        let client = &mut self[asked.conn];
+        let client = &mut self[request_id.conn];
         if is_select {
             let database = client
                 .queued_database
@@ -188,27 +188,27 @@ impl Clients {
                 limits.commands_max,
                 request_bytes >> 20
             );
-            return self.refuse(asked, args, text.as_bytes());
+            return self.refuse(request_id, args, text.as_bytes());
         }
         // QUEUED is not counted in the statistics: EXEC is counted for the whole transaction.
-        connection.reply(asked.seq, |replies| replies.simple("QUEUED"));
+        connection.reply(request_id.seq, |replies| replies.simple("QUEUED"));
     }
 
     /// Stores the key versions that WATCH has read, and replies. A key already watched keeps its version.
     pub(crate) fn watch_answered(
         &mut self,
-        asked: Asked,
+        request_id: RequestId,
         request: Args<'_>,
         outcome: &Outcome<'_>,
     ) {
         let mut elements = match outcome.value() {
             Ok(reply) => Elements::new(reply),
-            Err(text) => return self.reply_error(asked, text),
+            Err(text) => return self.reply_error(request_id, text),
         };
         elements.array();
         let keys = request.iter().skip(1);
         let versions: Option<Vec<_>> = keys.map(|key| Some((key, elements.integer()?))).collect();
-        if let Some(client) = self.get_mut(asked.conn) {
+        if let Some(client) = self.get_mut(request_id.conn) {
             for (key, version) in versions.iter().flatten() {
                 if client.watched.iter().all(|(known, _)| known != key) {
                     client.watched.push((key.to_vec(), *version));
@@ -216,6 +216,6 @@ impl Clients {
             }
         }
         let unread = "ERR the versions of the watched keys could not be read";
-        self.reply_ok(asked, versions.map(drop).ok_or(unread));
+        self.reply_ok(request_id, versions.map(drop).ok_or(unread));
     }
 }

@@ -25,7 +25,7 @@ use crate::context::Context;
 use crate::info::{field, number, sections};
 use crate::limits::{BROADCAST_SCRIPTS_MAX, BROADCAST_TICKS_MAX};
 use crate::outcome::Outcome;
-use crate::request::{Asked, Call, Cause, Ran};
+use crate::request::{Call, Cause, Ran, RequestId};
 use crate::router::table::{Owner, SubRequest};
 use crate::scripts::Scripts;
 use crate::settings::OF_NODES;
@@ -184,7 +184,7 @@ impl Fanout {
     }
 
     fn has_answers(&mut self, cx: &mut Context, call: &Call<'_>, scripts: &Scripts) -> bool {
-        let Asked { conn, seq, .. } = call.asked;
+        let RequestId { conn, seq, .. } = call.request_id;
         match self.findings.get(&conn) {
             Some(findings) if findings.seq == seq => return findings.awaited == 0,
             _ => self.findings.remove(&conn),
@@ -194,7 +194,7 @@ impl Fanout {
             return true;
         }
         let needs = needs_of(&mut cx.clients[conn], call, scripts);
-        if needs == Needs::default() || cx.clients.after_earlier(call.asked).is_err() {
+        if needs == Needs::default() || cx.clients.after_earlier(call.request_id).is_err() {
             return needs == Needs::default();
         }
         let last_tick = cx.env.now_tick + BROADCAST_TICKS_MAX;
@@ -203,7 +203,7 @@ impl Fanout {
         let nodes = cx.router.remote.reachable_nodes(cx.env.now_tick);
         for question in &questions {
             for node in &nodes {
-                cx.ask(&call, question, Slot::default(), Owner::Broadcast(*node));
+                cx.send_generated(&call, question, Slot::default(), Owner::Broadcast(*node));
             }
         }
         if needs.keys {
@@ -215,13 +215,13 @@ impl Fanout {
             (questions.len() + needs.rows.len()) * nodes.len() + usize::from(needs.keys);
         for (command, needs_routers) in needs.rows {
             let words = command.iter().collect();
-            self.ask_for_rows(cx, &call.with(call.spec, &words), needs_routers, &nodes);
+            self.request_rows(cx, &call.with(call.spec, &words), needs_routers, &nodes);
         }
         self.findings[&conn].awaited == 0
     }
 
     /// Sends a command about clients to all nodes. One node, this one if possible, relays it to the routers.
-    fn ask_for_rows(
+    fn request_rows(
         &mut self,
         cx: &mut Context,
         call: &Call<'_>,
@@ -235,11 +235,14 @@ impl Fanout {
                 "NODE"
             };
             let words = call.args.behind(&["KVORUM.LINK", "CLIENTS", whose]);
-            cx.ask(call, &words, Slot::default(), Owner::Broadcast(*node));
+            cx.send_generated(call, &words, Slot::default(), Owner::Broadcast(*node));
         }
         if needs_routers && !cx.env.is_router() {
-            self.findings.entry(call.asked.conn).or_default().awaited += 1;
-            self.relay(cx, call.asked, call.args, Rows::default());
+            self.findings
+                .entry(call.request_id.conn)
+                .or_default()
+                .awaited += 1;
+            self.relay(cx, call.request_id, call.args, Rows::default());
         }
     }
 
@@ -255,7 +258,7 @@ impl Fanout {
         let mut found = Vec::new();
         if args.get(1) == b"CLIENTS" {
             let rows = outcome.value().ok().and_then(Rows::parse);
-            return self.found(cx, sub_request.asked, |findings| {
+            return self.found(cx, sub_request.request_id, |findings| {
                 rows.into_iter()
                     .for_each(|rows| findings.add_rows(args.skip(3), rows));
             });
@@ -265,14 +268,14 @@ impl Fanout {
             {
                 let counted = SUMMED.map(|line| number(&text, line));
                 self.totals.0.insert(name.to_owned(), counted);
-                return self.found(cx, sub_request.asked, |findings| {
+                return self.found(cx, sub_request.request_id, |findings| {
                     findings.infos.push(text.into_owned());
                 });
             }
         } else if args.get(1) == b"SCRIPTS" && matches!(outcome, Outcome::Done([b'-', ..])) {
             let words = args.skip(2).behind(&["SCRIPT", "EXISTS"]);
             let call = sub_request.call(&words);
-            return cx.ask(&call, &words, sub_request.slot, sub_request.owner);
+            return cx.send_generated(&call, &words, sub_request.slot, sub_request.owner);
         } else if elements.array().is_some() {
             for hash in args.iter().skip(2) {
                 match elements.element() {
@@ -282,7 +285,7 @@ impl Fanout {
                 }
             }
         }
-        self.found(cx, sub_request.asked, |findings| {
+        self.found(cx, sub_request.request_id, |findings| {
             findings.scripts.extend(found);
         });
     }
@@ -291,13 +294,13 @@ impl Fanout {
     pub(super) fn found(
         &mut self,
         cx: &mut Context,
-        asked: Asked,
+        request_id: RequestId,
         note: impl FnOnce(&mut Findings),
     ) {
-        if let Some(findings) = self.findings.get_mut(&asked.conn) {
+        if let Some(findings) = self.findings.get_mut(&request_id.conn) {
             note(findings);
             findings.awaited -= 1;
-            cx.clients.resumed.insert(asked.conn);
+            cx.clients.resumed.insert(request_id.conn);
         }
     }
 }

@@ -77,7 +77,7 @@ fn parse(reply: &[u8]) -> Option<(SlotSet, [i64; 2], u64)> {
 }
 
 /// Asks a slot's owner how many disks have a log index, after a backoff if `waits` is above 0.
-fn ask(cx: &mut Context, call: &Call<'_>, slot: Slot, place: [i64; 2], waits: u32) {
+fn query(cx: &mut Context, call: &Call<'_>, slot: Slot, place: [i64; 2], waits: u32) {
     let [group, index] = place;
     let words: ArgsBuf = format!("KVORUM.LINK COPIES {slot} {group} {index}")
         .split(' ')
@@ -94,10 +94,10 @@ impl Fanout {
         match Copies::of(call.args, cx.env.now_tick) {
             Ok(copies) => {
                 cx.clients.go_alone(call)?;
-                self.copies.insert(call.asked.conn, copies);
-                ask(cx, call, Slot::default(), [0; 2], 0);
+                self.copies.insert(call.request_id.conn, copies);
+                query(cx, call, Slot::default(), [0; 2], 0);
             }
-            Err(text) => cx.clients.reply_error(call.asked, text),
+            Err(text) => cx.clients.reply_error(call.request_id, text),
         }
         Ok(())
     }
@@ -108,7 +108,7 @@ impl Fanout {
         request: &SubRequest,
         outcome: &Outcome<'_>,
     ) {
-        let (call, conn) = (request.call(&request.args), request.asked.conn);
+        let (call, conn) = (request.call(&request.args), request.request_id.conn);
         let (Some(mut copies), Some(client)) = (self.copies.remove(&conn), cx.clients.get(conn))
         else {
             return;
@@ -116,7 +116,7 @@ impl Fanout {
         let (slots, place, count) = match outcome.value().ok().and_then(parse) {
             Some(answer) => answer,
             None if outcome.is_definite() => {
-                return cx.clients.reply_error(call.asked, NOT_UPGRADED);
+                return cx.clients.reply_error(call.request_id, NOT_UPGRADED);
             }
             None => (SlotSet::all(), [0; 2], 0),
         };
@@ -128,16 +128,16 @@ impl Fanout {
             // A healthy replica is less than a round trip behind, so the second query needs no backoff.
             let is_first = call.args.get(3) == b"0" && outcome.is_definite();
             let waits = request.waits.max((!is_first).into());
-            ask(cx, &call, request.slot, place, waits);
+            query(cx, &call, request.slot, place, waits);
         } else {
             copies.least = copies.least.min(count);
             copies.left.remove_all(&slots);
             match copies.left.next_from(0) {
-                Some(slot) => ask(cx, &call, slot, [0; 2], 0),
+                Some(slot) => query(cx, &call, slot, [0; 2], 0),
                 None => {
                     return cx
                         .clients
-                        .reply(call.asked, |replies| copies.write_reply(replies));
+                        .reply(call.request_id, |replies| copies.write_reply(replies));
                 }
             }
         }

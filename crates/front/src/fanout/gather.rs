@@ -192,10 +192,10 @@ impl Fanout {
                 true => &args.as_args().skip(1).behind(&["KVORUM.VERSIONS"]),
                 false => args,
             };
-            cx.ask(call, words, *slot, Owner::Part(part));
+            cx.send_generated(call, words, *slot, Owner::Part(part));
         }
         self.gathers.bytes += gather.bytes;
-        self.gathers.open.insert(call.asked.key(), gather);
+        self.gathers.open.insert(call.request_id.key(), gather);
     }
 
     /// Continues once all parts of a phase have ended: starts the next phase, retries, or replies.
@@ -219,11 +219,11 @@ impl Fanout {
                 let reply = kvorum_resp::store(|replies| gather.reply(replies));
                 let request = gather.request.as_args();
                 cx.clients
-                    .watch_answered(call.asked, request, &Outcome::Done(&reply));
+                    .watch_answered(call.request_id, request, &Outcome::Done(&reply));
             }
             _ => cx
                 .clients
-                .reply(call.asked, |replies| gather.reply(replies)),
+                .reply(call.request_id, |replies| gather.reply(replies)),
         }
     }
 
@@ -234,7 +234,7 @@ impl Fanout {
         part: u32,
         outcome: &Outcome<'_>,
     ) {
-        let (Gathers { open, bytes }, key) = (&mut self.gathers, sub_request.asked.key());
+        let (Gathers { open, bytes }, key) = (&mut self.gathers, sub_request.request_id.key());
         let gather = open.get_mut(&key).expect("the request of a part");
         // The answers to writes are short, so they are always kept.
         let len = outcome.value().map_or(0, <[u8]>::len);

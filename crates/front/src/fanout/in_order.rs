@@ -58,19 +58,19 @@ impl Fanout {
         match Query::parse(call.args.skip(1)) {
             Ok(query) => {
                 cx.clients.go_alone(call)?;
-                let database = cx.clients[call.asked.conn].profile.database;
+                let database = cx.clients[call.request_id.conn].profile.database;
                 let reading = InOrder {
                     database,
                     ..InOrder::default()
                 };
-                self.ask_for_part(cx, call, &query, reading);
+                self.request_part(cx, call, &query, reading);
             }
-            Err(refusal) => cx.clients.reply_error(call.asked, refusal.text()),
+            Err(refusal) => cx.clients.reply_error(call.request_id, refusal.text()),
         }
         Ok(())
     }
 
-    fn ask_for_part(
+    fn request_part(
         &mut self,
         cx: &mut Context,
         call: &Call<'_>,
@@ -81,11 +81,11 @@ impl Fanout {
         if !cx.clients.may_gather(others.sum()) {
             return cx
                 .clients
-                .reply_error(call.asked, RequestRefusal::FULL.text());
+                .reply_error(call.request_id, RequestRefusal::FULL.text());
         }
         let words = query.words(reading.database);
-        self.in_order.insert(call.asked.conn, reading);
-        cx.ask(call, &words, Slot::default(), Owner::InOrder);
+        self.in_order.insert(call.request_id.conn, reading);
+        cx.send_generated(call, &words, Slot::default(), Owner::InOrder);
     }
 
     /// Handles a shard's answer to KVORUM.RANGE: requests the next part, or replies to the client.
@@ -96,20 +96,20 @@ impl Fanout {
         outcome: &Outcome<'_>,
     ) {
         let mut call = sub_request.call(&sub_request.args);
-        let reading = self.in_order.remove(&call.asked.conn);
+        let reading = self.in_order.remove(&call.request_id.conn);
         let mut reading = reading.expect("the request of a part");
         let query = Query::parse(call.args.skip(3)).expect("the words of a query");
         match (outcome.value()).and_then(|reply| reading.add(query, reply).ok_or(MALFORMED)) {
-            Err(text) => cx.clients.reply_error(call.asked, text),
+            Err(text) => cx.clients.reply_error(call.request_id, text),
             _ if reading.found.len() > KEYS_REPLY_BYTES_MAX => {
-                cx.clients.reply_error(call.asked, TOO_LONG);
+                cx.clients.reply_error(call.request_id, TOO_LONG);
             }
             Ok(None) => cx
                 .clients
-                .reply(call.asked, |replies| reading.reply(replies)),
+                .reply(call.request_id, |replies| reading.reply(replies)),
             Ok(Some(left)) => {
                 call.deadline_tick = cx.env.deadline_tick();
-                self.ask_for_part(cx, &call, &left, reading);
+                self.request_part(cx, &call, &left, reading);
             }
         }
     }

@@ -17,7 +17,7 @@ use super::Fanout;
 use crate::backend::remote::wire;
 use crate::context::Context;
 use crate::limits::RELAY_TICKS_MAX;
-use crate::request::Asked;
+use crate::request::RequestId;
 
 /// Texts with a count for each: channels with their subscribers, or the lines of CLIENT LIST.
 #[derive(Clone, Default, Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct Rows(pub(crate) BTreeMap<Vec<u8>, u64>);
 #[derive(Debug)]
 struct Relay {
     /// The original request, from a client here or from another front end.
-    asked: Asked,
+    request_id: RequestId,
     command: ArgsBuf,
     rows: Rows,
     awaited: BTreeSet<ConnId>,
@@ -85,8 +85,14 @@ impl Rows {
 
 impl Fanout {
     /// Pushes a command to every router except the requester, which then gets their rows added to `rows`.
-    pub(crate) fn relay(&mut self, cx: &mut Context, asked: Asked, command: Args<'_>, rows: Rows) {
-        let asker = cx.clients[asked.conn].incarnation;
+    pub(crate) fn relay(
+        &mut self,
+        cx: &mut Context,
+        request_id: RequestId,
+        command: Args<'_>,
+        rows: Rows,
+    ) {
+        let requester = cx.clients[request_id.conn].incarnation;
         let mut links = cx.clients.routers();
         // A router has several links, and an old one may be dead. Use the most recently active one.
         links.sort_by_key(|conn| cx.clients[*conn].profile.active_tick);
@@ -96,7 +102,7 @@ impl Fanout {
             .collect();
         let others = by_router
             .into_iter()
-            .filter(|(router, _)| router.is_some() && *router != asker);
+            .filter(|(router, _)| router.is_some() && *router != requester);
         let awaited: BTreeSet<_> = others.map(|(_, conn)| conn).collect();
         self.relays.last_number += 1;
         let number = self.relays.last_number;
@@ -111,7 +117,7 @@ impl Fanout {
         self.relays.all.insert(
             number,
             Relay {
-                asked,
+                request_id,
                 command: command.into(),
                 rows,
                 awaited,
@@ -144,10 +150,14 @@ impl Fanout {
             relay.awaited.is_empty() || relay.until_tick <= cx.env.now_tick
         };
         for (_, relay) in Vec::from_iter(self.relays.all.extract_if(.., is_over)) {
-            let Relay { asked, rows, .. } = relay;
-            match cx.clients.is_link(asked.conn) {
-                true => cx.clients.reply(asked, |replies| rows.write_reply(replies)),
-                false => self.found(cx, asked, |findings| {
+            let Relay {
+                request_id, rows, ..
+            } = relay;
+            match cx.clients.is_link(request_id.conn) {
+                true => cx
+                    .clients
+                    .reply(request_id, |replies| rows.write_reply(replies)),
+                false => self.found(cx, request_id, |findings| {
                     findings.add_rows(relay.command.as_args(), rows);
                 }),
             }

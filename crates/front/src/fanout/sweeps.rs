@@ -268,7 +268,7 @@ impl Fanout {
                 cx.clients.go_alone(call)?;
                 self.begin_sweep(cx, call, kind, slots);
             }
-            Err(text) => cx.clients.reply_error(call.asked, text),
+            Err(text) => cx.clients.reply_error(call.request_id, text),
         }
         Ok(())
     }
@@ -303,29 +303,30 @@ impl Fanout {
             seam: 0,
             tries: 1,
         };
-        self.ask_next(cx, call, sweep);
+        self.query_next(cx, call, sweep);
     }
 
     /// Queries the owner of the first slot that is not covered yet, or answers the client if none is left.
-    fn ask_next(&mut self, cx: &mut Context, call: &Call<'_>, sweep: Sweep) {
+    fn query_next(&mut self, cx: &mut Context, call: &Call<'_>, sweep: Sweep) {
         let others = self.sweeps.values().map(|sweep| sweep.found.len());
         if matches!(sweep.kind, Kind::Keys) && sweep.found.len() > KEYS_REPLY_BYTES_MAX {
-            cx.clients.reply_error(call.asked, TOO_MANY_KEYS);
+            cx.clients.reply_error(call.request_id, TOO_MANY_KEYS);
         } else if !cx.clients.may_gather(sweep.found.len()) {
             cx.clients
-                .reply_error(call.asked, RequestRefusal::NO_MEMORY.text());
+                .reply_error(call.request_id, RequestRefusal::NO_MEMORY.text());
         } else if matches!(sweep.kind, Kind::Keys) && !cx.clients.may_gather(others.sum()) {
             cx.clients
-                .reply_error(call.asked, RequestRefusal::FULL.text());
+                .reply_error(call.request_id, RequestRefusal::FULL.text());
         } else if let Some((slot, words)) = sweep.question(&mut self.chance) {
-            self.sweeps.insert(call.asked.conn, sweep);
-            cx.ask(call, &words, slot, Owner::Sweep);
+            self.sweeps.insert(call.request_id.conn, sweep);
+            cx.send_generated(call, &words, slot, Owner::Sweep);
         } else if let Kind::Databases(keys) = sweep.kind {
-            self.found(cx, call.asked, |findings| findings.keys = Some(keys));
+            self.found(cx, call.request_id, |findings| findings.keys = Some(keys));
         } else if matches!(sweep.kind, Kind::Install { .. }) && sweep.spec.all_keys.is_some() {
             cx.run_again(&call.with(sweep.spec, &sweep.args));
         } else {
-            cx.clients.reply(call.asked, |replies| sweep.reply(replies));
+            cx.clients
+                .reply(call.request_id, |replies| sweep.reply(replies));
         }
     }
 
@@ -337,7 +338,7 @@ impl Fanout {
         outcome: &Outcome<'_>,
     ) {
         let mut call = sub_request.call(&sub_request.args);
-        let sweep = self.sweeps.remove(&call.asked.conn);
+        let sweep = self.sweeps.remove(&call.request_id.conn);
         let mut sweep = sweep.expect("the sweep of a sub-request");
         let has_time = cx.env.now_tick + cx.env.config.deadline_ticks / 2 < call.deadline_tick;
         let Ok(reply) = outcome.value() else {
@@ -367,7 +368,7 @@ impl Fanout {
         {
             call.deadline_tick = cx.env.deadline_tick();
         }
-        self.ask_next(cx, &call, sweep);
+        self.query_next(cx, &call, sweep);
     }
 
     fn sweep_failed(
@@ -379,11 +380,12 @@ impl Fanout {
     ) {
         let (text, reason) = (outcome.value().err().unwrap_or_default(), outcome.reason());
         match sweep.kind {
-            Kind::Databases(_) => self.found(cx, call.asked, |_| {}),
+            Kind::Databases(_) => self.found(cx, call.request_id, |_| {}),
             Kind::Install { .. } => {
                 let unknown =
                     b"UNKNOWN some shards may still have the old functions, settings or indexes; repeat the request: ";
-                cx.clients.reply_error(call.asked, [unknown, text].concat());
+                cx.clients
+                    .reply_error(call.request_id, [unknown, text].concat());
             }
             Kind::Flush { is_begun: true } if !matches!(outcome, Outcome::Unknown(_)) => {
                 let runs = sweep.left.runs().take(64);
@@ -392,7 +394,7 @@ impl Fanout {
                 let text = format!(
                     "UNKNOWN the keys of some slots were removed; not of the slots {runs}: {why}"
                 );
-                cx.clients.reply_error(call.asked, text);
+                cx.clients.reply_error(call.request_id, text);
             }
             // This front end's table of ranges is outdated. Hold the request until the new one arrives.
             _ if matches!(reason, Some(Reason::Moved(..) | Reason::Ordered))
@@ -402,9 +404,9 @@ impl Fanout {
                     .hold_call(&call.with(sweep.spec, &sweep.args), Cause::Group(0));
             }
             _ if reason == Some(&Reason::Ordered) && call.mode == PortMode::Redis => {
-                cx.clients.reply_error(call.asked, NO_RANGES);
+                cx.clients.reply_error(call.request_id, NO_RANGES);
             }
-            _ => cx.clients.reply_error(call.asked, text),
+            _ => cx.clients.reply_error(call.request_id, text),
         }
     }
 }

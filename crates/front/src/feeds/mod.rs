@@ -26,7 +26,7 @@ use crate::connection::tracking::Writer;
 use crate::context::{Context, own_call};
 use crate::limits::{FEED_LINGER_TICKS, FEED_RENEW_TICKS, FEED_SILENCE_TICKS};
 use crate::outcome::Outcome;
-use crate::request::{Asked, Call};
+use crate::request::{Call, RequestId};
 use crate::router::table::Owner;
 use batch::{Author, Batch, Content, FeedPosition};
 
@@ -34,7 +34,7 @@ use batch::{Author, Batch, Content, FeedPosition};
 pub(crate) struct Feeds {
     followed: BTreeMap<GroupId, Feed>,
     /// The slots for which a subscription request is in flight.
-    asked: BTreeSet<Slot>,
+    requested: BTreeSet<Slot>,
     /// The ticks from which and until which this front end follows the change feeds.
     since_tick: u64,
     until_tick: u64,
@@ -102,18 +102,18 @@ impl Feeds {
     }
 
     fn subscribe(&mut self, cx: &mut Context, slot: Option<Slot>) {
-        let Some(slot) = slot.filter(|slot| self.asked.insert(*slot)) else {
+        let Some(slot) = slot.filter(|slot| self.requested.insert(*slot)) else {
             return;
         };
         let words: ArgsBuf = ["KVORUM.LINK", "FEED", &slot.to_string()].iter().collect();
         let deadline_tick = cx.env.now_tick + FEED_SILENCE_TICKS;
-        let call = own_call(Asked::by_nobody(0), &words, deadline_tick);
+        let call = own_call(RequestId::by_nobody(0), &words, deadline_tick);
         cx.send(&call, slot, Owner::Feed);
     }
 
     /// Handles the outcome of a request to subscribe to the change feed of a slot's shard.
     pub(crate) fn answered(&mut self, cx: &mut Context, slot: Slot, outcome: &Outcome<'_>) {
-        self.asked.remove(&slot);
+        self.requested.remove(&slot);
         let Some((position, slots)) = outcome.value().ok().and_then(parse_reply) else {
             return;
         };

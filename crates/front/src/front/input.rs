@@ -16,7 +16,7 @@ use crate::limits::LARGE_REQUEST_BYTES;
 use crate::local_reads::prefetch_next;
 use crate::pubsub::listeners;
 use crate::receipt::ReceiptId;
-use crate::request::{Asked, Call, Cause, Ran};
+use crate::request::{Call, Cause, Ran, RequestId};
 use crate::sentinel::commands::is_common;
 
 impl Front {
@@ -118,7 +118,7 @@ impl Front {
             match clients.is_link(conn) {
                 // The request's deadline is running at the sender, however slow the link is, so pause it.
                 true => env.pause.note_busy(),
-                false => clients.ask_for_permit(env, conn),
+                false => clients.request_permit(env, conn),
             }
         }
         self.expect_stall();
@@ -148,16 +148,16 @@ impl Front {
             }
         };
         let stamp = self.cx.clients.statistics.stamp(spec);
-        let asked = Asked { conn, seq, stamp };
+        let request_id = RequestId { conn, seq, stamp };
         let client = &mut self.cx.clients[conn];
         let is_for_all = || spec.flags.has(Flags::NO_AUTH) || proves_secret(spec, args);
         if !client.connection.is_authenticated() && !is_for_all() {
             let reply = client.login_needed(self.acl.users().default_user());
-            return self.cx.clients.refuse(asked, args, reply.as_bytes());
+            return self.cx.clients.refuse(request_id, args, reply.as_bytes());
         }
         if client.profile.only_listens() && !listeners::may_send(spec) {
             let text = listeners::only_listens(spec);
-            return self.cx.clients.refuse(asked, args, text.as_bytes());
+            return self.cx.clients.refuse(request_id, args, text.as_bytes());
         }
         client.profile.last_command = spec.name;
         // A link's keys are already qualified with their database.
@@ -169,31 +169,31 @@ impl Front {
             let named = named.as_ref().ok().and_then(Option::as_ref);
             let named = named.map_or(args, ArgsBuf::as_args);
             if let Err(text) = self.acl.check_permissions(&mut self.cx, conn, spec, named) {
-                return self.cx.clients.refuse(asked, args, &text);
+                return self.cx.clients.refuse(request_id, args, &text);
             }
         }
         let (env, client) = (&self.cx.env, &self.cx.clients[conn]);
         if env.is_loading
             && let Some(text) = client.refusal_while_loading(env, spec)
         {
-            return self.cx.clients.refuse(asked, args, text);
+            return self.cx.clients.refuse(request_id, args, text);
         }
         let mode = client.mode_for(env, spec);
         if mode != PortMode::Redis
             && env.ranges.ordered() != 0
             && let Some(text) = client.refusal_by_order(env, spec)
         {
-            return self.cx.clients.refuse(asked, args, text.as_bytes());
+            return self.cx.clients.refuse(request_id, args, text.as_bytes());
         }
         self.monitors.show_request(&mut self.cx, conn, spec, args);
         let named = match named {
             Ok(named) => named,
-            Err(refusal) => return self.cx.clients.refuse(asked, args, refusal.text()),
+            Err(refusal) => return self.cx.clients.refuse(request_id, args, refusal.text()),
         };
         let named = named.as_ref().map_or(args, ArgsBuf::as_args);
-        self.cx.clients.observe(asked, spec, args, named);
+        self.cx.clients.observe(request_id, spec, args, named);
         self.cx.env.counters.routed_writes += u64::from(mode == PortMode::Redis && spec.is_write());
-        let mut call = Call::new(asked, mode, spec, named, self.cx.env.deadline_tick());
+        let mut call = Call::new(request_id, mode, spec, named, self.cx.env.deadline_tick());
         call.receipt = receipt;
         if let Err(cause) = self.prepare(&call, groups) {
             self.cx.clients.hold_call(&call, cause);
@@ -210,7 +210,7 @@ impl Front {
         let spelled_out = spelled_out.as_ref();
         let spelled_out = spelled_out.map(|(spec, args)| call.with(spec, args));
         let call = spelled_out.as_ref().unwrap_or(call);
-        let (client, spec) = (&mut self.cx.clients[call.asked.conn], call.spec);
+        let (client, spec) = (&mut self.cx.clients[call.request_id.conn], call.spec);
         let is_run_at_once = matches!(spec.run, Run::Node(command) if command.ends_queueing());
         if client.connection.transaction().is_some() && !is_run_at_once {
             (self.cx.clients).queue(&self.cx.env, &mut self.scripts, call, groups);
@@ -220,7 +220,7 @@ impl Front {
             || spec.is_message() || matches!(spec.group, Group::Scripting | Group::Transactions);
         if client.profile.is_listening() && may_publish() {
             // As in Redis, a client gets the reply before the message that it sent to itself.
-            (client.awaits, client.late) = (Some(call.asked.seq), Some(Box::default()));
+            (client.awaits, client.late) = (Some(call.request_id.seq), Some(Box::default()));
         }
         let with_permissions = client.with_permissions(spec, call.args);
         if client.tracker.is_some() {
@@ -238,9 +238,15 @@ impl Front {
     pub(super) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
         let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Broadcast);
         while let Some(client) = self.cx.clients.touch(conn)
-            && let Some(&Held { asked, cause, .. }) = client.held.front()
+            && let Some(&Held {
+                request_id, cause, ..
+            }) = client.held.front()
         {
-            if !is_due(cause) || client.awaits.is_some_and(|seq| is_before(seq, asked.seq)) {
+            if !is_due(cause)
+                || client
+                    .awaits
+                    .is_some_and(|seq| is_before(seq, request_id.seq))
+            {
                 return self.cx.clients.holding.extend([conn]);
             }
             let held = client.held.pop_front().expect("the first");
@@ -254,20 +260,20 @@ impl Front {
 
     /// Runs a held request, or refuses it at its deadline. Returns the request if it must wait longer.
     fn try_held(&mut self, mut held: Held, groups: &mut dyn Groups) -> Option<Held> {
-        let (env, client) = (&self.cx.env, &self.cx.clients[held.asked.conn]);
+        let (env, client) = (&self.cx.env, &self.cx.clients[held.request_id.conn]);
         held.renew_deadline(env);
         let mode = client.mode_for(env, held.spec);
         let args = held.args.as_args();
         let call = Call {
             was_held: true,
-            receipt: client.tries.get(&held.asked.seq).copied(),
-            ..Call::new(held.asked, mode, held.spec, args, held.deadline_tick)
+            receipt: client.tries.get(&held.request_id.seq).copied(),
+            ..Call::new(held.request_id, mode, held.spec, args, held.deadline_tick)
         };
         held.cause = match held.cause {
             // CLIENT KILL has dropped the transaction that this request may belong to.
             Cause::Broadcast if client.connection.is_closing() => {
                 let text = "ERR the connection is being closed";
-                self.cx.clients.reply_error(held.asked, text);
+                self.cx.clients.reply_error(held.request_id, text);
                 return None;
             }
             Cause::Broadcast => self.prepare(&call, groups).err()?,
@@ -276,7 +282,7 @@ impl Front {
         let Some(refusal) = held.refusal_if_overdue(&self.cx.env) else {
             return Some(held);
         };
-        self.cx.clients.conclude(held.asked, &refusal.into());
+        self.cx.clients.conclude(held.request_id, &refusal.into());
         None
     }
 }

@@ -29,9 +29,11 @@ const NO_LINK: &str = "ERR only a router waits for others: send the command itse
 impl Front {
     /// Runs a subcommand of KVORUM.LINK, which other front ends send.
     pub(super) fn serve_link(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
-        let Call { asked, args, .. } = *call;
+        let Call {
+            request_id, args, ..
+        } = *call;
         let word = args.iter().nth(2).unwrap_or_default();
-        let is_link = self.cx.clients[asked.conn].is_link();
+        let is_link = self.cx.clients[request_id.conn].is_link();
         match (&*Keyword::of(args.get(1)), is_link) {
             (b"burst" | b"reads" | b"try", true) => self.serve_burst(call, args, None, groups),
             (b"epoch", true) => self.serve_epoch(call, groups),
@@ -40,32 +42,32 @@ impl Front {
             (b"clients", true) if args.len() > 3 => self.client_commands().answer_front_end(call),
             (b"rows", true) if args.len() == 4 => {
                 self.fanout
-                    .router_answered(&mut self.cx, asked.conn, word, args.get(3));
-                self.cx.clients.reply_ok(asked, Ok(()));
+                    .router_answered(&mut self.cx, request_id.conn, word, args.get(3));
+                self.cx.clients.reply_ok(request_id, Ok(()));
             }
             (b"at", true) if args.len() > 3 => self.run_at_home(call, groups),
             (b"time", true) => {
                 self.cx
                     .clients
-                    .reply(asked, |replies| match groups.cluster_time() {
+                    .reply(request_id, |replies| match groups.cluster_time() {
                         Some(time) => replies.integer(time.get() as i64),
                         None => replies.null(),
                     });
             }
             (b"forget", true) => {
                 self.scripts.forget();
-                self.cx.clients.reply_ok(asked, Ok(()));
+                self.cx.clients.reply_ok(request_id, Ok(()));
             }
             (b"calls", true) => {
                 self.monitors
-                    .set_link(asked.conn, word.eq_ignore_ascii_case(b"on"));
-                self.cx.clients.reply_ok(asked, Ok(()));
+                    .set_link(request_id.conn, word.eq_ignore_ascii_case(b"on"));
+                self.cx.clients.reply_ok(request_id, Ok(()));
             }
             (b"headroom", true) => {
                 let bytes = parse_integer(word).and_then(|bytes| u64::try_from(bytes).ok());
                 let bytes = bytes.map(|bytes| bytes.max(HEADROOM_BYTES_MIN));
-                self.cx.clients.set_link_headroom(asked.conn, bytes);
-                self.cx.clients.reply_ok(asked, Ok(()));
+                self.cx.clients.set_link_headroom(request_id.conn, bytes);
+                self.cx.clients.reply_ok(request_id, Ok(()));
             }
             (step, _) => return handshake(&mut self.cx, call, step),
         }
@@ -75,7 +77,7 @@ impl Front {
     fn reply_scripts(&mut self, call: &Call<'_>) {
         let hashes = call.args.iter().skip(2);
         let texts: Vec<_> = hashes.map(|hash| self.scripts.find(hash)).collect();
-        self.cx.clients.reply(call.asked, |replies| {
+        self.cx.clients.reply(call.request_id, |replies| {
             replies.array(texts.len());
             for text in texts {
                 replies.bulk_or_null(text.as_deref());
@@ -94,32 +96,34 @@ impl Front {
         };
         let Some(spec) = spec.filter(has_home) else {
             let text = "ERR this command cannot have another home";
-            return self.cx.clients.reply_error(call.asked, text);
+            return self.cx.clients.reply_error(call.request_id, text);
         };
         let mut call = call.with_args(spec, args);
-        (call.home, call.asked.stamp) = (home, self.cx.clients.statistics.stamp(spec));
+        (call.home, call.request_id.stamp) = (home, self.cx.clients.statistics.stamp(spec));
         self.run_or_hold(&call, groups);
     }
 
     /// Runs KVORUM.AWAIT, by which another front end retries, queues, checks or removes a blocked client.
     pub(super) fn serve_await(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
-        let Call { asked, args, .. } = *call;
+        let Call {
+            request_id, args, ..
+        } = *call;
         let (clients, queues) = (&mut self.cx.clients, &mut self.cx.router.wait_queues);
-        if !clients.is_link(asked.conn) {
-            return clients.reply_error(asked, NO_LINK);
+        if !clients.is_link(request_id.conn) {
+            return clients.reply_error(request_id, NO_LINK);
         }
         let Some(number @ 0..) = parse_integer(args.get(1)) else {
             let text = "ERR the id of a waiter must be a non-negative integer";
-            return clients.reply_error(asked, text);
+            return clients.reply_error(request_id, text);
         };
-        let (waiter, args) = ((asked.conn, number as u64), args.skip(2));
+        let (waiter, args) = ((request_id.conn, number as u64), args.skip(2));
         if args.is_empty() {
             queues.leave(waiter);
-            return clients.reply_ok(asked, Ok(()));
+            return clients.reply_ok(request_id, Ok(()));
         }
         if args.len() == 1 && args.get(0).eq_ignore_ascii_case(b"still") {
             let waits = queues.still_waits(waiter);
-            return clients.reply(asked, |replies| replies.integer(waits.into()));
+            return clients.reply(request_id, |replies| replies.integer(waits.into()));
         }
         let mut words = args.words_from(0);
         let is_registration = words.has(2) && words.accept("post");
@@ -129,20 +133,22 @@ impl Front {
             kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?)));
         let mut call = match waits {
             Ok((spec, Some(_))) => call.with_args(spec, args),
-            Ok((_, None)) => return clients.reply_error(asked, "ERR this command does not wait"),
-            Err(refusal) => return clients.reply_error(asked, refusal.text()),
+            Ok((_, None)) => {
+                return clients.reply_error(request_id, "ERR this command does not wait");
+            }
+            Err(refusal) => return clients.reply_error(request_id, refusal.text()),
         };
         if is_registration {
-            clients.conclude(asked, &queues.register(waiter, &call, groups));
+            clients.conclude(request_id, &queues.register(waiter, &call, groups));
         } else if is_look {
-            let keys = queues.begin_look(waiter, asked.seq, &call);
+            let keys = queues.begin_look(waiter, request_id.seq, &call);
             self.run_or_hold(&call.with(&LOOK, &keys), groups);
         } else {
-            call.asked.stamp = clients.statistics.stamp(call.spec);
-            queues.enter(waiter, asked.seq, call.spec, args);
-            clients[asked.conn]
+            call.request_id.stamp = clients.statistics.stamp(call.spec);
+            queues.enter(waiter, request_id.seq, call.spec, args);
+            clients[request_id.conn]
                 .tries
-                .extend(call.receipt.map(|id| (asked.seq, id)));
+                .extend(call.receipt.map(|id| (request_id.seq, id)));
             self.run_or_hold(&call, groups);
         }
     }
@@ -157,7 +163,7 @@ impl Front {
     ) {
         let Some(spec) = burst::checked(args) else {
             let refusal = RequestRefusal::error(NO_BURST);
-            return self.cx.clients.conclude(call.asked, &refusal.into());
+            return self.cx.clients.conclude(call.request_id, &refusal.into());
         };
         if std::ptr::eq(spec, &raw const burst::TRIED) {
             let statistics = &mut self.cx.clients.statistics;
@@ -178,7 +184,7 @@ impl Front {
             return self
                 .cx
                 .clients
-                .conclude(call.asked, &RequestRefusal::error(NO_BURST).into());
+                .conclude(call.request_id, &RequestRefusal::error(NO_BURST).into());
         }
         let (specs, members) = (epoch::specs(call.args), epoch::members(call.args));
         self.run_members(&call.with_args(&EPOCH, call.args), specs, members, groups);
@@ -192,7 +198,7 @@ impl Front {
         members: impl Iterator<Item = burst::Member<'a>>,
         groups: &mut dyn Groups,
     ) {
-        let (conn, statistics) = (call.asked.conn, &self.cx.clients.statistics);
+        let (conn, statistics) = (call.request_id.conn, &self.cx.clients.statistics);
         let stamps: Vec<_> = specs.map(|spec| statistics.stamp(spec)).collect();
         if self.monitors.has_clients() {
             for member in members {
@@ -201,7 +207,9 @@ impl Front {
             }
         }
         self.cx.env.counters.commands += stamps.len().saturating_sub(1) as u64;
-        self.cx.clients[conn].bursts.insert(call.asked.seq, stamps);
+        self.cx.clients[conn]
+            .bursts
+            .insert(call.request_id.seq, stamps);
         self.run_or_hold(call, groups);
     }
 }

@@ -17,60 +17,63 @@ use crate::info::sections;
 use crate::limits::TIME_WAVER_MS_MAX;
 use crate::outcome::SYNTAX;
 use crate::pipeline::answer_order;
-use crate::request::{Asked, Call};
+use crate::request::{Call, RequestId};
 use crate::router::table::Owner;
 
 impl Front {
     /// Runs a command that needs no shard. The commands matched here change the connection's protocol state
     /// or have long replies, so they write straight into the connection.
     pub(super) fn run_local(&mut self, call: &Call<'_>, command: Is, groups: &mut dyn Groups) {
-        let (asked, mode, args) = (call.asked, call.mode, call.args);
-        let Asked { conn, seq, .. } = asked;
+        let (request_id, mode, args) = (call.request_id, call.mode, call.args);
+        let RequestId { conn, seq, .. } = request_id;
         let cx = &mut self.cx;
         let client = &mut cx.clients[conn];
         match command {
             Is::Ping if args.len() == 1 && !client.profile.only_listens() => {
-                cx.clients.reply(asked, |replies| replies.simple("PONG"));
+                cx.clients
+                    .reply(request_id, |replies| replies.simple("PONG"));
             }
-            Is::Hello => match self.acl.hello(cx, asked, args) {
+            Is::Hello => match self.acl.hello(cx, request_id, args) {
                 Ok(()) => {
                     let profile = &cx.clients[conn].profile;
                     let (serial, protocol) = (profile.serial, profile.protocol);
-                    cx.clients.reply(asked, |replies| {
+                    cx.clients.reply(request_id, |replies| {
                         handshake::welcome(mode, serial, protocol, replies);
                     });
                 }
-                Err(text) => cx.clients.reply_error(asked, text),
+                Err(text) => cx.clients.reply_error(request_id, text),
             },
             Is::Auth => {
                 let result = self.acl.auth(cx, conn, args);
-                cx.clients.reply_ok(asked, result);
+                cx.clients.reply_ok(request_id, result);
             }
             Is::Quit => {
                 client.connection.close_after(seq);
-                cx.clients.reply_ok(asked, Ok(()));
+                cx.clients.reply_ok(request_id, Ok(()));
             }
             Is::Reset => {
                 handshake::reset(client, seq, self.acl.users());
                 self.monitors.end(conn);
                 cx.clients.end_tracking(conn);
                 self.pubsub.stop_listening(cx, conn);
-                cx.clients.reply(asked, |replies| replies.simple("RESET"));
+                cx.clients
+                    .reply(request_id, |replies| replies.simple("RESET"));
             }
             Is::ClientReply => {
                 let mode = command::reply_mode(args).ok_or(SYNTAX);
                 let result = mode.map(|mode| client.connection.set_reply_mode(seq, mode));
-                cx.clients.reply_ok(asked, result);
+                cx.clients.reply_ok(request_id, result);
             }
             Is::ClusterSlots | Is::ClusterNodes | Is::ViewRead if mode != PortMode::Redis => {
-                cx.clients
-                    .reply(asked, |replies| groups.answer(mode, command, args, replies));
+                cx.clients.reply(request_id, |replies| {
+                    groups.answer(mode, command, args, replies)
+                });
             }
             _ => {
                 let stored = store(|replies| self.answer_local(call, command, groups, replies));
                 let cx = &mut self.cx;
                 if !self.pubsub.spread_scripts(cx, call, &stored, Owner::Client) {
-                    cx.clients.reply_stored(asked, &stored);
+                    cx.clients.reply_stored(request_id, &stored);
                 }
             }
         }
@@ -84,7 +87,7 @@ impl Front {
         groups: &mut dyn Groups,
         replies: &mut Replies<'_>,
     ) {
-        let (conn, mode, args) = (call.asked.conn, call.mode, call.args);
+        let (conn, mode, args) = (call.request_id.conn, call.mode, call.args);
         let (env, clients) = (&self.cx.env, &mut self.cx.clients);
         let client = &mut clients[conn];
         let profile = &mut client.profile;
@@ -180,7 +183,7 @@ impl Front {
     }
 
     fn info(&self, call: &Call<'_>, groups: &dyn Groups) -> String {
-        let (cx, mode, conn) = (&self.cx, call.mode, call.asked.conn);
+        let (cx, mode, conn) = (&self.cx, call.mode, call.request_id.conn);
         let (client, nodes) = (&cx.clients[conn], self.nodes(conn, groups));
         let shown = sections(call.args).filter(|section| nodes.shows(section, mode));
         let texts = shown.map(|section| {

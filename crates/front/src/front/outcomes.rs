@@ -93,7 +93,7 @@ impl Front {
     /// Delivers a group's reply: straight into the connection if possible, or else to its owner.
     #[inline]
     fn pass_on(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
-        let asked = match to.origin {
+        let request_id = match to.origin {
             Origin::SubRequest => match self.cx.router.take_attempt(to.seq) {
                 None => return write(&mut Replies::nobody()),
                 Some((ticket, request))
@@ -103,15 +103,15 @@ impl Front {
                 {
                     let request = self.cx.router.finish(ticket);
                     self.cx.release(&request);
-                    request.asked
+                    request.request_id
                 }
                 Some((ticket, &SubRequest { spec, version, .. })) => {
                     return self.pass_to_owner(ticket, spec, version, write);
                 }
             },
-            _ => to.asked(),
+            _ => to.request_id(),
         };
-        self.cx.clients.reply(asked, write);
+        self.cx.clients.reply(request_id, write);
         self.settle();
     }
 
@@ -163,7 +163,7 @@ impl Front {
     pub fn refuse<'a>(&mut self, to: ReplyTo, outcome: impl Into<Outcome<'a>>) {
         self.cx.router.wait_queues.not_tried(to);
         if to.origin != Origin::SubRequest {
-            self.cx.clients.conclude(to.asked(), &outcome.into());
+            self.cx.clients.conclude(to.request_id(), &outcome.into());
         } else if let Some((ticket, _)) = self.cx.router.take_attempt(to.seq) {
             self.attempt_ended(ticket, &outcome.into());
         }
@@ -181,7 +181,7 @@ impl Front {
             return self.refuse(to, UNREAD);
         }
         self.cx.clients.hold(Held {
-            asked: to.asked(),
+            request_id: to.request_id(),
             spec,
             args: args.into(),
             deadline_tick: since_tick + self.cx.env.config.deadline_ticks,
@@ -204,14 +204,16 @@ impl Front {
     pub(super) fn settle(&mut self) {
         loop {
             while let Some(answered) = self.cx.clients.next_answered() {
-                let Answered { asked, kind, .. } = answered;
+                let Answered {
+                    request_id, kind, ..
+                } = answered;
                 if let Some(sentence) = answered.denial {
                     self.acl
-                        .note_denial_in_script(&mut self.cx, asked.conn, &sentence);
+                        .note_denial_in_script(&mut self.cx, request_id.conn, &sentence);
                 }
                 self.pubsub
-                    .publish_unsent(&mut self.cx, asked, kind == ReplyKind::Value);
-                self.pipelines.maybe_end_flight(&self.cx, asked, kind);
+                    .publish_unsent(&mut self.cx, request_id, kind == ReplyKind::Value);
+                self.pipelines.maybe_end_flight(&self.cx, request_id, kind);
             }
             match self.cx.router.next_ended() {
                 Some((request, outcome)) => self.notify_owner(&request, &outcome),
@@ -221,7 +223,7 @@ impl Front {
     }
 
     fn notify_owner(&mut self, request: &SubRequest, outcome: &Outcome<'_>) {
-        let (cx, asked, reason) = (&mut self.cx, request.asked, outcome.reason());
+        let (cx, request_id, reason) = (&mut self.cx, request.request_id, outcome.reason());
         cx.release(request);
         cx.env.counters.unknown += u64::from(matches!(outcome, Outcome::Unknown(_)));
         match request.owner {
@@ -232,7 +234,7 @@ impl Front {
             Owner::Client
                 if reason == Some(&Reason::CrossSlot) && request.spec.keys == Keys::Transaction =>
             {
-                cx.clients.reply_error(asked, SEVERAL_SLOTS);
+                cx.clients.reply_error(request_id, SEVERAL_SLOTS);
             }
             // A node before 0.3.0 counts only its own subscribers, so add this router's.
             Owner::Message { heard }
@@ -243,10 +245,10 @@ impl Front {
                         Elements::new(outcome.value().unwrap_or_default()).integer() =>
             {
                 cx.clients
-                    .reply(asked, |replies| replies.integer(there + heard as i64));
+                    .reply(request_id, |replies| replies.integer(there + heard as i64));
             }
             Owner::Client | Owner::Whole | Owner::Message { .. } => {
-                cx.clients.conclude(asked, outcome);
+                cx.clients.conclude(request_id, outcome);
             }
             Owner::Burst(number) => self.pipelines.burst_answered(cx, number, outcome),
             Owner::Reads(number, part) => {
@@ -257,7 +259,7 @@ impl Front {
             }
             Owner::Watch => cx
                 .clients
-                .watch_answered(asked, request.args.as_args(), outcome),
+                .watch_answered(request_id, request.args.as_args(), outcome),
             Owner::Part(part) => self.fanout.part_answered(cx, request, part, outcome),
             Owner::Sweep => self.fanout.sweep_answered(cx, request, outcome),
             Owner::Search(number) => {
@@ -286,7 +288,7 @@ impl Front {
                 let (acl, fanout) = (&mut self.acl, &mut self.fanout);
                 (self.changes).answered(&mut self.cx, acl, fanout, request, outcome);
             }
-            Owner::Nobody => _ = cx.clients.resumed.insert(asked.conn),
+            Owner::Nobody => _ = cx.clients.resumed.insert(request_id.conn),
         }
     }
 }

@@ -45,25 +45,25 @@ impl Front {
     /// Fails if a request must wait for `CLIENT PAUSE` to end, or for earlier requests of its connection.
     #[inline]
     fn check_turn(&self, call: &Call<'_>) -> Ran {
-        let (asked, spec) = (call.asked, call.spec);
+        let (request_id, spec) = (call.request_id, call.spec);
         let clients = &self.cx.clients;
-        if clients.pause.holds(spec, self.cx.env.now_tick) && !clients.is_link(asked.conn) {
+        if clients.pause.holds(spec, self.cx.env.now_tick) && !clients.is_link(request_id.conn) {
             return Err(Cause::Pause);
         }
-        if self.pubsub.withholds_for(&self.cx, asked.conn) {
+        if self.pubsub.withholds_for(&self.cx, request_id.conn) {
             // Only subscriptions may pass: whoever saw another command's effect might publish too early.
             Kind::of(spec.name.as_bytes()).ok_or(Cause::Earlier)?;
         } else if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec))
-            && (call.mode == PortMode::Redis || clients[asked.conn].is_routed)
+            && (call.mode == PortMode::Redis || clients[request_id.conn].is_routed)
         {
-            clients.after_earlier(asked)?;
+            clients.after_earlier(request_id)?;
         }
         Ok(())
     }
 
     /// Runs a request, or returns why it must wait; then nothing of it has happened.
     pub(super) fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
-        let (asked, spec, args) = (call.asked, call.spec, call.args);
+        let (request_id, spec, args) = (call.request_id, call.spec, call.args);
         self.check_turn(call)?;
         match spec.run {
             // An older shard would report the option as a syntax error. Level 1 may just be a new cluster.
@@ -72,14 +72,15 @@ impl Front {
             {
                 self.cx
                     .clients
-                    .reply_error(asked, kvorum_kv::limits::NOT_UPGRADED);
+                    .reply_error(request_id, kvorum_kv::limits::NOT_UPGRADED);
             }
             Run::Read(_) | Run::Long(_) | Run::Write { .. } => {
                 return self.run_on_keys(call, groups);
             }
-            Run::Pure(run) => self.cx.clients.reply(asked, |replies| run(args, replies)),
+            Run::Pure(run) => self.cx.clients.reply(request_id, |out| run(args, out)),
             Run::Node(NodeCommand::ClusterGetkeysinslot | NodeCommand::Exec)
-                if self.cx.clients[asked.conn].lists_local_keys(call) && !groups.show_keys() =>
+                if self.cx.clients[request_id.conn].lists_local_keys(call)
+                    && !groups.show_keys() =>
             {
                 return Err(Cause::Keys);
             }
@@ -104,10 +105,10 @@ impl Front {
                 return Err(Cause::Users);
             }
             Run::Node(NodeCommand::Range | NodeCommand::Waitaof | NodeCommand::Search(_))
-                if self.cx.clients.is_link(asked.conn) =>
+                if self.cx.clients.is_link(request_id.conn) =>
             {
                 let text = format!("ERR a link does not carry {}", spec.name.to_uppercase());
-                self.cx.clients.reply_error(asked, text);
+                self.cx.clients.reply_error(request_id, text);
             }
             Run::Node(NodeCommand::Range) => return self.fanout.read_in_order(&mut self.cx, call),
             Run::Node(NodeCommand::Search(command)) => return self.search(call, command),
@@ -138,7 +139,7 @@ impl Front {
         if self.cx.env.catalog.has_search_rows() && flushes_indexes(&self.cx, call) {
             return self.changes.begin(&mut self.cx, &self.acl, call);
         }
-        if call.spec.waits.is_some() && !self.cx.clients.is_link(call.asked.conn) {
+        if call.spec.waits.is_some() && !self.cx.clients.is_link(call.request_id.conn) {
             match kvorum_kv::waits_ms(call.spec, call.args) {
                 Ok(None) => {}
                 Ok(Some(ms)) => return self.blocking.wait_for_keys(&mut self.cx, call, ms),
@@ -147,11 +148,11 @@ impl Front {
                         && kvorum_kv::waits_across_slots(call.spec, call.args) =>
                 {
                     let outcome = RequestRefusal::CROSS_SLOT.into();
-                    self.cx.clients.conclude(call.asked, &outcome);
+                    self.cx.clients.conclude(call.request_id, &outcome);
                     return Ok(());
                 }
                 Err(refusal) => {
-                    self.cx.clients.reply_error(call.asked, refusal.text());
+                    self.cx.clients.reply_error(call.request_id, refusal.text());
                     return Ok(());
                 }
             }
@@ -174,18 +175,18 @@ impl Front {
             && call.spec.is_write()
             && self.is_last_input
             && !call.was_held
-            && !self.cx.clients.is_link(call.asked.conn)
+            && !self.cx.clients.is_link(call.request_id.conn)
             && (self.pipelines).maybe_speculate_for_cluster_client(&mut self.cx, call, groups)
     }
 
     fn route(&mut self, call: &Call<'_>, groups: &dyn Groups) -> Ran {
-        let (asked, spec, args) = (call.asked, call.spec, call.args);
+        let (request_id, spec, args) = (call.request_id, call.spec, call.args);
         if keys_of(spec, args).next().is_none() {
             if spec.all_keys.is_some() {
                 return self.fanout.sweep(&mut self.cx, call, SlotSet::all());
             }
             if let Err(text) = check_keyless(spec, args) {
-                self.cx.clients.reply_error(asked, text);
+                self.cx.clients.reply_error(request_id, text);
                 return Ok(());
             }
         }
@@ -197,11 +198,15 @@ impl Front {
         if waiting + bytes > REQUEST_BYTES_MAX || waiting > room && bytes >= SHARED_BYTES_MIN {
             self.cx
                 .clients
-                .conclude(asked, &RequestRefusal::FULL.into());
+                .conclude(request_id, &RequestRefusal::FULL.into());
             return Ok(());
         }
-        self.pipelines
-            .join(&mut self.cx, call, self.pubsub.has_deferred(asked), groups)
+        self.pipelines.join(
+            &mut self.cx,
+            call,
+            self.pubsub.has_deferred(request_id),
+            groups,
+        )
     }
 
     /// Sends the next commands of every pipeline queue that has nothing in flight.
@@ -225,7 +230,7 @@ impl Front {
                 .fanout
                 .gather(&mut self.cx, &call, Goal::Moment { tries: 1 });
         } else if let Err(refusal) = kvorum_kv::resolve(spec, args, &mut Vec::new()) {
-            return self.cx.clients.reply_error(call.asked, refusal.text());
+            return self.cx.clients.reply_error(call.request_id, refusal.text());
         } else {
             Owner::Whole
         };
@@ -240,8 +245,8 @@ impl Front {
     /// Submits the request of a cluster client or a link to the groups in this process.
     #[inline]
     pub(super) fn submit(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
-        let origin = self.cx.clients[call.asked.conn].origin;
-        let to = ReplyTo::new(call.asked, origin);
+        let origin = self.cx.clients[call.request_id.conn].origin;
+        let to = ReplyTo::new(call.request_id, origin);
         // Keep the receipt id: a pop first runs as a read, and is handed back if it finds an element.
         if let Some(id) = call.receipt
             && Poll::at_primary(call.spec, call.args).is_some()
@@ -254,7 +259,7 @@ impl Front {
             Admission::Answered(reply) => self
                 .cx
                 .clients
-                .reply(call.asked, |replies| replies.encoded(reply)),
+                .reply(call.request_id, |replies| replies.encoded(reply)),
             Admission::Refused(refusal) => self.refuse(to, refusal),
             Admission::Later(_, tick) if origin == Origin::Client => {
                 return Err(Cause::Group(tick));
@@ -278,27 +283,31 @@ impl Front {
 
     /// Publishes a message once the earlier commands of its connection are done.
     fn publish_in_order(&mut self, call: &Call<'_>, groups: &dyn Groups) -> Ran {
-        if self.pipelines.has_main_queue(call.asked.conn) {
+        if self.pipelines.has_main_queue(call.request_id.conn) {
             self.pubsub.admit_message(&self.cx, call)?;
             return self.pipelines.join(&mut self.cx, call, false, groups);
         }
-        self.cx.clients.keep_message_behind(call.asked)?;
+        self.cx.clients.keep_message_behind(call.request_id)?;
         self.pubsub.admit_message(&self.cx, call)?;
         self.pubsub.send_message(&mut self.cx, call);
         Ok(())
     }
 
     fn listen(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
-        let Call { asked, args, .. } = *call;
+        let Call {
+            request_id, args, ..
+        } = *call;
         let cx = &mut self.cx;
-        if let Some(refusal) = refusal_of_channels(call, cx.clients.is_link(asked.conn), groups) {
-            cx.clients.reply_error(asked, refusal.text());
+        if let Some(refusal) =
+            refusal_of_channels(call, cx.clients.is_link(request_id.conn), groups)
+        {
+            cx.clients.reply_error(request_id, refusal.text());
         } else if let Some((kind, begins)) = Kind::of(args.get(0)) {
             self.pubsub.change_listening(cx, call, kind, begins)?;
         } else if let (Run::Node(command), false) = (call.spec.run, call.spec.is_message()) {
             self.run_local(call, command, groups);
         } else if args.payload_bytes() > MESSAGE_BYTES_MAX {
-            cx.clients.reply_error(asked, TOO_LONG);
+            cx.clients.reply_error(request_id, TOO_LONG);
         } else if self.pubsub.would_overtake_subscription(args) {
             return Err(Cause::SubscriptionLink);
         } else if cx.env.config.planted.has(bugs::MESSAGE_OVERTAKES) {
@@ -311,7 +320,7 @@ impl Front {
 
     fn search(&mut self, call: &Call<'_>, command: SearchCommand) -> Ran {
         if let Err(text) = check_level(&self.cx, call.spec.is_known_at(self.cx.env.level)) {
-            self.cx.clients.reply_error(call.asked, text);
+            self.cx.clients.reply_error(call.request_id, text);
             return Ok(());
         }
         if changes_indexes(command, call.args) {

@@ -33,7 +33,7 @@ impl Front {
         command: NodeCommand,
         groups: &mut dyn Groups,
     ) -> Ran {
-        let client = &mut self.cx.clients[call.asked.conn];
+        let client = &mut self.cx.clients[call.request_id.conn];
         let is_begun = client.connection.transaction().is_some();
         let result = match command {
             NodeCommand::Multi => client.begin_transaction(),
@@ -43,12 +43,12 @@ impl Front {
             NodeCommand::Exec if let Err(why) = client.check_queue() => {
                 client.discard_transaction();
                 let text = [ACL_CHANGED, why].concat();
-                self.cx.clients.reply_error(call.asked, text);
+                self.cx.clients.reply_error(call.request_id, text);
                 return Ok(());
             }
             NodeCommand::Exec => {
                 let result = self.exec(call, groups);
-                self.cx.clients.end_tracked_command(call.asked.conn);
+                self.cx.clients.end_tracked_command(call.request_id.conn);
                 if result.is_ok() {
                     return Ok(());
                 }
@@ -60,7 +60,7 @@ impl Front {
                 Ok(())
             }
         };
-        self.cx.clients.reply_ok(call.asked, result);
+        self.cx.clients.reply_ok(call.request_id, result);
         Ok(())
     }
 
@@ -88,17 +88,17 @@ impl Front {
             commands: queue,
             database,
             mut watched,
-        } = self.cx.clients[call.asked.conn].take_queued()?;
+        } = self.cx.clients[call.request_id.conn].take_queued()?;
         if self.cx.env.config.planted.has(bugs::WATCH_FORGOTTEN) {
             watched.clear();
         }
         let answers = self.answer_queued(call, queue.queued(), groups)?;
-        let client = &mut self.cx.clients[call.asked.conn];
+        let client = &mut self.cx.clients[call.request_id.conn];
         if database.is_some_and(|database| database != client.profile.database) {
-            (client.awaits, client.database_after_exec) = (Some(call.asked.seq), database);
+            (client.awaits, client.database_after_exec) = (Some(call.request_id.seq), database);
         }
         let carry = |args: &ArgsBuf| {
-            self.cx.clients[call.asked.conn]
+            self.cx.clients[call.request_id.conn]
                 .with_permissions(Transaction::spec_of(args.as_args()).ok()?, args.as_args())
         };
         let carried: Vec<_> = queue.queued().iter().map(carry).collect();
@@ -137,7 +137,7 @@ impl Front {
                 }
                 _ => {
                     let Context { env, clients, .. } = &mut self.cx;
-                    clients.track(&env.config, call.asked, inner.spec, inner.args);
+                    clients.track(&env.config, call.request_id, inner.spec, inner.args);
                 }
             }
             if replies.is_cut() {
@@ -164,7 +164,7 @@ impl Front {
                 groups,
             );
         };
-        self.cx.clients.reply(call.asked, |replies| {
+        self.cx.clients.reply(call.request_id, |replies| {
             replies.array(answers.len());
             answers.iter().for_each(|stored| replay(stored, replies));
         });
@@ -187,7 +187,7 @@ impl Front {
             return Ok(false);
         }
         if (messages.iter()).any(|words| words.payload_bytes() > MESSAGE_BYTES_MAX) {
-            self.cx.clients.reply_error(call.asked, TOO_LONG);
+            self.cx.clients.reply_error(call.request_id, TOO_LONG);
             return Ok(true);
         }
         let count =
@@ -201,14 +201,14 @@ impl Front {
             *part = Part::Answered(count.as_bytes());
         }
         if rest.answers().is_some() {
-            self.cx.clients.keep_message_behind(call.asked)?;
+            self.cx.clients.keep_message_behind(call.request_id)?;
         }
         // A link's write is never held. It needs no throttling, since a congested primary applies nothing.
-        if rest.answers().is_some() || !self.cx.clients.is_link(call.asked.conn) {
+        if rest.answers().is_some() || !self.cx.clients.is_link(call.request_id.conn) {
             self.pubsub.admit_message(&self.cx, call)?;
         }
         let messages = messages.into_iter().map(Message::of).collect();
-        self.pubsub.defer(call.asked, messages);
+        self.pubsub.defer(call.request_id, messages);
         self.run_transaction(call, &rest, groups);
         Ok(true)
     }

@@ -244,7 +244,7 @@ impl Front {
         let env = &mut self.cx.env;
         if env.ms_since(0) % 1000 < env.config.tick_ms {
             env.rates.second(&env.counters, &env.process);
-            self.pubsub.ask_for_key_events(&self.cx);
+            self.pubsub.request_key_events(&self.cx);
             self.close_idle();
             self.cx.clients.check_soft_limits();
             self.cx.router.remote.renew_links(&self.cx.env);
@@ -277,7 +277,8 @@ impl Front {
 
     fn closed(&mut self, conn: ConnId) {
         for held in (self.cx.clients.close(conn).iter()).flat_map(|gone| &gone.held) {
-            self.pubsub.publish_unsent(&mut self.cx, held.asked, false);
+            self.pubsub
+                .publish_unsent(&mut self.cx, held.request_id, false);
         }
         self.pubsub.stop_listening(&mut self.cx, conn);
         self.fanout.closed(conn);

@@ -15,8 +15,10 @@ const WRONG_SECRET: &str = "ERR that is not the secret of this cluster: check --
 
 /// Runs a step of the handshake. `step` is the subcommand of KVORUM.LINK, in lower case.
 pub(crate) fn handshake(cx: &mut Context, call: &Call<'_>, step: &[u8]) -> Ran {
-    let Call { asked, args, .. } = *call;
-    let (client, keys) = (&cx.clients[asked.conn], cx.env.config.links);
+    let Call {
+        request_id, args, ..
+    } = *call;
+    let (client, keys) = (&cx.clients[request_id.conn], cx.env.config.links);
     let challenge = || proof(&keys.salt, &client.profile.serial.to_le_bytes());
     let word = args.iter().nth(2).unwrap_or_default();
     let proved = || {
@@ -26,42 +28,43 @@ pub(crate) fn handshake(cx: &mut Context, call: &Call<'_>, step: &[u8]) -> Ran {
     match (step, client.is_link()) {
         (b"challenge", _) => {
             let challenge = challenge();
-            let client = &mut cx.clients[asked.conn];
+            let client = &mut cx.clients[request_id.conn];
             let incarnation = args
                 .iter()
                 .nth(3)
                 .and_then(|text| str::from_utf8(text).ok()?.parse().ok());
             (client.is_challenged, client.incarnation) = (true, incarnation);
-            cx.clients.reply(asked, |replies| replies.bulk(&challenge));
+            cx.clients
+                .reply(request_id, |replies| replies.bulk(&challenge));
         }
-        (b"router", _) if keys.need_secret => cx.clients.reply_error(asked, NEEDS_SECRET),
+        (b"router", _) if keys.need_secret => cx.clients.reply_error(request_id, NEEDS_SECRET),
         (b"router", _) => return open_link(cx, call, Origin::OrderedLink, None),
         (b"ordered" | b"numbered" | b"proof" | b"tool", _) if proved().is_none() => {
-            cx.clients.reply_error(asked, WRONG_SECRET);
+            cx.clients.reply_error(request_id, WRONG_SECRET);
         }
         (b"ordered", _) => return open_link(cx, call, Origin::OrderedLink, proved()),
         (b"numbered", _) => return open_link(cx, call, Origin::NumberedLink, proved()),
         (b"tool", false) => {
             let key = proved();
-            cx.clients[asked.conn].trust(key);
-            cx.clients.reply_ok(asked, Ok(()));
+            cx.clients[request_id.conn].trust(key);
+            cx.clients.reply_ok(request_id, Ok(()));
         }
         (b"proof", true) => {
-            cx.clients[asked.conn].link_key = proved();
-            cx.clients.reply_ok(asked, Ok(()));
+            cx.clients[request_id.conn].link_key = proved();
+            cx.clients.reply_ok(request_id, Ok(()));
         }
-        _ => cx.clients.reply_error(asked, NO_KIND),
+        _ => cx.clients.reply_error(request_id, NO_KIND),
     }
     Ok(())
 }
 
 fn open_link(cx: &mut Context, call: &Call<'_>, origin: Origin, key: Option<[u8; 32]>) -> Ran {
-    let (asked, conn) = (call.asked, call.asked.conn);
-    cx.clients.after_earlier(asked)?;
+    let (request_id, conn) = (call.request_id, call.request_id.conn);
+    cx.clients.after_earlier(request_id)?;
     let port = call.args.iter().nth(2 + usize::from(key.is_some()));
     let port = port.map(|port| u16::try_from(parse_integer(port)?).ok());
     if port == Some(None) {
-        cx.clients.reply_error(asked, NO_PORT);
+        cx.clients.reply_error(request_id, NO_PORT);
         return Ok(());
     }
     if port.is_some() && cx.clients[conn].is_challenged {
@@ -71,7 +74,7 @@ fn open_link(cx: &mut Context, call: &Call<'_>, origin: Origin, key: Option<[u8;
     push_led(cx, conn, true);
     push_hosts(cx, conn);
     let is_tagged = cx.clients[conn].incarnation.is_some() && origin == Origin::NumberedLink;
-    cx.clients.reply(asked, |replies| match is_tagged {
+    cx.clients.reply(request_id, |replies| match is_tagged {
         true => replies.integer(1),
         false => replies.ok(),
     });

@@ -318,7 +318,7 @@ impl Pipelines {
             let cut = self.answer_burst(cx, *id, |cx, member| {
                 let borrowing = usize::from(member.learnt.is_some());
                 let outcome = Outcome::Done(replies.nth(borrowing)?);
-                (cx.clients).reply(member.asked, cx.clients.outcome_writer(&outcome));
+                (cx.clients).reply(member.request_id, cx.clients.outcome_writer(&outcome));
                 Some(())
             });
             self.go_on(cx, *id, cut);
@@ -345,7 +345,7 @@ impl Pipelines {
         for id in ids {
             self.answer_burst(cx, *id, |cx, member| {
                 let number = numbers.next()?;
-                (cx.clients).reply(member.asked, |replies| {
+                (cx.clients).reply(member.request_id, |replies| {
                     split.write_reply(number, member.spec, reply_to, replies);
                 });
                 Some(())
@@ -379,7 +379,7 @@ impl Pipelines {
                 }
                 false => (writes > 0).then_some(Outcome::Refused(UNREAD))?,
             };
-            (cx.clients).reply(member.asked, cx.clients.outcome_writer(&outcome));
+            (cx.clients).reply(member.request_id, cx.clients.outcome_writer(&outcome));
             Some(())
         });
     }

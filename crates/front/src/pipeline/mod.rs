@@ -45,7 +45,7 @@ use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{MEMBER_COST_MAX, STALLED_GRACE_DIVISOR};
 use crate::outcome::{RequestRefusal, SYNTAX};
-use crate::request::{Asked, Call, Cause, Ran};
+use crate::request::{Call, Cause, Ran, RequestId};
 use crate::settings::{PIPELINE_ORDERS, Setting};
 use logged::Bursts;
 use plan::Plan;
@@ -86,7 +86,7 @@ impl Pipelines {
         groups: &dyn Groups,
     ) -> Ran {
         let Call {
-            asked,
+            request_id,
             spec,
             args,
             deadline_tick,
@@ -94,7 +94,7 @@ impl Pipelines {
         } = *call;
         // NOLOOP needs the author of each change, and a change feed cannot name a command inside a burst.
         let needs_author = spec.is_write()
-            && cx.clients[asked.conn]
+            && cx.clients[request_id.conn]
                 .tracker
                 .as_ref()
                 .is_some_and(|tracker| tracker.options.has_no_loop);
@@ -103,7 +103,7 @@ impl Pipelines {
         let role = Role::of(spec, args).filter(|_| may_share);
         let scope = self.scope_for(cx, call, role.is_some(), groups)?;
         let member = Member {
-            asked,
+            request_id,
             spec,
             args: args.into(),
             role,
@@ -112,10 +112,10 @@ impl Pipelines {
             has_messages,
             deadline_tick,
         };
-        let client = &mut cx.clients[asked.conn];
+        let client = &mut cx.clients[request_id.conn];
         client.request_bytes += member.args.memory_bytes();
         self.queues
-            .push(scope, member, client.connection.version(asked.seq));
+            .push(scope, member, client.connection.version(request_id.seq));
         Ok(())
     }
 
@@ -126,7 +126,10 @@ impl Pipelines {
         fits_burst: bool,
         groups: &dyn Groups,
     ) -> Result<Scope, Cause> {
-        let (conn, has_main) = (call.asked.conn, self.has_main_queue(call.asked.conn));
+        let (conn, has_main) = (
+            call.request_id.conn,
+            self.has_main_queue(call.request_id.conn),
+        );
         let slot = (!keeps_order(&cx.env, &cx.clients[conn]))
             .then(|| only_slot(&cx.env, call))
             .flatten();
@@ -134,7 +137,7 @@ impl Pipelines {
             return Ok(Scope::Main);
         }
         if !(slot.is_some() && self.queues.has_by_key(conn)) {
-            cx.clients.after_earlier(call.asked)?;
+            cx.clients.after_earlier(call.request_id)?;
         }
         let Some(slot) = slot else {
             return Ok(Scope::Main);
@@ -189,14 +192,19 @@ impl Pipelines {
 
     /// Handles a reply. If the request was a queue's lone command in flight, the queue continues.
     #[inline]
-    pub(crate) fn maybe_end_flight(&mut self, cx: &Context, asked: Asked, kind: ReplyKind) {
-        if let Some((id, queue)) = self.queues.answered(asked)
+    pub(crate) fn maybe_end_flight(
+        &mut self,
+        cx: &Context,
+        request_id: RequestId,
+        kind: ReplyKind,
+    ) {
+        if let Some((id, queue)) = self.queues.answered(request_id)
             && let Flight::Alone {
                 seq,
                 shard,
                 deadline_tick,
             } = queue.flight
-            && seq == asked.seq
+            && seq == request_id.seq
         {
             match kind {
                 ReplyKind::Error(reason) if cx.env.has_passed(deadline_tick) => {
@@ -290,12 +298,12 @@ impl Pipelines {
         write: impl FnOnce(&mut Replies<'_>),
     ) {
         self.release(cx, member);
-        cx.clients.reply(member.asked, write);
+        cx.clients.reply(member.request_id, write);
     }
 
     fn release(&mut self, cx: &mut Context, member: &Member) {
         self.queues.release(member);
-        if let Some(client) = cx.clients.get_mut(member.asked.conn) {
+        if let Some(client) = cx.clients.get_mut(member.request_id.conn) {
             client.request_bytes -= member.args.memory_bytes();
         }
     }
@@ -363,7 +371,7 @@ fn only_slot(env: &Env, call: &Call<'_>) -> Option<Slot> {
         return None;
     }
     if env.config.planted.has(bugs::WRITE_OVERTAKES) {
-        return Some(Slot(call.asked.seq as u16 % SLOT_COUNT));
+        return Some(Slot(call.request_id.seq as u16 % SLOT_COUNT));
     }
     if env.config.planted.has(bugs::QUEUED_BY_RANGE) {
         return env.ranges.range_of(spec, args).or(Some(slot));

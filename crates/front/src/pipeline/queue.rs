@@ -10,11 +10,11 @@ use super::speculation::Prospect;
 use crate::backend::Shard;
 use crate::event::PortMode;
 use crate::limits::{BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX, WORD_COST};
-use crate::request::{Asked, Call};
+use crate::request::{Call, RequestId};
 
 #[derive(Debug)]
 pub(crate) struct Member {
-    pub(super) asked: Asked,
+    pub(super) request_id: RequestId,
     pub(crate) spec: &'static Spec,
     pub(crate) args: ArgsBuf,
     /// How the command uses its keys; `None` if it must go alone, outside a burst. Bursts skip over PUBLISH.
@@ -49,7 +49,7 @@ impl Member {
 
     pub(crate) fn call(&self) -> Call<'_> {
         Call::new(
-            self.asked,
+            self.request_id,
             PortMode::Redis,
             self.spec,
             self.args.as_args(),

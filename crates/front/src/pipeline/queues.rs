@@ -17,7 +17,7 @@ use kvorum_resp::Version;
 use super::queue::{Flight, Member, Queue};
 use super::speculation::Prospect;
 use crate::backend::Shard;
-use crate::request::Asked;
+use crate::request::RequestId;
 
 /// Which of its connection's commands a queue holds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -71,7 +71,7 @@ impl Queues {
     }
 
     pub(super) fn push(&mut self, scope: Scope, member: Member, version: Version) {
-        let id = (member.asked.conn, scope);
+        let id = (member.request_id.conn, scope);
         self.bytes += member.args.memory_bytes();
         if self.places.len() <= place_of(id.0) {
             self.places.resize_with(place_of(id.0) + 1, BTreeMap::new);
@@ -131,7 +131,7 @@ impl Queues {
     pub(super) fn begin_alone(&mut self, id: QueueId, shard: Shard, deadline_tick: u64) -> Member {
         let queue = &mut self[id];
         let member = queue.members.pop_front().expect("a first member");
-        let seq = member.asked.seq;
+        let seq = member.request_id.seq;
         queue.flight = Flight::Alone {
             seq,
             shard,
@@ -150,7 +150,7 @@ impl Queues {
     #[inline]
     pub(super) fn answered(
         &mut self,
-        Asked { conn, seq, .. }: Asked,
+        RequestId { conn, seq, .. }: RequestId,
     ) -> Option<(QueueId, &mut Queue)> {
         let id = match self.by_key.get_mut(&conn) {
             Some(by_key) => (conn, by_key.of_request.remove(&seq)?),

@@ -34,7 +34,7 @@ use crate::bugs;
 use crate::context::Context;
 use crate::limits::BURST_COST_MAX;
 use crate::outcome::Outcome;
-use crate::request::{Asked, Call};
+use crate::request::{Call, RequestId};
 use crate::router::table::{Owner, Replica, SubRequest};
 
 /// The request to one shard, and its answer.
@@ -248,11 +248,11 @@ impl Pipelines {
                 part.versions = Some(versions);
             }
         }
-        self.ask_shards(cx, reading, wish, Some(groups));
+        self.query_shards(cx, reading, wish, Some(groups));
     }
 
     /// Sends a batch of reads to each shard whose values have not been requested yet.
-    fn ask_shards(
+    fn query_shards(
         &mut self,
         cx: &mut Context,
         mut reading: Reading,
@@ -272,7 +272,7 @@ impl Pipelines {
         };
         let is_readonly = (cx.clients.get(first.0)).is_some_and(|client| client.is_readonly);
         if is_shared {
-            call.asked = Asked::by_nobody(0);
+            call.request_id = RequestId::by_nobody(0);
         }
         self.readings.last_number += 1;
         let (number, planted) = (self.readings.last_number, cx.env.config.planted);
@@ -354,7 +354,7 @@ impl Pipelines {
             } else {
                 Wish::Both
             };
-            self.ask_shards(cx, reading, wish, None);
+            self.query_shards(cx, reading, wish, None);
         } else {
             self.readings.bytes -= reading.bytes;
         }

@@ -16,7 +16,7 @@ use kvorum_resp::{OutBuf, Replies};
 
 use crate::context::Context;
 use crate::limits::CONFIRMATION_MS_MAX;
-use crate::request::Asked;
+use crate::request::RequestId;
 
 #[derive(Debug)]
 enum Reply {
@@ -49,11 +49,11 @@ impl Confirmations {
     pub(super) fn withhold(
         &mut self,
         cx: &mut Context,
-        asked: Asked,
+        request_id: RequestId,
         epoch: u64,
         write: impl FnOnce(&mut Replies<'_>),
     ) {
-        let (conn, seq) = asked.key();
+        let (conn, seq) = request_id.key();
         let client = &mut cx.clients[conn];
         let reply = if client.is_link() {
             let mut pushes = OutBuf::new();

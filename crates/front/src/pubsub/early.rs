@@ -12,7 +12,7 @@ use kvorum_resp::Args;
 use super::listeners::{Kind, Message};
 use super::names::Names;
 use crate::limits::LISTENER_BYTES_MAX;
-use crate::request::Asked;
+use crate::request::RequestId;
 
 /// A client's SUBSCRIBE that waits for the node.
 #[derive(Debug)]
@@ -37,11 +37,11 @@ impl EarlyMessages {
     /// Starts buffering messages for the new channels of an unconfirmed SUBSCRIBE, unless already started.
     pub(super) fn begin<'a>(
         &mut self,
-        asked: Asked,
+        request_id: RequestId,
         kind: Kind,
         names: impl Iterator<Item = &'a [u8]>,
     ) {
-        let (conn, seq) = asked.key();
+        let (conn, seq) = request_id.key();
         if (self.pending.get(&conn)).is_some_and(|pending| pending.seq == seq) {
             return;
         }

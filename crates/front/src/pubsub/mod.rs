@@ -54,7 +54,7 @@ use crate::limits::{
     SUBSCRIBER_COUNTS_HEARTBEAT_MS,
 };
 use crate::pause::Stall;
-use crate::request::{Asked, Call, Cause, Ran};
+use crate::request::{Call, Cause, Ran, RequestId};
 use crate::router::table::Owner;
 use crate::scripts::Scripts;
 use crate::sentinel::Sentinel;
@@ -147,7 +147,7 @@ impl PubSub {
             let reached = self.reached(cx, call, call.args) as i64;
             self.publish(cx, Message::of(call.args));
             cx.clients
-                .reply(call.asked, |replies| replies.integer(reached));
+                .reply(call.request_id, |replies| replies.integer(reached));
         }
     }
 
@@ -157,7 +157,7 @@ impl PubSub {
         if call.mode == PortMode::Redis
             || cx
                 .clients
-                .get(call.asked.conn)
+                .get(call.request_id.conn)
                 .is_some_and(Client::is_current_link)
         {
             return self.listeners.reached(words) + self.subscriber_counts.reached(words);
@@ -176,19 +176,19 @@ impl PubSub {
         kind: Kind,
         begins: bool,
     ) -> Ran {
-        let (Asked { conn, seq, stamp }, args) = (call.asked, call.args);
+        let (RequestId { conn, seq, stamp }, args) = (call.request_id, call.args);
         let limit = cx.env.config.subscription_limit();
         // A link is exempt from the limit, since a router subscribes for many clients.
         if begins && !cx.clients.is_link(conn) && self.listeners.bytes_with(conn, args) > limit {
             let text = format!(
                 "ERR a client listens to at most {limit} bytes of names: use more connections or a pattern"
             );
-            cx.clients.reply_error(call.asked, text);
+            cx.clients.reply_error(call.request_id, text);
             return Ok(());
         }
         if begins
             && cx.env.is_router()
-            && !self.has_confirmed_all(cx, call.asked, kind, args.skip(1))
+            && !self.has_confirmed_all(cx, call.request_id, kind, args.skip(1))
         {
             return Err(Cause::SubscriptionLink);
         }
@@ -209,7 +209,8 @@ impl PubSub {
         };
         if must_wait {
             let epoch = self.reporter.open_epoch();
-            self.confirmations.withhold(cx, call.asked, epoch, change);
+            self.confirmations
+                .withhold(cx, call.request_id, epoch, change);
         } else {
             cx.clients[conn].connection.confirm(seq, change);
         }
@@ -219,12 +220,12 @@ impl PubSub {
         if !cx.env.is_router() {
             self.reporter.note(names);
         } else if begins {
-            self.deliver_early_messages(cx, call.asked);
+            self.deliver_early_messages(cx, call.request_id);
         } else {
             self.unsubscribe(cx, conn, names);
         }
         if begins {
-            self.ask_for_key_events(cx);
+            self.request_key_events(cx);
         }
         Ok(())
     }
@@ -251,8 +252,13 @@ impl PubSub {
 
     /// Publishes the messages of a transaction that has ended, or drops them if it did not run.
     #[inline]
-    pub(crate) fn publish_unsent(&mut self, cx: &mut Context, asked: Asked, was_run: bool) {
-        let unsent = self.unsent.remove(&asked.key());
+    pub(crate) fn publish_unsent(
+        &mut self,
+        cx: &mut Context,
+        request_id: RequestId,
+        was_run: bool,
+    ) {
+        let unsent = self.unsent.remove(&request_id.key());
         for message in unsent.filter(|_| was_run).into_iter().flatten() {
             self.publish(cx, message);
         }
@@ -454,7 +460,7 @@ impl PubSub {
 
         if owner == Owner::Client && channel == SCRIPTS_FLUSHED {
             // A later SCRIPT LOAD must not overtake the flush.
-            cx.clients[call.asked.conn].awaits = Some(call.asked.seq);
+            cx.clients[call.request_id.conn].awaits = Some(call.request_id.seq);
         }
         cx.send(call, kvorum_base::Slot::default(), owner);
         true
@@ -472,7 +478,7 @@ impl PubSub {
         self.subscriber_counts.set_notifications(notifications);
     }
 
-    pub(crate) fn ask_for_key_events(&mut self, cx: &Context) {
+    pub(crate) fn request_key_events(&mut self, cx: &Context) {
         if !cx.env.is_router() && self.listeners.wants_key_events() {
             let wish = Message::new(WANTS_KEY_EVENTS, b"");
             self.for_peers.push(wish);
@@ -519,12 +525,12 @@ impl PubSub {
     }
 
     /// Keeps the messages of a transaction until it has ended.
-    pub(crate) fn defer(&mut self, asked: Asked, messages: Vec<Message>) {
-        self.unsent.insert(asked.key(), messages);
+    pub(crate) fn defer(&mut self, request_id: RequestId, messages: Vec<Message>) {
+        self.unsent.insert(request_id.key(), messages);
     }
 
-    pub(crate) fn has_deferred(&self, asked: Asked) -> bool {
-        self.unsent.contains_key(&asked.key())
+    pub(crate) fn has_deferred(&self, request_id: RequestId) -> bool {
+        self.unsent.contains_key(&request_id.key())
     }
 
     pub(crate) fn listeners(&self) -> &Listeners {

@@ -16,7 +16,7 @@ use super::listeners::{Kind, Message, Name};
 use crate::backend::remote::SUBSCRIPTION_LINK;
 use crate::context::Context;
 use crate::limits::{SUBSCRIPTION_PING_TICKS, SUBSCRIPTION_SILENCE_TICKS};
-use crate::request::Asked;
+use crate::request::RequestId;
 
 #[derive(Default, Debug)]
 pub(crate) struct SubscriptionLink {
@@ -25,7 +25,7 @@ pub(crate) struct SubscriptionLink {
     /// For each channel or pattern, the number of clients for which the router has subscribed.
     counts: BTreeMap<Name, u64>,
     /// How many subscriptions were sent, and how many the node has confirmed.
-    asked: u64,
+    requested: u64,
     confirmed: u64,
     /// A round-robin counter that picks the next node to subscribe at.
     turn: usize,
@@ -56,8 +56,8 @@ impl SubscriptionLink {
                     .touch(SUBSCRIPTION_LINK)
                     .say([name.0.word(true).as_bytes(), &name.1].into_iter());
                 *self.counts.entry(name.clone()).or_default() += 1;
-                self.asked += 1;
-                self.asked
+                self.requested += 1;
+                self.requested
             })
     }
 }
@@ -67,7 +67,7 @@ impl PubSub {
     pub(crate) fn has_confirmed_all(
         &mut self,
         cx: &mut Context,
-        asked: Asked,
+        request_id: RequestId,
         kind: Kind,
         names: Args<'_>,
     ) -> bool {
@@ -77,14 +77,14 @@ impl PubSub {
         }
         let places = names.iter().map(|name| {
             self.subscription_link
-                .subscribe(cx, asked.conn, (kind, name.to_vec()))
+                .subscribe(cx, request_id.conn, (kind, name.to_vec()))
         });
         let is_confirmed = places.max() <= Some(self.subscription_link.confirmed);
         if !is_confirmed {
             let new = names
                 .iter()
-                .filter(|name| !self.listeners.has(asked.conn, kind, name));
-            self.subscription_link.early.begin(asked, kind, new);
+                .filter(|name| !self.listeners.has(request_id.conn, kind, name));
+            self.subscription_link.early.begin(request_id, kind, new);
         }
         is_confirmed
     }
@@ -97,8 +97,8 @@ impl PubSub {
     }
 
     /// Delivers the messages that were buffered while a client's SUBSCRIBE waited for its confirmation.
-    pub(super) fn deliver_early_messages(&mut self, cx: &mut Context, asked: Asked) {
-        let (conn, seq) = asked.key();
+    pub(super) fn deliver_early_messages(&mut self, cx: &mut Context, request_id: RequestId) {
+        let (conn, seq) = request_id.key();
         let pending = self
             .subscription_link
             .early

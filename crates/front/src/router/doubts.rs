@@ -44,11 +44,11 @@ impl Router {
             .remote
             .led_at(via)
             .filter(|_| request.mode == PortMode::Redis);
-        let asked = request.open_question().map(|question| question.id.group);
+        let request_id = request.open_question().map(|question| question.id.group);
         let found = led
             .into_iter()
             .flatten()
-            .find(|led| match (asked, request.owner) {
+            .find(|led| match (request_id, request.owner) {
                 (Some(group), _) => led.leadership.group == group,
                 (_, Owner::Manager(_)) => led.leadership.group == MANAGER,
                 (_, Owner::Broadcast(_)) => false,
@@ -60,7 +60,7 @@ impl Router {
             .unwrap_or_default();
         (request.sent_to, request.is_outdated) =
             (to.is_some().then_some((to.group, to.term)), false);
-        if request.class != Class::Write || asked.is_some() {
+        if request.class != Class::Write || request_id.is_some() {
             return None;
         }
         // An id with term 0 runs nowhere, and the primary's refusal returns the right term.
@@ -69,7 +69,7 @@ impl Router {
             // The client's timeout must not end an attempt that may have popped an element.
             request.extended_deadline_tick = env.deadline_tick();
         }
-        let conn = (!matches!(request.owner, Owner::Wait(_))).then_some(request.asked.conn);
+        let conn = (!matches!(request.owner, Owner::Wait(_))).then_some(request.request_id.conn);
         let writer = request.is_tracked.then_some(conn);
         self.table.close_receipt(id);
         let receipt = has_id.then(|| self.table.open_receipt(id, env.config.incarnation, to))?;

@@ -166,7 +166,8 @@ impl Router {
     /// Refuses all sub-requests that may contain a command of this client, and have certainly not run.
     pub(crate) fn withdraw(&mut self, conn: ConnId, refusal: &RequestRefusal) {
         let unsent = self.table.select(|request| {
-            let may_be_own = request.asked.conn == conn || matches!(request.owner, Owner::Burst(_));
+            let may_be_own =
+                request.request_id.conn == conn || matches!(request.owner, Owner::Burst(_));
             may_be_own && !request.is_handed() && !request.is_in_doubt
         });
         unsent

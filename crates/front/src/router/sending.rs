@@ -15,7 +15,7 @@ use crate::connection::Clients;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::outcome::{Reason, RequestRefusal};
-use crate::request::{Asked, Call, Origin, ReplyTo};
+use crate::request::{Call, Origin, ReplyTo, RequestId};
 
 const NO_PRIMARY: &str = "CLUSTERDOWN no primary of this shard is known";
 const WITHDRAWN: RequestRefusal =
@@ -32,15 +32,15 @@ impl Router {
     ) {
         while let Some(id) = self.table.next_due() {
             let SubRequest {
-                asked,
+                request_id,
                 owner,
                 spec,
                 is_in_doubt,
                 ..
             } = self.table[id];
-            if !is_in_doubt && is_needless(asked.conn, owner)
+            if !is_in_doubt && is_needless(request_id.conn, owner)
                 || spec.is_read()
-                    && clients.get(asked.conn).is_none()
+                    && clients.get(request_id.conn).is_none()
                     && !burst::is_shared(spec, self.table[id].args.as_args())
             {
                 self.end(id, WITHDRAWN);
@@ -104,7 +104,7 @@ impl Router {
         if groups.leads(request.target()) {
             return Ok(Via::Groups);
         }
-        let node = self.remote.to_ask(request.target())?;
+        let node = self.remote.node_for(request.target())?;
         self.way_to(node, kind, now_tick)
     }
 
@@ -125,7 +125,7 @@ impl Router {
         let ticket = self.table.attempt(id, Via::Groups);
         let receipt = self.address(env, id, Via::Groups);
         let request = &self.table[id];
-        let (mut call, conn) = (request.call(&request.args), request.asked.conn);
+        let (mut call, conn) = (request.call(&request.args), request.request_id.conn);
         call.receipt = receipt;
         let question = request.open_question().map(words_of);
         if let Some(words) = &question {
@@ -139,7 +139,13 @@ impl Router {
             self.wait_queues.register((conn, number), &call, groups)
         } else {
             let seq = self.at_groups.push(ticket);
-            let to = ReplyTo::new(Asked { seq, ..call.asked }, Origin::SubRequest);
+            let to = ReplyTo::new(
+                RequestId {
+                    seq,
+                    ..call.request_id
+                },
+                Origin::SubRequest,
+            );
             if let (Owner::Wait(number), None, None) = (request.owner, request.home, &question) {
                 self.wait_queues
                     .enter((conn, number), seq, call.spec, call.args);
@@ -230,7 +236,7 @@ impl Router {
             }
             let headroom = self.remote.headroom;
             let (request, link) = (&self.table[ticket.id], &mut self.remote[index]);
-            link.ask_for_calls(wants_calls, env.now_tick);
+            link.request_calls(wants_calls, env.now_tick);
             link.report_headroom(headroom, env.now_tick);
             let args = request.args.as_args();
             let words = match (request.home, request.owner) {

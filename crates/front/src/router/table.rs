@@ -13,7 +13,7 @@ use crate::event::PortMode;
 use crate::limits::BACK_OFF_TICKS_MAX;
 use crate::outcome::RequestRefusal;
 use crate::receipt::{Leadership, Question, ReceiptId};
-use crate::request::{Asked, Call, pop_due};
+use crate::request::{Call, RequestId, pop_due};
 
 /// A sub-request's index in the table. It is reused after the sub-request ends.
 pub(super) type Id = u32;
@@ -99,7 +99,7 @@ pub(super) enum Stage {
 /// it may have to be sent again.
 #[derive(Debug)]
 pub(crate) struct SubRequest {
-    pub(crate) asked: Asked,
+    pub(crate) request_id: RequestId,
     pub(crate) mode: PortMode,
     pub(crate) slot: Slot,
     /// The slot whose shard must run the request instead: see [`crate::Reason::RunAt`].
@@ -154,7 +154,7 @@ impl SubRequest {
             _ => Class::Read,
         };
         Self {
-            asked: call.asked,
+            request_id: call.request_id,
             mode: call.mode,
             slot,
             owner,
@@ -186,7 +186,7 @@ impl SubRequest {
     /// Returns this sub-request as a call with these arguments.
     pub(crate) fn call<'a>(&self, args: &'a ArgsBuf) -> Call<'a> {
         Call {
-            asked: self.asked,
+            request_id: self.request_id,
             mode: self.mode,
             spec: self.spec,
             args: args.as_args(),

@@ -12,7 +12,7 @@ use super::Order;
 use super::definitions::{Done, check_permissions};
 use crate::context::Context;
 use crate::limits::{CURSORS_BYTES_MAX, CURSORS_MAX};
-use crate::request::{Asked, Call};
+use crate::request::{Call, RequestId};
 
 const NOT_FOUND: &str = "Cursor not found: it has ended, or belongs to another node";
 const TOO_MANY: &str = "ERR too many cursors or unread rows: read or delete some cursors first";
@@ -64,7 +64,7 @@ impl Cursors {
         second: Option<Cursor>,
         index: &Arc<Definition>,
     ) -> Done {
-        let asked = order.asked;
+        let request_id = order.request_id;
         let sizes = self
             .sizes()
             .chain([first.memory_bytes()])
@@ -74,8 +74,8 @@ impl Cursors {
         }
         let first = self.add(cx, order, first, index);
         match second.map(|cursor| self.add(cx, order, cursor, index)) {
-            None => self.read(cx, asked, first),
-            Some(second) => cx.clients.reply(asked, |replies| {
+            None => self.read(cx, request_id, first),
+            Some(second) => cx.clients.reply(request_id, |replies| {
                 replies.map(2);
                 for (name, id) in [("SEARCH", first), ("VSIM", second)] {
                     replies.simple(name);
@@ -90,7 +90,7 @@ impl Cursors {
     pub(super) fn refill(
         &mut self,
         cx: &mut Context,
-        asked: Asked,
+        request_id: RequestId,
         refill: Refill,
         batch: Cursor,
         index: &Definition,
@@ -103,7 +103,7 @@ impl Cursors {
             return Err(CHANGED.into());
         }
         open.cursor.refill(batch);
-        self.read(cx, asked, refill.id);
+        self.read(cx, request_id, refill.id);
         Ok(())
     }
 
@@ -152,20 +152,20 @@ impl Cursors {
         let id = number(3).ok_or(SYNTAX)?;
         let open = self.open.get_mut(&id).ok_or(NOT_FOUND)?;
         check_permissions(
-            &cx.clients[call.asked.conn],
+            &cx.clients[call.request_id.conn],
             (call.spec, args),
             open.index.prefixes(),
             false,
         )?;
         if !reads {
             self.open.remove(&id);
-            cx.clients.reply(call.asked, |replies| replies.ok());
+            cx.clients.reply(call.request_id, |replies| replies.ok());
             return Ok(None);
         }
         (open.reads, open.end_tick) = (open.reads + 1, end_tick(cx, &open.cursor));
         open.cursor.set_count(count);
         let Some(words) = open.cursor.resumption(has_room) else {
-            self.read(cx, call.asked, id);
+            self.read(cx, call.request_id, id);
             return Ok(None);
         };
         let mut request = open.request.clone();
@@ -174,10 +174,10 @@ impl Cursors {
         Ok(Some((request, Refill { id, read })))
     }
 
-    fn read(&mut self, cx: &mut Context, asked: Asked, id: u64) {
+    fn read(&mut self, cx: &mut Context, request_id: RequestId, id: u64) {
         let open = self.open.get_mut(&id).expect("an open cursor");
         cx.clients
-            .reply(asked, |replies| open.cursor.read(id, replies));
+            .reply(request_id, |replies| open.cursor.read(id, replies));
         open.end_tick = end_tick(cx, &open.cursor);
         if open.cursor.is_done() {
             self.open.remove(&id);

@@ -66,9 +66,9 @@ impl Memory {
             .full_since_tick
             .is_some_and(|since| now - since > UNREAD_SEARCH_TICKS_MAX);
         self.waiting.retain(|(order, _)| {
-            let ends = is_hopeless || cx.clients.get(order.asked.conn).is_none();
+            let ends = is_hopeless || cx.clients.get(order.request_id.conn).is_none();
             if ends {
-                cx.clients.reply_error(order.asked, UNREAD_REPLIES);
+                cx.clients.reply_error(order.request_id, UNREAD_REPLIES);
             }
             !ends
         });

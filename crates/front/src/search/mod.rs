@@ -35,7 +35,7 @@ use crate::context::{Context, spec_of};
 use crate::event::PortMode;
 use crate::limits::{DELETE_BYTES_MAX, DELETE_KEYS_MAX, SEARCH_DIVISION_TICKS, SWEEP_TRIES_MAX};
 use crate::outcome::Outcome;
-use crate::request::{Asked, Call};
+use crate::request::{Call, RequestId};
 use crate::router::table::{Owner, SubRequest};
 use cursors::{Cursors, Refill};
 use definitions::{Done, check_permissions, text_of, unknown};
@@ -68,7 +68,7 @@ pub(crate) struct Searches {
 /// A client's command, through all its attempts.
 #[derive(Debug)]
 struct Order {
-    asked: Asked,
+    request_id: RequestId,
     spec: &'static Spec,
     args: ArgsBuf,
     command: Is,
@@ -120,7 +120,7 @@ impl Searches {
 
     pub(crate) fn begin(&mut self, cx: &mut Context, call: &Call<'_>, command: Is) {
         let mut order = Order {
-            asked: call.asked,
+            request_id: call.request_id,
             spec: call.spec,
             args: call.args.into(),
             command,
@@ -139,7 +139,7 @@ impl Searches {
                     ..order
                 },
                 Ok(None) => return,
-                Err(text) => return cx.clients.reply_error(call.asked, text),
+                Err(text) => return cx.clients.reply_error(call.request_id, text),
             };
         }
         self.attempt(cx, order);
@@ -148,7 +148,7 @@ impl Searches {
     pub(crate) fn restart(&mut self, cx: &mut Context, number: u64) {
         match self.end_attempt(number).map(|search| search.order) {
             Some(order) if order.restarts == SWEEP_TRIES_MAX => {
-                cx.clients.reply_error(order.asked, RESTLESS);
+                cx.clients.reply_error(order.request_id, RESTLESS);
             }
             Some(mut order) => {
                 order.restarts += 1;
@@ -182,9 +182,12 @@ impl Searches {
         };
         match search.stage {
             Stage::Confirming(_) | Stage::Writing(..) => {
-                search.ask(cx, &SlotSet::of_runs([(0, 0)]));
+                search.query(cx, &SlotSet::of_runs([(0, 0)]));
             }
-            _ => self.division.iter().for_each(|slots| search.ask(cx, slots)),
+            _ => self
+                .division
+                .iter()
+                .for_each(|slots| search.query(cx, slots)),
         }
         self.running.insert(number, search);
     }
@@ -193,7 +196,7 @@ impl Searches {
         let (catalog, args) = (&cx.env.catalog, order.args.as_args());
         let client = cx
             .clients
-            .get(order.asked.conn)
+            .get(order.request_id.conn)
             .ok_or("ERR the client is gone")?;
         let writes = matches!(order.command, Is::DropIndex | Is::Del | Is::Add);
         let permit = |keys: &[Vec<u8>]| check_permissions(client, (order.spec, args), keys, writes);
@@ -275,7 +278,7 @@ impl Searches {
         outcome: &Outcome<'_>,
     ) -> Option<Vec<u8>> {
         let search = self.running.get_mut(&number)?;
-        let asked = search.order.asked;
+        let request_id = search.order.request_id;
         let mut taken = search.take(cx, request, outcome);
         // The reply is a copy of the rows.
         if search.memory_bytes() > cx.clients.half_of_headroom() {
@@ -300,7 +303,7 @@ impl Searches {
         };
         let search = self.running.remove(&number)?;
         if let Err(text) = done.and_then(|_| self.end_phase(cx, search)) {
-            cx.clients.reply_error(asked, text);
+            cx.clients.reply_error(request_id, text);
         }
         if !self.running.contains_key(&number) {
             self.memory.end(number);
@@ -309,15 +312,15 @@ impl Searches {
     }
 
     fn end_phase(&mut self, cx: &mut Context, mut search: Search) -> Done {
-        let asked = search.order.asked;
+        let request_id = search.order.request_id;
         // Stop if the client has timed out: a retry must still find the index, and its later writes must not
         // be deleted.
-        let has_left = (cx.clients.get(asked.conn)).is_none_or(|client| client.has_ended);
+        let has_left = (cx.clients.get(request_id.conn)).is_none_or(|client| client.has_ended);
         if search.order.is_long_drop && has_left {
             return Err(ABANDONED.into());
         }
         match &mut search.stage {
-            Stage::Confirming(stored) => cx.clients.reply_stored(asked, stored),
+            Stage::Confirming(stored) => cx.clients.reply_stored(request_id, stored),
             Stage::Writing(write, slot) => {
                 let (write, slot) = (std::mem::take(write), *slot);
                 search.stage = Stage::Confirming(Vec::new());
@@ -339,12 +342,15 @@ impl Searches {
                     self.division = covered;
                 }
                 match coordinate(|| coordinator.end_phase())? {
-                    Next::Again => self.division.iter().for_each(|slots| search.ask(cx, slots)),
+                    Next::Again => self
+                        .division
+                        .iter()
+                        .for_each(|slots| search.query(cx, slots)),
                     Next::Done(_) if search.order.command == Is::DropIndex => search.delete(cx),
                     // The shards have confirmed the index, but not the dictionaries.
                     Next::Done(answer) if search.order.command == Is::Spellcheck => {
                         search.stage = confirming(|replies| answer.reply(replies));
-                        search.ask(cx, &SlotSet::of_runs([(0, 0)]));
+                        search.query(cx, &SlotSet::of_runs([(0, 0)]));
                     }
                     Next::Done(answer)
                         if !self.memory.admits(cx, search.number, answer.reply_bytes()) =>
@@ -373,10 +379,11 @@ impl Searches {
         answer.set_elapsed_ms(cx.env.ms_since(order.since_tick) as f64);
         match answer.into_cursors() {
             Ok((batch, _)) if let Some(refill) = order.refill => {
-                self.cursors.refill(cx, order.asked, refill, batch, index)?;
+                self.cursors
+                    .refill(cx, order.request_id, refill, batch, index)?;
             }
             Ok((first, second)) => self.cursors.open(cx, order, first, second, index)?,
-            Err(answer) => cx.clients.reply(order.asked, |replies| {
+            Err(answer) => cx.clients.reply(order.request_id, |replies| {
                 replies.contained(|replies| answer.reply(replies));
             }),
         }
@@ -442,7 +449,7 @@ impl Order {
     /// Returns the call for a sub-request, which has its own deadline and is routed as at a one-Redis port.
     fn call(&self, cx: &Context) -> Call<'_> {
         Call::new(
-            self.asked,
+            self.request_id,
             PortMode::Redis,
             self.spec,
             self.args.as_args(),
@@ -464,7 +471,7 @@ impl Search {
 
     fn send(&mut self, cx: &mut Context, words: &ArgsBuf, slot: Slot) {
         self.open += 1;
-        cx.ask(
+        cx.send_generated(
             &self.order.call(cx),
             words,
             slot,
@@ -480,7 +487,7 @@ impl Search {
         }
     }
 
-    fn ask(&mut self, cx: &mut Context, slots: &SlotSet) {
+    fn query(&mut self, cx: &mut Context, slots: &SlotSet) {
         let (name, request) = match &self.stage {
             Stage::Searching(coordinator, _) => {
                 (self.order.args.as_args().get(1), coordinator.request())
@@ -553,7 +560,7 @@ impl Search {
             }
         }
         if !left.is_empty() {
-            self.ask(cx, &left);
+            self.query(cx, &left);
         }
         Ok(None)
     }

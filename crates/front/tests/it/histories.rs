@@ -268,10 +268,10 @@ impl Storm {
 
     /// Takes in what a walk has got.
     fn take_walk(&mut self, at: usize) {
-        let asker = &mut self.askers[at];
-        let replies = self.world.replies(asker.conn);
-        for (asked, reply) in asker.asked.iter().zip(replies).skip(asker.seen) {
-            asker.seen += 1;
+        let requester = &mut self.askers[at];
+        let replies = self.world.replies(requester.conn);
+        for (asked, reply) in requester.asked.iter().zip(replies).skip(requester.seen) {
+            requester.seen += 1;
             if !matches!(asked, Asked::Walk) {
                 continue;
             }
@@ -285,25 +285,25 @@ impl Storm {
                         let Reply::Bulk(Some(key)) = key else {
                             panic!("a key: {key:?}")
                         };
-                        asker.found.push(key.clone());
+                        requester.found.push(key.clone());
                     }
                     let cursor = String::from_utf8(cursor.clone()).expect("digits");
                     if cursor == "0" {
-                        let found = std::mem::take(&mut asker.found);
+                        let found = std::mem::take(&mut requester.found);
                         let unique: BTreeSet<_> = found.iter().collect();
                         assert_eq!(
                             (found.len() as u64, unique.len() as u64),
                             (FIXED, FIXED),
                             "a walk finds each key once"
                         );
-                        asker.walks += 1;
+                        requester.walks += 1;
                     }
-                    asker.cursor = Some(cursor);
+                    requester.cursor = Some(cursor);
                 }
                 _ => {
                     // Refused: from the beginning.
-                    asker.cursor = Some("0".to_owned());
-                    asker.found.clear();
+                    requester.cursor = Some("0".to_owned());
+                    requester.found.clear();
                 }
             }
         }
@@ -311,12 +311,12 @@ impl Storm {
 
     fn judge(&mut self) -> Verdict {
         for at in 0..self.askers.len() {
-            let asker = &self.askers[at];
-            let replies = self.world.replies(asker.conn);
+            let requester = &self.askers[at];
+            let replies = self.world.replies(requester.conn);
             ensure!(
-                asker.asked.len() == replies.len(),
+                requester.asked.len() == replies.len(),
                 "client {at}: {} requests, {} replies",
-                asker.asked.len(),
+                requester.asked.len(),
                 replies.len()
             );
             self.take_walk(at);
@@ -340,10 +340,10 @@ impl Storm {
             unique.len() == tokens.len(),
             "{key}: a token is there twice: {tokens:?}"
         );
-        for (at, asker) in self.askers.iter().enumerate() {
+        for (at, requester) in self.askers.iter().enumerate() {
             let mut done_before: Vec<usize> = Vec::new();
-            let replies = self.world.replies(asker.conn);
-            for (number, (asked, reply)) in asker.asked.iter().zip(replies).enumerate() {
+            let replies = self.world.replies(requester.conn);
+            for (number, (asked, reply)) in requester.asked.iter().zip(replies).enumerate() {
                 match asked {
                     Asked::Exec {
                         key: of,
@@ -421,7 +421,7 @@ impl Storm {
     fn judge_twin(&self, key: &str, tokens: &[&str]) -> Verdict {
         let value = self.world.cluster.final_value(&twin_of(key));
         let twin = String::from_utf8(value.unwrap_or_default()).expect("text");
-        let asked = self.askers.iter().flat_map(|asker| &asker.asked);
+        let asked = self.askers.iter().flat_map(|requester| &requester.asked);
         let of_transactions: BTreeSet<&str> = asked
             .filter_map(|asked| match asked {
                 Asked::Exec { token, .. } => Some(token.as_str()),
@@ -439,8 +439,12 @@ impl Storm {
     }
 
     fn judge_splits(&self) -> Verdict {
-        for asker in &self.askers {
-            for (asked, reply) in asker.asked.iter().zip(self.world.replies(asker.conn)) {
+        for requester in &self.askers {
+            for (asked, reply) in requester
+                .asked
+                .iter()
+                .zip(self.world.replies(requester.conn))
+            {
                 let Asked::MultiSet { keys, value } = asked else {
                     continue;
                 };
@@ -474,7 +478,7 @@ impl Storm {
 
     /// Walks that came to their end, and requests that were answered with a result.
     pub(crate) fn walks(&self) -> usize {
-        self.askers.iter().map(|asker| asker.walks).sum()
+        self.askers.iter().map(|requester| requester.walks).sum()
     }
 }
 
@@ -589,9 +593,9 @@ fn storms_let_enough_through() {
     assert!(counters.splits > 100, "{counters:?}");
     assert!(counters.at_replicas > 100, "{counters:?}");
     let told = |wanted: fn(&Reply) -> bool| {
-        let all = storm.askers.iter().flat_map(|asker| {
-            let replies = storm.world.replies(asker.conn);
-            asker.asked.iter().zip(replies)
+        let all = storm.askers.iter().flat_map(|requester| {
+            let replies = storm.world.replies(requester.conn);
+            requester.asked.iter().zip(replies)
         });
         all.filter(|(asked, reply)| matches!(asked, Asked::Exec { .. }) && wanted(reply))
             .count()
@@ -608,8 +612,8 @@ fn storms_let_enough_through() {
     );
     let mut results = 0;
     let mut errors = 0;
-    for asker in &storm.askers {
-        for reply in storm.world.replies(asker.conn) {
+    for requester in &storm.askers {
+        for reply in storm.world.replies(requester.conn) {
             if matches!(reply, Reply::Error(_)) {
                 errors += 1;
             } else {

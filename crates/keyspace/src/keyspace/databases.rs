@@ -95,7 +95,7 @@ impl<D> Keyspace<D> {
         }
         self.need_all_here();
         if self.reaches_others() {
-            self.ask_others(database, question);
+            self.query_others(database, question);
         }
         if self.access.step.has_wants() {
             return Ok(());

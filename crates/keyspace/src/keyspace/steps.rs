@@ -191,8 +191,8 @@ impl<D> Keyspace<D> {
     }
 
     /// Returns the other shards' answers to `question`, about a database's keys that are not lent by name.
-    pub fn ask_others(&self, database: u8, question: &[u8]) -> Vec<&[u8]> {
-        (self.current_step()).ask_others(database, question, self.served(), &self.access.borrows)
+    pub fn query_others(&self, database: u8, question: &[u8]) -> Vec<&[u8]> {
+        (self.current_step()).query_others(database, question, self.served(), &self.access.borrows)
     }
 
     /// The wanted borrowed keys of a database that exist for the running step, sorted, with their types.
@@ -213,7 +213,7 @@ impl<D> Keyspace<D> {
         found
     }
 
-    /// Flushes one database, or all for `None`, in all other shards. Call [`Keyspace::ask_others`] first.
+    /// Flushes one database, or all for `None`, in all other shards. Call [`Keyspace::query_others`] first.
     pub fn flush_others(&mut self, database: Option<u8>) {
         self.access.step.note_flush(database);
         let is_meant = |name: &&Name| database.is_none_or(|database| database_of(name) == database);

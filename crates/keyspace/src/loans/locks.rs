@@ -10,7 +10,7 @@ use super::{
     ByName, LentKey, LoanId, LockedAt, Parcel, REPLIES, RESULTS, Wants, parcel, remove_all,
     trial_of_burst,
 };
-use crate::limits::{LENT_UNASKED_BYTES_MAX, PARCEL_UNASKED_BYTES_MAX};
+use crate::limits::{LENT_UNREQUESTED_BYTES_MAX, PARCEL_UNREQUESTED_BYTES_MAX};
 use crate::position::Locator;
 use crate::storage::{Entry, own};
 
@@ -89,8 +89,8 @@ impl Lock {
         for (name, needs_value) in &self.wants.keys {
             let (entry, version) = find(name);
             let is_hollow = entry.filter(|_| !needs_value).is_some_and(|entry| {
-                entry.weight().bytes > LENT_UNASKED_BYTES_MAX
-                    || out.len() > PARCEL_UNASKED_BYTES_MAX
+                entry.weight().bytes > LENT_UNREQUESTED_BYTES_MAX
+                    || out.len() > PARCEL_UNREQUESTED_BYTES_MAX
             });
             let entry = entry.map(|entry| match is_hollow {
                 true => parcel::hollow(entry, locator),

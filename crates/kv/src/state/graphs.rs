@@ -29,7 +29,7 @@ pub enum GraphTask {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Graphs {
-    Unasked,
+    Unrequested,
     Loading,
     Linking { unsaved_units: u64 },
 }
@@ -53,7 +53,7 @@ impl Graphs {
     pub(crate) fn next_task(&mut self, index: &mut Index, is_filled: bool) -> Option<GraphTask> {
         let worth_saving = GRAPH_SAVE_UNITS_MIN.max(index.key_count() * GRAPH_SAVE_UNITS_PER_KEY);
         match self {
-            Self::Unasked if is_filled && index.has_upkeep() => {
+            Self::Unrequested if is_filled && index.has_upkeep() => {
                 *self = Self::Loading;
                 Some(GraphTask::Load(index.vector_indexes().count()))
             }

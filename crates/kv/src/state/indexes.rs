@@ -313,7 +313,7 @@ impl Maintained {
             purge_delay: 0,
             refresh: stale.next_from(0).map(Refresh::Purging),
             stale,
-            graphs: Graphs::Unasked,
+            graphs: Graphs::Unrequested,
             is_built: false,
             is_off: false,
             garbage: None,

@@ -313,13 +313,13 @@ impl Client {
 }
 
 /// Sends a server one command on a new connection, before the load begins.
-pub(crate) async fn ask_once(
+pub(crate) async fn query_once(
     address: &str,
     flags: &LoginFlags,
     words: &[&[u8]],
 ) -> Result<Vec<u8>, String> {
     let mut link = Link::connect(address, &flags.login()).await?;
-    Ok(link.ask(words).await?)
+    Ok(link.query(words).await?)
 }
 
 fn put_request(shared: &Shared, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {

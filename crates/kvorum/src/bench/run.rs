@@ -12,7 +12,7 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::sleep;
 
 use super::RunOptions;
-use super::client::{Client, Source, ask_once};
+use super::client::{Client, Source, query_once};
 use super::cpu::Spent;
 use super::keys::Keys;
 use super::load::{Request, SCRIPT};
@@ -99,7 +99,7 @@ async fn load_script(options: &RunOptions) -> Result<Vec<u8>, String> {
     let mut sha = Vec::new();
     for address in &options.address {
         let words: [&[u8]; 3] = [b"SCRIPT", b"LOAD", SCRIPT.as_bytes()];
-        let reply = ask_once(address, &options.login, &words).await?;
+        let reply = query_once(address, &options.login, &words).await?;
         let Some(line) = reply.strip_prefix(b"$40\r\n") else {
             let reply = String::from_utf8_lossy(reply.trim_ascii_end());
             return Err(format!("{address} refused the script: {reply}"));
@@ -113,7 +113,7 @@ async fn load_script(options: &RunOptions) -> Result<Vec<u8>, String> {
 async fn learn(shared: &Shared) -> Result<(), String> {
     let mut wrong = String::new();
     for address in &shared.options.address {
-        let reply = ask_once(address, &shared.options.login, &[b"CLUSTER", b"SLOTS"]).await;
+        let reply = query_once(address, &shared.options.login, &[b"CLUSTER", b"SLOTS"]).await;
         let advise =
             |error| format!("{error}. If the server is not a cluster, leave out --cluster");
         match reply.and_then(|reply| shared.places.borrow_mut().learn(&reply).map_err(advise)) {

@@ -151,7 +151,7 @@ fn base(cluster: &[String], login: &LoginFlags, as_json: bool) -> Result<(), Str
                 .into(),
         );
     }
-    let (request, mut heard) = (backup::ask_for_base(&connector)?, Instant::now());
+    let (request, mut heard) = (backup::request_base(&connector)?, Instant::now());
     let record = loop {
         sleep(POLL);
         let survey = Survey::take(cluster);

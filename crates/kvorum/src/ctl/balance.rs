@@ -46,7 +46,7 @@ pub(super) fn set(nodes: &[String], order: &Order, access: &Access) -> Result<()
 }
 
 fn fetch(nodes: &[String]) -> Result<Balance, String> {
-    client::ask_any(nodes, |node| match client::get_soon(node, PATH) {
+    client::query_any(nodes, |node| match client::get_soon(node, PATH) {
         // A node of 0.4.0 has no such page. While it runs, balancing is unavailable.
         Err(Error::Status(404, _)) => Ok(Balance::default()),
         answer => answer,

@@ -174,7 +174,7 @@ pub(super) fn config(nodes: &[String], command: &Config, access: &Access) -> Res
         Some(number) => format!("/api/v1/config?number={number}"),
         None => "/api/v1/config".to_owned(),
     };
-    let config: ConfigInfo = client::ask_any(nodes, |node| client::get(node, &path))?;
+    let config: ConfigInfo = client::query_any(nodes, |node| client::get(node, &path))?;
     if access.json {
         return print_json(&config);
     }
@@ -193,7 +193,7 @@ fn replicas_default(nodes: &[String]) -> Result<u8, String> {
 }
 
 pub(super) fn layout(nodes: &[String]) -> Result<ClusterLayout, String> {
-    client::ask_any(nodes, |node| client::get(node, "/api/v1/cluster"))
+    client::query_any(nodes, |node| client::get(node, "/api/v1/cluster"))
 }
 
 fn list_shards(nodes: &[String], access: &Access) -> Result<(), String> {
@@ -228,7 +228,7 @@ pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result
     let secret = secret.as_ref();
     let nothing = serde_json::json!({});
     let open = |node: &str| client::post(node, "/api/v1/admin/issuer", &nothing, secret);
-    let Issuer { issuer } = client::ask_any(nodes, open)?;
+    let Issuer { issuer } = client::query_any(nodes, open)?;
     let given = Given {
         issuer: Some(issuer),
         order: order.clone(),

@@ -63,7 +63,7 @@ struct Nodes<'a> {
 }
 
 pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Result<(), String> {
-    let nodes = Nodes::ask(named, access.secret()?)?;
+    let nodes = Nodes::query(named, access.secret()?)?;
     let (crash, outcome) = match command {
         Command::List => return nodes.list(access.json),
         Command::Retry { shard, node } => (nodes.retry(*shard, *node)?, "applied"),
@@ -97,7 +97,7 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
 }
 
 impl<'a> Nodes<'a> {
-    fn ask(named: &'a [String], secret: Option<Secret>) -> Result<Self, String> {
+    fn query(named: &'a [String], secret: Option<Secret>) -> Result<Self, String> {
         let survey = Survey::take_answered(named)?;
         let processes = processes_of(&survey);
         let (mut answering, mut unable) = (BTreeMap::new(), BTreeSet::new());

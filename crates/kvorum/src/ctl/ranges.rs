@@ -129,7 +129,7 @@ fn range_with<'a>(survey: &'a Survey, database: u8, hex: &str) -> Option<&'a Ran
 
 /// Makes a database ordered, and waits until the nodes know all of its ranges.
 pub(crate) fn order(named: &[String], database: u8) -> Result<(), String> {
-    ask(named, &[b"ORDER", database.to_string().as_bytes()])?;
+    query(named, &[b"ORDER", database.to_string().as_bytes()])?;
     wait(named, "the nodes do not know the ranges yet", |survey| {
         let ranges: Vec<_> = of(survey, database).collect();
         let ends = std::iter::once("").chain(ranges.iter().map(|range| &range.to[..]));
@@ -155,7 +155,7 @@ pub(super) fn order_when_ready(http: &[String]) -> Result<(), String> {
 /// Splits or joins ranges at a key, and waits until the change is complete.
 fn change(named: &[String], database: u8, key: &[u8], verb: &str) -> Result<(), String> {
     require_bounds(&Survey::take(named))?;
-    ask(
+    query(
         named,
         &[verb.as_bytes(), database.to_string().as_bytes(), key],
     )?;
@@ -176,12 +176,12 @@ fn change(named: &[String], database: u8, key: &[u8], verb: &str) -> Result<(), 
     })
 }
 
-fn ask(named: &[String], words: &[&[u8]]) -> Result<(), String> {
+fn query(named: &[String], words: &[&[u8]]) -> Result<(), String> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
     let words = [&[&b"KVORUM.RANGES"[..]], words].concat();
     let asked = nodes
-        .ask_primary(&words, TIMEOUT)
+        .query_primary(&words, TIMEOUT)
         .map(drop)
         .map_err(String::from);
     asked.map_err(|text| text.strip_prefix("ERR ").unwrap_or(&text).to_owned())

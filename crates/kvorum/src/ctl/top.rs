@@ -34,7 +34,7 @@ pub(super) struct Options {
 pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
     let prefix = options.prefix.as_deref().unwrap_or_default();
     let path = top::path(options.count.into(), prefix);
-    let top: Top = client::ask_any(nodes, |node| client::get(node, &path))?;
+    let top: Top = client::query_any(nodes, |node| client::get(node, &path))?;
     if options.access.json {
         return print_json(&top);
     }

@@ -47,6 +47,6 @@ pub(super) async fn check(dir: &Path, has_tls: bool, address: &str) -> Result<()
 /// password may come from a variable, a file or the stored users.
 async fn is_open(address: &str) -> Option<bool> {
     let mut link = Link::connect(address, &Login::default()).await.ok()?;
-    let reply = link.ask(&[b"PING"]).await.ok()?;
+    let reply = link.query(&[b"PING"]).await.ok()?;
     Some(!reply.starts_with(b"-NOAUTH"))
 }

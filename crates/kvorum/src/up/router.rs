@@ -110,7 +110,7 @@ impl RouterProcess {
     }
 
     /// Closes the router's standard input, which acts as a SIGTERM.
-    pub(super) fn ask_to_stop(&mut self) {
+    pub(super) fn request_stop(&mut self) {
         if let Some(child) = &mut self.child {
             drop(child.stdin.take());
         }

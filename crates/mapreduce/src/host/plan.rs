@@ -160,7 +160,7 @@ fn splits_of_files(request: &Request, job: &Job) -> Result<Vec<Split>> {
     let format = job.format;
     // A command cannot see where one file ends and the next begins.
     let needs_one_file = match &job.program {
-        Program::Streaming { map, .. } => format == Format::Whole || scripts::asks_for_file(map),
+        Program::Streaming { map, .. } => format == Format::Whole || scripts::needs_file(map),
         Program::App(_) => false,
     };
     let mut cut = request.cut(format);

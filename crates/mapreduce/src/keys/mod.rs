@@ -199,7 +199,7 @@ fn cover(
         let request = words(number).into_iter().map(String::into_bytes);
         let request = Vec::from_iter(request.chain(slot_words(&left)));
         let request: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
-        let reply = store.ask_at(&at, &request);
+        let reply = store.query_at(&at, &request);
         let covered = reply.as_deref().ok().and_then(Covered::read);
         let covered = covered.map(|covered| (covered.slots, covered.seam));
         let reason = match covered

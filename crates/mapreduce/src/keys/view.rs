@@ -201,7 +201,7 @@ pub(super) fn notify_holder(store: &mut Store, nodes: &[String], view: &str, wor
 fn is_settled(store: &mut Store, nodes: &[String], request: &[&[u8]]) -> bool {
     let mut all_answer = true;
     for node in nodes {
-        match ask_primary(store, node, request) {
+        match query_primary(store, node, request) {
             Some(Reply::Simple(_)) => return true,
             // This node has no replica of the shard that has the view.
             Some(_) => {}
@@ -212,7 +212,7 @@ fn is_settled(store: &mut Store, nodes: &[String], request: &[&[u8]]) -> bool {
 }
 
 /// Sends a request to a node, and follows redirects to the primary. Returns `None` if there is no answer now.
-fn ask_primary(store: &mut Store, node: &str, request: &[&[u8]]) -> Option<Reply> {
+fn query_primary(store: &mut Store, node: &str, request: &[&[u8]]) -> Option<Reply> {
     let mut at = node.to_owned();
     for _ in 0..3 {
         match store.try_at(&at, request) {

@@ -55,11 +55,11 @@ impl ObjectReader {
             block: Vec::new(),
             used: 0,
         };
-        this.ask_ahead();
+        this.request_ahead();
         Ok(this)
     }
 
-    fn ask_ahead(&mut self) {
+    fn request_ahead(&mut self) {
         if self.size.is_some_and(|size| self.next >= size) {
             return;
         }
@@ -76,7 +76,7 @@ impl Read for ObjectReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.used == self.block.len() {
             if self.coming.is_none() {
-                self.ask_ahead();
+                self.request_ahead();
             }
             let Some(coming) = self.coming.take() else {
                 return Ok(0);
@@ -91,7 +91,7 @@ impl Read for ObjectReader {
             self.at += self.block.len() as u64;
             (self.block, self.used, self.size) = (block, 0, Some(now.size));
             if self.next < self.wanted {
-                self.ask_ahead();
+                self.request_ahead();
             }
         }
         let have = &self.block[self.used..];

@@ -1,7 +1,8 @@
 //! The commands that jobs send to the store, as blocking calls on [`kvorum_client`] with decoded replies.
 //!
-//! Every request here is idempotent. So [`Store::ask`] never returns an unknown outcome (a broken connection,
-//! a timeout, `-UNKNOWN`): it retries the request until it has an answer, or its own timeout has passed.
+//! Every request here is idempotent. So [`Store::query`] never returns an unknown outcome (a broken
+//! connection, a timeout, `-UNKNOWN`): it retries the request until it has an answer, or its own timeout has
+//! passed.
 
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -73,9 +74,9 @@ impl Store {
     ///
     /// # Errors
     /// If there is none within the timeout, or if the store refuses.
-    pub(crate) fn ask(&mut self, key: &str, words: &[&[u8]]) -> Result<Reply> {
+    pub(crate) fn query(&mut self, key: &str, words: &[&[u8]]) -> Result<Reply> {
         let (request, timeout) = ([Request::new(key.as_bytes(), words)], self.timeout);
-        let replies = self.wait(async |cluster| cluster.ask(&request, timeout).await);
+        let replies = self.wait(async |cluster| cluster.query(&request, timeout).await);
         match replies.map(|replies| decode(&replies[0])) {
             Ok(Reply::Error(text)) => Err(Error::new(format!("the store refuses: {text}"))),
             Ok(reply) => Ok(reply),
@@ -87,7 +88,7 @@ impl Store {
     }
 
     pub(crate) fn get(&mut self, key: &str) -> Result<Option<Vec<u8>>> {
-        match self.ask(key, &[b"GET", key.as_bytes()])? {
+        match self.query(key, &[b"GET", key.as_bytes()])? {
             Reply::Bulk(value) => Ok(value),
             other => Err(senseless("GET", &other)),
         }
@@ -100,7 +101,7 @@ impl Store {
         };
         let mut words: Vec<&[u8]> = vec![b"MGET"];
         words.extend(keys.iter().map(String::as_bytes));
-        let values = match self.ask(first, &words)? {
+        let values = match self.query(first, &words)? {
             Reply::Array(items) if items.len() == keys.len() => items,
             other => return Err(senseless("MGET", &other)),
         };
@@ -112,21 +113,21 @@ impl Store {
     }
 
     pub(crate) fn set(&mut self, key: &str, value: &[u8]) -> Result<()> {
-        self.ask(key, &[b"SET", key.as_bytes(), value]).map(drop)
+        self.query(key, &[b"SET", key.as_bytes(), value]).map(drop)
     }
 
     /// Sets a key with the TTL `life`.
     pub(crate) fn set_for(&mut self, key: &str, value: &[u8], life: Duration) -> Result<()> {
         let life = life.as_millis().to_string();
         let words = [b"SET", key.as_bytes(), value, b"PX", life.as_bytes()];
-        self.ask(key, &words).map(drop)
+        self.query(key, &words).map(drop)
     }
 
     /// Sets a key unless it exists. Returns `None` if it has `value` now, else its other value. `value` must
     /// be unique to this writer, so that a retry recognises its own earlier write.
     pub(crate) fn set_once(&mut self, key: &str, value: &[u8]) -> Result<Option<Vec<u8>>> {
         let words = [b"SET", key.as_bytes(), value, b"NX", b"GET"];
-        match self.ask(key, &words)? {
+        match self.query(key, &words)? {
             Reply::Bulk(there) => Ok(there.filter(|there| there != value)),
             other => Err(senseless("SET", &other)),
         }
@@ -134,17 +135,18 @@ impl Store {
 
     /// Appends to a value; twice, if a retry follows an unknown outcome.
     pub(crate) fn append(&mut self, key: &str, value: &[u8]) -> Result<()> {
-        self.ask(key, &[b"APPEND", key.as_bytes(), value]).map(drop)
+        self.query(key, &[b"APPEND", key.as_bytes(), value])
+            .map(drop)
     }
 
     /// Sends a request to one server, once. The caller decides whether and where to ask again.
     pub(crate) fn try_at(&mut self, at: &str, words: &[&[u8]]) -> Try {
-        Try::of(self.ask_at(at, words))
+        Try::of(self.query_at(at, words))
     }
 
     /// As [`Self::try_at`], but the reply is not decoded.
-    pub(crate) fn ask_at(&mut self, at: &str, words: &[&[u8]]) -> kvorum_client::Result<Vec<u8>> {
-        self.wait(async |cluster| cluster.ask_at(at, words).await)
+    pub(crate) fn query_at(&mut self, at: &str, words: &[&[u8]]) -> kvorum_client::Result<Vec<u8>> {
+        self.wait(async |cluster| cluster.query_at(at, words).await)
     }
 
     /// Sends requests in one pipeline, and returns the replies up to any error. The outcome of the remaining

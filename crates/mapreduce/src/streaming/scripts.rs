@@ -33,7 +33,7 @@ pub(crate) fn checksum(path: &Path) -> Option<u32> {
 }
 
 /// Whether a command, a script that it names, or one that this script names, asks for its input's name.
-pub(crate) fn asks_for_file(command: &str) -> bool {
+pub(crate) fn needs_file(command: &str) -> bool {
     mentions_variable(command, 2)
 }
 

@@ -76,7 +76,7 @@ pub type Meeting = ((Slot, Slot), Reason);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ManagerMessage {
     /// A request for the manager's primary to propose.
-    Ask {
+    Request {
         /// The request id, which the answer repeats. It increases, also across restarts.
         number: u64,
         request: Request,
@@ -134,7 +134,7 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
             put_load(&mut bytes, load);
             NUMBERS_BYTES + bytes.len()
         }
-        ManagerMessage::Ask { request, .. } => NUMBERS_BYTES + request.encode().len(),
+        ManagerMessage::Request { request, .. } => NUMBERS_BYTES + request.encode().len(),
         ManagerMessage::Answer {
             answer: Answer::Replied(reply),
             ..
@@ -148,7 +148,7 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
 
 pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
     match message {
-        ManagerMessage::Ask { number, request } => {
+        ManagerMessage::Request { number, request } => {
             out.push(1);
             put_varint(out, *number);
             put_block(out, &request.encode());
@@ -241,7 +241,7 @@ fn put_meetings(out: &mut Vec<u8>, meetings: &[Meeting]) {
 /// If the bytes are not a valid message.
 pub fn read_message(reader: &mut Reader<'_>) -> Result<ManagerMessage, Malformed> {
     Ok(match reader.u8("kind of a manager's message")? {
-        1 => ManagerMessage::Ask {
+        1 => ManagerMessage::Request {
             number: reader.varint("number of a request")?,
             request: Request::decode(reader.block("request")?)?,
         },

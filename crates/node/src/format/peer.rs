@@ -165,9 +165,9 @@ pub enum PeerMessage {
     /// A message between the primaries of two groups, about slots that move between them.
     Move(MoveMessage),
     /// A replica's request to its primary.
-    Asked(Ask, Wish),
+    ReplicaRequest(ReplicaRequestId, Wish),
     /// The answer to [`Wish::ReadIndex`]: an index that covers all that was committed when the request came.
-    ReadIndex(Ask, Index),
+    ReadIndex(ReplicaRequestId, Index),
     /// A message to or from the shard manager's primary.
     Manager(ManagerMessage),
     /// A pub/sub message for the receiver's subscribers.
@@ -199,7 +199,7 @@ pub enum PeerMessage {
 /// The number alone is not enough: it starts over after a restart, and an answer to a request from before the
 /// restart may arrive late.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Ask {
+pub struct ReplicaRequestId {
     pub group: GroupId,
     pub replica: ReplicaId,
     /// The start count of the replica's node.
@@ -347,12 +347,12 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             head.push(14);
             loans::put_message(head, message);
         }
-        PeerMessage::Asked(ask, wish) => {
-            put_ask(head, 9, 18, ask);
+        PeerMessage::ReplicaRequest(ask, wish) => {
+            put_request_id(head, 9, 18, ask);
             head.push(*wish as u8);
         }
         PeerMessage::ReadIndex(ask, index) => {
-            put_ask(head, 10, 19, ask);
+            put_request_id(head, 10, 19, ask);
             put_varint(head, index.0);
         }
         PeerMessage::Manager(message) => {
@@ -374,7 +374,7 @@ fn put_kind(head: &mut Vec<u8>, kind: u8, numbers: &[u64]) {
     put_numbers(head, numbers);
 }
 
-fn put_ask(head: &mut Vec<u8>, kind: u8, kind_with_term: u8, ask: &Ask) {
+fn put_request_id(head: &mut Vec<u8>, kind: u8, kind_with_term: u8, ask: &ReplicaRequestId) {
     head.push(ask.term.map_or(kind, |_| kind_with_term));
     put_numbers(head, &[ask.group.0, ask.replica.0]);
     head.extend_from_slice(&ask.incarnation.to_le_bytes());
@@ -562,8 +562,12 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
             term: term(head)?,
         },
         8 => PeerMessage::Move(moves::read_message(head)?),
-        kind @ (9 | 18) => PeerMessage::Asked(read_ask(head, kind == 18)?, read_wish(head)?),
-        kind @ (10 | 19) => PeerMessage::ReadIndex(read_ask(head, kind == 19)?, index(head)?),
+        kind @ (9 | 18) => {
+            PeerMessage::ReplicaRequest(read_request_id(head, kind == 18)?, read_wish(head)?)
+        }
+        kind @ (10 | 19) => {
+            PeerMessage::ReadIndex(read_request_id(head, kind == 19)?, index(head)?)
+        }
         11 => PeerMessage::Manager(manager::read_message(head)?),
         kind @ (12 | 13) => PeerMessage::Published(Published {
             is_of_shard: kind == 13,
@@ -585,8 +589,8 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
     })
 }
 
-fn read_ask(head: &mut Reader<'_>, has_term: bool) -> Result<Ask, Malformed> {
-    Ok(Ask {
+fn read_request_id(head: &mut Reader<'_>, has_term: bool) -> Result<ReplicaRequestId, Malformed> {
+    Ok(ReplicaRequestId {
         group: group(head)?,
         replica: ReplicaId(head.varint("replica")?),
         incarnation: head.u64("incarnation")?,

@@ -32,7 +32,7 @@ impl Log {
             self.write(current, room, effects);
         }
         if self.ahead == Ahead::Wanted {
-            self.ahead = Ahead::Asked;
+            self.ahead = Ahead::Requested;
             effects.push(LogEffect::PrepareSegment(self.next_segment).into());
         }
     }

@@ -110,7 +110,7 @@ pub enum Room {
 pub(super) enum Ahead {
     /// The segment has yet to be requested from the shell.
     Wanted,
-    Asked,
+    Requested,
     Ready,
     /// The disk was full, and no retry is in progress.
     Refused,
@@ -277,7 +277,7 @@ impl Log {
                 mirror.index.free(oldest);
             }
             effects.push(LogEffect::FreeSegment(oldest).into());
-            self.ask_again();
+            self.request_again();
         }
     }
 
@@ -289,9 +289,10 @@ impl Log {
         }
     }
 
-    /// Records that the disk is too full for the segment. Freeing a segment or [`Self::ask_again`] retries.
+    /// Records that the disk is too full for the segment. Freeing a segment or [`Self::request_again`]
+    /// retries.
     pub fn segment_refused(&mut self, segment: SegmentId) {
-        if segment == self.next_segment && self.ahead == Ahead::Asked {
+        if segment == self.next_segment && self.ahead == Ahead::Requested {
             self.ahead = Ahead::Refused;
             self.refused = true;
         }
@@ -305,7 +306,7 @@ impl Log {
     /// Requests a refused segment again, with the next [`Self::seal`]. Space can appear at any time, so the
     /// node does this about once a second. The disk counts as full until the answer: otherwise each retry
     /// would admit writes, which would use up the space reserved for elections.
-    pub fn ask_again(&mut self) {
+    pub fn request_again(&mut self) {
         if self.ahead == Ahead::Refused {
             self.ahead = Ahead::Wanted;
         }
@@ -454,7 +455,7 @@ impl Log {
     /// an unresponsive disk, although no batch is in flight.
     #[must_use]
     pub fn waits_for_segment(&self) -> bool {
-        let being_made = matches!(self.ahead, Ahead::Wanted | Ahead::Asked) && !self.refused;
+        let being_made = matches!(self.ahead, Ahead::Wanted | Ahead::Requested) && !self.refused;
         self.started && being_made && self.outstanding.is_none() && !self.pending.is_empty()
     }
 

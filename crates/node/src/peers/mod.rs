@@ -20,7 +20,7 @@ use crate::format::evidence::SyncReport;
 use crate::format::loans::LoanMessage;
 use crate::format::manager::ManagerMessage;
 use crate::format::moves::MoveNote;
-use crate::format::peer::{self, Ask, Hold, PeerHeader, PeerMessage};
+use crate::format::peer::{self, Hold, PeerHeader, PeerMessage, ReplicaRequestId};
 use crate::limits::FRAME_BYTES_TARGET;
 use crate::status::PeerStatus;
 use witness::Witness;
@@ -183,7 +183,7 @@ impl Peers {
     }
 
     /// Sends a replica the answer to its ReadIndex request.
-    pub(crate) fn send_read_index(&mut self, node: NodeId, ask: Ask, index: Index) {
+    pub(crate) fn send_read_index(&mut self, node: NodeId, ask: ReplicaRequestId, index: Index) {
         self.push(node, Link::Urgent, PeerMessage::ReadIndex(ask, index));
     }
 
@@ -572,7 +572,7 @@ pub(crate) fn level_of(message: &PeerMessage) -> u32 {
         PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
             Some(LEVEL_FIRST + 2)
         }
-        PeerMessage::Asked(ask, _) | PeerMessage::ReadIndex(ask, _) => {
+        PeerMessage::ReplicaRequest(ask, _) | PeerMessage::ReadIndex(ask, _) => {
             ask.term.map(|_| LEVEL_FIRST + 2)
         }
         PeerMessage::Move(message) => match message.note {

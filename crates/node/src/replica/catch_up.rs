@@ -70,7 +70,7 @@ impl Replica {
     }
 
     /// Handles a snapshot request from a member that has no state.
-    pub(crate) fn state_asked(&mut self, by: ReplicaId) {
+    pub(crate) fn serve_state_request(&mut self, by: ReplicaId) {
         if self.leading() && self.raft.membership().nodes.contains_key(&by) {
             self.raft.send_snapshot(by);
         }

@@ -284,7 +284,7 @@ impl Applying<'_> {
                     .front
                     .refuse(*to, RequestRefusal::error(CLOSED))
             }),
-            (Executed::Asked(question), _) => self.answer_question(&question, to),
+            (Executed::ReceiptQuery(question), _) => self.answer_question(&question, to),
             (Executed::Evicted(keys), _) => self.out.counters.evicted_keys += keys,
             (Executed::Lent(id), _) => {
                 if let Some(lock) = keyspace.loans().locks().get(&id) {

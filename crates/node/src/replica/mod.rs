@@ -40,7 +40,7 @@ use crate::effect::Effect;
 use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::format::entry;
-use crate::format::peer::{Ask, Wish};
+use crate::format::peer::{ReplicaRequestId, Wish};
 use crate::limits::{INDEX_WAIT_MS_MAX, RECEIPT_DEADLINES};
 use crate::replica::executor::Executor;
 use crate::replica::leader::catch_up::CatchUps;
@@ -169,15 +169,15 @@ impl Replica {
         raft.watch_fitness(executor, env);
         raft.watch_majority(env, peers, out);
         if !is_cold && raft.wants_to_lead(executor, env) {
-            requests.ask(Wish::Home, raft, executor, env, peers);
+            requests.send_request(Wish::Home, raft, executor, env, peers);
         }
         self.loans.requests.refuse_overdue(env, out);
         requests.refuse_overdue(raft, executor, env, out);
-        requests.ask_again(raft, executor, env, peers);
+        requests.request_again(raft, executor, env, peers);
         requests.maybe_give_reads_back(raft, executor, env, out);
         self.checkpoints.maybe_propose(raft, executor, env, log);
         self.members.drive_orders(raft, executor, env, log);
-        (self.snapshots).maybe_ask_for_state(raft, executor, env, peers);
+        (self.snapshots).maybe_request_state(raft, executor, env, peers);
         self.throttle.tick(env.config.tick_ms);
         if self.snapshots.watch_receiver(raft, env, out) && env.lacks_room_for_received {
             self.maybe_unload(shared);
@@ -193,7 +193,7 @@ impl Replica {
     fn tick_snapshots(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
         (self.snapshots).send_chunks(&mut self.raft, &mut shared.background, &mut shared.out);
         self.executor.await_whole(false);
-        for to in self.snapshots.take_asked() {
+        for to in self.snapshots.take_postponed() {
             self.send_snapshot(to, env, shared);
         }
         let (raft, executor, snapshots) = (&self.raft, &mut self.executor, &mut self.snapshots);
@@ -239,7 +239,7 @@ impl Replica {
             }
             let (peers, out) = (&mut shared.peers, &mut shared.out);
             self.requests
-                .ask_for_reads(&mut self.raft, &self.executor, env, peers, out);
+                .start_read_round(&mut self.raft, &self.executor, env, peers, out);
             if self.drain_raft(effects, env, shared) {
                 continue;
             }
@@ -418,10 +418,10 @@ impl Replica {
 
     /// Handles a follower's request for a read index or for the leadership. A replica that is not the primary
     /// sends no reply: the follower will learn of the new primary and retry there.
-    pub(crate) fn asked_by_follower(
+    pub(crate) fn serve_follower(
         &mut self,
         from: NodeId,
-        ask: Ask,
+        ask: ReplicaRequestId,
         wish: Wish,
         env: &Env,
         shared: &mut Shared,
@@ -439,9 +439,9 @@ impl Replica {
                 Some(term) if let Some(index) = self.raft.read_index_for(ask.replica, term) => {
                     shared.peers.send_read_index(from, ask, index);
                 }
-                _ => self.requests.reads.push_ask(from, ask, env.now_tick),
+                _ => self.requests.reads.push_request(from, ask, env.now_tick),
             },
-            Wish::Home => self.asked_home(ask.replica, env),
+            Wish::Home => self.serve_homecoming(ask.replica, env),
             Wish::Leadership => {
                 // A refused transfer is harmless. The operator sees the result in the status.
                 let _ = self.raft.transfer(Some(ask.replica));
@@ -450,7 +450,7 @@ impl Replica {
     }
 
     /// Handles the preferred replica's request for the leadership.
-    fn asked_home(&mut self, replica: ReplicaId, env: &Env) {
+    fn serve_homecoming(&mut self, replica: ReplicaId, env: &Env) {
         // A change of leader would restart a move's stream or a snapshot transfer.
         let is_free =
             self.moves.is_idle() && !self.snapshots.is_sending() && !self.raft.transferring();

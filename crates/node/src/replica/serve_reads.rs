@@ -6,7 +6,7 @@ use kvorum_front::{Front, LocalRead, Origin, RequestRefusal, put_slots};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::{
-    Blocked, Headroom, Keyspace, LOOK, Poll, REFUSAL, Run, Spec, asks_for_usage, keys_of, pace_of,
+    Blocked, Headroom, Keyspace, LOOK, Poll, REFUSAL, Run, Spec, keys_of, pace_of, queries_usage,
 };
 use kvorum_raft::Raft;
 use kvorum_resp::Args;
@@ -180,7 +180,7 @@ impl Replica {
                 returning.extend(waits_since.map(|tick| (to.conn, tick)));
             } else if is_early {
                 waits_since = Some(since_tick);
-            } else if asks_for_usage(spec) {
+            } else if queries_usage(spec) {
                 let front = &mut clients.front;
                 (self.evictor).reply_usage(keyspace, read, front, env, &shared.eviction);
             } else {

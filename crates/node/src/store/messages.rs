@@ -11,7 +11,7 @@ use crate::config::LEVEL_MAX;
 use crate::effect::Link;
 use crate::format::loans::LoanMessage;
 use crate::format::moves::MoveMessage;
-use crate::format::peer::{self, Ask, PeerMessage};
+use crate::format::peer::{self, PeerMessage, ReplicaRequestId};
 use crate::peers::{LEVEL_WITNESSING, is_heartbeat, level_of, message_entries};
 
 impl Store {
@@ -89,15 +89,15 @@ impl Store {
             }
             PeerMessage::StateWanted { group, replica } => {
                 if let Some(group) = groups.with_member(group, replica, from) {
-                    group.state_asked(replica);
+                    group.serve_state_request(replica);
                 }
             }
             PeerMessage::Move(message) => self.move_message(from, &message),
             PeerMessage::Loan(message) => self.loan_message(from, message),
-            PeerMessage::Asked(ask, wish) => {
+            PeerMessage::ReplicaRequest(ask, wish) => {
                 // Ignore non-members: their state may be stale, so they must not serve reads.
                 if let Some(group) = groups.with_member(ask.group, ask.replica, from) {
-                    group.asked_by_follower(from, ask, wish, env, shared);
+                    group.serve_follower(from, ask, wish, env, shared);
                 }
             }
             PeerMessage::ReadIndex(ask, index) => self.receive_read_index(&ask, index),
@@ -174,7 +174,7 @@ impl Store {
         }
     }
 
-    fn receive_read_index(&mut self, ask: &Ask, index: Index) {
+    fn receive_read_index(&mut self, ask: &ReplicaRequestId, index: Index) {
         if let Some(group) = self.groups.by_id_mut(ask.group) {
             let (raft, peers) = (&mut group.raft, &self.shared.peers);
             (group.requests).receive_read_index(ask, index, raft, &self.env, peers);

@@ -56,7 +56,7 @@ use disk_watch::DiskWatch;
 use hold::UpgradeHold;
 use indexes::Indexes;
 use manager::Manager;
-use manager::ask::Who;
+use manager::requests::Who;
 use memory::Memory;
 use orders::hosting::Hosting;
 use orders::recovery::recover_manager;
@@ -288,12 +288,12 @@ impl Store {
             }
             Control::Manage { token, request } => {
                 let (request, who) = (Request::clone(request), Who::Operator(*token));
-                (self.manager.asks).submit(request, who, groups, env, shared);
+                (self.manager.requests).submit(request, who, groups, env, shared);
             }
             Control::RecoverManager { token, term } => {
                 let recovered = recover_manager(*term, groups, env, shared);
                 let reply = recovered.map_or_else(Reply::Refused, |()| Reply::Done);
-                self.manager.asks.answer_operator(*token, reply);
+                self.manager.requests.answer_operator(*token, reply);
             }
             Control::Pardon => self.pardon(),
             Control::Cluster(cluster) => shared.learn(cluster, env),

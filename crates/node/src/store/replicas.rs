@@ -241,7 +241,7 @@ impl Replicas {
             // If the new owner's primary is local, it has not applied the move yet, but soon will.
             Some(Whereabouts::At(group)) => peers.primary_of(group).filter(|node| *node != own),
             None => match others.find(|(_, shard)| shard.slots.contains(slot)) {
-                Some((group, _)) => self.node_to_ask(*group, env, peers),
+                Some((group, _)) => self.redirect_target(*group, env, peers),
                 None => return Elsewhere::Nowhere,
             },
         };
@@ -250,7 +250,7 @@ impl Replicas {
 
     /// Returns the node to redirect to for a shard: its primary, or else any node with a replica. Returns
     /// `None` if no primary is known and a local replica still lacks its state; the request then waits.
-    fn node_to_ask(&self, group: GroupId, env: &Env, peers: &Peers) -> Option<NodeId> {
+    fn redirect_target(&self, group: GroupId, env: &Env, peers: &Peers) -> Option<NodeId> {
         let primary = peers.primary_of(group);
         let member = || env.topology.nodes_of(group).next();
         let node = primary.or_else(|| member().filter(|_| self.by_id(group).is_none()));

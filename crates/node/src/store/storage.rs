@@ -93,7 +93,7 @@ impl Store {
                 (group.snapshots).keeps_oldest_segment(snapshots_bytes, executor, &self.env, log);
             }
         }
-        log.ask_again();
+        log.request_again();
     }
 
     /// Handles the result of reading entries for a follower from the disk.

@@ -14,7 +14,7 @@ use kvorum_node::format::entry::{self, Content, EntryBuilder};
 use kvorum_node::format::evidence::{SyncReport, Watermark};
 use kvorum_node::format::manager::{Answer, Led, ManagerMessage, Report};
 use kvorum_node::format::membership::{membership_len, put_membership, read_membership};
-use kvorum_node::format::peer::{self, Ask, PeerHeader, PeerMessage, Wish};
+use kvorum_node::format::peer::{self, PeerHeader, PeerMessage, ReplicaRequestId, Wish};
 use kvorum_node::format::short::{outline, seal_short};
 use kvorum_node::format::wal::{self, Checkpoint, Record, SnapshotRef};
 use kvorum_raft::{
@@ -548,20 +548,20 @@ fn messages() -> Vec<(PeerMessage, String)> {
         },
         "07 08 ac02".to_owned(),
     ));
-    let ask = Ask {
+    let ask = ReplicaRequestId {
         group: GroupId(8),
         replica: ReplicaId(300),
         incarnation: 0x0102_0304_0506_0708,
         number: 400,
         term: None,
     };
-    let in_term = Ask {
+    let in_term = ReplicaRequestId {
         term: Some(Term(5)),
         ..ask
     };
     messages.extend([
         (
-            PeerMessage::Asked(in_term, Wish::ReadIndex),
+            PeerMessage::ReplicaRequest(in_term, Wish::ReadIndex),
             "12 08 ac02 0807060504030201 9003 05 00".to_owned(),
         ),
         (
@@ -587,7 +587,7 @@ fn messages() -> Vec<(PeerMessage, String)> {
         (Wish::Home, "02"),
     ] {
         messages.push((
-            PeerMessage::Asked(ask, wish),
+            PeerMessage::ReplicaRequest(ask, wish),
             format!("09 08 ac02 0807060504030201 9003 {byte}"),
         ));
     }
@@ -638,7 +638,7 @@ fn manager_messages() -> Vec<(ManagerMessage, String)> {
             "0b 03 00 00 00 00 00 02".to_owned(),
         ),
         (
-            ManagerMessage::Ask {
+            ManagerMessage::Request {
                 number: 300,
                 request: request.clone(),
             },

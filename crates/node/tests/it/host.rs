@@ -31,7 +31,7 @@ use kvorum_front::{self as front, LinkKeys, PortMode};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::entry::{self, EntryBuilder};
 use kvorum_node::format::patch::Progress;
-use kvorum_node::format::peer::{self, Ask, PeerHeader, PeerMessage};
+use kvorum_node::format::peer::{self, PeerHeader, PeerMessage, ReplicaRequestId};
 use kvorum_node::log::{LogOptions, Recovery};
 use kvorum_node::replay::{Replay, leave_for_later};
 use kvorum_node::start::Snapshots;
@@ -713,7 +713,7 @@ fn an_answer_to_an_earlier_life_of_a_follower_is_none() {
     bench.send("replica-c", NodeId(1), &["GET k".to_owned()]);
     bench.settle();
     for (incarnation, reply) in [(0, ""), (2, ""), (1, "replica-c: $-1\n")] {
-        let ask = Ask {
+        let ask = ReplicaRequestId {
             group: GROUP,
             replica: ReplicaId(1),
             incarnation,

@@ -112,7 +112,7 @@ struct Orders {
 
 #[derive(Debug, Default)]
 struct StopState {
-    asked: bool,
+    requested: bool,
     mailbox: Option<Mailbox>,
 }
 
@@ -262,14 +262,14 @@ impl Shared {
     pub fn event_loop_runs(&self, mailbox: &Mailbox) {
         let mut stop = lock(&self.stop);
         stop.mailbox = Some(mailbox.clone());
-        if stop.asked {
+        if stop.requested {
             let _ = mailbox.try_send(Mail::Control(Control::Shutdown));
         }
     }
 
     /// Passes an operator's request to the event loop. Returns `false` if none runs or its mailbox is full.
     #[must_use]
-    pub fn ask(&self, control: Control) -> bool {
+    pub fn send_control(&self, control: Control) -> bool {
         self.mail(Mail::Control(control))
     }
 
@@ -282,9 +282,9 @@ impl Shared {
     }
 
     /// Requests a graceful shutdown.
-    fn ask_to_stop(&self) -> Asked {
+    fn request_stop(&self) -> Asked {
         let mut stop = lock(&self.stop);
-        if std::mem::replace(&mut stop.asked, true) {
+        if std::mem::replace(&mut stop.requested, true) {
             return Asked::Again;
         }
         match &stop.mailbox {

@@ -104,7 +104,7 @@ pub struct LoanMessage {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanNote {
     /// The home shard requests keys, for a request of this age. The flag says that it knows the large sizes.
-    Ask(Age, bool, Arc<Wants>),
+    Request(Age, bool, Arc<Wants>),
     /// The lender reports the keys with large values and their sizes, so the home can avoid copying them.
     Large(Vec<(Name, u64)>),
     /// The lender does not serve all wanted keys.
@@ -312,7 +312,7 @@ pub fn message_bytes(message: &LoanMessage) -> usize {
     const NUMBERS_BYTES: usize = 128;
     NUMBERS_BYTES
         + match &message.note {
-            LoanNote::Ask(.., wants) => wants.bytes(),
+            LoanNote::Request(.., wants) => wants.bytes(),
             LoanNote::Large(keys) => keys.iter().map(|(name, _)| name.len() + 20).sum(),
             LoanNote::Offer(_, chunk) | LoanNote::Return(_, chunk) => chunk.bytes.len(),
             _ => 0,
@@ -323,7 +323,7 @@ pub fn put_message(out: &mut Vec<u8>, message: &LoanMessage) {
     put_numbers(out, &[message.from.0, message.to.0, message.stamp]);
     put_id(out, message.id);
     match &message.note {
-        LoanNote::Ask((stamp, group), knows_sizes, wants) => {
+        LoanNote::Request((stamp, group), knows_sizes, wants) => {
             put_numbers(out, &[1, *stamp, group.0, (*knows_sizes).into()]);
             wants.put(out);
         }
@@ -355,7 +355,7 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malformed> {
     let to = GroupId(reader.varint("group")?);
     let (stamp, id) = (read_count(reader, "stamp")?, read_id(reader)?);
     let note = match reader.u8("kind of note")? {
-        1 => LoanNote::Ask(
+        1 => LoanNote::Request(
             read_age(reader)?,
             read_flag(reader, "knows sizes")?,
             Arc::new(Wants::read(reader)?),

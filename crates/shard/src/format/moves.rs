@@ -287,7 +287,7 @@ pub enum MoveNote {
     /// The stream is complete.
     Finish(StreamSummary),
     /// The source asks for the target's progress.
-    Ask {
+    Query {
         id: MoveId,
         /// Asks the target to refuse the move, unless it has already decided.
         refuse: bool,
@@ -341,7 +341,7 @@ pub fn put_message(out: &mut Vec<u8>, message: &MoveMessage) {
             out.push(2);
             put_whole(out, whole);
         }
-        MoveNote::Ask { id, refuse } => put_numbers(out, &[3, id.0, u64::from(*refuse)]),
+        MoveNote::Query { id, refuse } => put_numbers(out, &[3, id.0, u64::from(*refuse)]),
         MoveNote::State { id, progress } => {
             put_numbers(out, &[4, id.0]);
             match progress {
@@ -370,7 +370,7 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<MoveMessage, Malformed> {
             bytes: Bytes::copy_from_slice(reader.block("piece")?),
         },
         2 => MoveNote::Finish(read_whole(reader)?),
-        3 => MoveNote::Ask {
+        3 => MoveNote::Query {
             id: read_move(reader)?,
             refuse: read_flag(reader, "refuse")?,
         },

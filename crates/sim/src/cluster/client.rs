@@ -363,7 +363,7 @@ impl Client {
     pub async fn ask(&self, requests: &[Request]) -> Vec<Answer> {
         let timeout = ms(500 + self.below(self.cluster.options.deadline_ms + 2_000));
         let before = self.place();
-        let answers = self.ask_within(requests, timeout).await;
+        let answers = self.query_within(requests, timeout).await;
         // Who is redirected has no connection either. In the storm it goes anywhere all the same, so that
         // all kinds of nodes are asked; afterwards it must get through, and goes where it is sent.
         let is_sent = self.cluster.is_calm.get() && self.place() != before;
@@ -374,7 +374,7 @@ impl Client {
     }
 
     /// Asks and hangs up if that takes longer than `timeout`; the next request goes to the same node.
-    pub async fn ask_within(&self, requests: &[Request], timeout: Duration) -> Vec<Answer> {
+    pub async fn query_within(&self, requests: &[Request], timeout: Duration) -> Vec<Answer> {
         let Some(connection) = self.connection() else {
             return vec![Answer::Refused; requests.len()];
         };

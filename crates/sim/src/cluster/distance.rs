@@ -124,7 +124,7 @@ async fn repeat(
             .map(|command| command.split_whitespace().map(word).collect())
             .collect();
         let began = world.now();
-        for answer in client.ask_within(&requests, ms(5_000)).await {
+        for answer in client.query_within(&requests, ms(5_000)).await {
             assert!(
                 matches!(&answer, Answer::Done(reply) if !matches!(reply, Reply::Error(_))),
                 "{pipeline}: {answer:?}"

@@ -187,7 +187,7 @@ async fn count(client: Client, may_be_unknown: Rc<Cell<bool>>) {
             ),
             _ => (&[0], vec![incr(0)]),
         };
-        let answers = client.ask_within(&requests, ms(20_000)).await;
+        let answers = client.query_within(&requests, ms(20_000)).await;
         if may_be_unknown.get() && answers.contains(&Answer::Unknown) {
             keys.iter().for_each(|key| counts[*key].1 += 1);
             continue;

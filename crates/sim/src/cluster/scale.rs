@@ -232,7 +232,7 @@ impl Session {
     }
 
     /// Runs one command whose words may have spaces.
-    pub async fn ask_words(&self, words: &[&str]) -> Reply {
+    pub async fn query_with_args(&self, words: &[&str]) -> Reply {
         let mut replies = self.0.exchange(&[request(words)], ms(TIMEOUT_MS)).await;
         replies.pop().expect("a reply")
     }

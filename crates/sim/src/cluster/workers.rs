@@ -131,7 +131,7 @@ pub(super) async fn play(cluster: &Rc<Cluster>) {
 /// Gives the replies to requests. Any error is a failure.
 async fn ask(client: &Client, requests: &[Request]) -> Vec<Reply> {
     let mut replies = Vec::new();
-    for answer in client.ask_within(requests, ms(120_000)).await {
+    for answer in client.query_within(requests, ms(120_000)).await {
         match answer {
             Answer::Done(reply) if !matches!(reply, Reply::Error(_)) => replies.push(reply),
             other => {

@@ -317,7 +317,7 @@ impl Worker {
         let (begun, ids) = (self.client.cluster.world.now(), self.note_calls(&calls));
         let requests: Vec<Request> = calls.iter().map(|call| call.request.clone()).collect();
         let answers = match timeout {
-            Some(timeout) => self.client.ask_within(&requests, timeout).await,
+            Some(timeout) => self.client.query_within(&requests, timeout).await,
             None => self.client.ask(&requests).await,
         };
         self.note_answers(calls, ids, answers, begun)

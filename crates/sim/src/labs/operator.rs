@@ -119,7 +119,7 @@ impl Operator {
     async fn ask(&self, request: Request) -> Reply {
         loop {
             let server = self.order[self.turn.get()];
-            let answer = self.ask_server(server, request.clone()).await;
+            let answer = self.query_server(server, request.clone()).await;
             let cluster = self.kv.cluster();
             cluster.trace(|| format!("operator: {request:?} at server {server}: {answer:?}"));
             if let Some(Answer::Replied(reply)) = answer {
@@ -131,7 +131,7 @@ impl Operator {
         }
     }
     /// Asks one server, and waits for it only so long.
-    async fn ask_server(&self, server: usize, request: Request) -> Option<Answer> {
+    async fn query_server(&self, server: usize, request: Request) -> Option<Answer> {
         let (promise, joining) = promise();
         let waiting = Rc::new(Cell::new(Some(promise)));
         let given_up = Rc::clone(&waiting);

@@ -35,7 +35,7 @@ pub(crate) async fn order(ring: &Ring, before: &str, after: &str) {
     let words = ["KVORUM.CATALOG", "PUT", "bupgrade", before, after];
     for node in 1..=3 {
         let client = ring.connect_at(Port::Cluster(node));
-        if let Reply::Array(_) = client.ask_words(&words).await {
+        if let Reply::Array(_) = client.query_with_args(&words).await {
             return;
         }
     }

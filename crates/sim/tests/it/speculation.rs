@@ -129,7 +129,7 @@ async fn fill(ring: &Ring) {
     assert_eq!(ask(&client, FILL).await, "OK");
     assert_eq!(
         client
-            .ask_words(&["FUNCTION", "LOAD", LIBRARY])
+            .query_with_args(&["FUNCTION", "LOAD", LIBRARY])
             .await
             .words(),
         "l"
@@ -251,7 +251,7 @@ fn a_hot_key_and_a_long_script_take_no_entry() {
         let long = "local n = redis.call('DBSIZE') \
             for i = 1, 30000 do n = n + redis.call('GET', 'a') end return n + redis.call('GET', 'c')";
         assert_eq!(
-            reader.ask_words(&["EVAL", long, "0"]).await,
+            reader.query_with_args(&["EVAL", long, "0"]).await,
             Reply::Int(30_005)
         );
         assert_eq!(

@@ -295,7 +295,7 @@ fn order_and_connect(
 ) -> Result<Target> {
     for database in ordered {
         let database = database.to_string();
-        nodes.ask_primary(&[b"KVORUM.RANGES", b"ORDER", database.as_bytes()], TIMEOUT)?;
+        nodes.query_primary(&[b"KVORUM.RANGES", b"ORDER", database.as_bytes()], TIMEOUT)?;
     }
     let mut target = runtime.block_on(Target::connect(&nodes.addresses, &connector.login))?;
     target.call(RESTORER);

@@ -142,7 +142,7 @@ pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
 }
 
 /// Requests a base backup from the cluster's schedule. Returns the number of the request.
-pub fn ask_for_base(connector: &Connector) -> Result<Option<u64>> {
+pub fn request_base(connector: &Connector) -> Result<Option<u64>> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, connector)?;
     let record = Record::update(&mut nodes, |record| {

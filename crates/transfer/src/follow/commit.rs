@@ -48,7 +48,7 @@ impl<'a> Committer<'a> {
             let request = Request::new(b"", &Vec::from_iter(command.iter().map(Vec::as_slice)));
             with_retries(|| self.ledger.check(cluster))?;
             cluster.target.select(0);
-            match with_retries(|| cluster.ask(request.clone())) {
+            match with_retries(|| cluster.query(request.clone())) {
                 Err(error)
                     if error.is_reply("Unknown index") || error.is_reply("Unknown Index") => {}
                 Err(Error::Reply(why)) => {
@@ -63,7 +63,7 @@ impl<'a> Committer<'a> {
         let failures = self.commit_parts(cluster, batch, &changes, positions)?;
         self.units_max = self.units_max.saturating_add(self.units_max / 8 + 1);
         let time = texts(&with_retries(|| {
-            cluster.ask(Request::new(b"", &[b"TIME"]))
+            cluster.query(Request::new(b"", &[b"TIME"]))
         })?);
         let part = |at: usize| {
             time.get(at)

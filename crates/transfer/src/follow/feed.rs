@@ -128,7 +128,7 @@ impl Feed {
 
     /// Fetches fresh copies and the current offset from the server. All units taken so far must be committed.
     pub(super) async fn poll(&mut self, batch: &mut Batch) -> Result<()> {
-        match self.ask_server(batch).await {
+        match self.query_server(batch).await {
             Err(error) if !error.is_transient() => return Err(error),
             _ => {}
         }
@@ -141,7 +141,7 @@ impl Feed {
         Ok(())
     }
 
-    async fn ask_server(&mut self, batch: &mut Batch) -> Result<()> {
+    async fn query_server(&mut self, batch: &mut Batch) -> Result<()> {
         let mut source = match self.source.take() {
             Some(source) => source,
             None => self.upstream.source().await?,
@@ -149,7 +149,7 @@ impl Feed {
         let copies = self.maybe_copy(&mut source, batch).await?;
         let (asked, info) = (
             Instant::now(),
-            source.ask(&[b"INFO", b"replication"]).await?,
+            source.query(&[b"INFO", b"replication"]).await?,
         );
         if self.upstream.is_of_cluster() {
             self.upstream.primary_by(&mut source).await?;

@@ -65,7 +65,7 @@ pub(super) fn resume(
         (cluster.runtime).block_on(import.change_ef_runtime(&order.options.ef_runtime))?;
     }
     cluster.target.select(0);
-    let stale = texts(&cluster.ask(Request::new(STALE_KEY, &[b"SMEMBERS", STALE_KEY]))?);
+    let stale = texts(&cluster.query(Request::new(STALE_KEY, &[b"SMEMBERS", STALE_KEY]))?);
     // Assume that a server which does not answer supports expiring fields.
     let may_have_field_expiries = !stored.no_field_deadlines
         && upstreams.iter().any(|upstream| {
@@ -120,7 +120,7 @@ pub(super) fn load(
     };
     if earlier.is_some() {
         std::thread::sleep((3 * LOOK).saturating_sub(began.elapsed()));
-        cluster.ask(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;
+        cluster.query(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;
     }
     extra::find(
         cluster,

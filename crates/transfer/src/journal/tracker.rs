@@ -208,7 +208,7 @@ impl<'a> Link<'a> {
 
     /// Completes a mark. Libraries come from the views; users and settings reach no shard, and are read now.
     fn describe(&mut self, mut moment: Moment) -> Result<Mark> {
-        let replies = self.nodes.ask_primaries(&moment.views, |at, view| {
+        let replies = self.nodes.query_primaries(&moment.views, |at, view| {
             let known = self.catalogs[at].version().to_string();
             words(&[
                 b"KVORUM.VIEW",
@@ -318,7 +318,7 @@ fn each_page(
     let (mut addresses, mut place) = (nodes.addresses.clone(), Vec::new());
     addresses.sort_by_key(|address| *address == view.primary);
     while let Some(address) = addresses.last() {
-        let reply = nodes.ask(address, &[&head[..], &[&place], more].concat())?;
+        let reply = nodes.query(address, &[&head[..], &[&place], more].concat())?;
         if place.is_empty() && reply.starts_with(b"-NOVIEW ") {
             addresses.pop();
             continue;

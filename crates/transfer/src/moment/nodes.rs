@@ -41,7 +41,7 @@ impl<'a> Nodes<'a> {
         let topology = connector.topology()?;
         let addresses = || topology.nodes.iter().map(|node| node.client.clone());
         let mut nodes = Self::new(runtime, addresses().collect(), &connector.login);
-        let mut pings = addresses().map(|address| nodes.ask(&address, &[b"PING"]));
+        let mut pings = addresses().map(|address| nodes.query(&address, &[b"PING"]));
         let first = pings.next().ok_or("no node answers")?;
         if let Err(why) = first
             && !pings.any(|ping| ping.is_ok())
@@ -66,8 +66,10 @@ impl<'a> Nodes<'a> {
     }
 
     /// Sends one node a command, and returns its reply, even an error reply. Fails if there is none.
-    pub(crate) fn ask(&mut self, address: &str, words: &[&[u8]]) -> Result<Vec<u8>> {
-        Ok(self.runtime.block_on(self.cluster.ask_at(address, words))?)
+    pub(crate) fn query(&mut self, address: &str, words: &[&[u8]]) -> Result<Vec<u8>> {
+        Ok(self
+            .runtime
+            .block_on(self.cluster.query_at(address, words))?)
     }
 
     /// Shortens the reply timeout to a few seconds, for a caller that retries.
@@ -88,7 +90,7 @@ impl<'a> Nodes<'a> {
 
     /// Sends a short request to the primary of each view, and only then waits for the replies. `request` gets
     /// the view with its index.
-    pub(crate) fn ask_primaries(
+    pub(crate) fn query_primaries(
         &mut self,
         views: &[View],
         request: impl Fn(usize, &View) -> Words,
@@ -100,16 +102,20 @@ impl<'a> Nodes<'a> {
         }));
         Ok(self
             .runtime
-            .block_on(self.cluster.ask_together(&requests))?)
+            .block_on(self.cluster.query_together(&requests))?)
     }
 
     /// Follows redirects until a primary answers. Returns its address and reply. The request must be
     /// idempotent.
-    pub fn ask_primary(&mut self, words: &[&[u8]], timeout: Duration) -> Result<(String, Vec<u8>)> {
+    pub fn query_primary(
+        &mut self,
+        words: &[&[u8]],
+        timeout: Duration,
+    ) -> Result<(String, Vec<u8>)> {
         for first in &self.addresses {
             match self
                 .runtime
-                .block_on(self.cluster.ask_from(first, words, timeout))?
+                .block_on(self.cluster.query_from(first, words, timeout))?
             {
                 // Only a node with a replica of the view's shard knows where its primary is.
                 (_, reply) if reply.starts_with(b"-NOVIEW ") => {}
@@ -130,7 +136,7 @@ impl<'a> Nodes<'a> {
                 .copied()
                 .chain(ends.iter().map(Vec::as_slice))
                 .collect();
-            let (address, reply) = self.ask_primary(&words, TIMEOUT)?;
+            let (address, reply) = self.query_primary(&words, TIMEOUT)?;
             // The seam is ignored: marks have their own proof, and a restore counts and empties a cluster
             // that no client uses.
             let Covered { slots, result, .. } = Covered::read(&reply)
@@ -174,7 +180,8 @@ impl<'a> Nodes<'a> {
 
     fn put_rows_within(&mut self, rows: &[[Vec<u8>; 3]], timeout: Duration) -> Result<Catalog> {
         let words = kvorum_kv::putting(rows);
-        let (_, reply) = self.ask_primary(&words.as_args().iter().collect::<Vec<_>>(), timeout)?;
+        let (_, reply) =
+            self.query_primary(&words.as_args().iter().collect::<Vec<_>>(), timeout)?;
         let mut elements = Elements::new(&reply);
         elements.array().ok_or(Error::Protocol)?;
         elements.integer().ok_or(Error::Protocol)?;
@@ -192,21 +199,21 @@ impl<'a> Nodes<'a> {
                 view.name.as_bytes(),
                 seconds.as_bytes(),
             ];
-            drop(self.ask_primary(&words, BRIEFLY));
+            drop(self.query_primary(&words, BRIEFLY));
         }
     }
 
     /// Releases views. Ignores shards that do not answer.
     pub(crate) fn let_go(&mut self, views: &[View]) {
         for view in views {
-            drop(self.ask_primary(&[b"KVORUM.VIEW", b"DROP", view.name.as_bytes()], BRIEFLY));
+            drop(self.query_primary(&[b"KVORUM.VIEW", b"DROP", view.name.as_bytes()], BRIEFLY));
         }
     }
 
     /// Combines [`Self::let_go`] and [`Self::keep`], in one commit per shard unless its primary has changed.
     pub(crate) fn replace_views(&mut self, dropped: &[View], kept: &[View], life: Duration) {
         let seconds = life.as_secs().to_string();
-        let replies = self.ask_primaries(&[dropped, kept].concat(), |at, view| {
+        let replies = self.query_primaries(&[dropped, kept].concat(), |at, view| {
             match at < dropped.len() {
                 true => words(&[b"KVORUM.VIEW", b"DROP", view.name.as_bytes()]),
                 false => words(&[

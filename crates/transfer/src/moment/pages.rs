@@ -92,7 +92,7 @@ impl<'a, 'r> Pages<'a, 'r> {
     }
 
     fn turn(&mut self) -> Result<()> {
-        let reply = self.ask()?;
+        let reply = self.query()?;
         let mut elements = Elements::new(&reply);
         let next = elements
             .array()
@@ -108,7 +108,7 @@ impl<'a, 'r> Pages<'a, 'r> {
 
     /// Fetches the next page. Waits for nodes that are down and may have the view, except when it reads the
     /// differences from an earlier view.
-    fn ask(&mut self) -> Result<Vec<u8>> {
+    fn query(&mut self) -> Result<Vec<u8>> {
         let ends = <[u16; 2]>::from(self.runs[0]).map(|slot| slot.to_string());
         let mut words = vec![&b"KVORUM.VIEW"[..], b"DUMP", self.view.name.as_bytes()];
         words.extend([
@@ -118,10 +118,12 @@ impl<'a, 'r> Pages<'a, 'r> {
             self.pattern,
         ]);
         words.extend(self.earlier.map(str::as_bytes));
-        let fetched = self.pager.fetch(|node| match self.nodes.ask(node, &words) {
-            Ok(reply) if reply.starts_with(b"-NOVIEW ") => Err(NoPage::NoView),
-            reply => reply.map_err(|error| NoPage::Unavailable(error.to_string())),
-        });
+        let fetched = self
+            .pager
+            .fetch(|node| match self.nodes.query(node, &words) {
+                Ok(reply) if reply.starts_with(b"-NOVIEW ") => Err(NoPage::NoView),
+                reply => reply.map_err(|error| NoPage::Unavailable(error.to_string())),
+            });
         match fetched {
             Ok(reply) if reply.starts_with(b"-") => Err(Error::of_reply(&reply)),
             Ok(reply) => Ok(reply),

@@ -220,7 +220,7 @@ impl DataCopy<'_, '_> {
         for database in databases_in(databases & !self.cluster.target.ordered) {
             let number = database.to_string();
             self.nodes
-                .ask_primary(&[b"KVORUM.RANGES", b"ORDER", number.as_bytes()], TIMEOUT)?;
+                .query_primary(&[b"KVORUM.RANGES", b"ORDER", number.as_bytes()], TIMEOUT)?;
             self.cluster.target.ordered |= 1 << database;
         }
         Ok(())
@@ -293,7 +293,7 @@ impl DataCopy<'_, '_> {
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>> {
         self.cluster.target.select(self.ledger.database);
-        let reply = self.cluster.ask(Request::new(key, &[b"GET", key]))?;
+        let reply = self.cluster.query(Request::new(key, &[b"GET", key]))?;
         Ok(Elements::new(&reply).text().map(<[u8]>::to_vec))
     }
 }

@@ -266,10 +266,10 @@ fn random_row() -> String {
 pub(super) fn load_functions(copy: &mut DataCopy<'_, '_>) -> Result<()> {
     let libraries = copy.definitions()?.libraries;
     copy.cluster
-        .ask(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;
+        .query(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;
     libraries.iter().try_for_each(|source| {
         copy.cluster
-            .ask(Request::new(
+            .query(Request::new(
                 b"",
                 &[b"FUNCTION", b"LOAD", b"REPLACE", source],
             ))

@@ -131,7 +131,7 @@ impl Remote {
             self.points.clear();
             self.forget_shards();
         }
-        self.map_asked_at.take_if(|index| *index == id.index);
+        self.map_requested_at.take_if(|index| *index == id.index);
         self.want_map();
         Some(self[id.index].broke(reason, env.now_tick))
     }

@@ -210,7 +210,7 @@ impl Link {
     }
 
     /// Turns on or off the node's pushes of the commands that scripts call, for MONITOR.
-    pub(crate) fn ask_for_calls(&mut self, is_wanted: bool, now_tick: u64) {
+    pub(crate) fn request_calls(&mut self, is_wanted: bool, now_tick: u64) {
         if self.pushes_calls == Some(!is_wanted) {
             self.pushes_calls = Some(is_wanted);
             let mode = if is_wanted { "ON" } else { "OFF" };

@@ -101,8 +101,8 @@ pub(crate) struct Remote {
     pub(crate) points: BTreeMap<Shard, Point>,
     pub(crate) time: TimeBounds,
     /// When the slot map was last requested, and the link on which that request is unanswered.
-    map_asked_tick: u64,
-    map_asked_at: Option<u32>,
+    map_requested_tick: u64,
+    map_requested_at: Option<u32>,
     is_map_wanted: bool,
     /// Round-robin counters: for the node to request the slot map from, and for the replica to read from.
     map_turn: usize,
@@ -230,7 +230,7 @@ impl Remote {
     }
 
     /// Returns the node for a slot's request: its owner if known, or else any node, which can redirect.
-    pub(crate) fn to_ask(&self, slot: Slot) -> Result<NodeAt, String> {
+    pub(crate) fn node_for(&self, slot: Slot) -> Result<NodeAt, String> {
         let any = || Some(self.main_links().find(|link| link.is_up())?.node);
         let node = self.map.owner(slot).or(self.own).or_else(any);
         node.ok_or_else(|| {
@@ -313,7 +313,7 @@ impl Remote {
             self.maybe_probe(env, index);
         }
         self.is_map_wanted |= self.time.has_stepped(env);
-        self.maybe_ask_map(env);
+        self.maybe_request_map(env);
     }
 
     /// Returns true if a link is up and leads to the owner of a slot.
@@ -327,12 +327,12 @@ impl Remote {
     }
 
     /// Requests the slot map from some node, if that is due. A router requests the cluster's time as well.
-    fn maybe_ask_map(&mut self, env: &Env) {
+    fn maybe_request_map(&mut self, env: &Env) {
         let now_tick = env.now_tick;
-        let since = now_tick - self.map_asked_tick;
+        let since = now_tick - self.map_requested_tick;
         let is_due = self.is_map_wanted && since >= MAP_TICKS_MIN || since >= MAP_TICKS_MAX;
         let is_asked = |index: u32| !self[index].is_silent(now_tick, LINK_DOUBT_TICKS);
-        if !is_due || self.map_asked_at.is_some_and(is_asked) {
+        if !is_due || self.map_requested_at.is_some_and(is_asked) {
             return;
         }
         let Some(node) = self.usable_node(self.map_turn, now_tick) else {
@@ -346,7 +346,7 @@ impl Remote {
         }
         link.put_text(&["CLUSTER", "SLOTS"], Awaited::Map, now_tick);
         self.map_turn += 1;
-        (self.map_asked_at, self.map_asked_tick) = (Some(index), now_tick);
+        (self.map_requested_at, self.map_requested_tick) = (Some(index), now_tick);
         self.is_map_wanted = false;
     }
 
@@ -358,7 +358,7 @@ impl Remote {
 
     /// Updates the slot map from a reply to CLUSTER SLOTS. Returns true if an owner has changed.
     fn receive_map(&mut self, reply: &[u8]) -> bool {
-        self.map_asked_at = None;
+        self.map_requested_at = None;
         let Some(ranges) = parse_slots(reply) else {
             self.want_map();
             return false;
@@ -367,7 +367,7 @@ impl Remote {
         for range in ranges {
             let node = self.node_at(&range.primary, false);
             self.map
-                .record_range(range.run.0, range.run.1, node, self.map_asked_tick);
+                .record_range(range.run.0, range.run.1, node, self.map_requested_tick);
             let nodes = range.replicas.iter().map(|at| self.node_at(at, true));
             replicas.push((range.run, nodes.collect()));
         }

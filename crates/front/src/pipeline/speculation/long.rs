@@ -124,7 +124,7 @@ impl Speculations {
             }) = groups.readable_replica(slot)
             {
                 views.before.entry(group).or_insert_with(|| {
-                    one.ask_for_round(cx, number, 0, slot);
+                    one.request_round(cx, number, 0, slot);
                     keyspace.for_summary(true)
                 });
                 slot = keyspace.served().end_of_run(slot);

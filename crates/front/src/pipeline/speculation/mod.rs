@@ -40,11 +40,11 @@
 //! log. That is always right, since a run has no effect. It is also the answer to any trouble, so only the
 //! path through the log needs retries and errors.
 //!
-//! - [`askers`]: pipelines, links and cluster clients; [`writers`]: which scripts are to skip;
+//! - [`requesters`]: pipelines, links and cluster clients; [`writers`]: which scripts are to skip;
 //! - [`long`]: runs on another thread; [`sharing`]: one request for a round serves many runs.
 
-mod askers;
 pub(crate) mod long;
+mod requesters;
 mod sharing;
 mod writers;
 
@@ -69,18 +69,18 @@ use crate::limits::{
     SPECULATION_UNITS_PER_TURN,
 };
 use crate::outcome::{Outcome, Reason};
-use crate::request::{Asked, Call};
+use crate::request::{Call, RequestId};
 use crate::router::table::{self, Owner, SubRequest};
-pub(super) use askers::Prospect;
-use askers::{Asker, GivenUp};
 use long::{LongRuns, Views};
+pub(super) use requesters::Prospect;
+use requesters::{GivenUp, Requester};
 use sharing::{SharedRounds, Waiter};
 use writers::Writers;
 
 #[derive(Debug)]
 struct Speculation {
-    asker: Asker,
-    asked: Asked,
+    asker: Requester,
+    request_id: RequestId,
     deadline_tick: u64,
     requests: Requests,
     /// The replies that the last round fetched from other nodes.
@@ -148,11 +148,17 @@ impl Replicas for Live<'_> {
 }
 
 impl Speculations {
-    fn begin(&mut self, asker: Asker, asked: Asked, deadline_tick: u64, requests: Requests) {
+    fn begin(
+        &mut self,
+        asker: Requester,
+        request_id: RequestId,
+        deadline_tick: u64,
+        requests: Requests,
+    ) {
         self.last_number += 1;
         let speculation = Speculation {
             asker,
-            asked,
+            request_id,
             deadline_tick,
             requests,
             fetched: Fetched::default(),
@@ -248,9 +254,9 @@ impl Speculations {
                         one.round.awaited += 1;
                         continue;
                     }
-                    one.ask_for_round(cx, number, place, reads.slot);
+                    one.request_round(cx, number, place, reads.slot);
                     // Share only a live client's request: the router drops a closed client's reads.
-                    if cx.clients.get(one.asked.conn).is_some() {
+                    if cx.clients.get(one.request_id.conn).is_some() {
                         self.shared.open(reads.group, waiter);
                     }
                 }
@@ -303,7 +309,10 @@ impl Speculations {
         );
         if std::ptr::eq(spec, &raw const TRIED) {
             let answers = reply.and_then(Answers::parse);
-            return self.end(number, answers.map_or(Err(failure), askers::read_ending));
+            return self.end(
+                number,
+                answers.map_or(Err(failure), requesters::read_ending),
+            );
         }
         if std::ptr::eq(spec, &raw const CONFIRM) {
             // The ReadIndex round failed. The next run avoids a replica that lags or has lost its primary.
@@ -378,7 +387,7 @@ impl Speculation {
     /// Counts the work of a speculative run as load on the first request's keys, for the balancer.
     fn count_work(&self, run: &Run, groups: &mut dyn Groups) {
         let (spec, args) = &self.requests.all[0];
-        let is_routed = matches!(self.asker, Asker::Queue(_));
+        let is_routed = matches!(self.asker, Requester::Queue(_));
         groups.count_read(spec, args.as_args(), is_routed, run.units);
     }
 
@@ -440,14 +449,14 @@ impl Speculation {
             builder.push(spec, args.as_args());
         }
         let mut request = self.sub_request(number, 0, &TRIED, builder.into_logged(), slot);
-        if (cx.clients.get(self.asked.conn)).is_some_and(|client| client.is_readonly) {
+        if (cx.clients.get(self.request_id.conn)).is_some_and(|client| client.is_readonly) {
             request.replica = table::Replica::Follower;
         }
         cx.send_request(request);
     }
 
     /// Requests a ReadIndex round at the local replica that serves `slot`.
-    fn ask_for_round(&mut self, cx: &mut Context, number: u64, place: usize, slot: Slot) {
+    fn request_round(&mut self, cx: &mut Context, number: u64, place: usize, slot: Slot) {
         let mut request = self.sub_request(number, place, &CONFIRM, ArgsBuf::new(), slot);
         request.home = Some(slot);
         cx.send_request(request);
@@ -465,7 +474,13 @@ impl Speculation {
         self.round.awaited += 1;
         let none = ArgsBuf::new();
         let args = none.as_args();
-        let call = Call::new(self.asked, PortMode::Redis, spec, args, self.deadline_tick);
+        let call = Call::new(
+            self.request_id,
+            PortMode::Redis,
+            spec,
+            args,
+            self.deadline_tick,
+        );
         let owner = Owner::Speculation(number, place as u32);
         let mut request = SubRequest::new(&call, words, slot, owner);
         request.version = self.requests.version;

@@ -20,8 +20,8 @@ pub(super) struct SharedRounds {
 
 impl SharedRounds {
     /// Lets other speculations join a ReadIndex request that is about to be sent.
-    pub(super) fn open(&mut self, group: GroupId, asker: Waiter) {
-        self.open.push((group, asker, Vec::new()));
+    pub(super) fn open(&mut self, group: GroupId, requester: Waiter) {
+        self.open.push((group, requester, Vec::new()));
     }
 
     /// Adds a speculation to a group's unsent ReadIndex request. Returns false if there is none.
@@ -35,7 +35,7 @@ impl SharedRounds {
             .open
             .drain(..)
             .filter(|(.., joined)| !joined.is_empty());
-        (self.closed).extend(shared.map(|(_, asker, joined)| (asker, joined)));
+        (self.closed).extend(shared.map(|(_, requester, joined)| (requester, joined)));
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -43,7 +43,7 @@ impl SharedRounds {
     }
 
     /// Takes all speculations that waited for a finished ReadIndex request.
-    pub(super) fn take(&mut self, asker: Waiter) -> impl Iterator<Item = Waiter> + use<> {
-        std::iter::once(asker).chain(self.closed.remove(&asker).unwrap_or_default())
+    pub(super) fn take(&mut self, requester: Waiter) -> impl Iterator<Item = Waiter> + use<> {
+        std::iter::once(requester).chain(self.closed.remove(&requester).unwrap_or_default())
     }
 }

@@ -46,7 +46,7 @@ pub(super) fn fingerprint(call: &Call<'_>) -> Fingerprint {
         return crc32c(without_permissions(words.get(1)));
     }
     match commands.iter().find(|(spec, _)| spec.is_write()) {
-        Some((poll, _)) => crc32c_from(call.asked.conn.index, poll.name.as_bytes()),
+        Some((poll, _)) => crc32c_from(call.request_id.conn.index, poll.name.as_bytes()),
         None => crc32c(keys_of(spec, args).next().unwrap_or_default()),
     }
 }

@@ -138,7 +138,7 @@ impl Listing<'_> {
             keys: Vec::new(),
             next: END,
         };
-        for answer in keyspace.ask_others(self.database, &self.question()) {
+        for answer in keyspace.query_others(self.database, &self.question()) {
             let mut reader = Reader::new(answer);
             page.next = page.next.min(reader.varint("next cursor").unwrap_or(0));
             while let (Ok(cursor), Ok(kind), Ok(key)) = (
@@ -246,14 +246,14 @@ fn answer(
 }
 
 /// Returns the query that is sent to all other shards when a database is made ordered.
-pub(crate) fn asking_for_order(database: u8) -> [u8; 2] {
+pub(crate) fn order_query(database: u8) -> [u8; 2] {
     [ORDER, database]
 }
 
 /// Returns how many keys a database has in the other shards.
 pub(crate) fn count(keyspace: &Keyspace, database: u8) -> u64 {
     let answers = keyspace
-        .ask_others(database, &[COUNT, database])
+        .query_others(database, &[COUNT, database])
         .into_iter();
     let counts = answers.filter_map(|answer| Reader::new(answer).varint("count").ok());
     counts.sum::<u64>() + keyspace.borrowed_keys(database, |_| true).len() as u64
@@ -261,7 +261,8 @@ pub(crate) fn count(keyspace: &Keyspace, database: u8) -> u64 {
 
 /// Flushes one database, or all, in the other shards. Returns false, and does nothing, if one step cannot.
 pub(crate) fn flush(keyspace: &mut Keyspace, database: Option<u8>) -> bool {
-    let answers = keyspace.ask_others(database.unwrap_or(0), &[FLUSH, database.unwrap_or(u8::MAX)]);
+    let answers =
+        keyspace.query_others(database.unwrap_or(0), &[FLUSH, database.unwrap_or(u8::MAX)]);
     let can = answers.iter().all(|answer| *answer == [1]);
     if can {
         keyspace.flush_others(database);

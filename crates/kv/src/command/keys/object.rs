@@ -125,7 +125,7 @@ fn refcount(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 #[must_use]
-pub fn asks_for_frequency(spec: &Spec) -> bool {
+pub fn queries_frequency(spec: &Spec) -> bool {
     spec.operation == FREQ
 }
 
@@ -133,7 +133,7 @@ pub fn asks_for_frequency(spec: &Spec) -> bool {
 /// node answers these itself, and only outside the log.
 #[must_use]
 #[inline]
-pub fn asks_for_usage(spec: &Spec) -> bool {
+pub fn queries_usage(spec: &Spec) -> bool {
     matches!(spec.operation, FREQ | IDLETIME)
 }
 

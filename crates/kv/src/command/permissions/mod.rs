@@ -219,7 +219,7 @@ impl Permissions {
 
     /// Whether the user may send this subcommand of SENTINEL. Only a rule that names SENTINEL forbids it.
     #[must_use]
-    pub fn may_ask_sentinel(&self, subcommand: &[u8]) -> bool {
+    pub fn may_call_sentinel(&self, subcommand: &[u8]) -> bool {
         let verdicts = || {
             self.selectors
                 .iter()

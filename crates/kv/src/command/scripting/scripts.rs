@@ -14,7 +14,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::command::compound::speculation::Reader;
 use crate::command::permissions::carried::{self, without_permissions};
-use crate::command::scripting::script::{self, Access, Asked};
+use crate::command::scripting::script::{self, Access, ScriptRequest};
 use crate::command::server::introspect::help;
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::SCRIPT_TEXT_BYTES_MAX;
@@ -183,10 +183,10 @@ fn resolve_eval(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 /// Parses a script request. `args` start at the script's text.
-pub(crate) fn asked<'a>(
+pub(crate) fn parse_request<'a>(
     keyspace: &Keyspace,
     mut args: impl Iterator<Item = &'a [u8]>,
-) -> Asked<'a> {
+) -> ScriptRequest<'a> {
     let word = args.next().unwrap_or_default();
     let (permissions, text) = match keyspace.follows(Rule::Users) {
         true => carried::split(word),
@@ -201,7 +201,7 @@ pub(crate) fn asked<'a>(
         Some(name) => database_of(name),
         None => count.min(0).unsigned_abs() as u8,
     };
-    Asked {
+    ScriptRequest {
         text,
         permissions,
         function: None,
@@ -213,7 +213,7 @@ pub(crate) fn asked<'a>(
 }
 
 fn apply_eval(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let asked = asked(keyspace, args.iter());
+    let asked = parse_request(keyspace, args.iter());
     script::run(Access::Everything(keyspace), &asked, replies);
 }
 
@@ -228,9 +228,9 @@ pub(crate) fn eval_outside_log(
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
-    let asked = Asked {
+    let asked = ScriptRequest {
         reader,
-        ..asked(keyspace, args.iter().skip(1))
+        ..parse_request(keyspace, args.iter().skip(1))
     };
     if asked.text.len() > SCRIPT_TEXT_BYTES_MAX {
         return TOO_LONG.reply(replies);

@@ -185,14 +185,14 @@ struct Way<'a> {
 
 /// The searched set, and the arguments behind its key.
 #[derive(Clone, Copy)]
-struct Asked<'a, 'k> {
+struct SearchArgs<'a, 'k> {
     keyspace: &'k KeyAccess,
     set: CollectionRef<'k>,
     args: Args<'a>,
     way: Way<'a>,
 }
 
-impl Asked<'_, '_> {
+impl SearchArgs<'_, '_> {
     /// The coordinates of a member; `None` if the set is absent, so that the search finds nothing.
     fn place_of(&self, member: &[u8]) -> Result<Option<Coordinates>, Refusal> {
         if self.set.is_empty() {
@@ -205,7 +205,7 @@ impl Asked<'_, '_> {
 
 impl Request {
     /// Reads a request in Redis's order of errors.
-    fn parse(asked: Asked<'_, '_>) -> Result<Self, Refusal> {
+    fn parse(asked: SearchArgs<'_, '_>) -> Result<Self, Refusal> {
         let mut request = Self::default();
         let mut words = asked.args.words_from(request.parse_beginning(asked)?);
         while let Some(option) = words.keyword() {
@@ -216,7 +216,7 @@ impl Request {
     }
 
     /// Parses the arguments before the options, and returns their number.
-    fn parse_beginning(&mut self, asked: Asked<'_, '_>) -> Result<usize, Refusal> {
+    fn parse_beginning(&mut self, asked: SearchArgs<'_, '_>) -> Result<usize, Refusal> {
         let args = asked.args;
         match asked.way.form {
             Form::Radius => {
@@ -266,7 +266,7 @@ impl Request {
     /// Parses one option, given in lower case, and takes its values from `words`.
     fn parse_option(
         &mut self,
-        asked: Asked<'_, '_>,
+        asked: SearchArgs<'_, '_>,
         option: &[u8],
         words: &mut Words<'_>,
     ) -> Result<(), Refusal> {
@@ -309,7 +309,7 @@ impl Request {
     }
 
     /// Refuses options that do not go together.
-    fn check(&self, asked: Asked<'_, '_>) -> Result<(), Refusal> {
+    fn check(&self, asked: SearchArgs<'_, '_>) -> Result<(), Refusal> {
         let is_search = asked.way.form == Form::Search;
         if self.stores && (self.with_distance || self.with_score || self.with_place) {
             let what = if is_search {
@@ -436,7 +436,7 @@ fn search<'k>(
     replies: &mut Replies<'_>,
 ) -> Option<(Request, Vec<Found<'k>>)> {
     let set = look(keyspace, key, Kind::SortedSet, replies)?;
-    let asked = Asked {
+    let asked = SearchArgs {
         keyspace,
         set,
         args,

@@ -48,7 +48,7 @@ const WARM_UP: Duration = Duration::from_secs(3);
 const HOME_TIMEOUT: Duration = Duration::from_secs(90);
 const LOOK: Duration = Duration::from_millis(100);
 /// The maximum number of attempts to fetch a node's counters. Under load it may be slow to answer.
-const ASKED_MAX: u32 = 10;
+const QUERIES_MAX: u32 = 10;
 
 pub(super) fn run(options: &ScaleOptions) -> Result<(), String> {
     options.check()?;
@@ -325,7 +325,7 @@ struct Counted {
 fn counted(http: &[&str], ask: impl Fn(&str) -> Option<NodeStatus>) -> Result<Counted, String> {
     let mut all = Counted::default();
     for http in http {
-        let status = (0..ASKED_MAX).find_map(|time| {
+        let status = (0..QUERIES_MAX).find_map(|time| {
             if time > 0 {
                 std::thread::sleep(LOOK);
             }

@@ -37,7 +37,7 @@ impl Stage {
         for node in &nodes {
             wait_for("a node that knows all primaries", || {
                 let mut client = Client::connect(node.port).ok()?;
-                let Reply::Bulk(Some(info)) = client.ask(&["CLUSTER", "INFO"]).ok()? else {
+                let Reply::Bulk(Some(info)) = client.query(&["CLUSTER", "INFO"]).ok()? else {
                     return None;
                 };
                 info.contains("cluster_state:ok").then_some(())

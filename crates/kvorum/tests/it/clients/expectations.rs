@@ -185,7 +185,7 @@ fn the_output_limits_decide_which_slow_clients_are_closed() {
         let mut listener = Client::connect(port).unwrap();
         say(&mut listener, "SUBSCRIBE news");
         for _ in 0..messages {
-            client.ask(&["PUBLISH", "news", &text]).unwrap();
+            client.query(&["PUBLISH", "news", &text]).unwrap();
         }
         wait_for(limit, || {
             (pipeline(&mut client, "PUBSUB NUMSUB news") == format!("news {left}")).then_some(())
@@ -198,8 +198,8 @@ fn the_output_limits_decide_which_slow_clients_are_closed() {
     );
     assert!(
         client
-            .ask(&["ECHO", &text])
-            .and_then(|_| client.ask(&["PING"]))
+            .query(&["ECHO", &text])
+            .and_then(|_| client.query(&["PING"]))
             .is_err()
     );
 }

@@ -166,7 +166,7 @@ fn clients_with_a_password() {
     let mut nodes = cluster_with(&dir, 1, password, &[]);
     let port = nodes[0].port;
     let mut stranger = Client::connect(port).expect("connected");
-    let reply = stranger.ask(&["GET", "a"]).expect("a reply");
+    let reply = stranger.query(&["GET", "a"]).expect("a reply");
     assert_eq!(
         reply,
         Reply::Error("NOAUTH Authentication required.".to_owned())
@@ -225,6 +225,6 @@ fn redis_cli_and_redis_benchmark() {
         }
     }
     let mut client = Client::connect(leading).expect("connected");
-    let value = client.ask(&["GET", "repeated"]).expect("a reply");
+    let value = client.query(&["GET", "repeated"]).expect("a reply");
     assert_eq!(value, bulk("3"));
 }

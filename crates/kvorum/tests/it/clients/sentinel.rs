@@ -18,8 +18,8 @@ const WHERE: [&str; 3] = ["SENTINEL", "get-master-addr-by-name", "mymaster"];
 fn master(sentinels: &[u16]) -> u16 {
     let named = |port: &u16| {
         let mut client = Client::connect(*port).ok()?;
-        client.ask(&["AUTH", "PASSWORD"]).ok()?;
-        match client.ask(&WHERE).ok()? {
+        client.query(&["AUTH", "PASSWORD"]).ok()?;
+        match client.query(&WHERE).ok()? {
             Reply::List(ref words) if let [_, Reply::Bulk(Some(port))] = &words[..] => {
                 port.parse().ok()
             }
@@ -37,7 +37,7 @@ fn master(sentinels: &[u16]) -> u16 {
 
 fn subscribed(port: u16) -> Client {
     let mut client = Client::connect(port).unwrap();
-    client.ask(&["SUBSCRIBE", "+switch-master"]).unwrap();
+    client.query(&["SUBSCRIBE", "+switch-master"]).unwrap();
     client
 }
 
@@ -173,7 +173,7 @@ fn a_user_with_few_channels_hears_of_a_failover() {
     assert_eq!(say(&mut admin, &format!("ACL SETUSER shop {rules}")), ok());
     assert!(shown(say(&mut admin, "ACL SETUSER shop +sentinel|typo")).contains("Unknown command"));
     assert_eq!(say(&mut user, "AUTH shop pw"), ok());
-    assert!(shown(user.ask(&WHERE).unwrap()).starts_with("127.0.0.1"));
+    assert!(shown(user.query(&WHERE).unwrap()).starts_with("127.0.0.1"));
     assert!(shown(say(&mut user, "SENTINEL MYID")).starts_with("NOPERM"));
     assert_eq!(
         shown(say(&mut user, "SUBSCRIBE +switch-master")),

@@ -148,9 +148,9 @@ struct Side {
 impl Side {
     fn new(port: u16) -> Self {
         let (mut asking, mut listening) = (Link::connect(port), Link::connect(port));
-        asking.ask(&["CONFIG", "SET", "notify-keyspace-events", "KEA"]);
-        listening.ask(&["SUBSCRIBE", END]);
-        listening.ask(&["PSUBSCRIBE", "__keyevent@0__:*"]);
+        asking.query(&["CONFIG", "SET", "notify-keyspace-events", "KEA"]);
+        listening.query(&["SUBSCRIBE", END]);
+        listening.query(&["PSUBSCRIBE", "__keyevent@0__:*"]);
         let mut side = Self { asking, listening };
         // Who listens is known a little later.
         crate::support::process::wait_for("events", || {
@@ -162,7 +162,7 @@ impl Side {
 
     /// What is told of a request: events with their keys.
     fn events(&mut self, request: &[&str]) -> Vec<String> {
-        let reply = Value::of(&self.asking.ask(request));
+        let reply = Value::of(&self.asking.query(request));
         assert!(
             !matches!(reply, Value::Line(b'-', _)),
             "{request:?}: {reply:?}"

@@ -251,8 +251,8 @@ pub(super) fn exact_lines(lines: &str) -> Vec<Request> {
 pub(super) fn slot_differences(servers: &Servers, server: &str) -> Vec<String> {
     let mut links = servers.ports.map(Link::connect);
     for link in &mut links {
-        link.ask(&["MSET", "{a}1", "v", "{a}2", "v"]);
-        link.ask(&["SET", "b", "v"]);
+        link.query(&["MSET", "{a}1", "v", "{a}2", "v"]);
+        link.query(&["SET", "b", "v"]);
     }
     let right = "SLOTSRANGE 15490 15499; ORDERBY key-count; ORDERBY KEY-COUNT ASC LIMIT 3; ORDERBY \
         key-count LIMIT 2 DESC";
@@ -264,7 +264,7 @@ pub(super) fn slot_differences(servers: &Servers, server: &str) -> Vec<String> {
         .chain(wrong.split("; ").filter(|_| server == REDIS_8));
     let differs = |line: &&str| {
         let request = words(&format!("CLUSTER SLOT-STATS {line}"));
-        let [theirs, ours] = links.each_mut().map(|link| link.ask(&request));
+        let [theirs, ours] = links.each_mut().map(|link| link.query(&request));
         theirs != ours
     };
     lines.filter(differs).map(str::to_owned).collect()

@@ -100,7 +100,7 @@ impl<'a> Run<'a> {
         for link in &mut self.links {
             // Redis and Valkey count a field until they have removed it.
             wait_for("the end of three fields", || {
-                let lens = ["part", "whole"].map(|key| link.ask(&["HLEN", key]));
+                let lens = ["part", "whole"].map(|key| link.query(&["HLEN", key]));
                 (lens == [b":1\r\n", b":0\r\n"]).then_some(())
             });
         }
@@ -114,7 +114,7 @@ impl<'a> Run<'a> {
         if self.servers.is_one_redis {
             let link = &mut self.links[1];
             wait_for("a router at rest", || {
-                let reply = link.ask(&["INFO", "clients", "router"]);
+                let reply = link.query(&["INFO", "clients", "router"]);
                 let text = String::from_utf8_lossy(&reply);
                 let is_at_rest = text.contains("connected_clients:1\r\n")
                     && text.contains("requests_waiting:0\r\n");
@@ -126,7 +126,7 @@ impl<'a> Run<'a> {
     fn start_anew(&mut self) {
         self.connect_anew();
         for link in &mut self.links {
-            assert_eq!(link.ask(&["FLUSHALL"]), b"+OK\r\n");
+            assert_eq!(link.query(&["FLUSHALL"]), b"+OK\r\n");
         }
     }
 
@@ -304,7 +304,7 @@ impl<'a> Run<'a> {
         let start = [name.as_bytes().to_vec(), key.into_bytes()];
         let found = self.links.each_mut().map(|link| {
             // A key of another type is told by an error, which is compared elsewhere.
-            let is_there = link.ask(&["TYPE", &String::from_utf8_lossy(&start[1])]);
+            let is_there = link.query(&["TYPE", &String::from_utf8_lossy(&start[1])]);
             let types = [&b"+hash\r\n"[..], b"+list\r\n", b"+set\r\n", b"+zset\r\n"];
             (is_there == types[kind]).then(|| scan_all(link, &start, &[], size))
         });
@@ -327,12 +327,12 @@ impl<'a> Run<'a> {
         }
         for link in &mut self.links {
             for key in KEYS.iter().chain(SUM_KEYS) {
-                link.ask(&[b"EXISTS", *key]);
+                link.query(&[b"EXISTS", *key]);
             }
         }
         for request in requests {
             let args: Vec<&str> = request.split(' ').collect();
-            let replies = self.links.each_mut().map(|link| link.ask(&args));
+            let replies = self.links.each_mut().map(|link| link.query(&args));
             self.sent += 1;
             let sorted = replies.clone().map(|reply| {
                 let mut elements = Value::of(&reply).elements().to_vec();
@@ -356,7 +356,7 @@ impl<'a> Run<'a> {
             let ttl = self.maker.one(&["0", "0", "900000", "-1", "x"]);
             let mut args = vec![b"RESTORE".to_vec(), to.clone(), ttl.into(), Vec::new()];
             self.maker.restore_options(&mut args);
-            let dump = |link: &mut Link| match Value::of(&link.ask(&[b"DUMP", &from[..]])) {
+            let dump = |link: &mut Link| match Value::of(&link.query(&[b"DUMP", &from[..]])) {
                 Value::Bulk(_, payload) => payload,
                 _ => Vec::new(),
             };
@@ -364,8 +364,8 @@ impl<'a> Run<'a> {
             let replies = self.links.each_mut().map(|link| {
                 // The first server takes the last payload.
                 args[3] = payloads.pop().unwrap_or_default();
-                let restored = link.ask(&args);
-                let kind = link.ask(&[b"TYPE", &to[..]]);
+                let restored = link.query(&args);
+                let kind = link.query(&[b"TYPE", &to[..]]);
                 let (name, size) = match &kind[..] {
                     b"+hash\r\n" => ("HGETALL", 2),
                     b"+set\r\n" => ("SMEMBERS", 1),
@@ -380,7 +380,7 @@ impl<'a> Run<'a> {
                     "LRANGE" | "ZRANGE" => read.extend([&b"0"[..], b"-1"]),
                     _ => {}
                 }
-                (restored, size, link.ask(&read))
+                (restored, size, link.query(&read))
             });
             self.sent += 3;
             let [(redis, size, held), (kvorum, _, held_here)] = replies;
@@ -394,7 +394,7 @@ impl<'a> Run<'a> {
     /// BITCOUNT and BITPOS with wrong arguments, of a key that is there.
     fn wrong_parts(&mut self) {
         for link in &mut self.links {
-            link.ask(&["SET", "{a}1", "foobar"]);
+            link.query(&["SET", "{a}1", "foobar"]);
         }
         for request in [
             "BITCOUNT {a}1 0",
@@ -411,7 +411,7 @@ impl<'a> Run<'a> {
             "BITPOS {a}1 1 0 -1 bit x",
         ] {
             let args: Vec<&str> = request.split(' ').collect();
-            let [redis, kvorum] = self.links.each_mut().map(|link| link.ask(&args));
+            let [redis, kvorum] = self.links.each_mut().map(|link| link.query(&args));
             self.sent += 1;
             if redis != kvorum {
                 return self.differs(args[0].as_bytes(), request.as_bytes(), &redis, &kvorum);
@@ -425,17 +425,17 @@ impl<'a> Run<'a> {
     /// closed then, has no moment that it must have happened by. Through a router it may come behind these.
     fn moments(&mut self) {
         for link in &mut self.links {
-            link.ask(&["SET", "{a}end1", "v", "PX", "3"]);
-            link.ask(&["SET", "{a}end2", "v"]);
-            link.ask(&["PEXPIRE", "{a}end2", "5"]);
-            link.ask(&["SET", "{a}end3", "v"]);
-            link.ask(&["GETEX", "{a}end3", "PX", "1"]);
+            link.query(&["SET", "{a}end1", "v", "PX", "3"]);
+            link.query(&["SET", "{a}end2", "v"]);
+            link.query(&["PEXPIRE", "{a}end2", "5"]);
+            link.query(&["SET", "{a}end3", "v"]);
+            link.query(&["GETEX", "{a}end3", "PX", "1"]);
         }
         std::thread::sleep(Duration::from_millis(20));
         // The clock that decides here is that of the log, which follows the machine's.
         wait_for("the end of three keys", || {
             let ended =
-                self.links[1].ask(&["EXISTS", "{a}end1", "{a}end2", "{a}end3"]) == b":0\r\n";
+                self.links[1].query(&["EXISTS", "{a}end1", "{a}end2", "{a}end3"]) == b":0\r\n";
             ended.then_some(())
         });
         for args in [
@@ -445,7 +445,7 @@ impl<'a> Run<'a> {
             &["APPEND", "{a}end3", "x"],
             &["PTTL", "{a}end3"],
         ] {
-            let [redis, kvorum] = self.links.each_mut().map(|link| link.ask(args));
+            let [redis, kvorum] = self.links.each_mut().map(|link| link.query(args));
             self.sent += 1;
             if !Agree::Exact.holds(&redis, &kvorum) {
                 return self.differs(b"moments", args.join(" ").as_bytes(), &redis, &kvorum);
@@ -464,7 +464,7 @@ fn scan_all(
     let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
     loop {
         let args = [start, &[cursor.into_bytes()], options].concat();
-        let reply = Value::of(&link.ask(&args));
+        let reply = Value::of(&link.query(&args));
         let [next, more] = reply.elements() else {
             panic!("a walk answered {reply:?}");
         };

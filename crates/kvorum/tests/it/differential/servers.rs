@@ -76,12 +76,12 @@ impl Servers {
         if is_one_redis {
             let mut link = Link::connect(asked);
             wait_for("a front end that knows the cluster", || {
-                (link.ask(&["DBSIZE"]) == b":0\r\n").then_some(())
+                (link.query(&["DBSIZE"]) == b":0\r\n").then_some(())
             });
             // A shard replies like Redis 7.2 once it has heard that all nodes can.
             for key in ["a", "b", "c"] {
                 wait_for("the newest level", || {
-                    let version = link.ask(&["EVAL", "return redis.REDIS_VERSION", "1", key]);
+                    let version = link.query(&["EVAL", "return redis.REDIS_VERSION", "1", key]);
                     Value::of(&version)
                         .text()
                         .starts_with(kvorum_kv::REDIS_VERSION)
@@ -94,14 +94,14 @@ impl Servers {
             if entrance == Entrance::Ordered {
                 spread_ranges(&node);
             }
-            link.ask(&["SCRIPT", "FLUSH"]);
+            link.query(&["SCRIPT", "FLUSH"]);
             return servers;
         }
         let mut assigning = Link::connect(servers.ports[0]);
-        assigning.ask(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+        assigning.query(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
         for port in servers.ports {
             wait_for("a cluster that is well", || {
-                let reply = Link::connect(port).ask(&["CLUSTER", "INFO"]);
+                let reply = Link::connect(port).query(&["CLUSTER", "INFO"]);
                 let text = String::from_utf8_lossy(&reply).into_owned();
                 text.contains("cluster_state:ok").then_some(())
             });
@@ -214,7 +214,7 @@ impl Link {
     }
 
     /// Sends one request and waits for its reply.
-    pub(super) fn ask<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Vec<u8> {
+    pub(super) fn query<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Vec<u8> {
         self.send(&encoded(args));
         match self.next(TIMEOUT) {
             Came::Reply(reply) => reply,

@@ -28,11 +28,11 @@ pub(super) fn differences(servers: &Servers) -> Vec<String> {
     let mut found = Vec::new();
     for version in ["2", "3"] {
         for link in &mut links {
-            link.ask(&["HELLO", version]);
+            link.query(&["HELLO", version]);
         }
         let [redis, kvorum] = links
             .each_mut()
-            .map(|link| described(&link.ask(&["COMMAND"])));
+            .map(|link| described(&link.query(&["COMMAND"])));
         compare(
             &redis,
             kvorum.iter().filter(|(name, _)| !is_own(name)),
@@ -43,7 +43,7 @@ pub(super) fn differences(servers: &Servers) -> Vec<String> {
             .filter(|name| !name.contains('|') && !kvorum.contains_key(*name));
         for name in others {
             // What is not here is refused with the reason.
-            let refusal = Value::of(&links[1].ask(&[name])).text();
+            let refusal = Value::of(&links[1].query(&[name])).text();
             if !refusal.contains("(kvorum: ") {
                 found.push(format!("{name} is refused without a reason: {refusal}"));
             }
@@ -56,8 +56,8 @@ pub(super) fn differences(servers: &Servers) -> Vec<String> {
         }
         lists(&mut links, &kvorum, &mut found);
     }
-    let count = Value::of(&links[1].ask(&["COMMAND", "COUNT"])).text();
-    let listed = Value::of(&links[1].ask(&["COMMAND", "LIST"]));
+    let count = Value::of(&links[1].query(&["COMMAND", "COUNT"])).text();
+    let listed = Value::of(&links[1].query(&["COMMAND", "LIST"]));
     let listed: BTreeSet<String> = listed.elements().iter().map(Value::text).collect();
     let commands = listed.iter().filter(|name| !name.contains('|')).count();
     if commands.to_string() != count {
@@ -67,7 +67,7 @@ pub(super) fn differences(servers: &Servers) -> Vec<String> {
     }
     if !listed
         .iter()
-        .eq(described(&links[1].ask(&["COMMAND"])).keys())
+        .eq(described(&links[1].query(&["COMMAND"])).keys())
     {
         found.push("COMMAND LIST lacks commands or subcommands".to_owned());
     }
@@ -90,7 +90,7 @@ pub(super) fn newer_differences(servers: &Servers) -> Vec<String> {
     let mut links = servers.ports.map(Link::connect);
     let [redis, mut kvorum] = links
         .each_mut()
-        .map(|link| described(&link.ask(&["COMMAND"])));
+        .map(|link| described(&link.query(&["COMMAND"])));
     // Only Valkey has DELIFEQ.
     kvorum.retain(|name, _| is_newer(name) && name != "delifeq");
     let mut found = Vec::new();
@@ -103,9 +103,9 @@ pub(super) fn argument_differences(servers: &Servers) -> Vec<String> {
     let (mut links, mut found) = (servers.ports.map(Link::connect), Vec::new());
     for version in ["3", "2"] {
         let [redis, kvorum] = links.each_mut().map(|link| {
-            link.ask(&["HELLO", version]);
+            link.query(&["HELLO", version]);
             let mut all = BTreeMap::new();
-            add_arguments(&Value::of(&link.ask(&["COMMAND", "DOCS"])), &mut all);
+            add_arguments(&Value::of(&link.query(&["COMMAND", "DOCS"])), &mut all);
             all
         });
         assert!(redis["set"].contains("KEEPTTL"), "{}", redis["set"]);
@@ -162,7 +162,7 @@ pub(super) fn unlisted(servers: &Servers) -> Vec<String> {
         let container = name.split('|').next().unwrap_or_default();
         has(&format!("{name}`")) || has(&format!("{name} ")) || has(&format!("{container}`"))
     };
-    let all = described(&Link::connect(servers.ports[0]).ask(&["COMMAND"]));
+    let all = described(&Link::connect(servers.ports[0]).query(&["COMMAND"]));
     all.into_keys().filter(|name| !is_listed(name)).collect()
 }
 
@@ -211,7 +211,7 @@ fn told(value: &Value) -> String {
 /// What COMMAND DOCS says of since when a command is there, of what group it is, and whether there is
 /// something better.
 fn documented(link: &mut Link, name: &str) -> Vec<(String, String)> {
-    let reply = Value::of(&link.ask(&["COMMAND", "DOCS", name]));
+    let reply = Value::of(&link.query(&["COMMAND", "DOCS", name]));
     let Some(fields) = reply.elements().get(1) else {
         return Vec::new();
     };
@@ -255,7 +255,7 @@ fn lists(links: &mut [Link; 2], kvorum: &BTreeMap<String, Value>, found: &mut Ve
         .chain(patterns.map(|pattern| ["PATTERN", pattern]));
     for [kind, value] in filters {
         let names = links.each_mut().map(|link| {
-            let reply = Value::of(&link.ask(&["COMMAND", "LIST", "FILTERBY", kind, value]));
+            let reply = Value::of(&link.query(&["COMMAND", "LIST", "FILTERBY", kind, value]));
             let names = reply.elements().iter().map(Value::text);
             names
                 .filter(|name| kvorum.contains_key(name) && !is_own(name))

@@ -44,8 +44,8 @@ impl Pair {
         }
     }
 
-    fn ask(&mut self, words: &[&str]) -> Value {
-        let [theirs, ours] = self.links.each_mut().map(|link| link.ask(words));
+    fn query(&mut self, words: &[&str]) -> Value {
+        let [theirs, ours] = self.links.each_mut().map(|link| link.query(words));
         if theirs != ours {
             let [theirs, ours] = [&theirs, &ours].map(|reply| reply.escape_ascii());
             self.differences
@@ -92,7 +92,7 @@ fn every_command(admin: &mut Pair, prng: &mut Prng) {
         }
         // Where Redis does not find all keys, it asks only for a pattern, whether for reading or writing.
         if !matches!(spec.keys, kvorum_kv::Keys::Streams { .. }) && spec.name != "pfmerge" {
-            admin.ask(&words);
+            admin.query(&words);
         }
     }
 }
@@ -101,9 +101,9 @@ fn use_permissions(ann: &mut Pair, prng: &mut Prng) {
     let request = pick(prng, REQUESTS, ';');
     let words = filled(prng, request);
     match prng.below(4) {
-        0 => drop(ann.ask(&words)),
+        0 => drop(ann.query(&words)),
         1 => drop(
-            ann.ask(
+            ann.query(
                 &[
                     &["EVAL", "return redis.call(unpack(ARGV))", "0"],
                     &words[..],
@@ -113,21 +113,21 @@ fn use_permissions(ann: &mut Pair, prng: &mut Prng) {
         ),
         2 if !words[0].starts_with("SORT") => {
             let script = "return redis.acl_check_cmd(unpack(ARGV))";
-            ann.ask(&[&["EVAL", script, "0"], &words[..]].concat());
+            ann.query(&[&["EVAL", script, "0"], &words[..]].concat());
         }
         // Redis refuses the patterns of SORT only at EXEC, and kvorum queues no SELECT.
         _ if words[0].starts_with("SORT") || words[0] == "SELECT" => {}
         _ => {
-            ann.ask(&["MULTI"]);
-            ann.ask(&words);
-            ann.ask(
+            ann.query(&["MULTI"]);
+            ann.query(&words);
+            ann.query(
                 &[
                     &["EVAL", "return redis.pcall(unpack(ARGV))", "0"],
                     &words[..],
                 ]
                 .concat(),
             );
-            ann.ask(&["EXEC"]);
+            ann.query(&["EXEC"]);
         }
     }
 }
@@ -136,7 +136,7 @@ pub(super) fn differences(servers: &Servers, seed: u64) -> Vec<String> {
     let (mut prng, mut admin) = (Prng::new(seed), Pair::new(servers));
     for _ in 0..USERS {
         let before = admin.differences.len();
-        admin.ask(&["ACL", "SETUSER", "ann", "reset", "on", ">secret"]);
+        admin.query(&["ACL", "SETUSER", "ann", "reset", "on", ">secret"]);
         for _ in 0..4 {
             let rules = (0..prng.range(1, 4)).map(|_| {
                 let all = if prng.chance(1, 15) {
@@ -148,21 +148,21 @@ pub(super) fn differences(servers: &Servers, seed: u64) -> Vec<String> {
             });
             let rules: Vec<String> = rules.collect();
             let rules: Vec<&str> = rules.iter().map(String::as_str).collect();
-            admin.ask(&[&["ACL", "SETUSER", "ann"], &rules[..]].concat());
+            admin.query(&[&["ACL", "SETUSER", "ann"], &rules[..]].concat());
         }
         if prng.chance(2, 3) {
-            admin.ask(&["ACL", "SETUSER", "ann", "+eval", "+multi", "+exec"]);
+            admin.query(&["ACL", "SETUSER", "ann", "+eval", "+multi", "+exec"]);
         }
-        admin.ask(&["ACL", "GETUSER", "ann"]);
-        let listed = admin.ask(&["ACL", "LIST"]);
+        admin.query(&["ACL", "GETUSER", "ann"]);
+        let listed = admin.query(&["ACL", "LIST"]);
         every_command(&mut admin, &mut prng);
         for request in REQUESTS.split(';').chain(UNSENT.split(';')) {
-            admin.ask(&[&["ACL", "DRYRUN", "ann"], &filled(&mut prng, request)[..]].concat());
+            admin.query(&[&["ACL", "DRYRUN", "ann"], &filled(&mut prng, request)[..]].concat());
         }
         let mut ann = Pair::new(servers);
-        ann.ask(&["AUTH", "ann", "wrong"]);
-        ann.ask(&["AUTH", "ann", "secret"]);
-        ann.ask(&["ACL", "WHOAMI"]);
+        ann.query(&["AUTH", "ann", "wrong"]);
+        ann.query(&["AUTH", "ann", "secret"]);
+        ann.query(&["ACL", "WHOAMI"]);
         for _ in 0..25 {
             use_permissions(&mut ann, &mut prng);
         }
@@ -182,7 +182,7 @@ pub(super) fn differences(servers: &Servers, seed: u64) -> Vec<String> {
         "GENPASS x",
         "LOG x",
     ] {
-        admin.ask(&[&["ACL"], &request.split(' ').collect::<Vec<_>>()[..]].concat());
+        admin.query(&[&["ACL"], &request.split(' ').collect::<Vec<_>>()[..]].concat());
     }
     admin.differences
 }

@@ -16,7 +16,7 @@ fn write(node: &Node, count: usize, bytes: usize) {
     let value = "v".repeat(bytes);
     for number in 0..count {
         let key = format!("key-{number}");
-        assert_eq!(client.ask(&["SET", &key, &value]).expect("a reply"), ok());
+        assert_eq!(client.query(&["SET", &key, &value]).expect("a reply"), ok());
     }
 }
 

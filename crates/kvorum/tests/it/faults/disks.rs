@@ -17,9 +17,12 @@ fn a_failed_sync_ends_the_node_without_another_word() {
         let dir = TempDir::new();
         let mut node = cluster(&dir, 1).remove(0);
         let mut client = Client::connect(node.port).expect("connected");
-        assert_eq!(client.ask(&["SET", "before", "1"]).expect("a reply"), ok());
+        assert_eq!(
+            client.query(&["SET", "before", "1"]).expect("a reply"),
+            ok()
+        );
         node.fault(fault);
-        let error = client.ask(&["SET", "after", "1"]).expect_err("no reply");
+        let error = client.query(&["SET", "after", "1"]).expect_err("no reply");
         let closed = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
         assert!(closed.contains(&error.kind()), "{error}");
         let status = node.end();
@@ -47,7 +50,7 @@ fn hands_over_at(fault: &str) {
     nodes[old].fault(fault);
     let mut client = Client::connect(nodes[old].port).expect("connected");
     // Two of three have it: it may well be acknowledged.
-    let _ = client.ask(&["SET", "a", "1"]);
+    let _ = client.query(&["SET", "a", "1"]);
     let new = primary_among(&nodes, |node| node != old);
     assert_eq!(
         eventually_idempotent(nodes[new].port, &["SET", "b", "1"]),
@@ -137,7 +140,7 @@ fn fill(node: &Node, value: &str) -> (usize, String) {
     let mut client = Client::connect(node.port).expect("connected");
     for number in 0..10_000 {
         let key = format!("key-{number}");
-        match client.ask(&["SET", &key, value]).expect("a reply") {
+        match client.query(&["SET", &key, value]).expect("a reply") {
             Reply::Error(text) => return (number, text),
             reply => assert_eq!(reply, ok()),
         }

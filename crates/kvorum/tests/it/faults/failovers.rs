@@ -177,7 +177,7 @@ fn every_write_counts_once_through_kills_freezes_and_partitions() {
 fn a_routers_subscribers_hear_on_whichever_node_is_cut_off() {
     let stage = Stage::new();
     let mut listener = Client::connect(stage.router.port).unwrap();
-    listener.ask(&["SUBSCRIBE", "news"]).unwrap();
+    listener.query(&["SUBSCRIBE", "news"]).unwrap();
     for victim in 0..3 {
         stage.cut_off(victim);
         let (mut publisher, text) = (
@@ -185,7 +185,7 @@ fn a_routers_subscribers_hear_on_whichever_node_is_cut_off() {
             victim.to_string(),
         );
         wait_for("a message", || {
-            publisher.ask(&["PUBLISH", "news", &text]).unwrap();
+            publisher.query(&["PUBLISH", "news", &text]).unwrap();
             listener.send(&["PING", ""]).unwrap();
             let replies = std::iter::repeat_with(|| listener.reply().unwrap());
             let heard: Vec<_> = replies

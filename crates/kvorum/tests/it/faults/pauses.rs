@@ -102,7 +102,7 @@ fn write_old(nodes: &[Node]) -> usize {
         let old = primary(nodes);
         let reply = Client::connect(nodes[old].port)
             .ok()?
-            .ask(&["SET", "watched", "old"]);
+            .query(&["SET", "watched", "old"]);
         (reply.ok()? == ok()).then_some(old)
     })
 }

@@ -108,7 +108,7 @@ pub(super) fn with_transfers(ports: &[u16], work: impl FnOnce()) -> u64 {
                     client = client.or_else(|| Client::connect(port).ok());
                     match client
                         .as_mut()
-                        .map(|client| client.ask(&Vec::from_iter(line.split(' '))))
+                        .map(|client| client.query(&Vec::from_iter(line.split(' '))))
                     {
                         Some(Ok(Reply::List(_))) => {
                             _ = acknowledged.fetch_add(1, Ordering::Relaxed);

@@ -56,7 +56,7 @@ impl Library {
 
     fn set(&self, key: &str, value: &str) {
         let mut client = Client::connect(self.router.port).expect("a router");
-        assert_eq!(client.ask(&["SET", key, value]).expect("a reply"), ok());
+        assert_eq!(client.query(&["SET", key, value]).expect("a reply"), ok());
     }
 
     /// Keys of the store as a URL. All nodes are named, since any of them may be away.
@@ -204,10 +204,10 @@ fn a_job_writes_keys_while_slots_move_and_nodes_are_killed() {
     assert!(round > 0, "something happened meanwhile");
     let mut client = Client::connect(library.router.port).expect("a router");
     for (word, count) in &library.counts {
-        let reply = client.ask(&["GET", &format!("count:{word}")]);
+        let reply = client.query(&["GET", &format!("count:{word}")]);
         assert_eq!(reply.expect("a reply"), bulk(&count.to_string()), "{word}");
     }
-    let all = client.ask(&["DBSIZE"]).expect("a reply");
+    let all = client.query(&["DBSIZE"]).expect("a reply");
     let written = library.counts.len() as i64;
     assert_eq!(all, Reply::Integer(2 * DOCUMENTS as i64 + written));
 }

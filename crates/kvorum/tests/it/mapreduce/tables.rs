@@ -27,7 +27,7 @@ fn run(dir: &TempDir, flags: &str) -> Result<String, String> {
 
 fn ask(client: &mut Client, request: &str) -> Reply {
     let reply = client
-        .ask(&request.split(' ').collect::<Vec<_>>())
+        .query(&request.split(' ').collect::<Vec<_>>())
         .expect("a reply");
     assert!(!matches!(reply, Reply::Error(_)), "{request}: {reply:?}");
     reply
@@ -171,7 +171,7 @@ fn a_report_sees_no_half_of_a_transfer() {
                     ask(client, &format!("HINCRBY account:{from} balance -1"));
                     ask(client, &format!("HINCRBY account:{from} sent 1"));
                     ask(client, &format!("HINCRBY account:{to} balance 1"));
-                    client.ask(&["EXEC"]).expect("a reply");
+                    client.query(&["EXEC"]).expect("a reply");
                 }
             });
             running

@@ -58,8 +58,8 @@ fn use_it(port: u16) {
     let mut client = Client::connect(port).expect("connected");
     for number in 0..2000 {
         let key = format!("user:{number}");
-        client.ask(&["SET", &key, "somebody"]).expect("a reply");
-        client.ask(&["GET", &key]).expect("a reply");
+        client.query(&["SET", &key, "somebody"]).expect("a reply");
+        client.query(&["GET", &key]).expect("a reply");
     }
 }
 

@@ -38,11 +38,11 @@ fn wait_for_figure(http: &str, name: &str, expected: f64) -> String {
 fn work(port: u16) -> Client {
     let mut client = Client::connect(port).expect("connected");
     for number in 0..10 {
-        let reply = client.ask(&["SET", "{a}key", &number.to_string()]);
+        let reply = client.query(&["SET", "{a}key", &number.to_string()]);
         assert_eq!(reply.expect("a reply"), ok());
     }
     for _ in 0..5 {
-        client.ask(&["GET", "{a}key"]).expect("a reply");
+        client.query(&["GET", "{a}key"]).expect("a reply");
     }
     for words in [
         &["INCR"][..],
@@ -50,7 +50,7 @@ fn work(port: u16) -> Client {
         &["SETRANGE", "{a}key", "-1", "x"],
     ] {
         assert!(
-            matches!(client.ask(words), Ok(Reply::Error(_))),
+            matches!(client.query(words), Ok(Reply::Error(_))),
             "{words:?}"
         );
     }
@@ -58,7 +58,7 @@ fn work(port: u16) -> Client {
 }
 
 fn info(client: &mut Client, section: &str) -> String {
-    match client.ask(&["INFO", section]) {
+    match client.query(&["INFO", section]) {
         Ok(Reply::Bulk(Some(text))) => text,
         other => panic!("INFO {section}: {other:?}"),
     }

@@ -41,14 +41,14 @@ struct Prober {
 impl Prober {
     /// A load begins with keys that are absent.
     fn remove_other_keys(&mut self) {
-        let Ok(Reply::List(keys)) = self.client.ask(&["KEYS", "*"]) else {
+        let Ok(Reply::List(keys)) = self.client.query(&["KEYS", "*"]) else {
             panic!("no list of keys");
         };
         for key in keys {
             if let Reply::Bulk(Some(key)) = key
                 && !self.keys.contains(&key)
             {
-                self.client.ask(&["DEL", &key]).expect("a reply");
+                self.client.query(&["DEL", &key]).expect("a reply");
             }
         }
     }
@@ -59,7 +59,7 @@ impl Prober {
             let key = format!("{{{tag}}}{}", self.keys.len());
             let reply = self
                 .client
-                .ask(&["EVAL", PROBE, "1", &key])
+                .query(&["EVAL", PROBE, "1", &key])
                 .expect("a reply");
             assert!(reply == bulk(OLD) || reply == bulk(NEW), "{reply:?}");
             self.keys.push(key);
@@ -117,7 +117,7 @@ fn wait_and_listen(ports: &[u16]) {
     for (here, there) in ports.iter().zip(ports.iter().cycle().skip(1)) {
         let [mut waiter, mut neighbour, mut other] = [here, here, there].map(connect);
         // The first level refuses keys of several shards.
-        let probe = waiter.ask(&[&["BLPOP"], &TAGS[..], &["0.01"]].concat());
+        let probe = waiter.query(&[&["BLPOP"], &TAGS[..], &["0.01"]].concat());
         let spans = !matches!(probe, Ok(Reply::Error(text)) if text.starts_with("CROSSSLOT"));
         let over_shards = TAGS
             .map(|key| (key, TAGS.to_vec()))
@@ -132,18 +132,20 @@ fn wait_and_listen(ports: &[u16]) {
                 .send(&[&["BLPOP"], &keys[..], &["0"]].concat())
                 .expect("sent");
             assert_eq!(
-                neighbour.ask(&["LLEN", key]).expect("a reply"),
+                neighbour.query(&["LLEN", key]).expect("a reply"),
                 Reply::Integer(0)
             );
-            other.ask(&["RPUSH", key, "job"]).expect("a reply");
+            other.query(&["RPUSH", key, "job"]).expect("a reply");
             assert_eq!(
                 waiter.reply().expect("a reply"),
                 Reply::List([key, "job"].map(bulk).into())
             );
         }
         let channel = here.to_string();
-        waiter.ask(&["SUBSCRIBE", &channel]).expect("a reply");
-        other.ask(&["PUBLISH", &channel, "news"]).expect("a reply");
+        waiter.query(&["SUBSCRIBE", &channel]).expect("a reply");
+        other
+            .query(&["PUBLISH", &channel, "news"])
+            .expect("a reply");
         assert_eq!(
             waiter.reply().expect("a message"),
             Reply::List(["message", &channel, "news"].map(bulk).into())
@@ -155,7 +157,7 @@ fn wait_and_listen(ports: &[u16]) {
 fn count_subscribers(ports: &[u16]) {
     let subscribe = |port: &u16| {
         let mut client = Client::connect_with_timeout(*port, TIMEOUT).expect("connected");
-        client.ask(&["SUBSCRIBE", "counted"]).expect("a reply");
+        client.query(&["SUBSCRIBE", "counted"]).expect("a reply");
         client
     };
     let subscribers = Vec::from_iter(ports.iter().map(subscribe));
@@ -185,9 +187,9 @@ fn transfer_in_crowds(ports: &[u16]) {
     let work = |port: u16| {
         let mut client = Client::connect_with_timeout(port, TIMEOUT).expect("connected");
         for _ in 0..ROUNDS {
-            let reply = client.ask(&["EVAL", TRANSFER, "2", keys[0], keys[1]]);
+            let reply = client.query(&["EVAL", TRANSFER, "2", keys[0], keys[1]]);
             assert!(matches!(reply, Ok(Reply::Integer(_))), "{port}: {reply:?}");
-            let reply = client.ask(&["MGET", keys[0], keys[1]]).expect("a reply");
+            let reply = client.query(&["MGET", keys[0], keys[1]]).expect("a reply");
             assert_eq!(sum_of(reply), 0, "{port}");
         }
     };
@@ -227,7 +229,7 @@ fn under_load(
     assert_equal_replicas(nodes);
     for key in &prober.keys {
         assert_eq!(
-            prober.client.ask(&["HLEN", key]).expect("a reply"),
+            prober.client.query(&["HLEN", key]).expect("a reply"),
             Reply::Integer(31)
         );
     }

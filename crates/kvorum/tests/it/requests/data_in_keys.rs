@@ -14,7 +14,7 @@ const LIBRARY: &str = "#!lua name=data\nredis.register_function{function_name='l
     callback=function(keys) return #keys[1] end, flags={'no-writes'}}";
 
 fn ask(client: &mut Client, words: &[&str]) -> String {
-    flat(&client.ask(words).expect("a reply"))
+    flat(&client.query(words).expect("a reply"))
 }
 
 /// Every kind of request takes more data than a key can have.

@@ -64,7 +64,7 @@ fn a_node_that_stops_takes_no_new_clients_and_answers_what_it_passed_on() {
     let nodes = cluster(&dir, 1);
     let mut spare = spare(&dir, &nodes);
     let mut client = Client::connect(spare.redis_port()).expect("connected");
-    assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
+    assert_eq!(client.query(&["SET", "a", "1"]).expect("a reply"), ok());
     nodes[0].signal("-STOP");
     client.send(&["GET", "a"]).expect("sent");
     wait_for("a request on its way", || {
@@ -100,8 +100,8 @@ fn a_request_that_is_passed_on_counts_once_and_a_link_is_no_client() {
     };
     let mut client = Client::connect(entrance.redis_port()).expect("connected");
     for _ in 0..20 {
-        assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
-        assert_eq!(client.ask(&["GET", "a"]).expect("a reply"), bulk("1"));
+        assert_eq!(client.query(&["SET", "a", "1"]).expect("a reply"), ok());
+        assert_eq!(client.query(&["GET", "a"]).expect("a reply"), bulk("1"));
     }
     let total = |name: &str| {
         nodes
@@ -143,12 +143,12 @@ fn local_reads_are_set_for_the_cluster_and_show_the_writes_of_a_pool() {
     let (mut writer, mut reader) = (connect(), connect());
     for number in 0..30 {
         let (key, value) = (format!("k{}", number % 6), number.to_string());
-        assert_eq!(writer.ask(&["SET", &key, &value]).expect("a reply"), ok());
+        assert_eq!(writer.query(&["SET", &key, &value]).expect("a reply"), ok());
         for _ in 0..5 {
-            assert_eq!(reader.ask(&["GET", &key]).expect("a reply"), bulk(&value));
+            assert_eq!(reader.query(&["GET", &key]).expect("a reply"), bulk(&value));
         }
     }
-    let Ok(Reply::Bulk(Some(info))) = reader.ask(&["INFO", "stats"]) else {
+    let Ok(Reply::Bulk(Some(info))) = reader.query(&["INFO", "stats"]) else {
         panic!("no text");
     };
     let count = info

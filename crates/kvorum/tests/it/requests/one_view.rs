@@ -30,7 +30,7 @@ pub(crate) fn cluster(dir: &TempDir) -> (Vec<Node>, [Router; 2], Vec<u16>) {
 }
 
 pub(crate) fn say(client: &mut Client, line: &str) -> Reply {
-    client.ask(&line.split(' ').collect::<Vec<_>>()).unwrap()
+    client.query(&line.split(' ').collect::<Vec<_>>()).unwrap()
 }
 
 fn connected(port: u16, line: &str) -> Client {

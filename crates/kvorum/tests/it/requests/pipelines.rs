@@ -287,7 +287,7 @@ fn redis_cli_loads_while_others_are_served() {
     while loader.try_wait().expect("a process").is_none() {
         served += 1;
         assert_eq!(
-            other.ask(&["INCR", "a"]).expect("a reply"),
+            other.query(&["INCR", "a"]).expect("a reply"),
             Reply::Integer(served)
         );
         assert!(resident_bytes(nodes[0].pid()) < 600 << 20);

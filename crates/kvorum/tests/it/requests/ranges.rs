@@ -79,7 +79,7 @@ fn data_in_keys_belongs_to_no_range() {
 
 /// Asks until the request is not refused. It must bear being done twice.
 fn insist(client: &mut Client, words: &[&str]) -> Reply {
-    wait_for("a reply", || match client.ask(words).expect("a reply") {
+    wait_for("a reply", || match client.query(words).expect("a reply") {
         Reply::Error(text)
             if ["TRYAGAIN", "UNKNOWN", "CLUSTERDOWN"]
                 .iter()
@@ -344,7 +344,7 @@ fn backups_files_and_jobs_have_all_keys_of_an_ordered_database() {
     // A collection that comes in many parts.
     let (element, parts) = ("x".repeat(100_000), 200);
     for _ in 0..parts {
-        client.ask(&["RPUSH", "big", &element]).expect("a reply");
+        client.query(&["RPUSH", "big", &element]).expect("a reply");
     }
 
     let backup = format!("backup --to {}", path("backups"));

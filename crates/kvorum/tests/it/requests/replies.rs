@@ -18,8 +18,8 @@ impl Session {
         Self(Client::connect(port).expect("connected"))
     }
 
-    fn ask(&mut self, words: &[&str]) -> Reply {
-        self.0.ask(words).expect("a reply")
+    fn query(&mut self, words: &[&str]) -> Reply {
+        self.0.query(words).expect("a reply")
     }
 
     fn next(&mut self) -> Reply {
@@ -27,7 +27,7 @@ impl Session {
     }
 
     fn text(&mut self, words: &[&str]) -> String {
-        match self.ask(words) {
+        match self.query(words) {
             Reply::Bulk(Some(text)) => text,
             other => panic!("{words:?}: {other:?}"),
         }
@@ -75,11 +75,11 @@ fn info_counts_for_the_whole_cluster() {
         let fields = ["keyspace_hits", "keyspace_misses", "expired_keys"];
         let before = fields.map(|field| client.number(field));
         for key in KEYS {
-            client.ask(&["GET", key]);
-            client.ask(&["SET", key, "v"]);
-            client.ask(&["GET", key]);
-            client.ask(&["LPUSH", key, "v"]);
-            client.ask(&["PEXPIRE", key, "50"]);
+            client.query(&["GET", key]);
+            client.query(&["SET", key, "v"]);
+            client.query(&["GET", key]);
+            client.query(&["LPUSH", key, "v"]);
+            client.query(&["PEXPIRE", key, "50"]);
         }
         for (field, before) in fields.into_iter().zip(before) {
             let grown = wait_for(field, || {
@@ -97,7 +97,7 @@ fn info_counts_for_the_whole_cluster() {
             "{calls}"
         );
         assert!(matches!(
-            client.ask(&["LASTSAVE"]),
+            client.query(&["LASTSAVE"]),
             Reply::Integer(1_600_000_000..)
         ));
         let own = client.text(&["CLIENT", "INFO"]);
@@ -112,15 +112,15 @@ fn scripts_are_counted_and_known_at_a_router_that_starts_later() {
         let hashes = [0, 1]
             .map(|number| client.text(&["SCRIPT", "LOAD", &format!("return {number} -- {port}")]));
         assert_eq!(client.number("number_of_cached_scripts"), 2);
-        client.ask(&["EVAL", "return redis.error_reply('MYCODE x')", "0"]);
+        client.query(&["EVAL", "return redis.error_reply('MYCODE x')", "0"]);
         assert_eq!(client.info("errorstat_MYCODE"), "count=1");
 
         let later = Router::start(dir, nodes, &[]);
         let mut other = Session::new(later.port);
-        let known = other.ask(&["SCRIPT", "EXISTS", &hashes[0], &"0".repeat(40)]);
+        let known = other.query(&["SCRIPT", "EXISTS", &hashes[0], &"0".repeat(40)]);
         assert_eq!(known, Reply::List([1, 0].map(Reply::Integer).into()));
         assert_eq!(
-            other.ask(&["EVALSHA", &hashes[1], "1", "a"]),
+            other.query(&["EVALSHA", &hashes[1], "1", "a"]),
             Reply::Integer(1)
         );
     });
@@ -131,11 +131,11 @@ fn a_transaction_takes_info_and_script_load() {
     at_both_shared(|port| {
         let mut client = Session::new(port);
         for key in KEYS {
-            client.ask(&["MULTI"]);
-            client.ask(&["SET", key, "1"]);
-            client.ask(&["INFO", "server"]);
-            client.ask(&["SCRIPT", "LOAD", &format!("return '{key}' -- {port}")]);
-            let reply = client.ask(&["EXEC"]);
+            client.query(&["MULTI"]);
+            client.query(&["SET", key, "1"]);
+            client.query(&["INFO", "server"]);
+            client.query(&["SCRIPT", "LOAD", &format!("return '{key}' -- {port}")]);
+            let reply = client.query(&["EXEC"]);
             let Reply::List(replies) = &reply else {
                 panic!("{reply:?}");
             };
@@ -144,7 +144,7 @@ fn a_transaction_takes_info_and_script_load() {
             };
             assert_eq!(*set, ok());
             assert!(info.contains("redis_mode:standalone"), "{info}");
-            assert_eq!(client.ask(&["EVALSHA", hash, "0"]), bulk(key));
+            assert_eq!(client.query(&["EVALSHA", hash, "0"]), bulk(key));
         }
     });
 }
@@ -156,13 +156,19 @@ fn a_listener_is_confirmed_without_replies_and_hears_itself_behind_the_reply() {
             let mut client = Session::new(port);
             client.0.send(&["CLIENT", "REPLY", mode]).expect("sent");
             let confirmation = vec![bulk("subscribe"), bulk("ch"), Reply::Integer(1)];
-            assert_eq!(client.ask(&["SUBSCRIBE", "ch"]), Reply::List(confirmation));
+            assert_eq!(
+                client.query(&["SUBSCRIBE", "ch"]),
+                Reply::List(confirmation)
+            );
         }
         let (mut client, channel) = (Session::new(port), port.to_string());
-        client.ask(&["HELLO", "3"]);
-        client.ask(&["SUBSCRIBE", &channel]);
+        client.query(&["HELLO", "3"]);
+        client.query(&["SUBSCRIBE", &channel]);
         for _ in 0..20 {
-            assert_eq!(client.ask(&["PUBLISH", &channel, "one"]), Reply::Integer(1));
+            assert_eq!(
+                client.query(&["PUBLISH", &channel, "one"]),
+                Reply::Integer(1)
+            );
             assert_eq!(
                 client.next(),
                 Reply::List(["message", &channel, "one"].map(bulk).into())
@@ -175,9 +181,9 @@ fn a_listener_is_confirmed_without_replies_and_hears_itself_behind_the_reply() {
 fn monitor_shows_what_scripts_call() {
     at_both_shared(|port| {
         let (mut monitor, mut client) = (Session::new(port), Session::new(port));
-        assert_eq!(monitor.ask(&["MONITOR"]), ok());
+        assert_eq!(monitor.query(&["MONITOR"]), ok());
         for key in KEYS {
-            client.ask(&["EVAL", "return redis.call('set', KEYS[1], '2')", "1", key]);
+            client.query(&["EVAL", "return redis.call('set', KEYS[1], '2')", "1", key]);
             let call = format!("[0 lua] \"set\" \"{key}\" \"2\"");
             wait_for(&call, || {
                 matches!(monitor.next(), Reply::Simple(line) if line.ends_with(&call)).then_some(())
@@ -192,14 +198,17 @@ fn a_pause_holds_writes_to_every_shard() {
         let (mut operator, mut client) = (Session::new(port), Session::new(port));
         for key in KEYS {
             let begin = Instant::now();
-            assert_eq!(operator.ask(&["CLIENT", "PAUSE", "300", "WRITE"]), ok());
-            assert_eq!(client.ask(&["SET", key, "1"]), ok());
+            assert_eq!(operator.query(&["CLIENT", "PAUSE", "300", "WRITE"]), ok());
+            assert_eq!(client.query(&["SET", key, "1"]), ok());
             assert!(begin.elapsed() > Duration::from_millis(200), "{key}");
         }
-        assert_eq!(operator.ask(&["CLIENT", "PAUSE", "600000", "WRITE"]), ok());
+        assert_eq!(
+            operator.query(&["CLIENT", "PAUSE", "600000", "WRITE"]),
+            ok()
+        );
         client.0.send(&["SET", "a", "2"]).expect("sent");
-        assert_eq!(operator.ask(&["GET", "a"]), bulk("1"));
-        assert_eq!(operator.ask(&["CLIENT", "UNPAUSE"]), ok());
+        assert_eq!(operator.query(&["GET", "a"]), bulk("1"));
+        assert_eq!(operator.query(&["CLIENT", "UNPAUSE"]), ok());
         assert_eq!(client.next(), ok());
     });
 }

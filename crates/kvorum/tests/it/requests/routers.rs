@@ -149,9 +149,9 @@ fn reads_behind_a_router_are_spread_over_replicas() {
     let mut client = Client::connect(router.port).expect("connected");
     let mut write_and_read = |number: u64| {
         let text = number.to_string();
-        assert_eq!(client.ask(&["SET", "k", &text]).expect("a reply"), ok());
-        assert_eq!(client.ask(&["READONLY"]).expect("a reply"), ok());
-        assert_eq!(client.ask(&["GET", "k"]).expect("a reply"), bulk(&text));
+        assert_eq!(client.query(&["SET", "k", &text]).expect("a reply"), ok());
+        assert_eq!(client.query(&["READONLY"]).expect("a reply"), ok());
+        assert_eq!(client.query(&["GET", "k"]).expect("a reply"), bulk(&text));
     };
     let mut number = 0;
     wait_for("links to both replicas", || {
@@ -201,8 +201,8 @@ fn a_router_that_is_asked_to_stop_waits_for_what_it_took() {
     let mut router = Router::start(&dir, &nodes, &["--deadline-ms=180000"]);
     let mut client = Client::connect_with_timeout(router.port, TIMEOUT).expect("connected");
     let mut idle = Client::connect(router.port).expect("connected");
-    assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
-    assert_eq!(idle.ask(&["GET", "a"]).expect("a reply"), bulk("1"));
+    assert_eq!(client.query(&["SET", "a", "1"]).expect("a reply"), ok());
+    assert_eq!(idle.query(&["GET", "a"]).expect("a reply"), bulk("1"));
     // Without a majority nobody takes the write.
     let old = primary(&nodes);
     let others: Vec<usize> = (0..3).filter(|at| *at != old).collect();
@@ -247,14 +247,14 @@ fn behind_a_router_a_stopped_primary_is_replaced() {
     let nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
     let mut client = Client::connect(router.port).expect("connected");
-    assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
+    assert_eq!(client.query(&["SET", "a", "1"]).expect("a reply"), ok());
     let old = primary(&nodes);
     nodes[old].signal("-STOP");
     // The first is at the stopped node, or at nobody's; a read may be sent again.
-    assert_eq!(client.ask(&["GET", "a"]).expect("a reply"), bulk("1"));
-    assert_eq!(client.ask(&["SET", "a", "2"]).expect("a reply"), ok());
+    assert_eq!(client.query(&["GET", "a"]).expect("a reply"), bulk("1"));
+    assert_eq!(client.query(&["SET", "a", "2"]).expect("a reply"), ok());
     nodes[old].signal("-CONT");
-    assert_eq!(client.ask(&["GET", "a"]).expect("a reply"), bulk("2"));
+    assert_eq!(client.query(&["GET", "a"]).expect("a reply"), bulk("2"));
     wait_for_one_state(&nodes);
 }
 
@@ -264,11 +264,11 @@ fn without_a_majority_requests_are_refused_at_their_deadline() {
     let mut nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &["--deadline-ms", "300"]);
     let mut client = Client::connect(router.port).expect("connected");
-    assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
+    assert_eq!(client.query(&["SET", "a", "1"]).expect("a reply"), ok());
     for node in &mut nodes {
         node.kill();
     }
-    wait_for("a refusal", || match client.ask(&["SET", "a", "2"]) {
+    wait_for("a refusal", || match client.query(&["SET", "a", "2"]) {
         Ok(Reply::Error(text)) if text.starts_with("UNKNOWN") => None,
         Ok(Reply::Error(text)) => {
             assert!(
@@ -282,7 +282,7 @@ fn without_a_majority_requests_are_refused_at_their_deadline() {
     for node in &mut nodes {
         node.restart();
     }
-    wait_for("an answer", || match client.ask(&["GET", "a"]) {
+    wait_for("an answer", || match client.query(&["GET", "a"]) {
         Ok(Reply::Error(_)) => None,
         Ok(Reply::Bulk(Some(_))) => Some(()),
         other => panic!("{other:?}"),
@@ -298,11 +298,14 @@ fn a_node_holds_nothing_on_the_link_of_a_router() {
     let old = primary(&nodes);
     let left = (old + 1) % 3;
     let mut link = Client::connect(nodes[left].port).expect("connected");
-    assert_eq!(link.ask(&["KVORUM.LINK", "ROUTER"]).expect("a reply"), ok());
+    assert_eq!(
+        link.query(&["KVORUM.LINK", "ROUTER"]).expect("a reply"),
+        ok()
+    );
     nodes[old].kill();
     nodes[(old + 2) % 3].kill();
     wait_for("the node to know of no primary", || {
-        match link.ask(&["SET", "a", "1"]) {
+        match link.query(&["SET", "a", "1"]) {
             Ok(Reply::Error(text)) if text.starts_with("MOVED") => None,
             Ok(Reply::Error(text)) => {
                 assert!(
@@ -386,10 +389,10 @@ fn a_router_or_a_node_gives_the_password_and_asks_for_it() {
     ] {
         let mut client = Client::connect(port).expect("connected");
         let refused = Reply::Error("NOAUTH Authentication required.".to_owned());
-        assert_eq!(client.ask(&["GET", "a"]).expect("a reply"), refused);
-        assert_eq!(client.ask(&["AUTH", "a secret"]).expect("a reply"), ok());
-        assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
-        assert_eq!(client.ask(&["GET", "a"]).expect("a reply"), bulk("1"));
+        assert_eq!(client.query(&["GET", "a"]).expect("a reply"), refused);
+        assert_eq!(client.query(&["AUTH", "a secret"]).expect("a reply"), ok());
+        assert_eq!(client.query(&["SET", "a", "1"]).expect("a reply"), ok());
+        assert_eq!(client.query(&["GET", "a"]).expect("a reply"), bulk("1"));
     }
 }
 
@@ -419,8 +422,8 @@ fn up_starts_a_router_and_ends_it() {
     });
     assert!(said().contains("router  pid "), "{}", said());
     let mut client = Client::connect(port + 3).expect("connected");
-    assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
-    assert_eq!(client.ask(&["GET", "a"]).expect("a reply"), bulk("1"));
+    assert_eq!(client.query(&["SET", "a", "1"]).expect("a reply"), ok());
+    assert_eq!(client.query(&["GET", "a"]).expect("a reply"), bulk("1"));
     signal("-INT", up.child.id());
     let status = wait_for("the end", || up.child.try_wait().expect("a status"));
     assert!(status.success(), "{}", said());

@@ -325,7 +325,7 @@ fn a_graph_has_a_file_that_may_be_damaged_and_goes_with_its_index() {
             "2",
         ];
         assert_eq!(
-            flat(Client::connect(port).unwrap().ask(&query).unwrap()),
+            flat(Client::connect(port).unwrap().query(&query).unwrap()),
             "[1 77]"
         );
     }

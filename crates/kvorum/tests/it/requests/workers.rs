@@ -138,7 +138,7 @@ fn three_hundred_workers_get_each_job_once() {
             let line = format!("BRPOP {} 0", queues("q", number));
             let words: Vec<&str> = line.split(' ').collect();
             while client
-                .ask(&words)
+                .query(&words)
                 .is_ok_and(|reply| done.send(reply).is_ok())
             {}
         });
@@ -175,7 +175,7 @@ fn long_queues_and_streams_do_not_travel() {
     for (list, stream) in [("b", "{b}s"), ("c", "{c}s")] {
         let filled = site
             .client(0)
-            .ask(&["EVAL", FILL, "2", list, stream, &padding]);
+            .query(&["EVAL", FILL, "2", list, stream, &padding]);
         assert_eq!(flat(&filled.expect("a reply")), "OK");
     }
     for n in 1..=3 {

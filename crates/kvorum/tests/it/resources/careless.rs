@@ -21,7 +21,7 @@ fn client_of(node: &Node) -> Client {
 }
 
 fn say(client: &mut Client, line: &str) -> Reply {
-    client.ask(&Vec::from_iter(line.split(' '))).unwrap()
+    client.query(&Vec::from_iter(line.split(' '))).unwrap()
 }
 
 fn assert_refused(reply: &Reply, cause: &str) {
@@ -205,7 +205,7 @@ fn a_long_name_for_many_rows_is_refused_and_a_deep_query_answered() {
             format!("-six (-ten | {inner})")
         });
         let found = client
-            .ask(&["FT.SEARCH", "t", &query, "SLOP", "2", "DIALECT", "2"])
+            .query(&["FT.SEARCH", "t", &query, "SLOP", "2", "DIALECT", "2"])
             .unwrap();
         assert_eq!(*total_of(&found), Reply::Integer(1));
     });
@@ -218,7 +218,7 @@ fn a_script_gets_only_the_free_memory() {
         let script = "redis.call('SET', KEYS[1], 1) local t = {} \
             for i = 1, 900 do t[i] = string.rep('x', 1e6) .. i end";
         assert_refused(
-            &client.ask(&["EVAL", script, "1", "k"]).unwrap(),
+            &client.query(&["EVAL", script, "1", "k"]).unwrap(),
             "working memory",
         );
         assert_eq!(say(client, "EXISTS k"), Reply::Integer(0));
@@ -231,7 +231,7 @@ fn large_reads_are_refused_while_clients_leave_their_replies_unread() {
     leave_replies_unread([UNREAD; 2], |idle, client, read| {
         let refusal = idle.iter_mut().find_map(|idle| {
             idle.send(read).unwrap();
-            Some(client.ask(read).unwrap()).filter(|reply| matches!(reply, Reply::Error(_)))
+            Some(client.query(read).unwrap()).filter(|reply| matches!(reply, Reply::Error(_)))
         });
         refusal.expect("a refusal")
     });
@@ -244,7 +244,7 @@ fn a_burst_of_large_reads_waits_while_its_replies_stay_unread() {
     leave_replies_unread([UNREAD, "TRYAGAIN"], |idle, client, read| {
         idle.iter_mut().for_each(|idle| idle.send(read).unwrap());
         wait_for("a refusal", || {
-            let reply = client.ask(read).ok();
+            let reply = client.query(read).ok();
             reply.filter(|reply| matches!(reply, Reply::Error(_)))
         })
     });
@@ -288,7 +288,7 @@ fn leave_replies_unread(causes: [&str; 2], fill: fn(&mut [Client], &mut Client, 
             drop(idle);
             wait_for("room", || {
                 client
-                    .ask(&all)
+                    .query(&all)
                     .ok()
                     .filter(|reply| matches!(reply, Reply::List(_)))
             });

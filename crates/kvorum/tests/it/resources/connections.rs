@@ -75,7 +75,7 @@ fn five_thousand_clients_at_once_are_all_served() {
 
 /// How many clients a node has, by its own word.
 fn connected(client: &mut Client) -> Option<usize> {
-    let Ok(Reply::Bulk(Some(info))) = client.ask(&["INFO", "clients"]) else {
+    let Ok(Reply::Bulk(Some(info))) = client.query(&["INFO", "clients"]) else {
         return None;
     };
     let line = info
@@ -110,7 +110,10 @@ fn clients_that_never_read_take_little_and_nothing_from_others() {
     let (port, pid) = (nodes[leading].port, nodes[leading].pid());
     let mut client = Client::connect(port).expect("connected");
     let value = "v".repeat(VALUE_BYTES);
-    assert_eq!(client.ask(&["SET", "big", &value]).expect("a reply"), ok());
+    assert_eq!(
+        client.query(&["SET", "big", &value]).expect("a reply"),
+        ok()
+    );
     let before = resident_bytes(pid);
 
     let mut deaf = Vec::new();
@@ -126,7 +129,7 @@ fn clients_that_never_read_take_little_and_nothing_from_others() {
     let mut most = before;
     wait_for("the greedy ones to be cut off", || {
         most = most.max(resident_bytes(pid));
-        client.ask(&["INCR", "counter"]).expect("others go on");
+        client.query(&["INCR", "counter"]).expect("others go on");
         connected(&mut client).filter(|count| *count == stay + 1)
     });
     println!("{} MiB before, {} MiB at most", before >> 20, most >> 20);

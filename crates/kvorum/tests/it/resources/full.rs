@@ -33,7 +33,7 @@ impl Filler {
         let mut client = Client::connect(self.port).unwrap();
         for _ in 0..keys {
             match client
-                .ask(&["SET", &format!("key:{}", self.count), &self.value])
+                .query(&["SET", &format!("key:{}", self.count), &self.value])
                 .unwrap()
             {
                 Reply::Error(text) => return Err(text),

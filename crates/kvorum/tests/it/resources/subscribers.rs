@@ -6,7 +6,7 @@ use crate::support::resp::{Client, Reply, bulk, request};
 
 fn subscribe(port: u16) -> Client {
     let mut client = Client::connect_with_timeout(port, TIMEOUT).unwrap();
-    client.ask(&["SUBSCRIBE", "news"]).unwrap();
+    client.query(&["SUBSCRIBE", "news"]).unwrap();
     client
 }
 
@@ -50,7 +50,7 @@ fn subscribers_are_closed_when_their_unread_messages_fill_the_memory() {
     let mut client = Client::connect(port).unwrap();
     wait_for("closed subscribers", || {
         publish(port, &texts);
-        let counts = client.ask(&["PUBSUB", "NUMSUB", "news"]).unwrap();
+        let counts = client.query(&["PUBSUB", "NUMSUB", "news"]).unwrap();
         (counts != Reply::List(vec![bulk("news"), Reply::Integer(100)])).then_some(())
     });
     cluster.assert_alive("subscribers");
@@ -65,11 +65,11 @@ fn long_messages_count_although_they_are_not_copied() {
     let (mut subscribers, text) = (Vec::new(), "t".repeat(500_000));
     for channel in (0..14).map(|number| number.to_string()) {
         let mut subscriber = Client::connect(port).unwrap();
-        subscriber.ask(&["SUBSCRIBE", &channel]).unwrap();
+        subscriber.query(&["SUBSCRIBE", &channel]).unwrap();
         subscribers.push(subscriber);
         // That stays below the limit of one subscriber.
         for _ in 0..60 {
-            let reply = client.ask(&["PUBLISH", &channel, &text]).unwrap();
+            let reply = client.query(&["PUBLISH", &channel, &text]).unwrap();
             assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
         }
     }
@@ -101,7 +101,7 @@ fn one_client_has_200000_subscriptions_and_no_more_than_its_share_of_memory() {
         assert!((200_000..400_000).contains(&subscribed), "{subscribed}");
         assert!(refusal.contains("at most 33554432 bytes"), "{refusal}");
         let channel = format!("{port}:user:199999");
-        publisher.ask(&["PUBLISH", &channel, "hello"]).unwrap();
+        publisher.query(&["PUBLISH", &channel, "hello"]).unwrap();
         let expected = Reply::List(vec![bulk("message"), bulk(&channel), bulk("hello")]);
         assert_eq!(client.reply().unwrap(), expected);
     }

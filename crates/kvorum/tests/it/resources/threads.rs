@@ -48,7 +48,7 @@ fn the_threads_of_an_idle_node_do_not_run() {
         let mut client = Client::connect(node.port).expect("connected");
         for _ in 0..5 {
             let script = "redis.call('SET', KEYS[1], 1) for i = 1, 50000 do end return 1";
-            let reply = client.ask(&["EVAL", script, "1", "k"]);
+            let reply = client.query(&["EVAL", script, "1", "k"]);
             assert_eq!(reply.expect("a reply"), Reply::Integer(1));
         }
         let runs = || ["kvorum-io", "kvorum-apply"].map(|name| runs_of(&node, name));

@@ -64,8 +64,11 @@ fn no_replica_answers_a_read_over_several_shards_from_one_of_them() {
     }
     for node in 1..=3 {
         let mut link = Client::connect(port + 50 + node).expect("connected");
-        assert_eq!(link.ask(&["KVORUM.LINK", "ROUTER"]).expect("a reply"), ok());
-        match link.ask(&["SINTER", "a", "b"]).expect("a reply") {
+        assert_eq!(
+            link.query(&["KVORUM.LINK", "ROUTER"]).expect("a reply"),
+            ok()
+        );
+        match link.query(&["SINTER", "a", "b"]).expect("a reply") {
             Reply::Error(text) => assert!(
                 text.starts_with("MOVED") || text.starts_with("TRYAGAIN"),
                 "{text}"

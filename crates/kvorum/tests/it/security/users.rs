@@ -133,7 +133,9 @@ fn users_hold_at_every_port_and_after_a_restart() {
     let admin = &mut logged_in(router.port, "first");
     let library = "#!lua name=l\n\
         redis.register_function('steal', function() return redis.call('GET', 'c') end)";
-    admin.ask(&["FUNCTION", "LOAD", library]).expect("a reply");
+    admin
+        .query(&["FUNCTION", "LOAD", library])
+        .expect("a reply");
     let rules = "on >pass ~a* ~b* &news:* +@all -flushall";
     assert_eq!(say(admin, &format!("ACL SETUSER ann {rules}")), "OK");
     for port in [router.port, nodes[0].redis_port(), nodes[3].redis_port()] {

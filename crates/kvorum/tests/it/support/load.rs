@@ -359,7 +359,7 @@ impl Worker {
     /// Asks, and follows what the answer says about where to ask next.
     fn exchange(&mut self, words: &[&str]) -> Option<Reply> {
         let client = self.client.as_mut().expect("connected");
-        let Ok(reply) = client.ask(words) else {
+        let Ok(reply) = client.query(words) else {
             self.complain(CLOSED);
             self.go_elsewhere();
             return None;

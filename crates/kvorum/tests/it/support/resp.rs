@@ -71,7 +71,7 @@ impl Client {
     }
 
     /// Sends a command and reads its reply.
-    pub(crate) fn ask(&mut self, words: &[&str]) -> io::Result<Reply> {
+    pub(crate) fn query(&mut self, words: &[&str]) -> io::Result<Reply> {
         self.send(words)?;
         self.reply()
     }
@@ -139,13 +139,13 @@ pub(crate) fn moved_to(text: &str) -> Option<u16> {
 
 /// Asks the node at this port, and the one that it redirects to.
 pub(crate) fn ask(port: u16, words: &[&str]) -> io::Result<Reply> {
-    let reply = Client::connect(port)?.ask(words)?;
+    let reply = Client::connect(port)?.query(words)?;
     let moved = match &reply {
         Reply::Error(text) => moved_to(text),
         _ => None,
     };
     match moved {
-        Some(port) => Client::connect(port)?.ask(words),
+        Some(port) => Client::connect(port)?.query(words),
         None => Ok(reply),
     }
 }

@@ -37,7 +37,7 @@ fn attempt(mut port: u16, words: &[&str], timeout: Duration) -> Result<Option<Re
         let Ok(mut client) = Client::connect_with_timeout(port, timeout) else {
             break;
         };
-        match client.ask(words).map_err(|error| error.to_string())? {
+        match client.query(words).map_err(|error| error.to_string())? {
             Reply::Error(text) if let Some(next) = moved_to(&text) => port = next,
             Reply::Error(text) if is_refusal(&text) => break,
             Reply::Error(text) if text.starts_with("UNKNOWN ") => return Err(text),

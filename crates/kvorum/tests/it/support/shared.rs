@@ -68,7 +68,7 @@ pub(crate) fn on_shared_cluster(test: impl FnOnce(&Shared)) {
     let clear =
         "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('DEL', key) end return 0";
     assert_eq!(
-        client.ask(&["EVAL", clear, "0"]).expect("a reply"),
+        client.query(&["EVAL", clear, "0"]).expect("a reply"),
         Reply::Integer(0)
     );
     *idle = Some(shared);

@@ -17,7 +17,7 @@ fn pass_around(nodes: &[Node], clients: &[&Tls], value: &str) {
         wait_for("an answer", || {
             let client = Client::connect_with(clients[at], nodes[at].redis_port(), TIMEOUT);
             // A node has just restarted, and both requests are idempotent.
-            match client.ok()?.ask(words).ok()? {
+            match client.ok()?.query(words).ok()? {
                 Reply::Error(text) if is_refusal(&text) || text.starts_with("UNKNOWN ") => None,
                 reply => Some(reply),
             }
@@ -88,7 +88,7 @@ impl Load {
                 let (mut client, key) = (connect(), format!("{port}:{keeps}"));
                 while !stop.load(Ordering::Relaxed) {
                     let count = done.fetch_add(1, Ordering::Relaxed) as i64 + 1;
-                    let reply = client.ask(&["INCR", &key]).expect("a reply");
+                    let reply = client.query(&["INCR", &key]).expect("a reply");
                     assert_eq!(reply, Reply::Integer(count));
                     if !keeps {
                         client = connect();

@@ -134,7 +134,7 @@ fn figure(tls: &Tls, port: u16, name: &str) -> u64 {
 
 fn ask(tls: &Tls, port: u16, words: &[&str]) -> Reply {
     let mut client = Client::connect_with(tls, port, TIMEOUT).expect("connected");
-    client.ask(words).expect("a reply")
+    client.query(words).expect("a reply")
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn only_a_trusted_certificate_for_a_user_logs_in() {
             Tls::default(),
         ] {
             let mut client = Client::connect_with(&tls, port, TIMEOUT).expect("connected");
-            let mut ask = |words: &[&str]| client.ask(words).expect("a reply");
+            let mut ask = |words: &[&str]| client.query(words).expect("a reply");
             assert_says(&format!("{:?}", ask(&["GET", "a"])), &["NOAUTH"]);
             assert_eq!(ask(&["AUTH", "7f3a9c"]), ok());
             assert_eq!(ask(&["GET", "a"]), bulk("1"));
@@ -255,7 +255,7 @@ fn only_a_trusted_certificate_for_a_user_logs_in() {
     let refusal = loop {
         assert!(held.len() <= 8, "more than --max-clients");
         let mut client = Client::connect_with(&tls, router.port, TIMEOUT).expect("connected");
-        match client.ask(&["PING"]).expect("a reply") {
+        match client.query(&["PING"]).expect("a reply") {
             Reply::Error(text) => break text,
             _ => held.push(client),
         }

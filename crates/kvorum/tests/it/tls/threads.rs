@@ -17,11 +17,13 @@ const VALUE_BYTES: usize = 100_000;
 fn count(mut client: Client, key: &str, (counted, is_over): &(AtomicU64, AtomicBool)) {
     for number in (1..).take_while(|_| !is_over.load(Relaxed)) {
         assert_eq!(
-            client.ask(&["EVAL", COUNT_UP, "1", key]).expect("a reply"),
+            client
+                .query(&["EVAL", COUNT_UP, "1", key])
+                .expect("a reply"),
             Reply::Integer(number)
         );
         assert_eq!(
-            client.ask(&["GET", key]).expect("a reply"),
+            client.query(&["GET", key]).expect("a reply"),
             bulk(&number.to_string())
         );
         counted.fetch_add(1, Relaxed);
@@ -82,7 +84,7 @@ fn serves_through_kills(threads: &str) {
             Reply::List(vec![bulk("b"), bulk("job")])
         );
         (0..SLOW_READS).for_each(|_| assert!(reader.reply().expect("a value") == bulk(&value)));
-        assert_eq!(reader.ask(&["QUIT"]).expect("the last reply"), ok());
+        assert_eq!(reader.query(&["QUIT"]).expect("the last reply"), ok());
         assert!(reader.reply().is_err(), "QUIT closes");
     }
     progress.1.store(true, Relaxed);

@@ -61,7 +61,7 @@ fn imports(dir: &TempDir, stage: &Stage, target: &[&str]) {
         &["ACL", "SETUSER", "reader", "on", ">pass", "~*", "+@all"],
         &["ACL", "SETUSER", "default", "resetpass"],
     ] {
-        assert_eq!(redis.ask(request).expect("a reply"), ok());
+        assert_eq!(redis.query(request).expect("a reply"), ok());
     }
     let from = format!("--from=rediss://reader:pass@127.0.0.1:{port}");
     let flags = files.flags("client").into_iter();

@@ -159,7 +159,7 @@ fn large_values_that_travel_again_and_again_come_together_at_the_larger() {
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let mut client = connect(nodes[0].redis_port());
     for (key, bytes) in [("a", 3 << 20), ("b", 2 << 20)] {
-        let set = client.ask(&["SET", key, &"x".repeat(bytes)]);
+        let set = client.query(&["SET", key, &"x".repeat(bytes)]);
         assert!(matches!(set, Ok(Reply::Simple(_))), "{set:?}");
     }
     // A script that only reads would borrow nothing.

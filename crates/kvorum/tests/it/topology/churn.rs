@@ -90,7 +90,7 @@ fn persistently(ports: &[u16], first: usize, words: &[&str]) -> Reply {
     wait_for("an answer of a session", || {
         let port = named.take().unwrap_or(ports[at % ports.len()]);
         at += 1;
-        match Client::connect(port).and_then(|mut client| client.ask(words)) {
+        match Client::connect(port).and_then(|mut client| client.query(words)) {
             Ok(Reply::Error(text)) => {
                 assert!(!text.starts_with("SESSIONEXPIRED"), "{text}");
                 assert!(!text.starts_with("ERR"), "{text}");

@@ -90,7 +90,7 @@ fn a_node_joins_another_is_drained_and_clients_go_on() {
     let mut count_at_the_first = |count| {
         for key in ["a", "b", "c"] {
             assert_eq!(
-                stays.ask(&["INCR", key]).expect("a reply"),
+                stays.query(&["INCR", key]).expect("a reply"),
                 Reply::Integer(count)
             );
         }

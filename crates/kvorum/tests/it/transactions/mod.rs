@@ -112,7 +112,7 @@ pub(crate) fn flat(reply: &Reply) -> String {
 }
 
 pub(crate) fn say(client: &mut Client, line: &str) -> String {
-    flat(&client.ask(&words(line)).expect("a reply"))
+    flat(&client.query(&words(line)).expect("a reply"))
 }
 
 /// Who waits, what wakes it, its reply, and the keys that are left. `@` is each of the three keys in turn.
@@ -361,7 +361,7 @@ fn once_up_is_ready_only_cluster_clients_get_crossslot() {
         "EVAL return 2 a b",
     ] {
         for offset in [4, 151, 152, 153] {
-            let reply = connect(port + offset).ask(&words(line)).expect("a reply");
+            let reply = connect(port + offset).query(&words(line)).expect("a reply");
             assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
         }
         for offset in 1..=3 {

@@ -54,7 +54,7 @@ fn eval(client: &mut Client, script: &str, keys: &[String], argument: &str) {
     assert_eq!(
         flat(
             &client
-                .ask(&Vec::from_iter(words.chain([argument])))
+                .query(&Vec::from_iter(words.chain([argument])))
                 .unwrap()
         ),
         "1"

@@ -148,11 +148,11 @@ impl Worker {
         let [from, to, ..] = self.shuffled().map(|key| format!("account{key}"));
         let reply = match self.prng.below(3) {
             0 => self.multi(&[format!("DECRBY {from} 3"), format!("INCRBY {to} 3")])?,
-            1 => self.ask(&["EVAL", PAY, "0", &from])?,
+            1 => self.query(&["EVAL", PAY, "0", &from])?,
             _ => loop {
-                self.ask(&["WATCH", &from, &to])?;
-                let left = numbers(&self.ask(&["GET", &from])?)[0] - 5;
-                let got = numbers(&self.ask(&["GET", &to])?)[0] + 5;
+                self.query(&["WATCH", &from, &to])?;
+                let left = numbers(&self.query(&["GET", &from])?)[0] - 5;
+                let got = numbers(&self.query(&["GET", &to])?)[0] + 5;
                 if self.multi(&[format!("MSET {from} {left} {to} {got}")])? != Reply::Bulk(None) {
                     return Ok(());
                 }
@@ -165,9 +165,9 @@ impl Worker {
     fn audit(&mut self) -> Result<(), Failure> {
         let (way, keys) = (self.prng.below(10), self.shuffled());
         let balances = numbers(&match way {
-            0 => self.ask(&["EVAL", READ_ALL, "0"])?,
+            0 => self.query(&["EVAL", READ_ALL, "0"])?,
             1..=3 => self.multi(&keys.map(|key| format!("GET account{key}")))?,
-            _ => self.ask(&words(&format!("MGET {ACCOUNTS}")))?,
+            _ => self.query(&words(&format!("MGET {ACCOUNTS}")))?,
         });
         assert_eq!(
             (balances.len(), balances.iter().sum::<i64>()),
@@ -180,9 +180,9 @@ impl Worker {
     fn pass_tokens(&mut self) -> Result<(), Failure> {
         let [from, to, ..] = self.shuffled().map(|key| format!("box{key}"));
         let reply = match self.prng.below(3) {
-            0 => self.ask(&["RENAMENX", &from, &to]),
-            1 => self.ask(&["BLMOVE", &from, &to, "LEFT", "RIGHT", "0.01"]),
-            _ => self.ask(&["LMOVE", &from, &to, "LEFT", "RIGHT"]),
+            0 => self.query(&["RENAMENX", &from, &to]),
+            1 => self.query(&["BLMOVE", &from, &to, "LEFT", "RIGHT", "0.01"]),
+            _ => self.query(&["LMOVE", &from, &to, "LEFT", "RIGHT"]),
         };
         reply.map(drop)
     }
@@ -205,7 +205,7 @@ impl Worker {
         };
         let begin = Instant::now();
         let reply = match &uses.iter().map(line).collect::<Vec<_>>()[..] {
-            [alone] => self.ask(&words(alone)),
+            [alone] => self.query(&words(alone)),
             lines => self.multi(lines),
         };
         let lengths = reply.clone().map(|reply| numbers(&reply));
@@ -233,22 +233,22 @@ impl Worker {
     }
 
     fn multi(&mut self, lines: &[String]) -> Result<Reply, Failure> {
-        self.ask(&["MULTI"])?;
+        self.query(&["MULTI"])?;
         for line in lines {
-            self.ask(&words(line))?;
+            self.query(&words(line))?;
         }
-        self.ask(&["EXEC"])
+        self.query(&["EXEC"])
     }
 
     /// A failure closes the connection, and so ends its transaction and its watch.
-    fn ask(&mut self, words: &[&str]) -> Result<Reply, Failure> {
+    fn query(&mut self, words: &[&str]) -> Result<Reply, Failure> {
         let connect = || Client::connect_with_timeout(self.port, TIMEOUT).ok();
         let mut client = self
             .client
             .take()
             .or_else(connect)
             .ok_or(Failure::Refused)?;
-        match client.ask(words).map_err(|_| Failure::Unknown)? {
+        match client.query(words).map_err(|_| Failure::Unknown)? {
             Reply::Error(text) if text != "ERR no such key" => match text.split(' ').next() {
                 Some("UNKNOWN") => Err(Failure::Unknown),
                 Some("TRYAGAIN" | "CLUSTERDOWN") => Err(Failure::Refused),

@@ -358,7 +358,7 @@ impl Executor {
     }
 
     /// Returns whether the feature level guarantees that the primary accepts a term in a ReadIndex request.
-    pub(crate) fn asks_with_term(&self) -> bool {
+    pub(crate) fn sends_term(&self) -> bool {
         self.summary()
             .is_some_and(|state| state.follows(Rule::AsksInTerm))
     }

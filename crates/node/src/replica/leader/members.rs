@@ -29,7 +29,7 @@ pub(crate) struct MemberDriver {
     /// The index of the last entry that accepts or refuses an order. The next waits until it is applied.
     said: Index,
     /// The pending promotion of a learner: order number, first checkpoint's index, latest checkpoint's tick.
-    asked: Option<(OrderNumber, Index, u64)>,
+    requested: Option<(OrderNumber, Index, u64)>,
     /// For each learner, the last checkpoint at which its state hash matched the primary's.
     shown: BTreeMap<ReplicaId, Index>,
     /// Earliest tick for the next attempt at a membership change.
@@ -43,7 +43,7 @@ struct Handover {
     order: OrderNumber,
     since_tick: u64,
     /// True once Raft was told to start the transfer.
-    is_asked: bool,
+    is_requested: bool,
     /// True if the transfer was refused or has timed out.
     has_failed: bool,
 }
@@ -211,7 +211,7 @@ impl MemberDriver {
         executor: &Executor,
         env: &Env,
     ) -> bool {
-        let asked = self.asked.filter(|(order, ..)| *order == number);
+        let asked = self.requested.filter(|(order, ..)| *order == number);
         let first = asked.map(|(_, index, _)| index);
         if first.is_some_and(|first| self.shown.get(&replica) >= Some(&first)) {
             return true;
@@ -221,7 +221,7 @@ impl MemberDriver {
             return false;
         }
         if let Ok(index) = raft.propose_entry(encode_checkpoint, executor, env) {
-            self.asked = Some((number, first.unwrap_or(index), env.now_tick));
+            self.requested = Some((number, first.unwrap_or(index), env.now_tick));
         }
         false
     }
@@ -278,17 +278,17 @@ impl MemberDriver {
         let mut transfer = begun.unwrap_or(Handover {
             order: number,
             since_tick: env.now_tick,
-            is_asked: false,
+            is_requested: false,
             has_failed: false,
         });
         let timeout = HAND_OVER_ELECTIONS * u64::from(env.config.election_ticks_max);
         transfer.has_failed |= env.now_tick >= transfer.since_tick + timeout;
         if to != raft.id()
-            && !transfer.is_asked
+            && !transfer.is_requested
             && !transfer.has_failed
             && raft.can_take_over(to, env)
         {
-            transfer.is_asked = true;
+            transfer.is_requested = true;
             transfer.has_failed = raft.transfer(Some(to)).is_err();
         }
         self.transfer = Some(transfer);

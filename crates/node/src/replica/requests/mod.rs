@@ -64,7 +64,7 @@ impl Requests {
     }
 
     /// Starts a read index round for the gathered reads, if one is due.
-    pub(crate) fn ask_for_reads(
+    pub(crate) fn start_read_round(
         &mut self,
         raft: &mut Consensus,
         executor: &Executor,
@@ -80,10 +80,10 @@ impl Requests {
             return;
         }
         if raft.follows(env.config.node, executor) {
-            return self.ask_for_read_index(raft, executor, env, peers);
+            return self.request_read_index(raft, executor, env, peers);
         }
         match raft.leading(executor).then(|| raft.read()) {
-            Some(Ok(number)) => self.reads.asked(By::Majority, number, env.now()),
+            Some(Ok(number)) => self.reads.mark_requested(By::Majority, number, env.now()),
             Some(Err(_)) | None => self.void_reads(out),
         }
     }

@@ -28,7 +28,7 @@ use super::reads::By;
 use crate::bugs;
 use crate::effect::Link;
 use crate::env::Env;
-use crate::format::peer::{Ask, PeerMessage, Wish};
+use crate::format::peer::{PeerMessage, ReplicaRequestId, Wish};
 use crate::limits::LAGGING_PAUSE_TICKS;
 use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
@@ -51,7 +51,7 @@ impl Requests {
     pub(crate) fn follows_closely(&self, raft: &Consensus, executor: &Executor, env: &Env) -> bool {
         raft.follows(env.config.node, executor)
             && env.config.announces_replicas
-            && executor.asks_with_term()
+            && executor.sends_term()
             && env.now_tick >= self.read_index.lags_until_tick
             && raft
                 .leader()
@@ -95,7 +95,7 @@ impl Requests {
     }
 
     /// Requests a read index for the gathered reads from the primary.
-    pub(crate) fn ask_for_read_index(
+    pub(crate) fn request_read_index(
         &mut self,
         raft: &Consensus,
         executor: &Executor,
@@ -104,16 +104,16 @@ impl Requests {
     ) {
         self.read_index.number += 1;
         let number = self.read_index.number;
-        self.reads.asked(By::Primary, number, env.now());
+        self.reads.mark_requested(By::Primary, number, env.now());
         if env.config.planted.has(bugs::FOLLOWER_READS_UNASKED) {
             let nobody = |_, _| {};
             return (self.reads).confirmed(By::Primary, number, Index::ZERO, env.now(), nobody);
         }
-        self.ask(Wish::ReadIndex, raft, executor, env, peers);
+        self.send_request(Wish::ReadIndex, raft, executor, env, peers);
     }
 
     /// Resends the ReadIndex request if the primary has not answered within a heartbeat interval.
-    pub(crate) fn ask_again(
+    pub(crate) fn request_again(
         &mut self,
         raft: &Consensus,
         executor: &Executor,
@@ -122,12 +122,12 @@ impl Requests {
     ) {
         let due_tick = self.read_index.sent_tick + u64::from(env.config.heartbeat_ticks);
         if self.reads.awaits_primary() && env.now_tick >= due_tick {
-            self.ask(Wish::ReadIndex, raft, executor, env, peers);
+            self.send_request(Wish::ReadIndex, raft, executor, env, peers);
         }
     }
 
     /// Sends the primary a request for a read index or for the leadership, under the current request number.
-    pub(crate) fn ask(
+    pub(crate) fn send_request(
         &mut self,
         wish: Wish,
         raft: &Consensus,
@@ -139,20 +139,24 @@ impl Requests {
             return;
         };
         self.read_index.sent_tick = env.now_tick;
-        let ask = Ask {
+        let ask = ReplicaRequestId {
             group: raft.group(),
             replica: raft.id(),
             incarnation: peers.incarnation(),
             number: self.read_index.number,
-            term: (wish == Wish::ReadIndex && executor.asks_with_term()).then(|| raft.term()),
+            term: (wish == Wish::ReadIndex && executor.sends_term()).then(|| raft.term()),
         };
-        peers.push(primary, Link::Urgent, PeerMessage::Asked(ask, wish));
+        peers.push(
+            primary,
+            Link::Urgent,
+            PeerMessage::ReplicaRequest(ask, wish),
+        );
     }
 
     /// Handles the primary's answer to a read index request.
     pub(crate) fn receive_read_index(
         &mut self,
-        ask: &Ask,
+        ask: &ReplicaRequestId,
         index: Index,
         raft: &mut Consensus,
         env: &Env,

@@ -24,7 +24,7 @@ use super::gathering::Gathering;
 use super::recent::RecentRounds;
 use crate::clients::ReadyRead;
 use crate::clients::long::Pipeline;
-use crate::format::peer::Ask;
+use crate::format::peer::ReplicaRequestId;
 use crate::limits::{FAR_READ_US, LAGGING_TICKS, READS_BYTES_MAX};
 use crate::turn::Now;
 
@@ -64,7 +64,7 @@ pub(crate) enum By {
 pub(crate) struct Round {
     reads: Vec<Read>,
     /// The followers that wait for this round's read index, with their nodes.
-    asks: Vec<(NodeId, Ask)>,
+    requests: Vec<(NodeId, ReplicaRequestId)>,
     bytes: Vec<u8>,
     ranges: Vec<Range<u32>>,
     /// When the round began, and later when it was confirmed.
@@ -74,7 +74,7 @@ pub(crate) struct Round {
     /// True if the round runs even without reads, to keep the bounded-staleness local reads possible.
     is_renewal: bool,
     /// When the round's confirmation was requested.
-    asked_at: Now,
+    requested_at: Now,
 }
 
 /// All unanswered reads of a group, by ReadIndex round.
@@ -84,7 +84,7 @@ pub(crate) struct Reads {
     gathering: Gathering,
     pacer: Pacer<FAR_READ_US>,
     /// Unconfirmed rounds with their numbers. Each kind of [`By`] has its own sequence of numbers.
-    asked: VecDeque<(By, u64, Round)>,
+    requested: VecDeque<(By, u64, Round)>,
     /// Confirmed rounds. Each may run once its index is applied.
     confirmed: VecDeque<(Index, Round)>,
     pub(crate) recent: RecentRounds,
@@ -117,7 +117,7 @@ impl Round {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.reads.is_empty() && self.asks.is_empty() && !self.is_renewal
+        self.reads.is_empty() && self.requests.is_empty() && !self.is_renewal
     }
 
     fn args(&self, read: &Read) -> Args<'_> {
@@ -188,7 +188,7 @@ impl Round {
 
     fn clear(&mut self) {
         self.reads.clear();
-        self.asks.clear();
+        self.requests.clear();
         self.is_renewal = false;
         self.bytes.clear();
         self.ranges.clear();
@@ -226,11 +226,11 @@ impl Reads {
     }
 
     /// Adds a follower's read index request to the open round.
-    pub(crate) fn push_ask(&mut self, node: NodeId, ask: Ask, now_tick: u64) {
+    pub(crate) fn push_request(&mut self, node: NodeId, ask: ReplicaRequestId, now_tick: u64) {
         if self.open.is_empty() {
             self.open.begin(now_tick);
         }
-        self.open.asks.push((node, ask));
+        self.open.requests.push((node, ask));
     }
 
     /// Schedules a ReadIndex round even without reads, so that later local reads find a recent one.
@@ -246,7 +246,7 @@ impl Reads {
     /// unreachable, and one request per tick would pile up.
     pub(crate) fn round_due(&self, now: Now) -> bool {
         !self.open.is_empty()
-            && (self.asked.is_empty()
+            && (self.requested.is_empty()
                 || self.pacer.may_overlap(now.us)
                 || !self.awaits_primary() && self.open.since_tick < now.tick)
     }
@@ -259,19 +259,19 @@ impl Reads {
     }
 
     /// Closes the open round and records it as requested under `number`.
-    pub(crate) fn asked(&mut self, by: By, number: u64, now: Now) {
+    pub(crate) fn mark_requested(&mut self, by: By, number: u64, now: Now) {
         self.pacer.sent(number, now.us);
         self.gathering.closed(self.open.reads.len());
         let next = self.spare.pop().unwrap_or_default();
         let mut round = std::mem::replace(&mut self.open, next);
-        (round.asked_at, round.is_renewal) = (now, false);
+        (round.requested_at, round.is_renewal) = (now, false);
         self.recent.began(now);
-        self.asked.push_back((by, number, round));
+        self.requested.push_back((by, number, round));
     }
 
     /// Returns whether this follower has an unanswered ReadIndex request to the primary.
     pub(crate) fn awaits_primary(&self) -> bool {
-        (self.asked.back()).is_some_and(|(by, _, _)| *by == By::Primary)
+        (self.requested.back()).is_some_and(|(by, _, _)| *by == By::Primary)
     }
 
     /// Confirms the rounds up to `number`. Calls `tell` for each follower that waits for the index.
@@ -281,15 +281,15 @@ impl Reads {
         number: u64,
         index: Index,
         now: Now,
-        mut tell: impl FnMut(NodeId, Ask),
+        mut tell: impl FnMut(NodeId, ReplicaRequestId),
     ) {
         let is_confirmed = |asked: &(By, u64, Round)| asked.0 == by && asked.1 <= number;
-        while self.asked.front().is_some_and(is_confirmed) {
-            let (_, number, mut round) = self.asked.pop_front().expect("a front");
+        while self.requested.front().is_some_and(is_confirmed) {
+            let (_, number, mut round) = self.requested.pop_front().expect("a front");
             self.pacer.answered(number..=number, now.us);
             round.since_tick = now.tick;
-            self.recent.confirmed(index, round.asked_at);
-            for (node, ask) in round.asks.drain(..) {
+            self.recent.confirmed(index, round.requested_at);
+            for (node, ask) in round.requests.drain(..) {
                 tell(node, ask);
             }
             match round.is_empty() {
@@ -341,7 +341,7 @@ impl Reads {
     }
 
     fn rounds(&self) -> impl Iterator<Item = &Round> {
-        let asked = self.asked.iter().map(|(_, _, round)| round);
+        let asked = self.requested.iter().map(|(_, _, round)| round);
         let confirmed = self.confirmed.iter().map(|(_, round)| round);
         asked.chain(confirmed).chain([&self.open])
     }
@@ -353,7 +353,7 @@ impl Reads {
         mut take: impl FnMut(ReplyTo, &'static Spec, Args<'_>),
     ) {
         let confirmed = self.confirmed.iter_mut().map(|(_, round)| round);
-        let asked = self.asked.iter_mut().map(|(_, _, round)| round);
+        let asked = self.requested.iter_mut().map(|(_, _, round)| round);
         for round in confirmed.chain(asked).chain([&mut self.open]) {
             round.take_where(|to| to.conn == conn, &mut take);
         }
@@ -376,7 +376,7 @@ impl Reads {
             )
         });
         let unconfirmed = self
-            .asked
+            .requested
             .iter_mut()
             .map(|(.., round)| round)
             .chain([&mut self.open]);
@@ -397,14 +397,14 @@ impl Reads {
     /// Marks all confirmed reads as unconfirmed again, so that [`Self::void`] removes them too, and first.
     pub(crate) fn forget_confirmations(&mut self) {
         while let Some((_, round)) = self.confirmed.pop_back() {
-            self.asked.push_front((By::Majority, 0, round));
+            self.requested.push_front((By::Majority, 0, round));
         }
     }
 
     /// Removes all unconfirmed reads, since this replica cannot confirm them. They have had no effect.
     pub(crate) fn void(&mut self, mut refuse: impl FnMut(ReplyTo, &'static Spec, Args<'_>, u64)) {
         self.pacer.forget(..);
-        let asked = std::mem::take(&mut self.asked)
+        let asked = std::mem::take(&mut self.requested)
             .into_iter()
             .map(|(_, _, round)| round);
         for round in asked.chain([std::mem::take(&mut self.open)]) {
@@ -417,7 +417,7 @@ impl Reads {
 
     /// Removes and returns the unanswered reads that arrived at or before `tick`.
     pub(crate) fn take_overdue(&mut self, tick: u64) -> Vec<Read> {
-        let rounds = (self.asked.iter_mut().map(|(_, _, round)| round))
+        let rounds = (self.requested.iter_mut().map(|(_, _, round)| round))
             .chain(self.confirmed.iter_mut().map(|(_, round)| round))
             .chain([&mut self.open]);
         let late = |read: &mut Read| read.since_tick <= tick;
@@ -439,7 +439,7 @@ impl Reads {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.open.is_empty() && self.asked.is_empty() && self.confirmed.is_empty()
+        self.open.is_empty() && self.requested.is_empty() && self.confirmed.is_empty()
     }
 
     /// Frees the arguments of an open round that has lost all its reads. It would never be sent or recycled.
@@ -493,7 +493,7 @@ mod tests {
         let mut reads = Reads::default();
         push(&mut reads, 1, 0, "GET k");
         assert!(!reads.round_waits(1), "nobody is being answered");
-        reads.asked(By::Majority, 1, NOW);
+        reads.mark_requested(By::Majority, 1, NOW);
         push(&mut reads, 2, 0, "GET k");
         push(&mut reads, 3, 0, "GET k");
         reads.confirmed(By::Majority, 1, Index(1), NOW, |_, _| {});
@@ -502,7 +502,7 @@ mod tests {
         let conn = reads.open.reads[0].reply_to.conn;
         reads.take_of(conn, |_, _, _| {});
         assert!(reads.round_due(NOW) && !reads.round_waits(3));
-        reads.asked(By::Majority, 2, NOW);
+        reads.mark_requested(By::Majority, 2, NOW);
         push(&mut reads, 4, 0, "GET k");
         assert!(!reads.round_waits(4), "the last wait has brought nothing");
     }
@@ -526,7 +526,7 @@ mod tests {
         for (index, seq, text) in [(1, 0, "BITCOUNT k"), (1, 1, "GET k"), (2, 0, "GET k")] {
             push(&mut reads, index, seq, text);
         }
-        reads.asked(By::Majority, 1, NOW);
+        reads.mark_requested(By::Majority, 1, NOW);
         reads.confirmed(By::Majority, 1, Index(1), NOW, |_, _| {});
         let mut run = |waits: Option<u64>| {
             let mut ran = Vec::new();

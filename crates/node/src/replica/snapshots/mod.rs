@@ -69,7 +69,7 @@ pub(crate) struct Snapshots {
     files: Files,
     sending: BTreeMap<ReplicaId, Sending>,
     /// The followers whose snapshot is postponed until no entry is partly applied.
-    asked: BTreeSet<ReplicaId>,
+    postponed: BTreeSet<ReplicaId>,
     receiver: Option<Receiver>,
     /// The file that Raft is installing, between `begin_install` and `end_install`.
     installing: Option<u64>,

@@ -73,7 +73,7 @@ impl Snapshots {
 
     /// Periodically requests a snapshot from the primary while this replica has no state. It keeps requesting
     /// while chunks arrive, since their sender may fail or abort without notice.
-    pub(crate) fn maybe_ask_for_state(
+    pub(crate) fn maybe_request_state(
         &mut self,
         raft: &Consensus,
         executor: &Executor,

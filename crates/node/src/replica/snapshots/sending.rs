@@ -107,7 +107,7 @@ impl Snapshots {
             return false;
         }
         let Some(state) = executor.whole() else {
-            self.asked.insert(to);
+            self.postponed.insert(to);
             executor.await_whole(true);
             return false;
         };
@@ -148,8 +148,8 @@ impl Snapshots {
     }
 
     /// Takes the followers whose snapshot was postponed because an entry was partly applied.
-    pub(crate) fn take_asked(&mut self) -> BTreeSet<ReplicaId> {
-        std::mem::take(&mut self.asked)
+    pub(crate) fn take_postponed(&mut self) -> BTreeSet<ReplicaId> {
+        std::mem::take(&mut self.postponed)
     }
 
     /// Handles Raft's request for a snapshot chunk: the next one, or a retransmission.

@@ -11,7 +11,7 @@ use kvorum_front::{
 };
 use kvorum_kv::burst::epoch;
 use kvorum_kv::ranges::NOT_IN_RANGES;
-use kvorum_kv::{Blocked, Keys, Operation, Poll, asks_for_usage, burst, keys_of, standby};
+use kvorum_kv::{Blocked, Keys, Operation, Poll, burst, keys_of, queries_usage, standby};
 
 use super::large::CommandLimits;
 use super::questions::{log_question, refusal_of_id};
@@ -221,7 +221,7 @@ impl Store {
         }
         let group = &self.groups[at];
         let has_reads = (order.as_ref()).is_some_and(|order| order.reads.contains(&group.id));
-        if (is_write || is_behind_write || asks_for_usage(request.operation.spec))
+        if (is_write || is_behind_write || queries_usage(request.operation.spec))
             && must_go_alone(group, request, has_reads)
         {
             return Admission::Alone;

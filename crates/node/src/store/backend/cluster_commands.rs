@@ -189,7 +189,7 @@ fn fail_over(
     for group in groups.iter_mut() {
         if group.id != MANAGER && group.follows(env.config.node) {
             let (raft, executor) = (&group.raft, &group.executor);
-            (group.requests).ask(Wish::Leadership, raft, executor, env, peers);
+            (group.requests).send_request(Wish::Leadership, raft, executor, env, peers);
             result = Ok(());
         }
     }

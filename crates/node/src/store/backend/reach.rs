@@ -251,7 +251,7 @@ pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: b
     if request.to.origin != Origin::Client || request.is_alone {
         return false;
     }
-    if kvorum_kv::asks_for_usage(request.operation.spec) {
+    if kvorum_kv::queries_usage(request.operation.spec) {
         return true;
     }
     let (raft, executor, batches) = (&group.raft, &group.executor, &group.requests.batches);

@@ -27,7 +27,7 @@ pub(crate) struct Catalogs {
     /// The version last announced to the other nodes.
     announced: u64,
     /// Earliest tick for the next request for a catalog.
-    next_ask_tick: u64,
+    next_request_tick: u64,
     /// The cluster-wide settings in force, and the node's own memory and move limits that they override.
     tuning: Tuning,
     given: Option<(Option<u64>, Option<u64>)>,
@@ -75,8 +75,8 @@ impl Catalogs {
         now_tick: u64,
         peers: &mut Peers,
     ) {
-        if version > self.newest.version() && now_tick >= self.next_ask_tick {
-            self.next_ask_tick = now_tick + CATALOG_TICKS;
+        if version > self.newest.version() && now_tick >= self.next_request_tick {
+            self.next_request_tick = now_tick + CATALOG_TICKS;
             peers.send_manager(from, ManagerMessage::WantsCatalog);
         }
     }
@@ -89,7 +89,7 @@ impl Catalogs {
     pub(super) fn receive(&mut self, encoded: &[u8]) {
         let catalog = Catalog::decode(encoded);
         if let Some(catalog) = catalog.filter(|new| new.version() > self.newest.version()) {
-            (self.newest, self.next_ask_tick) = (Arc::new(catalog), 0);
+            (self.newest, self.next_request_tick) = (Arc::new(catalog), 0);
         }
     }
 

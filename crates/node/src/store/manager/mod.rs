@@ -13,7 +13,7 @@
 //!
 //! | part | job |
 //! |---|---|
-//! | [`ask`] | forwards requests to the primary, and returns its answers |
+//! | [`requests`] | forwards requests to the primary, and returns its answers |
 //! | [`reports`] | sends this node's report; on the primary, turns all reports into the planner's input |
 //! | [`plan`] | on the primary, chooses the commands that it proposes by itself |
 //! | [`evidence`] | reports the decisions of local groups until the state reflects them |
@@ -27,11 +27,11 @@
 //! idempotent: the manager knows their issuer, and a repeated order gets its first answer. So `kvorum ctl`
 //! retries when an answer is lost.
 
-pub(crate) mod ask;
 mod catalog;
 mod evidence;
 mod plan;
 mod reports;
+pub(crate) mod requests;
 mod watch;
 
 use std::sync::Arc;
@@ -47,17 +47,17 @@ use crate::format::manager::ManagerMessage;
 use crate::limits::MANAGER_LOOK_TICKS;
 use crate::replica::Replica;
 use crate::shared::Shared;
-use ask::{Asks, Who};
 use catalog::Catalogs;
 use evidence::Evidences;
 use plan::Planner;
 use reports::Reports;
+use requests::{ManagerRequests, Who};
 use watch::{Watchers, maybe_pass_state_on, receive_state_changes};
 
 /// A node's state for talking to the shard manager. It is not persisted.
 #[derive(Debug, Default)]
 pub(crate) struct Manager {
-    pub(super) asks: Asks,
+    pub(super) requests: ManagerRequests,
     pub(super) reports: Reports,
     pub(super) planner: Planner,
     evidences: Evidences,
@@ -74,7 +74,7 @@ impl Manager {
         env: &Env,
         shared: &mut Shared,
     ) {
-        let (asks, reports) = (&mut self.asks, &mut self.reports);
+        let (asks, reports) = (&mut self.requests, &mut self.reports);
         let has_indexes = self.catalogs.has_indexes();
         if env.now_tick.is_multiple_of(MANAGER_LOOK_TICKS) {
             for command in self.evidences.take_due(hosting, groups, env) {
@@ -100,9 +100,9 @@ impl Manager {
             shared.learn(manager, env);
         }
         for (index, term, reply) in shared.out.manager_replies.drain(..) {
-            self.asks.applied(index, term, reply);
+            self.requests.applied(index, term, reply);
         }
-        for (who, answer) in self.asks.take_answers() {
+        for (who, answer) in self.requests.take_answers() {
             match who {
                 Who::Nobody => {}
                 Who::Planner => self.planner.answered(&answer),
@@ -127,12 +127,14 @@ impl Manager {
     ) {
         let now = env.now_tick;
         match message {
-            ManagerMessage::Ask { number, request } => {
-                if self.asks.is_new(from, number) {
-                    (self.asks).submit(request, Who::Peer(from, number), groups, env, shared);
+            ManagerMessage::Request { number, request } => {
+                if self.requests.is_new(from, number) {
+                    (self.requests).submit(request, Who::Peer(from, number), groups, env, shared);
                 }
             }
-            ManagerMessage::Answer { number, answer } => self.asks.answered(from, number, answer),
+            ManagerMessage::Answer { number, answer } => {
+                self.requests.answered(from, number, answer)
+            }
             ManagerMessage::Report(report) => {
                 for node in &report.lost {
                     shared.peer_lost(*node);

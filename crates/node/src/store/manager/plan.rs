@@ -18,8 +18,8 @@ use kvorum_cluster::{
 use kvorum_front::RangeNote;
 use kvorum_kv::Rule;
 
-use super::ask::Asks;
 use super::reports::Reports;
+use super::requests::ManagerRequests;
 use crate::env::Env;
 use crate::format::manager::Answer;
 use crate::limits::{
@@ -64,7 +64,7 @@ impl Planner {
     pub(super) fn plan(
         &mut self,
         primary: Option<&Replica>,
-        asks: &Asks,
+        asks: &ManagerRequests,
         reports: &Reports,
         has_indexes: bool,
         env: &Env,

@@ -69,7 +69,7 @@ fn a_question_of_another_term_gets_no_answer() {
     let (mut bench, primary, follower) = cluster();
     let own = group(&bench, primary).term;
     for (term, answers) in [(own - 1, 0), (own + 1, 0), (own, 1)] {
-        let ask = Ask {
+        let ask = ReplicaRequestId {
             group: GROUP,
             replica: ReplicaId(follower.get()),
             incarnation: 1,
@@ -80,7 +80,10 @@ fn a_question_of_another_term_gets_no_answer() {
             level: kvorum_node::LEVEL_MAX,
             ..PeerHeader::default()
         };
-        let frame = peer::encode(&header, &[PeerMessage::Asked(ask, peer::Wish::ReadIndex)]);
+        let frame = peer::encode(
+            &header,
+            &[PeerMessage::ReplicaRequest(ask, peer::Wish::ReadIndex)],
+        );
         bench
             .network
             .push_back((follower, primary, Link::Urgent, frame));

@@ -463,7 +463,7 @@ fn a_full_disk_refuses_writes_and_serves_elections() {
     fixture.vote(IDLE, 9, 1);
     assert_eq!(fixture.done.len(), 1, "a vote is still kept");
     // Asking again is not yet an answer, and a full disk is a reason to clean, whatever the target is.
-    fixture.log.ask_again();
+    fixture.log.request_again();
     assert_eq!(fixture.log.room(), Room::None);
     assert_eq!(fixture.log.blockers().len(), 2);
     fixture.turn();
@@ -495,7 +495,7 @@ fn a_full_disk_is_cleaned_by_a_carry() {
         Room::None,
         "the idle group is in the way"
     );
-    fixture.log.ask_again();
+    fixture.log.request_again();
     assert_eq!(fixture.log.blockers().len(), 1);
 
     // What is left is not all for carries.
@@ -577,7 +577,7 @@ fn a_closed_log_writes_nothing() {
         log.seal(&mut effects);
         log.segment_ready(SegmentId(segment));
         log.segment_refused(SegmentId(segment));
-        log.ask_again();
+        log.request_again();
         log.synced(BatchSeq(0), &mut done, &mut effects);
     }
     log.seal(&mut effects);

@@ -313,7 +313,7 @@ impl World {
                 self.snapshot_of(blocker.group);
             }
         }
-        self.log.ask_again();
+        self.log.request_again();
     }
 
     pub(crate) fn seal(&mut self) {
@@ -390,7 +390,7 @@ impl World {
             self.seal();
             self.prepared();
             self.synced();
-            self.log.ask_again();
+            self.log.request_again();
             if self.log.pending_bytes() == 0
                 && self.log.outstanding().is_none()
                 && self.log.is_started()

@@ -401,7 +401,7 @@ impl Shared {
             orders.waiting.insert(token, answer);
             (token, answered)
         };
-        if !self.ask(control(token)) {
+        if !self.send_control(control(token)) {
             lock(&self.orders).waiting.remove(&token);
             let text = "this node is not ready: try another node".to_owned();
             return Err(Failure::Unanswered(text));

@@ -100,7 +100,7 @@ impl Shared {
             (Step::Promise, _) => {
                 self.check_skip(&crash, records).await?;
                 // The replica may keep applying entries until it receives this request.
-                self.ask(Control::Pause(place))
+                self.send_control(Control::Pause(place))
                     .then_some(())
                     .ok_or_else(not_running)?;
                 if !self
@@ -131,7 +131,7 @@ impl Shared {
         *records = changed;
         tracing::warn!("an operator has ordered the step {step:?} for {crash}");
         control
-            .is_none_or(|control| self.ask(control))
+            .is_none_or(|control| self.send_control(control))
             .then_some(())
             .ok_or_else(not_running)
     }

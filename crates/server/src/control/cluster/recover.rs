@@ -43,7 +43,7 @@ impl Shared {
     pub async fn pardon(&self, asked: &Pardon) -> Result<Carried, Failure> {
         let status = self.status_now().await;
         let own = status.map(|(_, status)| (status.node, status.incarnation));
-        if own != Some((asked.node, asked.incarnation)) || !self.ask(Control::Pardon) {
+        if own != Some((asked.node, asked.incarnation)) || !self.send_control(Control::Pardon) {
             let text = format!("this is not node {}, or it has restarted", asked.node);
             return Err(Failure::Refused(text));
         }

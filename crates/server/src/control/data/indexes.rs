@@ -29,7 +29,7 @@ pub(super) async fn list(viewer: Viewer) -> Result<Json<Vec<Index>>, Refusal> {
         .await?;
     let mut indexes = Vec::new();
     for name in names {
-        let reply = viewer.ask(0, &[vec![b"FT.INFO", &name]]).await?.concat();
+        let reply = viewer.query(0, &[vec![b"FT.INFO", &name]]).await?.concat();
         // The index may have been dropped since it was listed.
         if !reply.starts_with(b"-Unknown index") {
             indexes.extend(index_in(&name, value(&reply)?));

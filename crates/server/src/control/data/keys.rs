@@ -142,7 +142,7 @@ async fn describe(viewer: &Viewer, database: u8, keys: &[Vec<u8>]) -> Result<Vec
             vec![b"PTTL", key],
         ]);
     }
-    let (replies, mut found) = (viewer.ask(database, &commands).await?, Vec::new());
+    let (replies, mut found) = (viewer.query(database, &commands).await?, Vec::new());
     for (key, [kind, bytes, ttl_ms]) in keys.iter().zip(replies.as_chunks().0) {
         found.extend(
             text(&mut value(kind)?)

@@ -190,7 +190,7 @@ async fn sizes_at(http: String, shards: &[u64], filter: &Filter) -> Result<Top, 
         sizes::PATH,
         percent_encoded(&filter.prefix)
     );
-    // Scanning the keys takes longer than the timeout of `ask_all`.
+    // Scanning the keys takes longer than the timeout of `query_all`.
     let asked =
         tokio::task::spawn_blocking(move || client::get(&http, &path).map_err(String::from));
     asked.await.map_err(|error| error.to_string())?

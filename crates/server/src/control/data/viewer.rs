@@ -62,9 +62,9 @@ impl FromRequestParts<Arc<Shared>> for Viewer {
         let is_local =
             from.ip().to_canonical().is_loopback() && is_direct(&parts.uri, &parts.headers);
         match &user {
-            Some(user) if !users.admits(user, &password) => Err(ask_for_login(parts, NEEDS_LOGIN)),
+            Some(user) if !users.admits(user, &password) => Err(demand_login(parts, NEEDS_LOGIN)),
             Some(user) if users.admits(user, b"") && !is_local => {
-                Err(ask_for_login(parts, NEEDS_PASSWORD))
+                Err(demand_login(parts, NEEDS_PASSWORD))
             }
             _ => Ok(Self {
                 shared: shared.clone(),
@@ -78,7 +78,7 @@ impl FromRequestParts<Arc<Shared>> for Viewer {
 
 /// Returns the response that demands a login. The dashboard gets no HTTP challenge: it has its own form, and
 /// the browser would open a second one.
-fn ask_for_login(parts: &Parts, reason: &'static str) -> Response {
+fn demand_login(parts: &Parts, reason: &'static str) -> Response {
     match parts.headers.contains_key("x-requested-with") {
         true => (StatusCode::FORBIDDEN, reason).into_response(),
         false => (
@@ -92,7 +92,7 @@ fn ask_for_login(parts: &Parts, reason: &'static str) -> Response {
 
 impl Viewer {
     /// Runs commands in a database, and gives a reply for each.
-    pub(super) async fn ask(
+    pub(super) async fn query(
         &self,
         database: u8,
         commands: &[Vec<&[u8]>],
@@ -140,7 +140,7 @@ impl Viewer {
         command: &[&[u8]],
         read: impl FnOnce(&mut Elements<'_>) -> Option<T>,
     ) -> Result<T, Refusal> {
-        let replies = self.ask(database, &[command.to_vec()]).await?;
+        let replies = self.query(database, &[command.to_vec()]).await?;
         read(&mut value(&replies[0])?).ok_or_else(|| unavailable("the reply is not understood\n"))
     }
 }

@@ -1,5 +1,5 @@
 //! Finds the other processes of a cluster, and sends requests to them.
 
-pub(super) mod ask;
 pub mod ports;
+pub(super) mod query;
 pub mod survey;

@@ -27,7 +27,7 @@ pub const MANAGER: u64 = 0;
 /// The nodes of `kvorum up`, which are asked if the operator names none.
 const DEFAULT_NODES: [&str; 3] = ["127.0.0.1:7201", "127.0.0.1:7202", "127.0.0.1:7203"];
 /// The maximum number of nodes that are queried concurrently, each on a thread.
-const ASKED_MAX: usize = 64;
+const QUERIES_MAX: usize = 64;
 
 /// One node's answer, or why there is none.
 #[derive(Clone, Serialize)]
@@ -112,7 +112,7 @@ impl Answer {
 
 /// Returns the HTTP addresses of members that accept queries and orders for the shard manager.
 pub fn entrances(named: &[String]) -> Result<Vec<String>, String> {
-    let answers = ask_named(named);
+    let answers = query_named(named);
     let cluster = answers.iter().find_map(Answer::cluster);
     // A node that serves shards is a member. Then skip querying the others, since one of them may hang.
     let serving = answers.iter().filter(|answer| {
@@ -128,7 +128,7 @@ pub fn entrances(named: &[String]) -> Result<Vec<String>, String> {
 impl Survey {
     /// Queries the named nodes, or the default ones, and all nodes that they know of.
     pub fn take(named: &[String]) -> Self {
-        Self::from_named(ask_named(named))
+        Self::from_named(query_named(named))
     }
 
     /// As [`Self::take`], but fails if no member answers.
@@ -453,15 +453,15 @@ pub fn connector(named: &[String], login: Login) -> Connector {
     Connector::new(login, move || Ok(Survey::take_answered(&named)?.topology()))
 }
 
-fn ask_named(named: &[String]) -> Vec<Answer> {
+fn query_named(named: &[String]) -> Vec<Answer> {
     match named {
-        [] => ask_until_found(&DEFAULT_NODES),
+        [] => query_until_found(&DEFAULT_NODES),
         named => at_once(named, |address| Answer::new(address, find_node(address))),
     }
 }
 
 /// Queries the addresses in turn. Returns the answer of the first cluster member, or else all answers.
-fn ask_until_found(addresses: &[&str]) -> Vec<Answer> {
+fn query_until_found(addresses: &[&str]) -> Vec<Answer> {
     let mut answers: Vec<Answer> = Vec::new();
     for address in addresses {
         let answer = Answer::new(address, find_node(address));
@@ -482,7 +482,7 @@ fn ask_until_found(addresses: &[&str]) -> Vec<Answer> {
 /// Runs `ask` in parallel, so that the timeouts of hanging nodes overlap.
 pub fn at_once<T: Sync, A: Send>(all: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec<A> {
     let mut answers = Vec::new();
-    for some in all.chunks(ASKED_MAX) {
+    for some in all.chunks(QUERIES_MAX) {
         std::thread::scope(|scope| {
             let ask = &ask;
             let start = |one| {

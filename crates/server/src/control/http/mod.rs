@@ -477,7 +477,7 @@ async fn watch_signals(shared: Arc<Shared>, logs: Logs) {
     };
     loop {
         let again_means_now = signals.next().await;
-        match shared.ask_to_stop() {
+        match shared.request_stop() {
             Asked::Passed => {
                 tracing::info!("stopping: handing over this node's primaries");
                 let logs = logs.clone();

@@ -130,7 +130,7 @@ impl Shared {
             let secrets = self.secrets();
             let secret = secrets.as_ref().map(|secrets| &secrets.current);
             let ask = |node: &str| client::post(node, PATH, said, secret);
-            match client::ask_any(&asked, ask) {
+            match client::query_any(&asked, ask) {
                 Ok(Announced { refused: None }) => {
                     complaint.clear();
                     tracing::info!("the cluster has recorded this node's current addresses");

@@ -139,7 +139,7 @@ impl Shared {
         };
         let mut said = String::new();
         let joined = loop {
-            match client::ask_any(&each_address(nodes), |node| self.ask_to_join(node, &join)) {
+            match client::query_any(&each_address(nodes), |node| self.request_join(node, &join)) {
                 Ok(Some(joined)) => break joined,
                 Ok(None) => {
                     self.forget_number();
@@ -169,7 +169,7 @@ impl Shared {
     /// 1. The other node says that it has started.
     /// 2. No node starts before all founders are prepared.
     /// 3. So a node that is still new after that answer is no founder.
-    fn ask_to_join(&self, node: &str, join: &Join) -> Result<Option<Joined>, client::Error> {
+    fn request_join(&self, node: &str, join: &Join) -> Result<Option<Joined>, client::Error> {
         let cluster = cluster_of(node);
         if !matches!(self.phase(), Phase::Uninitialised) {
             return Ok(None);

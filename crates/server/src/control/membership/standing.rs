@@ -39,7 +39,7 @@ impl Shared {
         let known_at = match state.node_state(NodeId(manifest.node)) {
             None => return self.standing_of_newcomer(manifest),
             Some(NodeState::Gone) => return self.removed(&ClusterLayout::from(state), manifest),
-            Some(_) => match self.maybe_ask_others(state, manifest) {
+            Some(_) => match self.maybe_query_others(state, manifest) {
                 None => http_of(state, manifest),
                 Some(newer) => match newer.node(manifest.node) {
                     Some(own) => Some(own.http.clone()),
@@ -71,7 +71,7 @@ impl Shared {
 
     /// Fetches a newer cluster state from another node over HTTP, if this node has links to fewer than half
     /// of them.
-    fn maybe_ask_others(&self, state: &State, manifest: &Manifest) -> Option<ClusterLayout> {
+    fn maybe_query_others(&self, state: &State, manifest: &Manifest) -> Option<ClusterLayout> {
         let nodes = state.nodes().iter();
         let mut others = nodes.filter(|(node, _)| node.get() != manifest.node);
         // There are two links to each peer.

@@ -16,8 +16,8 @@ use tokio::sync::Mutex;
 
 use super::routers::Routers;
 use crate::control::data::balance::Balance;
-use crate::control::discovery::ask::{Answer, Question, ask_all};
 use crate::control::discovery::ports::STATUS_PATH;
+use crate::control::discovery::query::{Answer, Question, query_all};
 use crate::control::health::MilestoneHistory;
 use crate::control::http::auth::unix_ms;
 use crate::control::overview::{Overview, PollResult, Sources};
@@ -106,7 +106,7 @@ impl Shared {
         let due = seen.milestones.due(Instant::now());
         let own = http::process_status(self).await;
         let manager = self.cluster();
-        let (nodes, routers) = seen.ask(self.http_of_others(&own), &own).await;
+        let (nodes, routers) = seen.query_all(self.http_of_others(&own), &own).await;
         let sources = Sources {
             at_ms: unix_ms(),
             own: &own,
@@ -154,7 +154,7 @@ impl Seen {
     }
 
     /// Polls all known nodes and routers concurrently.
-    async fn ask(
+    async fn query_all(
         &mut self,
         others: Vec<String>,
         own: &ProcessStatus,
@@ -164,7 +164,8 @@ impl Seen {
     ) {
         let (began, known) = (Instant::now(), self.routers.addresses());
         let is_first = known.is_empty();
-        let (nodes, routers) = tokio::join!(ask_all(others, OF_NODES), ask_all(known, OF_ROUTERS));
+        let (nodes, routers) =
+            tokio::join!(query_all(others, OF_NODES), query_all(known, OF_ROUTERS));
         let now = Instant::now();
         let mut nodes = self.silent.receive(nodes, began, now);
         nodes.push(PollResult {
@@ -175,7 +176,7 @@ impl Seen {
         self.routers.meet(&nodes, now);
         // Newly discovered routers are left to the next poll; only the first poll waits for them.
         let routers = match is_first {
-            true => ask_all(self.routers.addresses(), OF_ROUTERS).await,
+            true => query_all(self.routers.addresses(), OF_ROUTERS).await,
             false => routers,
         };
         let mut routers = self.silent.receive(routers, began, now);

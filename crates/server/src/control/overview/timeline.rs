@@ -14,7 +14,7 @@ use kvorum_base::words::counted;
 
 use crate::control::backups::Record;
 use crate::control::cluster::{ClusterLayout, ShardInfo};
-use crate::control::discovery::ask::{Question, ask_all};
+use crate::control::discovery::query::{Question, query_all};
 use crate::control::health::{group_name, named};
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, lock};
@@ -218,7 +218,7 @@ impl Shared {
             takes_any_name: false,
         };
         let others = self.http_of_others(&http::process_status(self).await);
-        let answers = ask_all::<Notes>(others, question).await;
+        let answers = query_all::<Notes>(others, question).await;
         let own = lock(&self.timeline).clone();
         let events = merge(
             answers

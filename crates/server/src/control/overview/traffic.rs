@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use crate::control::discovery::ask::{Question, ask_all};
+use crate::control::discovery::query::{Question, query_all};
 use crate::control::http::auth::unix_ms;
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, lock};
@@ -224,7 +224,7 @@ impl Shared {
             bytes_max: ANSWER_BYTES_MAX,
             takes_any_name: false,
         };
-        let others = ask_all::<Vec<Sample>>(self.http_of_others(&own), question).await;
+        let others = query_all::<Vec<Sample>>(self.http_of_others(&own), question).await;
         let others = others.into_iter().filter_map(|(_, answer)| answer.ok());
         let own = self.samples(Ages {
             age_ms: Some(age_ms),

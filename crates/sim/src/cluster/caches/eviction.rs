@@ -34,7 +34,7 @@ pub(super) async fn flood(caches: Rc<Caches>) {
     let (client, value) = (caches.client(), "x".repeat(800));
     while !caches.is_stopping.get() {
         let set = |_| request(&["SET", &format!("flood:{}", client.below(2_000)), &value]);
-        super::ask_anywhere(&client, &(0..8).map(set).collect::<Vec<_>>()).await;
+        super::query_anywhere(&client, &(0..8).map(set).collect::<Vec<_>>()).await;
         caches.cluster.world.sleep(ms(client.below(60))).await;
     }
 }

@@ -163,7 +163,7 @@ impl Caches {
         for keys in Vec::from_iter(keys).chunks(50) {
             let gets: Vec<_> = keys.iter().map(|key| request(&["GET", key])).collect();
             let begun = self.cluster.world.now();
-            for (key, answer) in keys.iter().zip(ask_anywhere(client, &gets).await) {
+            for (key, answer) in keys.iter().zip(query_anywhere(client, &gets).await) {
                 let Answer::Done(Reply::Bulk(found)) = answer else {
                     continue;
                 };
@@ -181,8 +181,8 @@ impl Caches {
 }
 
 /// Asks at a router or a one-Redis port, and goes to another node if that fails.
-async fn ask_anywhere(client: &Client, requests: &[Request]) -> Vec<Answer> {
-    let answers = client.ask_within(requests, ms(1_000)).await;
+async fn query_anywhere(client: &Client, requests: &[Request]) -> Vec<Answer> {
+    let answers = client.query_within(requests, ms(1_000)).await;
     if !answers
         .iter()
         .all(|answer| matches!(answer, Answer::Done(_)))

@@ -198,7 +198,7 @@ impl Spanner {
                 commands: vec![command(&keys[0])],
             };
             let called = self.cluster.world.now();
-            let fate = self.ask_one(&step).await;
+            let fate = self.query_one(&step).await;
             let mut transaction = self.transaction(&step, &fate, called);
             transaction
                 .accesses
@@ -235,7 +235,7 @@ impl Spanner {
         let may_keep_refusal = self.may_keep_refusal();
         while self.cluster.failure().is_none() {
             let is_last_try = may_keep_refusal && self.cluster.is_calm.get();
-            let mut replies = match self.ask_one(&once).await {
+            let mut replies = match self.query_one(&once).await {
                 Fate::Run(replies) => replies,
                 Fate::Refused if is_last_try && fate == Fate::Unknown => break,
                 _ => {

@@ -51,7 +51,7 @@ impl Spanner {
             request(&["JSON.GET", list, &format!("items[{index}]")]),
             request(&["BF.EXISTS", filter, &earlier]),
         ]);
-        let fate = self.ask_one(&step).await;
+        let fate = self.query_one(&step).await;
         self.ledger.attempts += i64::from(fate != Fate::Refused);
         let Fate::Run(replies) = fate else { return };
         let least = self.ledger.items.last().map_or(1, |(index, _)| index + 2);

@@ -33,12 +33,13 @@ impl Spanner {
         }
         let (ms, mut views) = (["0", "10", "300"][self.below(3) as usize], Vec::new());
         if self.below(3) > 0 {
-            self.ask_all(|_| vec!["CALM".into(), ms.into()], &mut Vec::new())
+            self.query_all(|_| vec!["CALM".into(), ms.into()], &mut Vec::new())
                 .await;
         }
         let begin = |number: usize| vec!["BEGIN".into(), format!("{tag}:{number}"), ms.into()];
-        let counts = self.ask_all(begin, &mut views).await && self.all_stand(&views).await;
-        self.ask_all(|_| vec!["END".into()], &mut Vec::new()).await;
+        let counts = self.query_all(begin, &mut views).await && self.all_stand(&views).await;
+        self.query_all(|_| vec!["END".into()], &mut Vec::new())
+            .await;
         if counts {
             self.add_up(&views, &before).await;
         }
@@ -56,7 +57,11 @@ impl Spanner {
     }
 
     /// What the owner of the first of these slots covers, and its result.
-    async fn ask_shard(&self, mut words: Vec<String>, slots: &SlotSet) -> Option<(SlotSet, Reply)> {
+    async fn query_shard(
+        &self,
+        mut words: Vec<String>,
+        slots: &SlotSet,
+    ) -> Option<(SlotSet, Reply)> {
         words.insert(0, "KVORUM.MARK".into());
         words.extend(
             slots
@@ -76,12 +81,12 @@ impl Spanner {
     }
 
     /// Whether all slots were covered. Each part is noted under the second word of its request.
-    async fn ask_all(&self, words: impl Fn(usize) -> Vec<String>, parts: &mut Vec<View>) -> bool {
+    async fn query_all(&self, words: impl Fn(usize) -> Vec<String>, parts: &mut Vec<View>) -> bool {
         let mut left = SlotSet::all();
         while !left.is_empty() && parts.len() < VIEWS_MAX {
             let words = words(parts.len());
             let name = words.get(1).cloned().unwrap_or_default();
-            let Some((slots, _)) = self.ask_shard(words, &left).await else {
+            let Some((slots, _)) = self.query_shard(words, &left).await else {
                 return false;
             };
             left.remove_all(&slots);
@@ -93,7 +98,7 @@ impl Spanner {
     async fn all_stand(&self, views: &[View]) -> bool {
         for (name, slots) in views {
             match self
-                .ask_shard(vec!["CHECK".into(), name.clone()], slots)
+                .query_shard(vec!["CHECK".into(), name.clone()], slots)
                 .await
             {
                 Some((_, Reply::Int(1))) => {}

@@ -428,13 +428,13 @@ impl Spanner {
 
     /// The reply to one command, if it is known to have run.
     async fn reply_to(&self, words: &[&str]) -> Option<Reply> {
-        match self.ask_one(&Step::plain(words)).await {
+        match self.query_one(&Step::plain(words)).await {
             Fate::Run(mut replies) => replies.pop(),
             _ => None,
         }
     }
 
-    async fn ask_one(&self, step: &Step) -> Fate {
+    async fn query_one(&self, step: &Step) -> Fate {
         self.ask(self.routed(), std::slice::from_ref(step))
             .await
             .remove(0)

@@ -198,7 +198,7 @@ impl Spanner {
     async fn remove_key(&mut self) {
         let at = self.below(self.own.there.len() as u64) as usize;
         let key = self.own.there.iter().nth(at).expect("it has keys").clone();
-        match self.ask_one(&Step::plain(&["DEL", &key])).await {
+        match self.query_one(&Step::plain(&["DEL", &key])).await {
             Fate::Run(replies) => {
                 self.judge_own(replies == [Reply::Int(1)], &format!("DEL misses {key}"));
             }
@@ -320,7 +320,7 @@ impl Spanner {
             form: Form::Multi,
             commands: vec![request(&["EXISTS", &key])],
         };
-        if matches!(self.ask_one(&step).await, Fate::Run(_)) {
+        if matches!(self.query_one(&step).await, Fate::Run(_)) {
             self.cluster.fail(
                 "transactions",
                 format!("{key} was written under a WATCH, and EXEC ran"),

@@ -89,7 +89,7 @@ impl Spanner {
             ]),
             None => request(&["DEL", key]),
         });
-        match self.ask_one(&self.step(commands.collect())).await {
+        match self.query_one(&self.step(commands.collect())).await {
             Fate::Run(_) => self.written.acknowledged.extend(writes),
             Fate::Unknown => self.written.unknown.extend(writes),
             Fate::NotRun | Fate::Refused => {}

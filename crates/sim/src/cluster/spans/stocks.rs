@@ -55,7 +55,7 @@ impl Spanner {
         self.cluster.spans.borrow_mut().banks.insert(self.phase);
         let accounts = self.shuffled("account", ACCOUNTS);
         if self.below(5) < 2 {
-            if let Fate::Run(balances) = self.ask_one(&self.step(gets(&accounts))).await {
+            if let Fate::Run(balances) = self.query_one(&self.step(gets(&accounts))).await {
                 self.hit_over(Mark::SumsOverShards, &accounts);
                 self.check_sum(&balances);
             }
@@ -83,7 +83,7 @@ impl Spanner {
         for payee in &accounts[1..=payees as usize] {
             commands.push(request(&["INCRBY", payee, &amount.to_string()]));
         }
-        self.ask_one(&self.step(commands)).await;
+        self.query_one(&self.step(commands)).await;
     }
 
     fn check_sum(&self, balances: &[Reply]) {
@@ -104,7 +104,7 @@ impl Spanner {
             4..9 => self.rename_parcel().await,
             9 if self.is_promised() => self.count_parcels().await,
             _ => {
-                if let Fate::Run(replies) = self.ask_one(&self.step(self.inventory())).await {
+                if let Fate::Run(replies) = self.query_one(&self.step(self.inventory())).await {
                     self.check_inventory(&replies);
                 }
             }
@@ -184,7 +184,7 @@ impl Spanner {
         } else {
             Form::Undeclared
         };
-        let Fate::Run(replies) = self.ask_one(&Step { form, commands }).await else {
+        let Fate::Run(replies) = self.query_one(&Step { form, commands }).await else {
             return;
         };
         match &replies[..] {

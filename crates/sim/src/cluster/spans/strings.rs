@@ -35,7 +35,7 @@ impl Spanner {
             commands,
         };
         let (begun, ids) = (self.cluster.world.now(), self.worker.note_calls(&calls));
-        let answers = match self.ask_one(&step).await {
+        let answers = match self.query_one(&step).await {
             Fate::Run(replies) => {
                 self.hit_over(Mark::DeadlinesOverShards, &keys[..2]);
                 replies.into_iter().map(Answer::Done).collect()
@@ -52,7 +52,7 @@ impl Spanner {
         let (name, first) = (format!("own-{}", self.worker.unique()), self.below(TAGS));
         let keys = [0, 1, 2].map(|index| tagged(first + index, &name));
         let step = self.step(keys.iter().map(|key| request(&["SET", key, "1"])).collect());
-        if !matches!(self.ask_one(&step).await, Fate::Run(_)) {
+        if !matches!(self.query_one(&step).await, Fate::Run(_)) {
             return;
         }
         if self.below(2) == 0 {
@@ -118,7 +118,7 @@ impl Spanner {
             form: Form::Multi,
             commands: vec![request(&["DEL", other])],
         };
-        let is_run = match self.ask_one(&step).await {
+        let is_run = match self.query_one(&step).await {
             Fate::Run(_) => true,
             Fate::NotRun => false,
             Fate::Refused | Fate::Unknown => return None,

@@ -190,7 +190,7 @@ fn apply_order(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     {
         return replies.error("TRYAGAIN this shard cannot ask the others yet; nothing was done");
     }
-    match keyspace.order_database(database, &everywhere::asking_for_order(database)) {
+    match keyspace.order_database(database, &everywhere::order_query(database)) {
         Ok(()) => replies.ok(),
         Err(NotOrdered::HasKeys(keys)) => replies.error(&format!(
             "ERR only an empty database can become ordered, and database {database} has keys ({keys})"

@@ -35,7 +35,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 use crate::command::admin::fence::Fence;
 use crate::command::compound::speculation;
 use crate::command::compound::transaction::Transaction;
-use crate::command::keys::object::asks_for_usage;
+use crate::command::keys::object::queries_usage;
 use crate::command::permissions::carried::without_permissions;
 use crate::command::reach::{self, calls_only_named_keys, finds_keys};
 use crate::command::scripting::data::has_overlong_data;
@@ -108,7 +108,7 @@ impl Role {
         match (spec.keys, spec.run) {
             (Keys::None | Keys::Wrapped { .. } | Keys::Burst, _) => None,
             (Keys::Transaction, _) => Self::of_transaction(&Transaction::parse(args).ok()?),
-            _ if Fence::guards(spec) || asks_for_usage(spec) => None,
+            _ if Fence::guards(spec) || queries_usage(spec) => None,
             // A node of an earlier release would treat such a member as malformed.
             _ if has_overlong_data(spec, args) => None,
             _ if finds_keys(spec) => {

@@ -22,7 +22,7 @@ use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version, replay};
 
 use crate::command::compound::transaction::{Part, Transaction};
-use crate::command::keys::object::asks_for_usage;
+use crate::command::keys::object::queries_usage;
 use crate::command::keys_of;
 use crate::command::operation::Operation;
 use crate::command::reach::finds_keys;
@@ -146,7 +146,7 @@ pub fn is_plain_read(spec: &Spec) -> bool {
         && spec.keys != Keys::None
         && spec.group != Group::Kvorum
         && !finds_keys(spec)
-        && !asks_for_usage(spec)
+        && !queries_usage(spec)
 }
 
 impl Requests {
@@ -282,7 +282,7 @@ impl Reader<'_> {
     fn answer_transaction(&self, transaction: &Transaction<'_>, replies: &mut Replies<'_>) {
         let mut is_untouched = true;
         for (name, version) in &transaction.versions {
-            let reply = self.ask(&[b"kvorum.versions", name]);
+            let reply = self.query(&[b"kvorum.versions", name]);
             let mut elements = Elements::new(&reply);
             is_untouched &= elements.array().and_then(|_| elements.integer()) == Some(*version);
         }

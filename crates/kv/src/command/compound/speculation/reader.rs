@@ -241,7 +241,7 @@ impl<'a> Reader<'a> {
         let is_fetched = || !self.fetched.is_empty() && self.fetched.has(&fetch_of(&words));
         let here = self.replica_for(spec, name).filter(|_| !is_fetched());
         let Some((replica @ Replica { keyspace, .. }, slot)) = here else {
-            return self.ask(&words) == b":0\r\n";
+            return self.query(&words) == b":0\r\n";
         };
         if !self.blank.has_planted(bugs::POLLED_KEY_UNNOTED) {
             self.note_keys(replica, slot, [name].into_iter());
@@ -288,7 +288,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Runs a read for the run's own use, not for the client, and returns its reply.
-    pub(super) fn ask(&self, words: &[&[u8]]) -> Vec<u8> {
+    pub(super) fn query(&self, words: &[&[u8]]) -> Vec<u8> {
         let own = fetch_of(words);
         self.reply_to(own.spec, own.words.as_args(), own.version)
     }

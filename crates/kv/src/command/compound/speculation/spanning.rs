@@ -105,13 +105,13 @@ impl Reader<'_> {
     /// Copies a key from another node; `None` if the run lacks the memory. Its size is fetched first, in a
     /// separate round, so that a large key is not dumped in vain.
     fn fetch_copy(&self, name: &[u8], copies: &mut Keyspace) -> Option<()> {
-        let size = self.ask(&[b"MEMORY", b"USAGE", name]);
+        let size = self.query(&[b"MEMORY", b"USAGE", name]);
         let Some(bytes) = Elements::new(&size).integer() else {
             return (!size.starts_with(b"-")).then_some(());
         };
         self.copied_bytes.update(|sum| sum + bytes.unsigned_abs());
         (self.copied_bytes.get() <= COPIED_BYTES_MAX).then_some(())?;
-        let dumped = self.ask(&[b"DUMP", name]);
+        let dumped = self.query(&[b"DUMP", name]);
         let Some(payload) = Elements::new(&dumped).text() else {
             return (!dumped.starts_with(b"-")).then_some(());
         };

@@ -18,7 +18,7 @@ use kvorum_resp::{Args, Replies};
 use crate::command::compound::speculation::Reader;
 use crate::command::keys::dump::NO_PAYLOAD;
 use crate::command::scripting::script::library::{self, FLAGS, Function};
-use crate::command::scripting::script::{self, Access, Asked};
+use crate::command::scripting::script::{self, Access, ScriptRequest};
 use crate::command::scripting::scripts::{
     self, KEYS, PERHAPS, READING_USE, RUNS_A_SCRIPT, UNKNOWN_USE, scripting,
 };
@@ -280,9 +280,9 @@ fn call(
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
-    let asked = Asked {
+    let asked = ScriptRequest {
         reader,
-        ..scripts::asked(access.keyspace(), args.iter())
+        ..scripts::parse_request(access.keyspace(), args.iter())
     };
     let Some((function, text)) = libraries::function(rows, asked.text) else {
         return replies.error("ERR Function not found");
@@ -293,7 +293,7 @@ fn call(
     // The text is hashed and compared, though it is not in the request.
     access.keyspace().meter().on_bytes(4 * text.len());
     let function = Some(&function);
-    let asked = Asked {
+    let asked = ScriptRequest {
         text,
         function,
         ..asked

@@ -20,7 +20,7 @@ use crate::command::keys::renaming::parse_database;
 use crate::command::permissions::{IN_SCRIPT, Permissions};
 use crate::command::scripting::script::guesses::Guesses;
 use crate::command::scripting::script::{
-    Access, Asked, REDIS_VERSION, SHORT_REPLY_BYTES, digest, values,
+    Access, REDIS_VERSION, SHORT_REPLY_BYTES, ScriptRequest, digest, values,
 };
 use crate::command::{self, keys_of, naming, table};
 use crate::limits::{
@@ -101,7 +101,7 @@ pub(super) fn library(keyspace: &Keyspace) -> Vec<(&'static str, &'static str, V
 }
 
 /// Returns the globals `KEYS` and `ARGV` of one script.
-pub(super) fn lists(asked: &Asked<'_>) -> [(&'static str, Vec<Value>); 2] {
+pub(super) fn lists(asked: &ScriptRequest<'_>) -> [(&'static str, Vec<Value>); 2] {
     let keys = asked.names.iter().map(|name| Value::text(key_of(name)));
     let arguments = asked.arguments.iter().map(|argument| Value::text(argument));
     [("KEYS", keys.collect()), ("ARGV", arguments.collect())]
@@ -131,7 +131,12 @@ pub(super) struct Calls<'a> {
 
 impl<'a> Calls<'a> {
     /// Creates the state for a script whose keys are in `slot`.
-    pub(super) fn new(access: Access<'a>, asked: &Asked<'a>, only_reads: bool, slot: Slot) -> Self {
+    pub(super) fn new(
+        access: Access<'a>,
+        asked: &ScriptRequest<'a>,
+        only_reads: bool,
+        slot: Slot,
+    ) -> Self {
         let fixed = access.keyspace().fixed();
         let permissions = asked.permissions.map(|permissions| {
             access.keyspace().meter().on_bytes(8 * permissions.len());

@@ -78,7 +78,7 @@ impl Form {
 }
 
 /// A client's request to run a script.
-pub(crate) struct Asked<'a> {
+pub(crate) struct ScriptRequest<'a> {
     pub(crate) text: &'a [u8],
     /// The caller's encoded ACL permissions; `None` if the caller is unrestricted.
     pub(crate) permissions: Option<&'a [u8]>,
@@ -92,7 +92,7 @@ pub(crate) struct Asked<'a> {
     pub(crate) reader: Option<&'a Reader<'a>>,
 }
 
-impl Asked<'_> {
+impl ScriptRequest<'_> {
     /// Returns true if a write is an error. In a speculation it may instead end the run.
     pub(crate) fn forbids_writes(&self, access: &Access<'_>) -> bool {
         matches!(access, Access::Reads(_)) && !self.reader.is_some_and(Reader::may_write)
@@ -228,7 +228,7 @@ fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
 }
 
 /// Runs a script or a function, and replies its return value.
-pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Replies<'_>) {
+pub(crate) fn run(mut access: Access<'_>, asked: &ScriptRequest<'_>, replies: &mut Replies<'_>) {
     let mut interpreter = access.keyspace().derived().begin_script();
     let form = asked.function.map_or(Form::Script, |_| Form::Library);
     let kept = match interpreter.script_of(access.keyspace(), form, asked.text) {
@@ -288,7 +288,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
 fn execute(
     machine: &mut Machine,
     script: &Script,
-    asked: &Asked<'_>,
+    asked: &ScriptRequest<'_>,
     limits: Limits,
     calls: &mut Calls<'_>,
 ) -> (Result<Vec<u8>, Failed>, u64) {
@@ -364,7 +364,7 @@ fn thrown(failure: &Failure, heap: &Heap) -> Vec<u8> {
 }
 
 /// Returns the error reply of a failed script: the thrown value, the script, and the line.
-fn text_of(failure: &Failure, heap: &Heap, asked: &Asked<'_>) -> Vec<u8> {
+fn text_of(failure: &Failure, heap: &Heap, asked: &ScriptRequest<'_>) -> Vec<u8> {
     let mut told = thrown(failure, heap);
     if failure.is_limit {
         told.extend_from_slice(b"; what it had written before stays");

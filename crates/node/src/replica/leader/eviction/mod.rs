@@ -76,7 +76,7 @@ impl Evictor {
         let known = (eviction.usage())
             .map(|usage| usage.of(at.position().key_hash()).unwrap_or(usage.unused()));
         front.answer(read.to, |replies| {
-            match (known, kvorum_kv::asks_for_frequency(read.spec)) {
+            match (known, kvorum_kv::queries_frequency(read.spec)) {
                 _ if keyspace.found(at).is_none() => replies.null(),
                 (Some(known), true) if is_lfu => {
                     replies.integer(known.count.saturating_add(FREQUENCY_OFFSET).into());

@@ -68,8 +68,8 @@ struct Epoch {
     /// The keys and commands of the home, the shard that coordinates the epoch.
     own: Arc<Wants>,
     /// The loan request for each other shard, with its keys and commands.
-    asks: Vec<(GroupId, Arc<Wants>)>,
-    /// The ids of the loans for `asks`; empty until they are first requested.
+    requests: Vec<(GroupId, Arc<Wants>)>,
+    /// The ids of the loans for `requests`; empty until they are first requested.
     loans: Vec<LoanId>,
     /// The write batch that holds the epoch, once it is proposed.
     batch: Option<BatchNumber>,
@@ -240,7 +240,7 @@ impl Primary<'_> {
             bursts,
             layouts,
             own: Arc::new(own),
-            asks: (asks.map(|share| (share.group, Arc::new(share.wants)))).collect(),
+            requests: (asks.map(|share| (share.group, Arc::new(share.wants)))).collect(),
             loans: Vec::new(),
             batch: None,
         })
@@ -307,7 +307,7 @@ impl Primary<'_> {
     /// epoch can be proposed; `Err` if it would wait long or in vain.
     fn gather_epoch(&mut self, epoch: &mut Epoch) -> Result<bool, RequestRefusal> {
         let is_first_pass = epoch.loans.is_empty();
-        for (at, (lender, wants)) in epoch.asks.iter().enumerate() {
+        for (at, (lender, wants)) in epoch.requests.iter().enumerate() {
             let known = epoch.loans.get(at).and_then(|id| self.work.home.loan(*id));
             if known.is_some_and(|loan| loan.stage == Stage::TooLarge) {
                 return Err(RequestRefusal::TOO_LARGE);

@@ -22,13 +22,13 @@ use crate::limits::{
 };
 
 /// The retry timeout of a loan request grows by one tick per this many keys, for encoding and decoding them.
-pub(super) const ASKED_KEYS_PER_TICK: u64 = 1000;
+pub(super) const REQUESTED_KEYS_PER_TICK: u64 = 1000;
 
 /// The progress of a loan at the borrowing shard, counting steps that are proposed but not applied.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum Stage {
     #[default]
-    Asked,
+    Requested,
     /// The lender has refused. The loan is kept briefly, as a backoff before the next request to that lender.
     NotHere,
     TooLarge,
@@ -54,7 +54,7 @@ pub(super) struct Loan {
     knows_sizes: bool,
     pub(super) large: Vec<(Name, u64)>,
     /// The priority (request age) and the tick of the last loan request sent to the lender.
-    asked: Option<(Age, u64)>,
+    requested: Option<(Age, u64)>,
     /// The age of the oldest request for which the lender wants these keys back.
     recalled: Option<Age>,
     /// The age of the oldest local request that needs the loan. Recomputed in each scan of the queue.
@@ -99,7 +99,7 @@ impl Loan {
     /// Returns whether this loan is slow, and may be waiting for a key that is not in `wants`.
     fn holds_up(&self, wants: &Wants) -> bool {
         self.is_slow
-            && self.stage == Stage::Asked
+            && self.stage == Stage::Requested
             && self.wants.trial.is_empty()
             && self
                 .wants
@@ -197,7 +197,7 @@ impl Home {
 
     fn unanswered(&mut self, id: LoanId) -> Option<&mut Loan> {
         let loan = self.loans.get_mut(&id);
-        loan.filter(|loan| loan.stage == Stage::Asked)
+        loan.filter(|loan| loan.stage == Stage::Requested)
     }
 
     /// Returns whether a loan still exists, and would not delay a request for `wants` with unrelated keys.
@@ -260,19 +260,19 @@ impl Primary<'_> {
         for (id, loan) in &mut loans {
             let needed_by = loan.needed_by.take();
             let goes_on = match (loan.stage, needed_by) {
-                (Stage::Asked, Some(age)) => {
-                    let work_ticks = loan.wants.keys.len() as u64 / ASKED_KEYS_PER_TICK;
+                (Stage::Requested, Some(age)) => {
+                    let work_ticks = loan.wants.keys.len() as u64 / REQUESTED_KEYS_PER_TICK;
                     let is_due = |(told, tick)| age < told || self.is_overdue(tick + work_ticks);
-                    if loan.asked.is_none_or(is_due) {
-                        loan.is_slow |= loan.asked.is_some();
-                        loan.asked = Some((age, now_tick));
-                        let ask = LoanNote::Ask(age, loan.knows_sizes, Arc::clone(&loan.wants));
+                    if loan.requested.is_none_or(is_due) {
+                        loan.is_slow |= loan.requested.is_some();
+                        loan.requested = Some((age, now_tick));
+                        let ask = LoanNote::Request(age, loan.knows_sizes, Arc::clone(&loan.wants));
                         self.send_note(loan.lender, *id, ask);
                     }
                     !self.is_retired(loan.lender)
                 }
                 (Stage::NotHere, _) => loan
-                    .asked
+                    .requested
                     .is_some_and(|(_, tick)| now_tick < tick + LOAN_LOOK_TICKS),
                 (Stage::TooLarge | Stage::Large, _) => false,
                 // Yield to an older request (wound-wait). At equal age, this request needs a larger loan.
@@ -280,7 +280,7 @@ impl Primary<'_> {
                 (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),
             };
             if !goes_on {
-                self.work.needs_pass |= needed_by.is_some() && loan.stage != Stage::Asked;
+                self.work.needs_pass |= needed_by.is_some() && loan.stage != Stage::Requested;
                 ended.push((*id, loan.stage, loan.lender, loan.offer.take()));
             }
         }
@@ -331,7 +331,7 @@ impl Primary<'_> {
                 self.refuse_if_alone_too_large(id, bytes_max);
             }
             Some(loan) => {
-                let may_wait = loan.stage == Stage::Asked
+                let may_wait = loan.stage == Stage::Requested
                     && chunk.is_last
                     && (chunk.bytes.len() as u64) < KEPT_LARGE_BYTES;
                 (loan.stage, loan.offer) = (Stage::Offered, Some((since, chunk)));

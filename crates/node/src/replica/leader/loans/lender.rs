@@ -23,7 +23,7 @@ use crate::limits::{FEW_KEYS, LOAN_RETRY_TICKS, MANY_KEYS};
 
 /// Another shard's request to borrow keys, waiting in the lender's queue.
 #[derive(Debug)]
-struct Ask {
+struct LoanRequest {
     age: Age,
     knows_sizes: bool,
     wants: Arc<Wants>,
@@ -38,7 +38,7 @@ struct Ask {
 
 #[derive(Debug, Default)]
 pub(super) struct Lender {
-    asks: BTreeMap<LoanId, Ask>,
+    requests: BTreeMap<LoanId, LoanRequest>,
     /// The loans whose locks are proposed but not applied, and an index of their keys.
     lending: BTreeMap<LoanId, Arc<Wants>>,
     lending_keys: ByName<LoanId>,
@@ -53,11 +53,11 @@ pub(super) struct Lender {
 impl Lender {
     #[inline]
     pub(super) fn is_idle(&self) -> bool {
-        self.asks.is_empty() && self.lending.is_empty()
+        self.requests.is_empty() && self.lending.is_empty()
     }
 
-    pub(super) fn asks(&self) -> impl Iterator<Item = (Age, LoanId)> {
-        self.asks.iter().map(|(id, ask)| (ask.age, *id))
+    pub(super) fn requests(&self) -> impl Iterator<Item = (Age, LoanId)> {
+        self.requests.iter().map(|(id, ask)| (ask.age, *id))
     }
 
     /// Returns the loan whose proposed, unapplied lock covers this key.
@@ -76,20 +76,26 @@ impl Lender {
 }
 
 impl Primary<'_> {
-    pub(super) fn asked(&mut self, id: LoanId, age: Age, knows_sizes: bool, mut wants: Arc<Wants>) {
+    pub(super) fn receive_request(
+        &mut self,
+        id: LoanId,
+        age: Age,
+        knows_sizes: bool,
+        mut wants: Arc<Wants>,
+    ) {
         let lender = &self.work.lender;
         if self.keyspace.loans().locks().contains_key(&id) || lender.lending.contains_key(&id) {
             return;
         }
         let is_of_epoch = wants.parts().is_some();
-        if is_of_epoch && !lender.asks.contains_key(&id) {
+        if is_of_epoch && !lender.requests.contains_key(&id) {
             match self.resolve_parts(&wants) {
                 Some(resolved) => wants = Arc::new(resolved),
                 None => return self.send_note(id.home, id, LoanNote::NotHere),
             }
         }
         let (lender, contact_tick) = (&mut self.work.lender, self.env.now_tick);
-        let ask = lender.asks.entry(id).or_insert(Ask {
+        let ask = lender.requests.entry(id).or_insert(LoanRequest {
             age,
             knows_sizes,
             wants,
@@ -102,8 +108,13 @@ impl Primary<'_> {
     }
 
     /// Grants, refuses or requeues another shard's request to borrow keys, when its turn in the queue comes.
-    pub(super) fn serve_ask(&mut self, id: LoanId, reserved: &mut Reserved, reads_wait: bool) {
-        let Some(mut ask) = self.work.lender.asks.remove(&id) else {
+    pub(super) fn serve_loan_request(
+        &mut self,
+        id: LoanId,
+        reserved: &mut Reserved,
+        reads_wait: bool,
+    ) {
+        let Some(mut ask) = self.work.lender.requests.remove(&id) else {
             return;
         };
         if let Some(mut met) = ask.met.take().filter(|_| ask.wants.keys.len() > FEW_KEYS) {
@@ -128,7 +139,7 @@ impl Primary<'_> {
             .iter()
             .any(|(slots, _)| self.keyspace.table().wants_any_of(&ask.wants, slots));
         if is_sealing {
-            self.work.lender.asks.insert(id, ask);
+            self.work.lender.requests.insert(id, ask);
         } else if !locks.is_empty()
             || reserved.meets(&ask.wants)
             || self.yields(&mut ask, reads_wait)
@@ -153,7 +164,7 @@ impl Primary<'_> {
     ///
     /// Writes need one more scan of the queue, and reads need the proposed return to be applied. Neither
     /// depends on another request, so yielding cannot deadlock.
-    fn yields(&mut self, ask: &mut Ask, reads_wait: bool) -> bool {
+    fn yields(&mut self, ask: &mut LoanRequest, reads_wait: bool) -> bool {
         if RemoteTrial::of(&ask.wants).is_none_or(|trial| trial.fixed.clock != UnixMillis::ZERO) {
             return false;
         }
@@ -167,7 +178,7 @@ impl Primary<'_> {
     fn keep_waiting(
         &mut self,
         id: LoanId,
-        mut ask: Ask,
+        mut ask: LoanRequest,
         locks: BTreeSet<LoanId>,
         reserved: &mut Reserved,
     ) {
@@ -178,7 +189,7 @@ impl Primary<'_> {
         } else if ask.is_of_epoch {
             return self.send_note(id.home, id, LoanNote::NotHere);
         }
-        self.work.lender.asks.insert(id, ask);
+        self.work.lender.requests.insert(id, ask);
     }
 
     /// Returns whether a lock is applied or proposed, and its release is not proposed yet.
@@ -323,11 +334,11 @@ impl Primary<'_> {
     /// Resends the offers of keys that are still lent, and drops loan requests that are no longer repeated.
     pub(super) fn look_at_locks(&mut self) {
         let now_tick = self.env.now_tick;
-        self.work.lender.asks.retain(|_, ask| {
+        self.work.lender.requests.retain(|_, ask| {
             now_tick
                 < ask.contact_tick
                     + 3 * (LOAN_RETRY_TICKS
-                        + ask.wants.keys.len() as u64 / super::home::ASKED_KEYS_PER_TICK)
+                        + ask.wants.keys.len() as u64 / super::home::REQUESTED_KEYS_PER_TICK)
         });
         for (id, lock) in self.keyspace.loans().locks() {
             match self.is_retired(id.home) {

@@ -103,7 +103,7 @@ impl<'a> Primary<'a> {
             // The log is full. Refuse loan requests, so that borrowers do not hold other keys meanwhile.
             for (_, ask) in inbox
                 .iter()
-                .filter(|(_, message)| matches!(message.note, LoanNote::Ask(..)))
+                .filter(|(_, message)| matches!(message.note, LoanNote::Request(..)))
             {
                 self.send_note(ask.from, ask.id, LoanNote::NotHere);
             }
@@ -130,11 +130,14 @@ impl<'a> Primary<'a> {
         let (from, id, note) = (message.from, message.id, message.note);
         self.work.stamp = self.work.stamp.max(message.stamp);
         self.work.needs_pass |= !matches!(note, LoanNote::Returned(_));
-        if from == id.home && node != self.env.config.node && matches!(note, LoanNote::Ask(..)) {
+        if from == id.home && node != self.env.config.node && matches!(note, LoanNote::Request(..))
+        {
             self.peers.record_primary(from, (id.term, node));
         }
         match note {
-            LoanNote::Ask(age, knows_sizes, wants) => self.asked(id, age, knows_sizes, wants),
+            LoanNote::Request(age, knows_sizes, wants) => {
+                self.receive_request(id, age, knows_sizes, wants)
+            }
             LoanNote::Large(keys) => self.work.home.found_large(id, keys),
             LoanNote::NotHere => self.work.home.refused(id, home::Stage::NotHere),
             LoanNote::TooLarge => self.work.home.refused(id, home::Stage::TooLarge),

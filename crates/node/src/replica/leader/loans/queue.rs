@@ -60,7 +60,7 @@ enum Waiter<'a> {
     Request,
     Epoch,
     Read(&'a super::reads::LockedRead),
-    Ask(LoanId),
+    LoanRequest(LoanId),
 }
 
 impl Primary<'_> {
@@ -81,8 +81,8 @@ impl Primary<'_> {
         let mut queue: Vec<(Age, Waiter<'_>)> = self
             .work
             .lender
-            .asks()
-            .map(|(age, id)| (age, Waiter::Ask(id)))
+            .requests()
+            .map(|(age, id)| (age, Waiter::LoanRequest(id)))
             .collect();
         let youngest_ask = queue.iter().map(|(age, _)| *age).max();
         queue.extend(requests.begin_pass().map(|age| (age, Waiter::Request)));
@@ -95,8 +95,8 @@ impl Primary<'_> {
                 Waiter::Request => self.serve_request(&mut requests, age),
                 Waiter::Epoch => self.serve_epoch(&mut requests),
                 Waiter::Read(read) => self.serve_read(read),
-                Waiter::Ask(id) => {
-                    self.serve_ask(id, &mut reserved, reads.iter().next().is_some());
+                Waiter::LoanRequest(id) => {
+                    self.serve_loan_request(id, &mut reserved, reads.iter().next().is_some());
                     None
                 }
             };

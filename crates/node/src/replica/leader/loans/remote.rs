@@ -22,7 +22,7 @@ use kvorum_kv::{Command, Fixed};
 use super::primary::Primary;
 use super::requests::{Obstacle, Request};
 use crate::format::loans::Age;
-use crate::limits::{ASKING_RIVALS_MAX, ROUND_TRIPS_MAX, TRIAL_BYTES};
+use crate::limits::{REQUESTING_RIVALS_MAX, ROUND_TRIPS_MAX, TRIAL_BYTES};
 
 /// One request's state for its remote keys: large values that stay at their lenders, which run the commands.
 #[derive(Debug, Default)]
@@ -136,7 +136,7 @@ impl Primary<'_> {
             home.loan_with(name, true)
                 .is_some_and(|id| home.brings_large(id))
         };
-        trips.rivals >= ASKING_RIVALS_MAX && trips.largest().is_some_and(|name| !comes(name))
+        trips.rivals >= REQUESTING_RIVALS_MAX && trips.largest().is_some_and(|name| !comes(name))
     }
 
     fn let_travel(&self, request: &mut Request, travels: impl Fn(&Name) -> bool) {

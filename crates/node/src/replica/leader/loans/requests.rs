@@ -429,7 +429,7 @@ impl Primary<'_> {
             self.work
                 .home
                 .loan(*id)
-                .is_some_and(|loan| loan.stage == Stage::Asked)
+                .is_some_and(|loan| loan.stage == Stage::Requested)
         };
         let skips_locks = request.wants.keys.len() > FEW_KEYS && request.loans.iter().any(is_asked);
         let locks = match skips_locks {

@@ -214,8 +214,8 @@ impl Mover<'_> {
                 self.chunk_arrived(from, message.from, *level, *room, bytes);
             }
             MoveNote::Finish(whole) => self.finish_arrived(from, message.from, *whole),
-            MoveNote::Ask { id, refuse } => {
-                self.asked(from, message.from, *id, *refuse);
+            MoveNote::Query { id, refuse } => {
+                self.answer_query(from, message.from, *id, *refuse);
             }
             MoveNote::State { id, progress } => self.target_said(*id, *progress),
         }

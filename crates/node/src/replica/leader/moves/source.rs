@@ -25,7 +25,7 @@ use crate::env::Env;
 use crate::format::delta::put_change;
 use crate::format::moves::{Chunk, MoveEntry, MoveNote, Progress, StreamSummary, put_chunk};
 use crate::limits::{
-    MOVE_ASK_TICKS, MOVE_CHUNK_BYTES, MOVE_CONTACT_TICKS, MOVE_PASSES_FREE, MOVE_RETRY_TICKS,
+    MOVE_CHUNK_BYTES, MOVE_CONTACT_TICKS, MOVE_PASSES_FREE, MOVE_QUERY_TICKS, MOVE_RETRY_TICKS,
     MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW, PART_TIMEOUT_TICKS,
     STALL_NOTICE_TICKS, VALUE_BYTES_MAX,
 };
@@ -70,7 +70,7 @@ pub(crate) struct OutgoingStream {
     /// When the target last answered, and when it last acknowledged a chunk.
     contact_tick: u64,
     progress_tick: u64,
-    asked_tick: u64,
+    requested_tick: u64,
     sealed_tick: Option<u64>,
     /// True if the slots may hold a huge element, whose encoding blocks the event loop.
     may_stall: bool,
@@ -85,7 +85,7 @@ impl OutgoingStream {
             since_tick: now_tick,
             level: LEVEL_FIRST,
             progress_tick: now_tick,
-            asked_tick: now_tick,
+            requested_tick: now_tick,
             ..Self::default()
         }
     }
@@ -303,13 +303,13 @@ impl Mover<'_> {
         }
         let now_tick = self.env.now_tick;
         if let Some(node) = target
-            && now_tick - source.asked_tick >= MOVE_ASK_TICKS
+            && now_tick - source.requested_tick >= MOVE_QUERY_TICKS
         {
-            source.asked_tick = now_tick;
+            source.requested_tick = now_tick;
             let sealed_ticks = source.sealed_tick.map_or(0, |since| now_tick - since);
             let cancel = self.moving.orders.get(id).is_some_and(|order| order.cancel);
             let refuse = out.sealed.is_some() && (cancel || sealed_ticks >= MOVE_SEAL_TICKS);
-            self.send_note(node, out.to, MoveNote::Ask { id, refuse });
+            self.send_note(node, out.to, MoveNote::Query { id, refuse });
         }
         match &out.sealed {
             None if source.may_seal(now_tick)

@@ -124,7 +124,7 @@ impl Mover<'_> {
     }
 
     /// Answers the source's progress query. With `refuse`, the source wants its slots back.
-    pub(crate) fn asked(&mut self, node: NodeId, source: GroupId, id: MoveId, refuse: bool) {
+    pub(crate) fn answer_query(&mut self, node: NodeId, source: GroupId, id: MoveId, refuse: bool) {
         let is_open = !matches!(self.progress_of(id), Progress::Received | Progress::Refused);
         if refuse && is_open && self.driver.is_due(id, 10, self.env.now_tick) {
             self.propose_move(&MoveEntry::Refused { id });

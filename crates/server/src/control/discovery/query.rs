@@ -33,7 +33,7 @@ pub(crate) struct Question<'a> {
 pub(crate) type Answer<T> = (String, Result<T, String>);
 
 /// Queries all addresses concurrently. The answers are sorted by address.
-pub(crate) async fn ask_all<T: DeserializeOwned + Send + 'static>(
+pub(crate) async fn query_all<T: DeserializeOwned + Send + 'static>(
     addresses: impl IntoIterator<Item = String>,
     question: Question<'_>,
 ) -> Vec<Answer<T>> {
@@ -47,7 +47,7 @@ pub(crate) async fn ask_all<T: DeserializeOwned + Send + 'static>(
                 bytes_max,
                 takes_any_name,
             };
-            let answer = ask(&address, question).await;
+            let answer = query(&address, question).await;
             (address, answer)
         });
     }
@@ -60,7 +60,7 @@ pub(crate) async fn ask_all<T: DeserializeOwned + Send + 'static>(
     answers
 }
 
-async fn ask<T: DeserializeOwned>(address: &str, question: Question<'_>) -> Result<T, String> {
+async fn query<T: DeserializeOwned>(address: &str, question: Question<'_>) -> Result<T, String> {
     let request = Request {
         address,
         path: question.path,
@@ -96,7 +96,7 @@ mod tests {
         let response = |status, body: &str| {
             Ok(Response {
                 status,
-                asks_for_login: false,
+                needs_login: false,
                 body: body.into(),
             })
         };

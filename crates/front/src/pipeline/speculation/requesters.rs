@@ -38,7 +38,7 @@ use crate::statistics::Stamp;
 const BORROWS: &str = "-- borrows the keys of the next script";
 
 #[derive(Debug)]
-pub(super) enum Asker {
+pub(super) enum Requester {
     Queue(QueueId),
     /// A link, with the statistics stamp of each command.
     Link(Vec<Stamp>),
@@ -157,9 +157,10 @@ impl Pipelines {
             seed: self.speculations.next_seed(cx),
             ..Requests::default()
         };
-        let (asked, deadline_tick) = (queue.members[0].asked, self.flight_deadline(cx, id));
+        let (request_id, deadline_tick) =
+            (queue.members[0].request_id, self.flight_deadline(cx, id));
         self.speculations
-            .begin(Asker::Queue(id), asked, deadline_tick, requests);
+            .begin(Requester::Queue(id), request_id, deadline_tick, requests);
         self.queues[id].flight = Flight::Burst(count);
         true
     }
@@ -171,17 +172,17 @@ impl Pipelines {
             all: members
                 .map(|one| (one.spec, one.spelled_out(call.args)))
                 .collect(),
-            version: cx.clients[call.asked.conn]
+            version: cx.clients[call.request_id.conn]
                 .connection
-                .version(call.asked.seq),
+                .version(call.request_id.seq),
             has_one_shard: false,
             may_move: false,
             seed: self.speculations.next_seed(cx),
             ..Requests::default()
         };
-        let (asked, deadline_tick) = (call.asked, call.deadline_tick);
+        let (request_id, deadline_tick) = (call.request_id, call.deadline_tick);
         self.speculations
-            .begin(Asker::Link(stamps), asked, deadline_tick, requests);
+            .begin(Requester::Link(stamps), request_id, deadline_tick, requests);
     }
 
     /// Runs a cluster client's script or transaction speculatively, if that is promising. Returns true if so.
@@ -193,7 +194,7 @@ impl Pipelines {
     ) -> bool {
         let Call { spec, args, .. } = *call;
         let is_led = |slot: Option<Slot>| slot.is_some_and(|slot| groups.leads(slot));
-        if cx.clients[call.asked.conn].connection.outstanding() != 1
+        if cx.clients[call.request_id.conn].connection.outstanding() != 1
             || !is_candidate(spec, args)
             || !slot_of_keys(keys_of(spec, args)).is_ok_and(is_led)
         {
@@ -205,16 +206,21 @@ impl Pipelines {
         }
         let requests = Requests {
             all: vec![(spec, args.into())],
-            version: cx.clients[call.asked.conn]
+            version: cx.clients[call.request_id.conn]
                 .connection
-                .version(call.asked.seq),
+                .version(call.request_id.seq),
             has_one_shard: true,
             may_move: false,
             seed: self.speculations.next_seed(cx),
             ..Requests::default()
         };
-        let (asked, deadline_tick) = (call.asked, call.deadline_tick);
-        (self.speculations).begin(Asker::ClusterClient(script), asked, deadline_tick, requests);
+        let (request_id, deadline_tick) = (call.request_id, call.deadline_tick);
+        (self.speculations).begin(
+            Requester::ClusterClient(script),
+            request_id,
+            deadline_tick,
+            requests,
+        );
         true
     }
 
@@ -282,18 +288,18 @@ impl Pipelines {
 
     fn answer_requesters(&mut self, cx: &mut Context) {
         while let Some((one, ending)) = self.speculations.ended.pop_front() {
-            let Speculation { asked, .. } = *one;
+            let Speculation { request_id, .. } = *one;
             let counters = &mut cx.env.counters;
             match &ending {
-                _ if matches!(one.asker, Asker::Link(_)) => {}
+                _ if matches!(one.asker, Requester::Link(_)) => {}
                 Ok(replies) => counters.speculations_confirmed += replies.len() as u64,
                 Err(_) => counters.speculations_given_up += 1,
             }
             let writers = &mut self.speculations.writers;
             match (one.asker, ending) {
-                (Asker::Queue(id), Ok(replies)) => self.answer_flight(cx, id, &replies),
-                (Asker::Queue(id), Err(given_up)) => self.leave_to_log(id, given_up),
-                (Asker::Link(mut stamps), ending) => {
+                (Requester::Queue(id), Ok(replies)) => self.answer_flight(cx, id, &replies),
+                (Requester::Queue(id), Err(given_up)) => self.leave_to_log(id, given_up),
+                (Requester::Link(mut stamps), ending) => {
                     let note = ending
                         .as_ref()
                         .err()
@@ -301,22 +307,25 @@ impl Pipelines {
                         .unwrap_or_default();
                     let answered = ending.unwrap_or_default();
                     stamps.truncate(answered.len());
-                    if let Some(link) = cx.clients.get_mut(asked.conn) {
-                        link.bursts.insert(asked.seq, stamps);
+                    if let Some(link) = cx.clients.get_mut(request_id.conn) {
+                        link.bursts.insert(request_id.seq, stamps);
                     }
-                    (cx.clients).reply(asked, |out| burst::reply_answers(&answered, &note, out));
+                    (cx.clients).reply(request_id, |out| {
+                        burst::reply_answers(&answered, &note, out)
+                    });
                 }
-                (Asker::ClusterClient(script), Ok(replies)) => {
+                (Requester::ClusterClient(script), Ok(replies)) => {
                     writers.note_reply(script);
-                    cx.clients.conclude(asked, &Outcome::Done(&replies[0]));
+                    cx.clients.conclude(request_id, &Outcome::Done(&replies[0]));
                 }
-                (Asker::ClusterClient(script), Err(given_up)) => {
+                (Requester::ClusterClient(script), Err(given_up)) => {
                     if given_up.blames_script {
                         writers.note_strike(script);
                     }
                     let (spec, args) = &one.requests.all[0];
                     let args = args.as_args();
-                    let call = Call::new(asked, PortMode::Primary, spec, args, one.deadline_tick);
+                    let call =
+                        Call::new(request_id, PortMode::Primary, spec, args, one.deadline_tick);
                     cx.run_again(&call);
                 }
             }

@@ -45,7 +45,7 @@ struct WaitingRequest {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Asks {
+pub(crate) struct ManagerRequests {
     held: Vec<WaitingRequest>,
     /// Requests forwarded to another node, by number.
     forwarded: BTreeMap<u64, (NodeId, WaitingRequest)>,
@@ -56,7 +56,7 @@ pub(crate) struct Asks {
     next_number: u64,
 }
 
-impl Asks {
+impl ManagerRequests {
     /// Resolves the proposed requests up to an entry that the manager's local replica has applied.
     pub(super) fn applied(&mut self, index: Index, term: Term, reply: Reply) {
         let mut reply = Some(reply);
@@ -143,7 +143,7 @@ impl Asks {
             let number = shared.log.incarnation() << 32 | self.next_number;
             self.next_number += 1;
             let request = held.request.clone();
-            let ask = ManagerMessage::Ask { number, request };
+            let ask = ManagerMessage::Request { number, request };
             if held.who != Who::Nobody {
                 self.forwarded.insert(number, (node, held));
             }
@@ -193,16 +193,16 @@ impl Asks {
 mod tests {
     use super::*;
 
-    fn proposed(entries: &[(u64, u64)]) -> Asks {
+    fn proposed(entries: &[(u64, u64)]) -> ManagerRequests {
         let of = |(token, (index, term)): (u64, &(u64, u64))| Proposed {
             index: Index(*index),
             term: Term(*term),
             who: Who::Operator(token),
             since_tick: 0,
         };
-        Asks {
+        ManagerRequests {
             proposed: (1..).zip(entries).map(of).collect(),
-            ..Asks::default()
+            ..ManagerRequests::default()
         }
     }
 
@@ -239,7 +239,7 @@ mod tests {
             who: Who::Operator(token),
             since_tick: 0,
         };
-        let mut asks = Asks::default();
+        let mut asks = ManagerRequests::default();
         asks.forwarded.insert(1, (NodeId(2), held(7)));
         asks.forwarded.insert(2, (NodeId(2), held(8)));
         asks.answered(NodeId(3), 1, Answer::Unknown);
