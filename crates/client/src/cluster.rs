@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::slot::slot_of_key;
 use kvorum_resp::answer::Elements;
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 
 use crate::link::REPLY_TIMEOUT;
 use crate::{Error, Link, Login, Places, Result, Retry, error_text, ports};
@@ -30,8 +30,8 @@ pub struct Request {
 impl Request {
     /// Encodes a command that is routed to the shard of `key`.
     #[must_use]
-    pub fn new(key: &[u8], words: &[&[u8]]) -> Self {
-        Self::with(key, |out| put_words(out, words))
+    pub fn new(key: &[u8], args: &[&[u8]]) -> Self {
+        Self::with(key, |out| put_args(out, args))
     }
 
     /// Creates a request for the shard of `key`, which `write` encodes.
@@ -48,17 +48,17 @@ impl Request {
         let lens = commands.iter().map(Vec::len);
         let lens: Vec<String> = lens.map(|len| len.to_string()).collect();
         let count = commands.len().to_string();
-        let mut words = [before, &[b"KVORUM.EXEC", b"0", count.as_bytes()]].concat();
+        let mut args = [before, &[b"KVORUM.EXEC", b"0", count.as_bytes()]].concat();
         for (command, len) in commands.iter().zip(&lens) {
-            words.push(len.as_bytes());
-            words.extend(command);
+            args.push(len.as_bytes());
+            args.extend(command);
         }
-        Self::new(key, &words)
+        Self::new(key, &args)
     }
 
     /// Returns the command's name and arguments.
     #[must_use]
-    pub fn words(&self) -> Vec<&[u8]> {
+    pub fn args(&self) -> Vec<&[u8]> {
         let mut elements = Elements::new(&self.bytes);
         let count = elements.array().unwrap_or(0);
         (0..count).map_while(|_| elements.text()).collect()
@@ -150,21 +150,21 @@ impl Cluster {
     pub async fn query_from(
         &mut self,
         address: &str,
-        words: &[&[u8]],
+        args: &[&[u8]],
         timeout: Duration,
     ) -> Result<(String, Vec<u8>)> {
         let first = vec![Some(self.places.number(address))];
         let replies = self
-            .repeat(&[Request::new(b"", words)], first, timeout)
+            .repeat(&[Request::new(b"", args)], first, timeout)
             .await;
         let (server, reply) = replies?.swap_remove(0);
         Ok((self.places.address(server).to_owned(), reply))
     }
 
     /// Sends one request to one server, once.
-    pub async fn query_at(&mut self, address: &str, words: &[&[u8]]) -> Result<Vec<u8>> {
+    pub async fn query_at(&mut self, address: &str, args: &[&[u8]]) -> Result<Vec<u8>> {
         let (mut replies, error) = self
-            .pipeline(address, &Request::new(b"", words).bytes, 1)
+            .pipeline(address, &Request::new(b"", args).bytes, 1)
             .await;
         error.map_or_else(|| Ok(replies.swap_remove(0)), Err)
     }

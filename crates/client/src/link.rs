@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use kvorum_resp::answer::{Elements, Scanner};
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 use kvorum_tls::Tls;
 use kvorum_tls::stream::{Reader, Writer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -134,9 +134,9 @@ impl Link {
         match login {
             Login::Anonymous => {}
             Login::Password(user, password) => {
-                let mut words: Vec<&[u8]> = vec![b"AUTH"];
-                words.extend(user.iter().chain([password]).map(String::as_bytes));
-                self.set_up(&words).await?;
+                let mut args: Vec<&[u8]> = vec![b"AUTH"];
+                args.extend(user.iter().chain([password]).map(String::as_bytes));
+                self.set_up(&args).await?;
             }
             Login::Secret => {
                 let reply = self.set_up(&[b"KVORUM.LINK", b"CHALLENGE"]).await?;
@@ -151,8 +151,8 @@ impl Link {
     }
 
     /// Sends a setup command, such as AUTH or SELECT. An error reply becomes [`Error::Login`].
-    pub(crate) async fn set_up(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
-        let reply = self.query(words).await?;
+    pub(crate) async fn set_up(&mut self, args: &[&[u8]]) -> Result<Vec<u8>> {
+        let reply = self.query(args).await?;
         error_text(&reply).map_or(Ok(reply), |text| {
             Err(Error::Login(self.address.clone(), text))
         })
@@ -196,9 +196,9 @@ impl Link {
     }
 
     /// Sends one request and returns its reply.
-    pub async fn query(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
+    pub async fn query(&mut self, args: &[&[u8]]) -> Result<Vec<u8>> {
         let mut request = Vec::new();
-        put_words(&mut request, words);
+        put_args(&mut request, args);
         Ok(self.exchange(&request, 1).await?.swap_remove(0))
     }
 

@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
 use kvorum_resp::answer::Elements;
-use kvorum_resp::covered::{Covered, slot_words};
-use kvorum_resp::request::put_words;
+use kvorum_resp::covered::{Covered, slot_args};
+use kvorum_resp::request::put_args;
 
 use crate::{Cluster, Purpose, Retry, reply_text};
 
@@ -154,11 +154,11 @@ async fn query_all(
 ) -> Result<Vec<Vec<u8>>, Failure> {
     let requests = Vec::from_iter(shards.iter().map(|shard| {
         let command = format!("KVORUM.MARK {}", step(&shard.view));
-        let (slots, mut bytes) = (Vec::from_iter(slot_words(&shard.slots)), Vec::new());
-        let words = command.split(' ').map(str::as_bytes);
-        put_words(
+        let (slots, mut bytes) = (Vec::from_iter(slot_args(&shard.slots)), Vec::new());
+        let args = command.split(' ').map(str::as_bytes);
+        put_args(
             &mut bytes,
-            &Vec::from_iter(words.chain(slots.iter().map(Vec::as_slice))),
+            &Vec::from_iter(args.chain(slots.iter().map(Vec::as_slice))),
         );
         (shard.primary.as_str(), bytes)
     }));

@@ -26,23 +26,23 @@ pub(crate) struct Context {
 impl Context {
     /// Sends a request to the owner of a slot.
     pub(crate) fn send(&mut self, call: &Call<'_>, slot: Slot, owner: Owner) {
-        self.send_words(call, call.args.into(), slot, owner);
+        self.send_args(call, call.args.into(), slot, owner);
     }
 
-    /// Sends a request to the owner of `slot`, with `words` in place of its own arguments.
-    pub(crate) fn send_words(&mut self, call: &Call<'_>, words: ArgsBuf, slot: Slot, owner: Owner) {
-        self.send_request(SubRequest::new(call, words, slot, owner));
+    /// Sends a request to the owner of `slot`, with `args` in place of its own arguments.
+    pub(crate) fn send_args(&mut self, call: &Call<'_>, args: ArgsBuf, slot: Slot, owner: Owner) {
+        self.send_request(SubRequest::new(call, args, slot, owner));
     }
 
     /// Sends a command that the front end has generated on behalf of a client's request.
     pub(crate) fn send_generated(
         &mut self,
         call: &Call<'_>,
-        words: &ArgsBuf,
+        args: &ArgsBuf,
         slot: Slot,
         owner: Owner,
     ) {
-        self.send(&call.with(spec_of(words), words), slot, owner);
+        self.send(&call.with(spec_of(args), args), slot, owner);
     }
 
     /// Requeues a request to run again with a fresh deadline, after a preliminary step of it has finished.
@@ -56,10 +56,10 @@ impl Context {
     pub(crate) fn send_to_manager(
         &mut self,
         request_id: RequestId,
-        words: &ArgsBuf,
+        args: &ArgsBuf,
         deadline_tick: u64,
     ) {
-        let call = own_call(request_id, words, deadline_tick);
+        let call = own_call(request_id, args, deadline_tick);
         self.send(&call, Slot::default(), Owner::Manager(None));
     }
 
@@ -167,13 +167,13 @@ impl Context {
 }
 
 /// Builds a request of the front end itself. It is routed as at a one-Redis port.
-pub(crate) fn own_call(request_id: RequestId, words: &ArgsBuf, deadline_tick: u64) -> Call<'_> {
-    let args = words.as_args();
+pub(crate) fn own_call(request_id: RequestId, argv: &ArgsBuf, deadline_tick: u64) -> Call<'_> {
+    let args = argv.as_args();
     let spec = kvorum_kv::find(args).expect("a command of the table");
     Call::new(request_id, PortMode::Redis, spec, args, deadline_tick)
 }
 
 /// Looks up the spec of a command that the front end has generated or already validated.
-pub(crate) fn spec_of(words: &ArgsBuf) -> &'static kvorum_kv::Spec {
-    table::of_request(words.as_args()).expect("a command of the table")
+pub(crate) fn spec_of(args: &ArgsBuf) -> &'static kvorum_kv::Spec {
+    table::of_request(args.as_args()).expect("a command of the table")
 }

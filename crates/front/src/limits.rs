@@ -254,14 +254,14 @@ pub(crate) const SWEEP_TRIES_MAX: u32 = 16;
 /// The most commands of one client in a burst. The others go in the next burst.
 pub const BURST_MEMBERS_MAX: usize = 2048;
 
-/// The most bytes of a burst, plus [`WORD_COST`] for each argument: a few milliseconds of a shard's work.
+/// The most bytes of a burst, plus [`ARG_COST`] for each argument: a few milliseconds of a shard's work.
 pub const BURST_COST_MAX: usize = 1 << 20;
 
 /// The highest cost of one command in a burst. A larger request is sent alone.
 pub const MEMBER_COST_MAX: usize = BURST_COST_MAX / 2;
 
 /// The cost of an argument in addition to its bytes: it may be a key, which is locked and looked up.
-pub const WORD_COST: usize = 64;
+pub const ARG_COST: usize = 64;
 
 /// After a refusal a pipeline's bursts grow by this factor from one command.
 pub const BURST_GROWTH: usize = 4;

@@ -28,7 +28,7 @@ use std::borrow::Cow;
 use kvorum_base::Planted;
 use kvorum_base::name::{database_of, name_of};
 use kvorum_kv::{WARM_KEYS_MAX, keys_of, slot_of_keys};
-use kvorum_resp::peek::second_words;
+use kvorum_resp::peek::second_args;
 
 use crate::backend::local::{Groups, LocalRead};
 use crate::bugs;
@@ -154,7 +154,7 @@ impl LocalReads {
 pub(crate) fn prefetch_next(data: &[u8], database: u8, groups: &dyn Groups) -> usize {
     let mut names = [const { Cow::<[u8]>::Borrowed(&[]) }; WARM_KEYS_MAX];
     let mut count = 0;
-    for (name, key) in names.iter_mut().zip(second_words(data)) {
+    for (name, key) in names.iter_mut().zip(second_args(data)) {
         (*name, count) = (name_of(database, key), count + 1);
     }
     groups.warm(&names.each_ref().map(|name| &**name)[..count]);

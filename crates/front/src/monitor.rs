@@ -16,7 +16,7 @@ use crate::event::PortMode;
 use crate::request::ReplyTo;
 
 /// The most bytes shown of one argument: a request can have megabytes, and each monitor gets a copy.
-const WORD_BYTES_MAX: usize = 1024;
+const ARG_BYTES_MAX: usize = 1024;
 
 /// The clients of MONITOR. They are few, and each costs every request a copy.
 #[derive(Default, Debug)]
@@ -49,13 +49,8 @@ impl Monitors {
 
     /// Shows the monitors the commands that a request's scripts have called.
     pub(crate) fn show_calls(&self, cx: &mut Context, to: ReplyTo, calls: Vec<ScriptCall>) {
-        for (database, words) in calls {
-            let line = line(
-                cx.env.wall,
-                database,
-                "lua",
-                words.iter().map(Vec::as_slice),
-            );
+        for (database, args) in calls {
+            let line = line(cx.env.wall, database, "lua", args.iter().map(Vec::as_slice));
             self.show(cx, Some(to.conn), &line);
             if self.links.contains(&to.conn) && !cx.clients.is_choked(to) {
                 cx.clients
@@ -104,13 +99,13 @@ fn line<'a>(
     now: UnixMillis,
     database: u8,
     from: &str,
-    words: impl Iterator<Item = &'a [u8]>,
+    args: impl Iterator<Item = &'a [u8]>,
 ) -> String {
     let (seconds, ms) = (now.get() / 1000, now.get() % 1000);
     let mut line = format!("{seconds}.{ms:03}000 [{database} {from}]");
-    for word in words {
+    for arg in args {
         line.push_str(" \"");
-        for byte in &word[..word.len().min(WORD_BYTES_MAX)] {
+        for byte in &arg[..arg.len().min(ARG_BYTES_MAX)] {
             match byte {
                 b'\\' | b'"' => line.extend(['\\', char::from(*byte)]),
                 b' '..=b'~' => line.push(char::from(*byte)),
@@ -125,8 +120,8 @@ fn line<'a>(
             }
         }
         line.push('"');
-        if word.len() > WORD_BYTES_MAX {
-            let _ = write!(line, "... ({} more bytes)", word.len() - WORD_BYTES_MAX);
+        if arg.len() > ARG_BYTES_MAX {
+            let _ = write!(line, "... ({} more bytes)", arg.len() - ARG_BYTES_MAX);
         }
     }
     line
@@ -138,13 +133,13 @@ mod tests {
 
     #[test]
     fn a_request_is_one_line_whatever_is_in_it() {
-        let words: [&[u8]; 3] = [b"SET", b"a \"key\"", b"\\\r\n\0\xff"];
+        let args: [&[u8]; 3] = [b"SET", b"a \"key\"", b"\\\r\n\0\xff"];
         assert_eq!(
             line(
                 UnixMillis(1_700_000_000_005),
                 0,
                 "10.0.0.1:5",
-                words.into_iter()
+                args.into_iter()
             ),
             r#"1700000000.005000 [0 10.0.0.1:5] "SET" "a \"key\"" "\\\r\n\x00\xff""#
         );

@@ -92,8 +92,8 @@ impl Scripts {
             let wrapped = (args.len() > at).then(|| args.skip(at))?;
             let inner = table::of_request(wrapped).filter(|spec| spec.group == Group::Scripting);
             let (_, request) = self.spelled_out(inner?, wrapped)?;
-            let words = args.iter().take(at).chain(request.as_args().iter());
-            return Some((table::lookup(args.get(0))?, words.collect()));
+            let argv = args.iter().take(at).chain(request.as_args().iter());
+            return Some((table::lookup(args.get(0))?, argv.collect()));
         }
         if spec.group != Group::Scripting || !spec.takes(args.len()) {
             return None;
@@ -113,11 +113,11 @@ impl Scripts {
         };
         let text = self.find(args.get(1))?;
         let bytes = name.len() + text.len() + args.skip(2).payload_bytes();
-        let mut words = ArgsBuf::with_capacity(args.len(), bytes);
-        for word in [name, &text].into_iter().chain(args.skip(2).iter()) {
-            words.push(word);
+        let mut argv = ArgsBuf::with_capacity(args.len(), bytes);
+        for arg in [name, &text].into_iter().chain(args.skip(2).iter()) {
+            argv.push(arg);
         }
-        Some((table::lookup(name)?, words))
+        Some((table::lookup(name)?, argv))
     }
 
     /// Answers a SCRIPT subcommand. `elsewhere` says whether another process knows a hash.
@@ -166,12 +166,12 @@ pub(crate) fn check_flush(args: Args<'_>) -> Result<(), Vec<u8>> {
 mod tests {
     use super::*;
 
-    fn words(text: &str) -> ArgsBuf {
+    fn args_from(text: &str) -> ArgsBuf {
         text.split(' ').collect()
     }
 
     fn spelled_out(scripts: &mut Scripts, text: &str) -> Option<ArgsBuf> {
-        let request = words(text);
+        let request = args_from(text);
         let spec = kvorum_kv::find(request.as_args()).expect("a command");
         scripts
             .spelled_out(spec, request.as_args())
@@ -188,19 +188,19 @@ mod tests {
             None
         );
         assert_eq!(spelled_out(&mut scripts, "EVAL return 0"), None);
-        let expected = words("EVAL return 1 k a");
+        let expected = args_from("EVAL return 1 k a");
         for hash in [hash.to_owned(), hash.to_uppercase()] {
             let request = spelled_out(&mut scripts, &format!("EVALSHA {hash} 1 k a"));
             assert_eq!(request.as_ref(), Some(&expected));
         }
         let request = spelled_out(&mut scripts, &format!("EVALSHA_RO {hash} 0"));
-        assert_eq!(request, Some(words("EVAL_RO return 0")));
+        assert_eq!(request, Some(args_from("EVAL_RO return 0")));
         let request = spelled_out(&mut scripts, &format!("KVORUM.ONCE x 1 EVALSHA {hash} 1 k"));
-        assert_eq!(request, Some(words("KVORUM.ONCE x 1 EVAL return 1 k")));
+        assert_eq!(request, Some(args_from("KVORUM.ONCE x 1 EVAL return 1 k")));
         // KVORUM.ONCE may wrap no command, or be nested very deeply.
         let nested = "KVORUM.ONCE x 1 ".repeat(100_000);
         for text in ["KVORUM.ONCE x 1", nested.trim_end()] {
-            let request = words(text);
+            let request = args_from(text);
             let spec = table::lookup(b"kvorum.once").expect("a command");
             assert!(scripts.spelled_out(spec, request.as_args()).is_none());
         }

@@ -15,10 +15,10 @@ const LONG: usize = 32 << 20;
 const MANY: u64 = 1_000_000;
 
 fn apply(keyspace: &mut Keyspace, text: &str) {
-    let words: ArgsBuf = text.split(' ').collect();
-    let spec = find(words.as_args()).expect("a command");
+    let args: ArgsBuf = text.split(' ').collect();
+    let spec = find(args.as_args()).expect("a command");
     let mut logged = Vec::new();
-    resolve(spec, words.as_args(), &mut logged).expect("a right one");
+    resolve(spec, args.as_args(), &mut logged).expect("a right one");
     Command::decode(&logged).apply(keyspace, &mut Replies::nobody());
 }
 

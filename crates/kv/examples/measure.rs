@@ -54,12 +54,12 @@ fn time(what: &str, times: u64, mut run: impl FnMut(u64)) {
     println!("{what:<40} {nanos:8.0} ns");
 }
 
-fn request(words: &[&[u8]]) -> ArgsBuf {
-    words.iter().collect()
+fn request(args: &[&[u8]]) -> ArgsBuf {
+    args.iter().collect()
 }
 
-fn encoded(words: &[&[u8]]) -> Vec<u8> {
-    let args = request(words);
+fn encoded(argv: &[&[u8]]) -> Vec<u8> {
+    let args = request(argv);
     let mut out = Vec::new();
     let spec = find(args.as_args()).expect("a command");
     resolve(spec, args.as_args(), &mut out).expect("a right one");
@@ -187,10 +187,10 @@ fn collections() {
             }
         };
         let write = |keyspace: &mut Keyspace, key: &[u8], numbers: std::ops::Range<u64>| {
-            let mut words = vec![verb.to_vec(), key.to_vec()];
-            words.extend(numbers.flat_map(element));
-            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-            apply(keyspace, &encoded(&words));
+            let mut args = vec![verb.to_vec(), key.to_vec()];
+            args.extend(numbers.flat_map(element));
+            let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+            apply(keyspace, &encoded(&args));
         };
         let mut keyspace = Keyspace::new(SECRET);
         let (keys, before) = (200_000, resident_bytes());
@@ -229,18 +229,18 @@ fn collections() {
 
 /// All of a large collection in one reply: nothing else runs on the event loop meanwhile.
 fn whole_read(keyspace: &Keyspace, verb: &[u8]) {
-    let words: &[&[u8]] = match verb {
+    let argv: &[&[u8]] = match verb {
         b"HSET" => &[b"HGETALL", b"large"],
         b"RPUSH" => &[b"LRANGE", b"large", b"0", b"-1"],
         b"SADD" => &[b"SMEMBERS", b"large"],
         _ => &[b"ZRANGE", b"large", b"0", b"-1"],
     };
-    let (args, mut out) = (request(words), OutBuf::new());
+    let (args, mut out) = (request(argv), OutBuf::new());
     let spec = find(args.as_args()).expect("a command");
     let start = cpu_time();
     let mut replies = Replies::client(&mut out, Version::Resp2);
     read(spec, args.as_args(), keyspace, &mut replies);
-    let name = String::from_utf8_lossy(words[0]);
+    let name = String::from_utf8_lossy(argv[0]);
     println!(
         "{name} of a million: {:?}, {} bytes",
         cpu_time() - start,

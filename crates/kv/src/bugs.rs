@@ -57,7 +57,7 @@ pub(crate) fn maybe_panic_in_read(
     args: kvorum_resp::Args<'_>,
 ) {
     assert!(
-        !keyspace.has_planted(READ_PANICS) || !args.iter().any(|word| word.ends_with(b"poison")),
+        !keyspace.has_planted(READ_PANICS) || !args.iter().any(|arg| arg.ends_with(b"poison")),
         "a planted panic"
     );
 }
@@ -68,7 +68,7 @@ pub(crate) fn maybe_die(keyspace: &kvorum_keyspace::KeyAccess, args: kvorum_resp
     let is_poison = || {
         args.iter()
             .next()
-            .is_some_and(|word| word.ends_with(b"poison"))
+            .is_some_and(|arg| arg.ends_with(b"poison"))
     };
     assert!(
         !keyspace.has_planted(APPLY_PANICS) || !is_poison(),

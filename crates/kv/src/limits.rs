@@ -39,7 +39,7 @@ pub const TRANSACTION_UNITS_MAX: u64 = 200_000_000;
 pub(crate) const UNGUARDED_BYTES_MAX: u64 = 1 << 20;
 
 /// A request with more arguments or commands than this runs under a guard.
-pub(crate) const UNGUARDED_WORDS_MAX: usize = 8192;
+pub(crate) const UNGUARDED_ARGS_MAX: usize = 8192;
 
 /// The memory of one element in the temporary lists with which a command sorts, combines or stores elements.
 pub(crate) const LISTED_ELEMENT_BYTES: u64 = 48;

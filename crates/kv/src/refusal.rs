@@ -26,8 +26,8 @@ pub const TOO_MANY_CLIENTS: &[u8] = b"ERR max number of clients reached";
 /// Returns true if an error is one with which a node reports a request's outcome, or redirects it.
 pub(crate) fn is_of_nodes(text: &[u8]) -> bool {
     let word = text.split(|byte| *byte == b' ').next().unwrap_or_default();
-    let is_word = NOT_DONE.contains(&word) || matches!(word, b"MOVED" | b"UNKNOWN");
-    is_word || text.starts_with(TOO_MANY_CLIENTS)
+    let is_arg = NOT_DONE.contains(&word) || matches!(word, b"MOVED" | b"UNKNOWN");
+    is_arg || text.starts_with(TOO_MANY_CLIENTS)
 }
 
 /// A request that is refused before it did anything: the full text of its error reply.

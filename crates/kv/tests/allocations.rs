@@ -256,10 +256,10 @@ fn commands_allocate_only_what_they_count() {
         {
             let sample = prng.pick(samples).unwrap();
             let (request, bytes) = enlarge(keyspace, sample, shape, prng);
-            let words =
+            let args =
                 Vec::from_iter(request.as_args().iter().map(String::from_utf8_lossy)).join(" ");
             failures.extend(
-                excess(keyspace, &request, bytes).map(|text| format!("{words} on {shape}: {text}")),
+                excess(keyspace, &request, bytes).map(|text| format!("{args} on {shape}: {text}")),
             );
         }
     }

@@ -4,7 +4,7 @@ use std::io::BufRead;
 
 use crate::Error;
 use crate::input::Input;
-use crate::limits::{STRING_BYTES_MAX, WORDS_MAX};
+use crate::limits::{ARGS_MAX, STRING_BYTES_MAX};
 
 const MALFORMED: &str = "a command is malformed";
 
@@ -12,8 +12,8 @@ const MALFORMED: &str = "a command is malformed";
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Command {
     /// The command's name in upper case, and its arguments.
-    pub words: Vec<Vec<u8>>,
-    /// True if the command exceeds the [limits](crate::limits), so `words` has only its first arguments.
+    pub args: Vec<Vec<u8>>,
+    /// True if the command exceeds the [limits](crate::limits), so `args` has only its first arguments.
     pub is_cut: bool,
 }
 
@@ -43,8 +43,8 @@ impl<R: BufRead> Commands<R> {
             match self.input.byte()? {
                 b'#' => while self.input.byte()? != b'\n' {},
                 b'*' => {
-                    let command = self.words()?;
-                    match &command.words[0][..] {
+                    let command = self.args()?;
+                    match &command.args[0][..] {
                         b"MULTI" => self.is_in_transaction = true,
                         b"EXEC" => self.is_in_transaction = false,
                         _ => return Ok(Some(command)),
@@ -56,25 +56,24 @@ impl<R: BufRead> Commands<R> {
         Ok(None)
     }
 
-    fn words(&mut self) -> Result<Command, Error> {
-        let (mut words, mut bytes, count) = (Vec::new(), 0_u64, self.length()?);
+    fn args(&mut self) -> Result<Command, Error> {
+        let (mut args, mut bytes, count) = (Vec::new(), 0_u64, self.length()?);
         for at in 0..count {
             self.expect(*b"$")?;
             let len = self.length()?;
             bytes = bytes.saturating_add(len);
-            match bytes <= STRING_BYTES_MAX && at < WORDS_MAX {
-                true => words.extend(self.input.bytes(len)?),
+            match bytes <= STRING_BYTES_MAX && at < ARGS_MAX {
+                true => args.extend(self.input.bytes(len)?),
                 false => self.input.skip(len)?,
             }
             self.expect(*b"\r\n")?;
         }
-        words
-            .first_mut()
+        args.first_mut()
             .ok_or(self.input.damaged(MALFORMED))?
             .make_ascii_uppercase();
         Ok(Command {
-            is_cut: words.len() as u64 != count,
-            words,
+            is_cut: args.len() as u64 != count,
+            args,
         })
     }
 

@@ -9,7 +9,7 @@ pub const CHUNK_BYTES_MAX: u64 = 64 << 20;
 pub const STRING_BYTES_MAX: u64 = 512 << 20;
 
 /// The most arguments of one command or one stream entry: as many as a request to kvorum may have.
-pub const WORDS_MAX: u64 = 1 << 20;
+pub const ARGS_MAX: u64 = 1 << 20;
 
 /// The most pending entries of a consumer group. They are buffered, since their consumers come after them.
 pub const PENDING_MAX: u64 = 1 << 22;

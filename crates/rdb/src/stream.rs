@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::io::BufRead;
 
 use crate::input::Input;
-use crate::limits::{PENDING_MAX, WORDS_MAX};
+use crate::limits::{ARGS_MAX, PENDING_MAX};
 use crate::packed::{Packed, Packing};
 use crate::part::Visit;
 use crate::{Counters, Error, Id, Part, code};
@@ -62,7 +62,7 @@ fn node<E: From<Error>>(mut packed: Packed<'_>, base: Id, visit: Visit<'_, E>) -
         packed.integer()?,
         packed.integer()? as u64,
     );
-    if count > WORDS_MAX / 2 {
+    if count > ARGS_MAX / 2 {
         return visit(Part::TooLarge);
     }
     let fields = texts(&mut packed, count)?;
@@ -78,12 +78,12 @@ fn node<E: From<Error>>(mut packed: Packed<'_>, base: Id, visit: Visit<'_, E>) -
             true => count,
             false => (packed.integer()? as u64).saturating_mul(2),
         };
-        if count > WORDS_MAX {
+        if count > ARGS_MAX {
             return visit(Part::TooLarge);
         }
         let own = texts(&mut packed, count)?;
         let own = own.iter().map(AsRef::as_ref);
-        let words: Vec<&[u8]> = match has_same_fields {
+        let args: Vec<&[u8]> = match has_same_fields {
             true => fields
                 .iter()
                 .zip(own)
@@ -93,7 +93,7 @@ fn node<E: From<Error>>(mut packed: Packed<'_>, base: Id, visit: Visit<'_, E>) -
         };
         packed.integer()?;
         if flags & code::DELETED == 0 {
-            visit(Part::Entry(id, &words))?;
+            visit(Part::Entry(id, &args))?;
         }
     }
     Ok(())

@@ -135,7 +135,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
                 self.out.bytes(&score.to_le_bytes());
             }
             (Part::Chunk(cursor, chunk), _) => self.filter.put(cursor, chunk, self.out)?,
-            (Part::Entry(id, words), _) => self.entry(id, words),
+            (Part::Entry(id, args), _) => self.entry(id, args),
             (Part::Counters(counters), _) => self.counters(counters)?,
             (Part::Group(name, last, read), _) => {
                 self.close_group();
@@ -270,18 +270,18 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         self.out.number(id.1);
     }
 
-    fn entry(&mut self, id: Id, words: &[&[u8]]) {
+    fn entry(&mut self, id: Id, args: &[&[u8]]) {
         self.first.get_or_insert(id);
         self.entries += 1;
-        self.needs_dialect |= words.iter().any(|word| Dialect::matters_for(word));
-        let fields = words.iter().copied().step_by(2);
+        self.needs_dialect |= args.iter().any(|arg| Dialect::matters_for(arg));
+        let fields = args.iter().copied().step_by(2);
         let node = self.node.get_or_insert_with(|| Node {
             base: id,
             fields: fields.clone().map(<[u8]>::to_vec).collect(),
             count: 0,
             entries: Listpack::new(self.out.dialect),
         });
-        let (has_same_fields, pairs) = (fields.eq(&node.fields), words.len() as i64 / 2);
+        let (has_same_fields, pairs) = (fields.eq(&node.fields), args.len() as i64 / 2);
         let out = &mut node.entries;
         out.integer(if has_same_fields {
             code::SAME_FIELDS
@@ -291,11 +291,11 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         out.integer(id.0.wrapping_sub(node.base.0) as i64);
         out.integer(id.1.wrapping_sub(node.base.1) as i64);
         if has_same_fields {
-            words.chunks_exact(2).for_each(|pair| out.text(pair[1]));
+            args.chunks_exact(2).for_each(|pair| out.text(pair[1]));
             out.integer(pairs + 3);
         } else {
             out.integer(pairs);
-            words.iter().for_each(|word| out.text(word));
+            args.iter().for_each(|arg| out.text(arg));
             out.integer(2 * pairs + 4);
         }
         node.count += 1;

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use crate::words::Words;
+use crate::arg_cursor::ArgCursor;
 
 /// The arguments of one request, the command name first. Cheap to copy: two slices.
 #[derive(Clone, Copy)]
@@ -56,15 +56,15 @@ impl<'a> Args<'a> {
     /// Returns a cursor over the arguments from `position` on, which may lie beyond the last.
     #[must_use]
     #[inline]
-    pub fn words_from(&self, position: usize) -> Words<'a> {
-        Words::new(self.skip(position.min(self.len())))
+    pub fn cursor_from(&self, position: usize) -> ArgCursor<'a> {
+        ArgCursor::new(self.skip(position.min(self.len())))
     }
 
     /// Returns a copy of these arguments with `head` prepended.
     #[must_use]
     pub fn behind(&self, head: &[&str]) -> ArgsBuf {
         let mut all: ArgsBuf = head.iter().collect();
-        self.iter().for_each(|word| all.push(word));
+        self.iter().for_each(|arg| all.push(arg));
         all
     }
 

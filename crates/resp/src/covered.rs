@@ -6,7 +6,7 @@ use kvorum_base::slot::SLOT_COUNT;
 use crate::answer::Elements;
 
 /// Returns the arguments that name these slots in a request: the first and the last slot of each range.
-pub fn slot_words(slots: &SlotSet) -> impl Iterator<Item = Vec<u8>> {
+pub fn slot_args(slots: &SlotSet) -> impl Iterator<Item = Vec<u8>> {
     let ends = slots.runs().flat_map(<[u16; 2]>::from);
     ends.map(|slot| slot.to_string().into_bytes())
 }

@@ -25,13 +25,13 @@ pub(crate) fn split(
             return Ok(());
         }
         let start = bytes.len();
-        rest = word(rest, bytes)?;
+        rest = arg(rest, bytes)?;
         ranges.push(start as u32..bytes.len() as u32);
     }
 }
 
 /// Appends one unquoted argument to `bytes`, and returns the rest of the line.
-fn word<'a>(mut rest: &'a [u8], bytes: &mut Vec<u8>) -> Result<&'a [u8], ProtocolError> {
+fn arg<'a>(mut rest: &'a [u8], bytes: &mut Vec<u8>) -> Result<&'a [u8], ProtocolError> {
     loop {
         match rest {
             [] | [b' ' | b'\n' | b'\r' | b'\t', ..] => return Ok(rest),
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
     use crate::{Args, ArgsBuf};
 
-    fn words(line: &[u8]) -> Result<ArgsBuf, ProtocolError> {
+    fn args_from(line: &[u8]) -> Result<ArgsBuf, ProtocolError> {
         let (mut bytes, mut ranges) = (Vec::new(), Vec::new());
         split(line, &mut bytes, &mut ranges)?;
         Ok(ArgsBuf::from(Args::new(&bytes, &ranges)))
@@ -118,7 +118,7 @@ mod tests {
 
     #[track_caller]
     fn expect(line: &[u8], expected: &[&[u8]]) {
-        assert_eq!(words(line), Ok(expected.iter().collect()));
+        assert_eq!(args_from(line), Ok(expected.iter().collect()));
     }
 
     #[test]
@@ -151,7 +151,7 @@ mod tests {
         ];
         for line in lines {
             assert_eq!(
-                words(line),
+                args_from(line),
                 Err(ProtocolError::UnbalancedQuotes),
                 "{}",
                 line.escape_ascii()

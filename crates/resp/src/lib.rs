@@ -12,7 +12,7 @@
 //! - [`replies`], [`reason`], [`stored`], [`number`], [`outbuf`]: from calls to bytes, in either version;
 //! - [`connection`], [`transaction`]: order, versions, CLIENT REPLY, pushes, the end, the queue;
 //! - [`request`], [`answer`], [`covered`]: the other end, for clients;
-//! - [`words`]: the cursor over the options of a command;
+//! - [`arg_cursor`]: the cursor over the options of a command;
 //! - [`peek`]: the keys of requests that are still to come;
 //! - [`limits`]: everything that a client could make too large.
 //!
@@ -25,6 +25,7 @@
 //! attributes and streamed types, which no server sends.
 
 pub mod answer;
+pub mod arg_cursor;
 pub mod args;
 pub mod connection;
 pub mod covered;
@@ -43,8 +44,8 @@ pub mod replies;
 pub mod request;
 pub mod stored;
 pub mod transaction;
-pub mod words;
 
+pub use arg_cursor::{ArgCursor, BadOption, Keyword};
 pub use args::{Args, ArgsBuf};
 pub use connection::{Connection, Request};
 pub use error::ProtocolError;
@@ -56,4 +57,3 @@ pub use reason::Reason;
 pub use replies::{Outcome, Replies, Version, reserve_within};
 pub use stored::{check_stored, is_one_reply, replay, replay_stored, store};
 pub use transaction::{QueueFull, Transaction};
-pub use words::{BadOption, Keyword, Words};

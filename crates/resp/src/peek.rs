@@ -7,15 +7,15 @@ const HEADER_BYTES_MAX: usize = 12;
 
 /// Yields the second argument of each complete request at the start of `data`, which is the key of most
 /// commands. Stops at any request that is not an array of two to eight bulk strings.
-pub fn second_words(mut data: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub fn second_args(mut data: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let count = take_len(&mut data, b'*').filter(|count| (2..=8).contains(count))?;
         let mut second = None;
         for at in 0..count {
             let len = take_len(&mut data, b'$')?;
-            let word = data.split_off(..len.checked_add(2)?)?;
+            let arg = data.split_off(..len.checked_add(2)?)?;
             if at == 1 {
-                second = Some(&word[..len]);
+                second = Some(&arg[..len]);
             }
         }
         second
@@ -41,10 +41,10 @@ mod tests {
         let keys: [&[u8]; 2] = [b"a", b"\r\n"];
         for end in 0..=data.len() {
             let whole = usize::from(end >= 20) + usize::from(end == data.len());
-            assert_eq!(Vec::from_iter(second_words(&data[..end])), keys[..whole]);
+            assert_eq!(Vec::from_iter(second_args(&data[..end])), keys[..whole]);
         }
         for other in ["GET a\r\n", "*2\r\n$-1\r\n", "*1\r\n$4\r\nPING\r\n"] {
-            assert_eq!(second_words(other.as_bytes()).count(), 0);
+            assert_eq!(second_args(other.as_bytes()).count(), 0);
         }
     }
 }

@@ -7,21 +7,21 @@ use crate::replies::put_header;
 const HEADER_BYTES: usize = 16;
 
 /// Appends a RESP request with these arguments.
-pub fn put_words(out: &mut Vec<u8>, words: &[&[u8]]) {
-    put_list(out, words.len(), words.iter().copied());
+pub fn put_args(out: &mut Vec<u8>, args: &[&[u8]]) {
+    put_list(out, args.len(), args.iter().copied());
 }
 
 /// Appends a RESP request with these arguments to a socket's output buffer.
-pub fn put_request<'a>(out: &mut OutBuf, words: impl ExactSizeIterator<Item = &'a [u8]>) {
-    put_list(out.grow(HEADER_BYTES), words.len(), words);
+pub fn put_request<'a>(out: &mut OutBuf, args: impl ExactSizeIterator<Item = &'a [u8]>) {
+    put_list(out.grow(HEADER_BYTES), args.len(), args);
 }
 
-fn put_list<'a>(out: &mut Vec<u8>, len: usize, words: impl Iterator<Item = &'a [u8]>) {
+fn put_list<'a>(out: &mut Vec<u8>, len: usize, args: impl Iterator<Item = &'a [u8]>) {
     put_header(out, b'*', len);
-    for word in words {
-        out.reserve(word.len() + HEADER_BYTES);
-        put_header(out, b'$', word.len());
-        out.extend_from_slice(word);
+    for arg in args {
+        out.reserve(arg.len() + HEADER_BYTES);
+        put_header(out, b'$', arg.len());
+        out.extend_from_slice(arg);
         out.extend_from_slice(b"\r\n");
     }
 }

@@ -3,7 +3,7 @@
 use kvorum_resp::ArgsBuf;
 
 use crate::error::{Error, Result};
-use crate::syntax::{Grammar, Words, number};
+use crate::syntax::{ArgCursor, Grammar, number};
 use crate::text::Language;
 
 /// The hash fields for the score, the language and the payload of FT.ADD. FT.GET omits them, as in Redis.
@@ -23,7 +23,7 @@ return {ok = 'OK'}";
 
 /// Translates the arguments of FT.ADD after the index name into an EVAL.
 pub fn script_of_add(words: &[&[u8]]) -> Result<ArgsBuf> {
-    let mut words = Words::new(words);
+    let mut words = ArgCursor::new(words);
     let (key, score) = (words.value_of("FT.ADD")?, words.value_of("FT.ADD")?);
     let factor = number(score).ok_or_else(|| Error::new("Could not parse document score"))?;
     if !(0.0..=1.0).contains(&factor) {

@@ -213,7 +213,7 @@ impl Cursor {
             rows: if has_room { rows } else { 0 },
             ..self.next_batch.clone()
         };
-        Some(batch.words(self.options.count))
+        Some(batch.args(self.options.count))
     }
 
     /// Continues with the batch that [`Self::resumption`] requested. The total stays that of the first batch.

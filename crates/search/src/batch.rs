@@ -5,7 +5,7 @@
 
 use crate::error::Result;
 use crate::limits::{BATCH_BYTES, BATCH_ROWS_MAX};
-use crate::syntax::{Grammar, Words};
+use crate::syntax::{ArgCursor, Grammar};
 
 pub(crate) const RESUME: &str = "_RESUME";
 
@@ -19,7 +19,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    pub(crate) fn parse(words: &mut Words<'_>) -> Result<Self> {
+    pub(crate) fn parse(words: &mut ArgCursor<'_>) -> Result<Self> {
         Ok(Self {
             last_key: words.value_of(RESUME)?.to_vec(),
             delivered: words.integer_of(RESUME)?,
@@ -35,7 +35,7 @@ impl Batch {
     }
 
     /// Returns the arguments that request this batch, and pages of `count` rows.
-    pub(crate) fn words(&self, count: usize) -> Vec<Vec<u8>> {
+    pub(crate) fn args(&self, count: usize) -> Vec<Vec<u8>> {
         let number = |number: usize| number.to_string().into_bytes();
         vec![
             RESUME.into(),

@@ -34,7 +34,7 @@ pub struct Coordinator {
 #[derive(Debug)]
 struct DeepPage {
     /// The client's arguments.
-    words: Vec<Vec<u8>>,
+    args: Vec<Vec<u8>>,
     tries: u8,
     /// The page without content, once it is found.
     located: Option<Answer>,
@@ -51,13 +51,13 @@ pub enum Next {
 
 impl Coordinator {
     /// Parses and plans the arguments after the name of the index.
-    pub fn new(command: Command, words: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
-        let mut coordinator = Self::direct(command, words, definition)?;
+    pub fn new(command: Command, args: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
+        let mut coordinator = Self::direct(command, args, definition)?;
         // The search for the keys of one page would have another best score, so BM25STD.NORM is never deep.
         if coordinator.plan.is_deep {
-            let words = words.iter().map(|word| word.to_vec()).collect();
+            let args = args.iter().map(|word| word.to_vec()).collect();
             coordinator.search_page(DeepPage {
-                words,
+                args,
                 tries: 0,
                 located: None,
             })?;
@@ -178,7 +178,7 @@ impl Coordinator {
 
     /// Begins the next search for a deep page. The last resort is the client's own search.
     fn search_page(&mut self, page: DeepPage) -> Result<()> {
-        let mut words = Vec::from_iter(page.words.iter().map(Vec::as_slice));
+        let mut words = Vec::from_iter(page.args.iter().map(Vec::as_slice));
         let count = page
             .located
             .iter()
@@ -198,7 +198,7 @@ impl Coordinator {
                 deep_page: Some(page),
                 ..next
             },
-            _ => search(&words[..page.words.len()])?,
+            _ => search(&words[..page.args.len()])?,
         };
         Ok(())
     }

@@ -17,7 +17,7 @@ use crate::lexicon::Synonyms;
 use crate::limits::{DEFINITION_BYTES_MAX, FIELDS_MAX, PATH_UNITS_MAX};
 use crate::pipeline::Filter;
 use crate::report::Report;
-use crate::syntax::{Grammar, Words, bad_arguments, name_of, named, slices};
+use crate::syntax::{ArgCursor, Grammar, bad_arguments, name_of, named, slices};
 use crate::text::{Language, STOPWORDS, lowercase};
 pub(crate) use field::{Field, FieldType, Flag, VectorOptions};
 
@@ -37,7 +37,7 @@ pub(crate) struct Identifier {
 /// A checked FT.CREATE.
 #[derive(Clone, Debug)]
 pub struct Definition {
-    words: Vec<Vec<u8>>,
+    args: Vec<Vec<u8>>,
     kind: Kind,
     prefixes: Vec<Vec<u8>>,
     /// The text of FILTER, and its meaning, which depends on the fields.
@@ -50,17 +50,17 @@ pub struct Definition {
     /// Options that only tune Redis's memory. FT.INFO repeats them.
     hints: BTreeSet<String>,
     fields: Vec<Field>,
-    /// The groups of FT.SYNUPDATE. They affect only queries, and are not among `words`.
+    /// The groups of FT.SYNUPDATE. They affect only queries, and are not among `args`.
     synonyms: Arc<Synonyms>,
 }
 
 impl Definition {
     /// Parses the arguments of `FT.CREATE`, beginning with the name.
-    pub fn parse(words: &[&[u8]]) -> Result<Self> {
-        let bytes = words.iter().map(|word| word.len() + 1).sum();
+    pub fn parse(args: &[&[u8]]) -> Result<Self> {
+        let bytes = args.iter().map(|word| word.len() + 1).sum();
         check_limit(bytes, DEFINITION_BYTES_MAX, "bytes in a definition")?;
         let mut definition = Self {
-            words: words.iter().map(|word| word.to_vec()).collect(),
+            args: args.iter().map(|word| word.to_vec()).collect(),
             kind: Kind::Hash,
             prefixes: Vec::new(),
             filter_text: None,
@@ -72,15 +72,15 @@ impl Definition {
             fields: Vec::new(),
             synonyms: Arc::default(),
         };
-        let mut words = Words::new(words);
-        words.value_of("FT.CREATE")?;
-        while !words.accept("SCHEMA") {
-            definition.parse_option(&mut words)?;
+        let mut args = ArgCursor::new(args);
+        args.value_of("FT.CREATE")?;
+        while !args.accept("SCHEMA") {
+            definition.parse_option(&mut args)?;
         }
         if definition.prefixes.is_empty() {
             definition.prefixes.push(Vec::new());
         }
-        definition.parse_fields(words)?;
+        definition.parse_fields(args)?;
         if let Some(text) = &definition.filter_text {
             definition.filter = Some(Filter::parse(text, &definition)?);
         }
@@ -88,18 +88,18 @@ impl Definition {
     }
 
     /// Applies the arguments after `FT.ALTER name`. The result needs a new [`Index`](crate::Index).
-    pub fn altered(&self, words: &[&[u8]]) -> Result<Self> {
-        let mut words = Words::new(words);
-        if !words.accept("SCHEMA") {
-            words.end()?;
+    pub fn altered(&self, args: &[&[u8]]) -> Result<Self> {
+        let mut args = ArgCursor::new(args);
+        if !args.accept("SCHEMA") {
+            args.end()?;
         }
-        words.expect("ADD")?;
+        args.expect("ADD")?;
         // Appended to the stored arguments, a leading option would change the last field.
         let mut last = self.fields.last().expect("a schema has a field").clone();
-        if !words.has(1) || last.parse_option(&mut words)? {
+        if !args.has(1) || last.parse_option(&mut args)? {
             return Err(bad_arguments("ADD"));
         }
-        let altered = Self::parse(&[&slices(&self.words), words.rest()].concat())?;
+        let altered = Self::parse(&[&slices(&self.args), args.rest()].concat())?;
         Ok(Self {
             synonyms: Arc::clone(&self.synonyms),
             ..altered
@@ -121,19 +121,19 @@ impl Definition {
     }
 
     /// Converts a RESP2 reply of Redis to FT.INFO into the arguments for [`Self::parse`].
-    pub fn words_of_info(reply: &[u8]) -> Result<Vec<Vec<u8>>> {
-        let words = import::words_of_info(reply)?;
-        Ok(Self::parse(&slices(&words))?.words)
+    pub fn args_of_info(reply: &[u8]) -> Result<Vec<Vec<u8>>> {
+        let words = import::args_of_info(reply)?;
+        Ok(Self::parse(&slices(&words))?.args)
     }
 
     /// Returns the arguments that [`Self::parse`] turns into this definition.
-    pub fn words(&self) -> &[Vec<u8>] {
-        &self.words
+    pub fn args(&self) -> &[Vec<u8>] {
+        &self.args
     }
 
     /// The name of the index.
     pub fn name(&self) -> &[u8] {
-        &self.words[0]
+        &self.args[0]
     }
 
     /// The prefixes of the keys. An index without PREFIX has the empty one.
@@ -223,24 +223,21 @@ impl Definition {
         entries
     }
 
-    fn parse_option(&mut self, words: &mut Words<'_>) -> Result<()> {
-        let option = words
-            .option()
-            .ok_or_else(|| Error::new("No schema found"))?;
+    fn parse_option(&mut self, args: &mut ArgCursor<'_>) -> Result<()> {
+        let option = args.option().ok_or_else(|| Error::new("No schema found"))?;
         match option.as_str() {
-            "ON" => self.kind = named(KINDS, "key type", words.value_of(&option)?)?,
+            "ON" => self.kind = named(KINDS, "key type", args.value_of(&option)?)?,
             "PREFIX" => self.prefixes.extend(
-                words
-                    .counted(&option)?
+                args.counted(&option)?
                     .rest()
                     .iter()
                     .map(|word| word.to_vec()),
             ),
-            "FILTER" => self.filter_text = Some(words.value_of(&option)?.to_vec()),
-            "SCORE" => self.score = words.magnitude_of(&option)?,
-            "LANGUAGE" => self.language = Language::parse(words.value_of(&option)?)?,
+            "FILTER" => self.filter_text = Some(args.value_of(&option)?.to_vec()),
+            "SCORE" => self.score = args.magnitude_of(&option)?,
+            "LANGUAGE" => self.language = Language::parse(args.value_of(&option)?)?,
             "STOPWORDS" => {
-                let stopwords = words.counted(&option)?.rest();
+                let stopwords = args.counted(&option)?.rest();
                 self.stopwords = Some(stopwords.iter().map(|word| lowercase(word)).collect());
             }
             "MAXTEXTFIELDS" | "NOHL" | "NOOFFSETS" => _ = self.hints.insert(option),
@@ -249,10 +246,10 @@ impl Definition {
         Ok(())
     }
 
-    fn parse_fields(&mut self, mut words: Words<'_>) -> Result<()> {
-        while self.fields.is_empty() || words.has(1) {
-            let identifier = Identifier::parse(words.value_of("SCHEMA")?, self.kind == Kind::Json)?;
-            let field = Field::parse(identifier, &mut words)?;
+    fn parse_fields(&mut self, mut args: ArgCursor<'_>) -> Result<()> {
+        while self.fields.is_empty() || args.has(1) {
+            let identifier = Identifier::parse(args.value_of("SCHEMA")?, self.kind == Kind::Json)?;
+            let field = Field::parse(identifier, &mut args)?;
             if self.field_named(field.name()).is_some() {
                 return Err(Error::about("Duplicate field in schema -", field.name()));
             }
@@ -266,7 +263,7 @@ impl Definition {
 
 impl PartialEq for Definition {
     fn eq(&self, other: &Self) -> bool {
-        self.words == other.words
+        self.args == other.args
     }
 }
 

@@ -38,7 +38,7 @@ pub fn fuzz(data: &[u8]) {
         Definition::parse(&words),
         definition.altered(&words),
         explain(&words, &definition),
-        Definition::words_of_info(data),
+        Definition::args_of_info(data),
     );
 
     let (mut keyspace, locator) = (<Keyspace>::new([0; 16]), &Locator::new([0; 16]));

@@ -24,7 +24,7 @@ use crate::definition::Definition;
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{RESULT_BYTES_MAX, SORT_KEYS_MAX, UNSLICED_UNITS_MAX};
 use crate::query::Parameters;
-use crate::syntax::{Grammar, Words};
+use crate::syntax::{ArgCursor, Grammar};
 use crate::value::{Row, Value, add_count};
 pub(crate) use columns::{Column, Columns, Source, property_name, unknown_property};
 use expression::Expression;
@@ -37,7 +37,7 @@ pub(crate) use sort::{Sort, SortKey};
 /// The arguments of one step. Property names are resolved later, since PARAMS may come last.
 #[derive(Debug)]
 pub(crate) enum Clause<'a> {
-    Load(Words<'a>),
+    Load(ArgCursor<'a>),
     LoadAll,
     Apply {
         expression: &'a [u8],
@@ -46,7 +46,7 @@ pub(crate) enum Clause<'a> {
     Filter(&'a [u8]),
     Group(GroupClause<'a>),
     Sort {
-        keys: Words<'a>,
+        keys: ArgCursor<'a>,
         max: usize,
     },
     Limit {
@@ -110,7 +110,7 @@ pub(crate) struct Builder<'a> {
 }
 
 impl<'a> Clause<'a> {
-    pub(crate) fn parse(keyword: &str, words: &mut Words<'a>) -> Result<Self> {
+    pub(crate) fn parse(keyword: &str, words: &mut ArgCursor<'a>) -> Result<Self> {
         Ok(match keyword {
             "LOAD" if words.accept("*") => Self::LoadAll,
             "LOAD" => Self::Load(words.counted(keyword)?),
@@ -430,7 +430,7 @@ impl Table {
 }
 
 /// Parses the offset and the count of LIMIT.
-pub(crate) fn parse_limit(words: &mut Words<'_>) -> Result<(usize, usize)> {
+pub(crate) fn parse_limit(words: &mut ArgCursor<'_>) -> Result<(usize, usize)> {
     match (words.integer_of("LIMIT")?, words.integer_of("LIMIT")?) {
         (1.., 0) => Err(Error::new("A LIMIT of 0 results needs the offset 0")),
         limit => Ok(limit),

@@ -22,7 +22,7 @@ use crate::limits::{CLAUSES_MAX, CURSOR_IDLE_MS_MAX, KEYS_MAX, REQUEST_BYTES_MAX
 use crate::markup::Markup;
 use crate::pipeline::{Builder, Clause, GroupClause, Pipeline, Sort, SortKey, Source, Stage};
 use crate::query::{Node, Parameters, Query, Scorer, Statistics};
-use crate::syntax::{Grammar, Words};
+use crate::syntax::{ArgCursor, Grammar};
 pub(crate) use hybrid::Fusion;
 use options::Options;
 use spelling::Spelling;
@@ -134,7 +134,7 @@ impl CursorOptions {
     };
 
     /// Parses WITHCURSOR or one of its options. Returns `false` for any other option.
-    fn accept(cursor: &mut Option<Self>, option: &str, words: &mut Words<'_>) -> Result<bool> {
+    fn accept(cursor: &mut Option<Self>, option: &str, words: &mut ArgCursor<'_>) -> Result<bool> {
         match (option, cursor.as_mut()) {
             ("WITHCURSOR", _) => *cursor = Some(Self::DEFAULT),
             ("COUNT", Some(cursor)) => {
@@ -155,7 +155,7 @@ impl Plan {
     pub(crate) fn new(command: Command, words: &[&[u8]], definition: &Definition) -> Result<Self> {
         let bytes = words.iter().map(|word| word.len() + 1).sum();
         check_limit(bytes, REQUEST_BYTES_MAX, "bytes of arguments")?;
-        let (mut words, mut builder) = (Words::new(words), Builder::new(definition));
+        let (mut words, mut builder) = (ArgCursor::new(words), Builder::new(definition));
         let format = match command {
             Command::Search => return search::plan(words, definition),
             Command::Aggregate => return aggregate::plan(words, definition),
@@ -322,5 +322,5 @@ fn group_by(list: Source, reducers: &[&str], builder: &mut Builder<'_>) -> Resul
     builder.add(&Clause::Filter(b"@item"), &Parameters::default())?;
     let words = ["1", "item"].iter().chain(reducers);
     let words = Vec::from_iter(words.map(|word| word.as_bytes()));
-    builder.group(&GroupClause::parse(&mut Words::new(&words))?)
+    builder.group(&GroupClause::parse(&mut ArgCursor::new(&words))?)
 }

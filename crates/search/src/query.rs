@@ -20,7 +20,7 @@ use crate::definition::FieldId;
 use crate::error::{Error, Result, check_limit};
 use crate::geo::Circle;
 use crate::limits::REQUEST_BYTES_MAX;
-use crate::syntax::{Grammar, Words};
+use crate::syntax::{ArgCursor, Grammar};
 use crate::text::{Language, Pattern};
 pub(crate) use ceiling::Ceiling;
 pub(crate) use fields::range;
@@ -146,7 +146,7 @@ impl Proximity {
 }
 
 impl<'a> Parameters<'a> {
-    pub(crate) fn extend(&mut self, mut words: Words<'a>) -> Result<()> {
+    pub(crate) fn extend(&mut self, mut words: ArgCursor<'a>) -> Result<()> {
         while let Some(name) = words.next() {
             if self
                 .values

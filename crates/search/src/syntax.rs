@@ -1,5 +1,5 @@
-//! The two cursors that all parsers use: [`Words`] over the arguments of a command, and [`Scanner`] over the
-//! bytes of a query or an expression.
+//! The two cursors that all parsers use: [`ArgCursor`] over the arguments of a command, and [`Scanner`] over
+//! the bytes of a query or an expression.
 
 use std::str::FromStr;
 
@@ -7,9 +7,9 @@ use crate::error::{Error, Result, check_limit, excerpt};
 use crate::limits::DEPTH_MAX;
 
 /// The cursor over the arguments of a command, or over the words in a query's brackets.
-pub(crate) type Words<'a> = kvorum_resp::Words<'a, &'a [&'a [u8]]>;
+pub(crate) type ArgCursor<'a> = kvorum_resp::ArgCursor<'a, &'a [&'a [u8]]>;
 
-/// Adds the grammar of the FT.* commands to [`Words`]. An error names the `option` whose argument is bad.
+/// Adds the grammar of the FT.* commands to [`ArgCursor`]. An error names the `option` whose argument is bad.
 pub(crate) trait Grammar<'a>: Sized {
     /// Consumes the next argument, and returns it in upper case, as errors quote it.
     fn option(&mut self) -> Option<String>;
@@ -39,7 +39,7 @@ pub(crate) trait Grammar<'a>: Sized {
     }
 }
 
-impl<'a> Grammar<'a> for Words<'a> {
+impl<'a> Grammar<'a> for ArgCursor<'a> {
     fn option(&mut self) -> Option<String> {
         self.next().map(keyword)
     }

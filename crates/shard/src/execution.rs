@@ -248,9 +248,9 @@ mod tests {
             let (mut keyspace, mut bytes) = (Keyspace::new([0; 16]), Vec::new());
             keyspace.raise_level(level);
             keyspace.revise_catalog(&Rows::from([(CLOSED_ROW.into(), "1".into())]));
-            let words: ArgsBuf = line.split(' ').collect();
-            let spec = kvorum_kv::find(words.as_args()).unwrap();
-            kvorum_kv::resolve(spec, words.as_args(), &mut bytes).unwrap();
+            let args: ArgsBuf = line.split(' ').collect();
+            let spec = kvorum_kv::find(args.as_args()).unwrap();
+            kvorum_kv::resolve(spec, args.as_args(), &mut bytes).unwrap();
             let mut logged = Logged::default();
             logged.decode(&bytes);
             let runner = Runner {

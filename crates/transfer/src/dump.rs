@@ -15,12 +15,12 @@ use crate::error::{Error, Result, failed};
 use crate::modules::Modules;
 use crate::moment::pages::Pages;
 use crate::parts::LargeKey;
-use crate::plain::{PlainType, words_of};
+use crate::plain::{PlainType, elements_of};
 use crate::progress::Progress;
 use crate::report::{Named, name_in};
 use crate::source::{NO_END, NO_KEY};
 use crate::store::{Store, each_page, number};
-use crate::streams::Words;
+use crate::streams::Argv;
 use crate::target::is_unfinished;
 use crate::{fields, parts};
 
@@ -95,7 +95,7 @@ pub(crate) struct Dump<'a> {
     /// Keys that need another module.
     pub(crate) module_keys: Named,
     /// Keys that have to be read again.
-    again: Words,
+    again: Argv,
 }
 
 impl<'a> Dump<'a> {
@@ -253,15 +253,15 @@ impl<'a> Dump<'a> {
             if replies[1].starts_with(b"-") {
                 self.maybe_again(key, Error::of_reply(&replies[1]))?;
             }
-            let value = end_in(store, &replies[0])?.zip(words_of(&replies[1]));
-            values.extend(value.map(|(end, words)| (key, kind, end, words)));
+            let value = end_in(store, &replies[0])?.zip(elements_of(&replies[1]));
+            values.extend(value.map(|(end, args)| (key, kind, end, args)));
         }
         let hashes = values.iter().filter(|(_, kind, ..)| kind.has_expiries());
-        let asks = hashes.map(|(key, .., words)| {
-            Request::with(key, |out| fields::put_expiry_query(key, words, out))
+        let asks = hashes.map(|(key, .., args)| {
+            Request::with(key, |out| fields::put_expiry_query(key, args, out))
         });
         let mut told = store.exchange(&asks.collect::<Vec<_>>())?.into_iter();
-        for (key, kind, end, words) in values {
+        for (key, kind, end, args) in values {
             let told = (kind.has_expiries()).then(|| told.next()).flatten();
             let expiries = told.map_or(Ok(Vec::new()), |reply| store.field_expiries_in(&reply))?;
             if !expiries.is_empty() && expiries.iter().all(|end| *end == NO_KEY) {
@@ -277,7 +277,7 @@ impl<'a> Dump<'a> {
                 kind.in_file(),
                 is_timed,
             );
-            parts::visit_words(kind, &words, &expiries, &mut |part| {
+            parts::visit_elements(kind, &args, &expiries, &mut |part| {
                 put(&mut value, part, is_timed).map_err(unwritten(self.path))
             })?;
             value.finish().map_err(unwritten(self.path))?;

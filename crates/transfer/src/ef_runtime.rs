@@ -11,7 +11,7 @@ use crate::indexes::Indexes;
 use crate::progress::notice;
 use crate::report::name_of;
 use crate::store::parsed;
-use crate::streams::{Words, texts};
+use crate::streams::{Argv, texts};
 
 const OPTION: &[u8] = b"EF_RUNTIME";
 /// The default of Redis and of kvorum.
@@ -57,26 +57,26 @@ impl Import {
     ) -> Result<()> {
         for index in given.iter().filter_map(|one| one.index.as_ref()) {
             if (indexes.definitions.get(index.as_bytes()))
-                .is_none_or(|words| graphs(words).is_empty())
+                .is_none_or(|args| graphs(args).is_empty())
             {
                 return Err(failed!(
                     "--ef-runtime names {index}, which is not an index with an HNSW field: see FT._LIST"
                 ));
             }
         }
-        for (index, words) in &mut indexes.definitions {
+        for (index, args) in &mut indexes.definitions {
             let there = self.index_in_target(index).await?.unwrap_or_default();
             // Go backwards, so that an insertion shifts no position that is still needed.
-            for graph in graphs(words).into_iter().rev() {
+            for graph in graphs(args).into_iter().rev() {
                 let existing = graphs(&there)
                     .into_iter()
                     .find(|other| other.name == graph.name);
                 let existing = existing.and_then(|graph| graph.value(&there));
                 let known = graph
-                    .value(words)
+                    .value(args)
                     .or(existing.filter(|value| *value != DEFAULT));
                 let value = choose(index, &graph.name, known, given);
-                graph.set(words, value.to_string().into_bytes());
+                graph.set(args, value.to_string().into_bytes());
             }
         }
         Ok(())
@@ -86,8 +86,8 @@ impl Import {
     pub(crate) async fn change_ef_runtime(&mut self, given: &[EfRuntime]) -> Result<()> {
         let mut indexes = Indexes::default();
         for name in texts(&self.target.read(b"", &[b"FT._LIST"]).await?) {
-            let words = self.index_in_target(&name).await?;
-            indexes.definitions.extend(words.map(|words| (name, words)));
+            let args = self.index_in_target(&name).await?;
+            indexes.definitions.extend(args.map(|args| (name, args)));
         }
         self.complete_indexes(&mut indexes, given).await?;
         self.copy_indexes(&indexes, false).await?;
@@ -98,19 +98,19 @@ impl Import {
 }
 
 impl Graph {
-    fn value(&self, words: &[Vec<u8>]) -> Option<u32> {
-        parsed(words.get(self.value_at?)?)
+    fn value(&self, args: &[Vec<u8>]) -> Option<u32> {
+        parsed(args.get(self.value_at?)?)
     }
 
     /// Sets EF_RUNTIME. A new option goes last, as in kvorum's FT.INFO, so that equal definitions match.
-    fn set(&self, words: &mut Words, value: Vec<u8>) {
+    fn set(&self, args: &mut Argv, value: Vec<u8>) {
         if let Some(at) = self.value_at {
-            words[at] = value;
+            args[at] = value;
             return;
         }
         let end = self.count_at + 1 + self.count;
-        words.splice(end..end, [OPTION.to_vec(), value]);
-        words[self.count_at] = (self.count + 2).to_string().into_bytes();
+        args.splice(end..end, [OPTION.to_vec(), value]);
+        args[self.count_at] = (self.count + 2).to_string().into_bytes();
     }
 }
 
@@ -148,14 +148,14 @@ fn choose(index: &[u8], field: &[u8], known: Option<u32>, given: &[EfRuntime]) -
 }
 
 /// Finds the HNSW fields in a definition that was built from FT.INFO, where every field has AS.
-fn graphs(words: &[Vec<u8>]) -> Vec<Graph> {
+fn graphs(args: &[Vec<u8>]) -> Vec<Graph> {
     let graph_at = |(at, head): (usize, &[Vec<u8>])| {
         let is_graph = head[0] == b"AS" && head[2] == b"VECTOR" && head[3] == b"HNSW";
         let (first, count) = (at + 5, parsed::<usize>(&head[4]).filter(|_| is_graph)?);
-        let option = words[first..]
+        let option = args[first..]
             .get(..count)?
             .iter()
-            .position(|word| word == OPTION);
+            .position(|arg| arg == OPTION);
         Some(Graph {
             name: head[1].clone(),
             count_at: first - 1,
@@ -163,5 +163,5 @@ fn graphs(words: &[Vec<u8>]) -> Vec<Graph> {
             value_at: option.map(|option| first + option + 1),
         })
     };
-    words.windows(5).enumerate().filter_map(graph_at).collect()
+    args.windows(5).enumerate().filter_map(graph_at).collect()
 }

@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::progress::Progress;
 use crate::report::{Report, name_in};
 use crate::store::{Cluster, each_page};
-use crate::streams::Words;
+use crate::streams::Argv;
 use crate::target::is_unfinished;
 
 /// Fails if the cluster has keys, before they are pruned for a source that has none. Such a source has more
@@ -31,7 +31,7 @@ pub(crate) fn find(
     pattern: Option<&str>,
     prunes: bool,
     report: &mut Report,
-    mut absent: impl FnMut(u8, Words) -> Result<Words>,
+    mut absent: impl FnMut(u8, Argv) -> Result<Argv>,
 ) -> Result<()> {
     let mut progress = Progress::new("scanned", None);
     for database in databases {

@@ -4,12 +4,12 @@
 //! exists and none expires.
 
 use kvorum_resp::answer::Elements;
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 
 use crate::error::{Error, Result};
 use crate::plain::PlainType;
 use crate::source::{NO_END, NO_KEY};
-use crate::streams::{Words, words};
+use crate::streams::{Argv, args_from};
 use crate::target::END_TOLERANCE_MS;
 
 /// Appends an HPEXPIRETIME request for the fields in `pairs`, which alternates fields and values.
@@ -17,7 +17,7 @@ pub(crate) fn put_expiry_query(key: &[u8], pairs: &[&[u8]], out: &mut Vec<u8>) {
     let count = (pairs.len() / 2).to_string();
     let mut request = vec![&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()];
     request.extend(pairs.iter().step_by(2));
-    put_words(out, &request);
+    put_args(out, &request);
 }
 
 /// Parses the reply to HPEXPIRETIME. Returns no times if the server lacks the command, or the key is no
@@ -48,9 +48,9 @@ pub(crate) fn are_same(found: &[i64], wanted: &[i64]) -> bool {
 
 /// Returns the commands that add elements to a collection: one, or one for each run of fields with the same
 /// expiry time. Fields that are gone are left out.
-pub(crate) fn adding(name: &[u8], kind: PlainType, all: &[&[u8]], expiries: &[i64]) -> Vec<Words> {
+pub(crate) fn adding(name: &[u8], kind: PlainType, all: &[&[u8]], expiries: &[i64]) -> Vec<Argv> {
     if expiries.is_empty() {
-        return vec![words(&kind.add(name, all))];
+        return vec![args_from(&kind.add(name, all))];
     }
     let mut rest = all;
     let runs = expiries
@@ -68,8 +68,8 @@ pub(crate) fn adding(name: &[u8], kind: PlainType, all: &[&[u8]], expiries: &[i6
             ];
             match run[0] {
                 NO_KEY => None,
-                NO_END => Some(words(&kind.add(name, pairs))),
-                _ => Some(words(&[&head, pairs].concat())),
+                NO_END => Some(args_from(&kind.add(name, pairs))),
+                _ => Some(args_from(&[&head, pairs].concat())),
             }
         });
     runs.collect()
@@ -84,7 +84,7 @@ mod tests {
         let all: Vec<&[u8]> = "a 1 b 2 c 3 d 4".split(' ').map(str::as_bytes).collect();
         let hash = PlainType::of(b"hash").unwrap();
         let commands = adding(b"h", hash, &all, &[7, 7, NO_KEY, NO_END]);
-        let lines: Vec<Vec<u8>> = commands.iter().map(|words| words.join(&b' ')).collect();
+        let lines: Vec<Vec<u8>> = commands.iter().map(|args| args.join(&b' ')).collect();
         assert_eq!(
             lines,
             [&b"HSETEX h PXAT 7 FIELDS 2 a 1 b 2"[..], b"HSET h d 4"]

@@ -7,7 +7,7 @@ use kvorum_resp::answer::Elements;
 use crate::error::{Error, Result};
 use crate::file::builder::text;
 use crate::source::Source;
-use crate::streams::{Making, Words, words};
+use crate::streams::{Argv, Making, args_from};
 use crate::target::Target;
 
 pub(crate) const SCANDUMP: &[u8] = b"BF.SCANDUMP";
@@ -52,7 +52,7 @@ impl Chunks {
 
 /// Returns the commands that load a chunk into a new filter. Splits it and skips zeros, since Redis makes
 /// chunks of megabytes, often all zeros.
-pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<Item = Words> {
+pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<Item = Argv> {
     let mut end = offset_of(cursor, chunk);
     chunk
         .chunks(CHUNK_BYTES as usize)
@@ -62,7 +62,7 @@ pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<I
             fragment
                 .iter()
                 .any(|byte| *byte != 0)
-                .then(|| words(&[b"BF.LOADCHUNK", name, &cursor, fragment]))
+                .then(|| args_from(&[b"BF.LOADCHUNK", name, &cursor, fragment]))
         })
 }
 
@@ -97,8 +97,8 @@ pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u
 }
 
 pub(crate) async fn compare(source: &mut Source, target: &mut Target, key: &[u8]) -> Result<bool> {
-    let here = whole_digest(async |words| source.query(words).await, key).await?;
-    Ok(here == whole_digest(async |words| target.read(key, words).await, key).await?)
+    let here = whole_digest(async |args| source.query(args).await, key).await?;
+    Ok(here == whole_digest(async |args| target.read(key, args).await, key).await?)
 }
 
 async fn whole_digest(

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::ef_runtime::EfRuntime;
 use crate::error::{Error, Result, failed};
-use crate::plain::{PlainType, words_of};
+use crate::plain::{PlainType, elements_of};
 use crate::progress::Progress;
 use crate::report::{Report, name_in};
 use crate::source::{Head, Load, NO_KEY, Reader, Record, Source};
@@ -307,7 +307,7 @@ impl Import {
     }
 
     pub(crate) async fn copy_small(&mut self, mut records: Vec<Record>) -> Result<()> {
-        for record in records.extract_if(.., |record| is_too_long(&record.words())) {
+        for record in records.extract_if(.., |record| is_too_long(&record.args())) {
             self.refused(&record.key, TOO_LONG.into());
         }
         if self.compares_first {
@@ -372,15 +372,15 @@ impl Import {
         while let Some(part) = source.part(head, &mut walk).await? {
             bytes += part.len() as u64;
             self.progress.add(0, part.len() as u64);
-            let words = words_of(&part).unwrap_or_default();
-            if is_too_long(&words) {
+            let args = elements_of(&part).unwrap_or_default();
+            if is_too_long(&args) {
                 self.refused(&head.key, TOO_LONG.into());
                 return self.target.abandon(&name).await.map(|()| true);
             }
-            for words in requests_of(&words, head.kind.width()) {
-                let expiries = source.field_expiries(head, words).await?;
+            for args in requests_of(&args, head.kind.width()) {
+                let expiries = source.field_expiries(head, args).await?;
                 if let Put::Refused(why) =
-                    self.target.add(&name, head.kind, words, &expiries).await?
+                    self.target.add(&name, head.kind, args, &expiries).await?
                 {
                     self.refused(&head.key, why);
                     return self.target.abandon(&name).await.map(|()| true);
@@ -411,9 +411,9 @@ impl Import {
     async fn is_same_string(&mut self, source: &mut Source, key: &[u8]) -> Result<bool> {
         for first in (0..).step_by(REQUEST_BYTES) {
             let [first, last] = [first, first + REQUEST_BYTES - 1].map(|at| at.to_string());
-            let words = [b"GETRANGE", key, first.as_bytes(), last.as_bytes()];
-            match source.query(&words).await? {
-                chunk if chunk != self.target.read(key, &words).await? => return Ok(false),
+            let args = [b"GETRANGE", key, first.as_bytes(), last.as_bytes()];
+            match source.query(&args).await? {
+                chunk if chunk != self.target.read(key, &args).await? => return Ok(false),
                 chunk if chunk.starts_with(b"$0") => break,
                 _ => {}
             }
@@ -431,31 +431,31 @@ impl Import {
         }
         let mut index = 0;
         while let Some(part) = source.part(head, &mut walk).await? {
-            let words = words_of(&part).unwrap_or_default();
-            let expiries = source.field_expiries(head, &words).await?;
-            if !self.target.has(key, kind, &words, &expiries, index).await? {
+            let args = elements_of(&part).unwrap_or_default();
+            let expiries = source.field_expiries(head, &args).await?;
+            if !self.target.has(key, kind, &args, &expiries, index).await? {
                 return Ok(false);
             }
-            index += words.len();
+            index += args.len();
         }
         Ok(!walk.is_broken)
     }
 }
 
 /// Splits arguments into requests of about [`REQUEST_BYTES`], keeping each group of `width` together.
-fn requests_of<'a, 'b>(words: &'b [&'a [u8]], width: usize) -> Vec<&'b [&'a [u8]]> {
+fn requests_of<'a, 'b>(args: &'b [&'a [u8]], width: usize) -> Vec<&'b [&'a [u8]]> {
     let (mut requests, mut begin, mut bytes) = (Vec::new(), 0, 0);
-    for at in (0..words.len()).step_by(width) {
+    for at in (0..args.len()).step_by(width) {
         if bytes > REQUEST_BYTES {
-            requests.push(&words[begin..at]);
+            requests.push(&args[begin..at]);
             (begin, bytes) = (at, 0);
         }
-        bytes += words[at..at + width]
+        bytes += args[at..at + width]
             .iter()
-            .map(|word| word.len())
+            .map(|arg| arg.len())
             .sum::<usize>();
     }
-    requests.push(&words[begin..]);
+    requests.push(&args[begin..]);
     requests
 }
 
@@ -466,15 +466,15 @@ mod tests {
     #[test]
     fn long_elements_go_in_requests_of_their_own() {
         let long = vec![b'x'; REQUEST_BYTES + 1];
-        let words: [&[u8]; 6] = [b"a", b"1", b"b", &long, b"c", b"3"];
+        let args: [&[u8]; 6] = [b"a", b"1", b"b", &long, b"c", b"3"];
         let lens = |width| {
-            requests_of(&words, width)
+            requests_of(&args, width)
                 .iter()
                 .map(|part| part.len())
                 .collect::<Vec<_>>()
         };
         assert_eq!(lens(2), [4, 2]);
         assert_eq!(lens(1), [4, 2]);
-        assert_eq!(requests_of(&words[..2], 2), [&words[..2]]);
+        assert_eq!(requests_of(&args[..2], 2), [&args[..2]]);
     }
 }

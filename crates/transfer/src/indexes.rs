@@ -20,7 +20,7 @@ use crate::moment::nodes::Nodes;
 use crate::progress::notice;
 use crate::report::{Report, name_of};
 use crate::source::Source;
-use crate::streams::{Words, texts};
+use crate::streams::{Argv, texts};
 
 /// The report's text for the indexes in a file.
 pub(crate) const IN_FILES: &str = "modules have search indexes, which are not read from files: run FT.CREATE \
@@ -31,9 +31,9 @@ const NOT_COPIED: &str = "search indexes are not copied";
 #[derive(Default)]
 pub(crate) struct Indexes {
     /// The arguments of FT.CREATE.
-    pub(crate) definitions: BTreeMap<Vec<u8>, Words>,
+    pub(crate) definitions: BTreeMap<Vec<u8>, Argv>,
     /// The words of each synonym group.
-    synonyms: BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Words>>,
+    synonyms: BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Argv>>,
 }
 
 impl Indexes {
@@ -44,8 +44,8 @@ impl Indexes {
             notice(&format!("warning: {NOT_COPIED}: {}", reply_text(&listed)));
         }
         for name in texts(&listed) {
-            match Definition::words_of_info(&source.reply_to(&[b"FT.INFO", &name]).await?) {
-                Ok(words) => {
+            match Definition::args_of_info(&source.reply_to(&[b"FT.INFO", &name]).await?) {
+                Ok(args) => {
                     let dump = source.reply_to(&[b"FT.SYNDUMP", &name]).await?;
                     if dump.starts_with(b"-NOPERM") {
                         notice(&format!(
@@ -55,7 +55,7 @@ impl Indexes {
                     }
                     self.synonyms
                         .insert(name.clone(), groups_in(&dump).unwrap_or_default());
-                    self.definitions.insert(name, words);
+                    self.definitions.insert(name, args);
                 }
                 Err(why) => {
                     report
@@ -68,20 +68,20 @@ impl Indexes {
 }
 
 /// Returns the words of each group in a reply to FT.SYNDUMP, which lists the groups of each word.
-fn groups_in(dump: &[u8]) -> Option<BTreeMap<Vec<u8>, Words>> {
-    let (mut elements, mut groups) = (Elements::new(dump), BTreeMap::<_, Words>::new());
+fn groups_in(dump: &[u8]) -> Option<BTreeMap<Vec<u8>, Argv>> {
+    let (mut elements, mut groups) = (Elements::new(dump), BTreeMap::<_, Argv>::new());
     for _ in 0..elements.array()? / 2 {
-        let word = elements.text()?;
+        let arg = elements.text()?;
         for _ in 0..elements.array()? {
             let members = groups.entry(elements.text()?.to_vec()).or_default();
-            members.push(word.to_vec());
+            members.push(arg.to_vec());
         }
     }
     Some(groups)
 }
 
 /// Translates an index command of a replication stream for the cluster; `None` for other commands.
-pub(crate) fn replicated(command: &[&[u8]]) -> Option<Words> {
+pub(crate) fn replicated(command: &[&[u8]]) -> Option<Argv> {
     let (name, rest) = command.split_first()?;
     let verb = name
         .strip_prefix(b"_")
@@ -102,7 +102,7 @@ pub(crate) fn replicated(command: &[&[u8]]) -> Option<Words> {
     Some(
         [[b"FT.", verb].concat()]
             .into_iter()
-            .chain(rest.iter().map(|word| word.to_vec()))
+            .chain(rest.iter().map(|arg| arg.to_vec()))
             .collect(),
     )
 }
@@ -111,9 +111,9 @@ impl Import {
     /// Defines indexes in the cluster. An existing one with another definition ends the import before any key
     /// is copied, unless the import replaces or `skips`.
     pub(crate) async fn copy_indexes(&mut self, indexes: &Indexes, skips: bool) -> Result<()> {
-        for (name, words) in &indexes.definitions {
+        for (name, args) in &indexes.definitions {
             match self.index_in_target(name).await? {
-                Some(there) if there == *words => {
+                Some(there) if there == *args => {
                     self.copy_synonyms(name, indexes).await?;
                     continue;
                 }
@@ -135,7 +135,7 @@ impl Import {
             }
             let create = [&b"FT.CREATE"[..]]
                 .into_iter()
-                .chain(words.iter().map(Vec::as_slice));
+                .chain(args.iter().map(Vec::as_slice));
             let reply = self.target.read(b"", &Vec::from_iter(create)).await?;
             // A retried request may have failed on the index that its first attempt created.
             match self.index_in_target(name).await? {
@@ -150,9 +150,9 @@ impl Import {
     }
 
     async fn copy_synonyms(&mut self, name: &[u8], indexes: &Indexes) -> Result<()> {
-        for (group, words) in indexes.synonyms.get(name).into_iter().flatten() {
+        for (group, args) in indexes.synonyms.get(name).into_iter().flatten() {
             let head = [b"FT.SYNUPDATE", name, group, b"SKIPINITIALSCAN"].into_iter();
-            let update = Vec::from_iter(head.chain(words.iter().map(Vec::as_slice)));
+            let update = Vec::from_iter(head.chain(args.iter().map(Vec::as_slice)));
             let reply = self.target.read(b"", &update).await?;
             if reply.starts_with(b"-") {
                 self.report.refused.insert(shown(name), reply_text(&reply));
@@ -171,9 +171,9 @@ impl Import {
         Ok(())
     }
 
-    pub(crate) async fn index_in_target(&mut self, name: &[u8]) -> Result<Option<Words>> {
+    pub(crate) async fn index_in_target(&mut self, name: &[u8]) -> Result<Option<Argv>> {
         self.target.select(0);
-        Ok(Definition::words_of_info(&self.target.read(b"", &[b"FT.INFO", name]).await?).ok())
+        Ok(Definition::args_of_info(&self.target.read(b"", &[b"FT.INFO", name]).await?).ok())
     }
 }
 
@@ -245,7 +245,7 @@ pub(crate) fn commands_of(catalog: &Catalog) -> Vec<u8> {
         };
         put(
             &[b"FT.CREATE"],
-            definition.words().iter().map(Vec::as_slice).collect(),
+            definition.args().iter().map(Vec::as_slice).collect(),
         );
         let blocks = Vec::from_iter(blocks_in(definition.synonyms().encoded()));
         for group in blocks
@@ -255,7 +255,7 @@ pub(crate) fn commands_of(catalog: &Catalog) -> Vec<u8> {
         {
             put(
                 &[b"FT.SYNUPDATE", name, group[0][0]],
-                group.iter().map(|[_, word]| *word).collect(),
+                group.iter().map(|[_, arg]| *arg).collect(),
             );
         }
     }
@@ -293,7 +293,7 @@ mod tests {
             ("SET a b", None),
         ] {
             let found = replicated(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
-            assert_eq!(found.map(|words| words.join(&b' ')), wanted.map(Vec::from));
+            assert_eq!(found.map(|args| args.join(&b' ')), wanted.map(Vec::from));
         }
     }
 }

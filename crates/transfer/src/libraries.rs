@@ -65,14 +65,14 @@ impl Libraries {
     }
 
     /// Applies a logged FUNCTION command with these arguments. A server logs only commands that took effect.
-    pub(crate) fn replay(&mut self, words: &[Vec<u8>]) -> Result<()> {
-        let is = |word: &[u8], wanted: &str| word.eq_ignore_ascii_case(wanted.as_bytes());
-        match words {
+    pub(crate) fn replay(&mut self, args: &[Vec<u8>]) -> Result<()> {
+        let is = |arg: &[u8], wanted: &str| arg.eq_ignore_ascii_case(wanted.as_bytes());
+        match args {
             [verb, .., source] if is(verb, "LOAD") => self.add(source.clone()),
             [verb, name] if is(verb, "DELETE") => self.remove(name),
             [verb, ..] if is(verb, "FLUSH") => *self = Self::default(),
             [verb, payload, policy @ ..] if is(verb, "RESTORE") => {
-                if policy.iter().any(|word| is(word, "FLUSH")) {
+                if policy.iter().any(|arg| is(arg, "FLUSH")) {
                     *self = Self::default();
                 }
                 let sources = libraries_in(payload, HELD_BYTES_MAX as u64);
@@ -153,8 +153,8 @@ impl Import {
 
     /// Loads a library, and returns the cluster's refusal, if any. REPLACE makes the request idempotent.
     async fn load_library(&mut self, source: &[u8]) -> Result<Option<String>> {
-        let words: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", source];
-        let reply = self.target.read(b"", &words).await?;
+        let args: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", source];
+        let reply = self.target.read(b"", &args).await?;
         let is_refused = reply.starts_with(b"-");
         self.report.libraries += u64::from(!is_refused);
         Ok(is_refused.then(|| reply_text(&reply)))
@@ -171,10 +171,10 @@ fn name_in_source(source: &[u8]) -> &[u8] {
     const BEFORE: &[u8] = b"name=";
     let at = source
         .windows(BEFORE.len())
-        .position(|word| word.eq_ignore_ascii_case(BEFORE));
+        .position(|arg| arg.eq_ignore_ascii_case(BEFORE));
     let rest = &source[at.map_or(source.len(), |at| at + BEFORE.len())..];
-    let mut words = rest.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-    words.find(|word| !word.is_empty()).unwrap_or(b"(no name)")
+    let mut args = rest.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+    args.find(|arg| !arg.is_empty()).unwrap_or(b"(no name)")
 }
 
 #[cfg(test)]
@@ -182,7 +182,7 @@ mod tests {
     use kvorum_rdb::payload_of_libraries;
 
     use super::*;
-    use crate::streams::words;
+    use crate::streams::args_from;
 
     #[test]
     fn a_replay_leaves_the_libraries_that_the_server_had() {
@@ -191,7 +191,7 @@ mod tests {
         let payload = payload_of_libraries([other].into_iter());
         let mut libraries = Libraries::default();
         let mut leaves = |command: &[&[u8]], wanted: &[&[u8]]| {
-            libraries.replay(&words(command)).expect("replayed");
+            libraries.replay(&args_from(command)).expect("replayed");
             assert_eq!(libraries.sources().collect::<Vec<_>>(), wanted);
         };
         leaves(&[b"load", old], &[old]);

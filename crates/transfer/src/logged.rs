@@ -12,14 +12,14 @@ use crate::units::now_ms;
 const MALFORMED: &str = "its arguments are malformed";
 
 /// Translates a command with an upper-case name for kvorum, postponing every expiry time by `delay_ms`.
-pub(crate) fn translate(words: &[&[u8]], delay_ms: i64) -> Result<Vec<ArgsBuf>> {
-    match words {
-        [b"XADD" | b"XTRIM", _, ..] => add_or_trim(words),
-        _ => Ok(vec![with_absolute_expiries(words, delay_ms)?]),
+pub(crate) fn translate(args: &[&[u8]], delay_ms: i64) -> Result<Vec<ArgsBuf>> {
+    match args {
+        [b"XADD" | b"XTRIM", _, ..] => add_or_trim(args),
+        _ => Ok(vec![with_absolute_expiries(args, delay_ms)?]),
     }
 }
 
-fn with_absolute_expiries(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
+fn with_absolute_expiries(args: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
     let join = |parts: &[&[&[u8]]]| parts.iter().copied().flatten().collect::<ArgsBuf>();
     // Avoid zero: some commands refuse it, and to others it means no expiry.
     let text = |end: i64| {
@@ -39,8 +39,8 @@ fn with_absolute_expiries(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
     let expire = |key: &[u8], unit: &[u8], time: &[u8]| {
         Ok(join(&[&[b"PEXPIREAT", key, &text(expiry(unit, time)?)]]))
     };
-    match *words {
-        [b"SET", _, _, ref options @ ..] => with_life(&words[..3], options, &[]),
+    match *args {
+        [b"SET", _, _, ref options @ ..] => with_life(&args[..3], options, &[]),
         [b"SETEX", key, time, value] => with_life(&[b"SET", key, value], &[b"EX", time], &[]),
         [b"PSETEX", key, time, value] => with_life(&[b"SET", key, value], &[b"PX", time], &[]),
         [b"EXPIRE", key, time, ..] => expire(key, b"EX", time),
@@ -61,13 +61,13 @@ fn with_absolute_expiries(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
         }
         // Servers log all ways to set a field's expiry time as one of these two.
         [b"HPEXPIREAT", _, time, ref rest @ ..] => {
-            Ok(join(&[&words[..2], &[&text(expiry(b"PXAT", time)?)], rest]))
+            Ok(join(&[&args[..2], &[&text(expiry(b"PXAT", time)?)], rest]))
         }
         [b"HSETEX", _, ref rest @ ..] => {
             // Options may come before and after `FIELDS count ...`.
             let at = rest
                 .iter()
-                .position(|word| is(word, &["FIELDS"]))
+                .position(|arg| is(arg, &["FIELDS"]))
                 .ok_or(MALFORMED)?;
             let count: u32 = rest
                 .get(at + 1)
@@ -76,15 +76,15 @@ fn with_absolute_expiries(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
             let (fields, behind) = rest[at..]
                 .split_at_checked(2 + 2 * count as usize)
                 .ok_or(MALFORMED)?;
-            with_life(&words[..2], &[&rest[..at], behind].concat(), fields)
+            with_life(&args[..2], &[&rest[..at], behind].concat(), fields)
         }
-        _ => Ok(join(&[words])),
+        _ => Ok(join(&[args])),
     }
 }
 
 /// Splits MSET and similar commands into one SET for each key; `None` for any other command.
-pub(crate) fn sets_of<'a>(words: &[&'a [u8]]) -> Option<Vec<Vec<&'a [u8]>>> {
-    let (pairs, options) = match words {
+pub(crate) fn sets_of<'a>(args: &[&'a [u8]]) -> Option<Vec<Vec<&'a [u8]>>> {
+    let (pairs, options) = match args {
         [b"JSON.MSET", triples @ ..] => {
             return Some(
                 triples
@@ -108,7 +108,7 @@ pub(crate) fn sets_of<'a>(words: &[&'a [u8]]) -> Option<Vec<Vec<&'a [u8]>>> {
 }
 
 pub(crate) fn expiry_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Option<i64>> {
-    let is_absolute = options.iter().any(|word| is(word, &["ABSTTL"]));
+    let is_absolute = options.iter().any(|arg| is(arg, &["ABSTTL"]));
     (life != b"0")
         .then(|| expiry(if is_absolute { b"PXAT" } else { b"PX" }, life))
         .transpose()
@@ -116,8 +116,8 @@ pub(crate) fn expiry_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Option
 
 /// Translates XADD or XTRIM, dropping the options of Redis 8 that change no entry. IDMP cannot be combined
 /// with the logged id, so its request gets a command of its own.
-fn add_or_trim(words: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
-    let (mut plain, mut rest, mut sender) = (words[..2].to_vec(), &words[2..], None);
+fn add_or_trim(args: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
+    let (mut plain, mut rest, mut sender) = (args[..2].to_vec(), &args[2..], None);
     while let Some(option) = rest.first() {
         let (len, is_kept) = match &option.to_ascii_uppercase()[..] {
             b"KEEPREF" => (1, false),
@@ -144,7 +144,7 @@ fn add_or_trim(words: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
             let pairs = fields.chunks_exact(2).map(|pair| (pair[0], pair[1]));
             let name =
                 name.map_or_else(|| kvorum_kv::idempotent_id(pairs).to_vec(), <[u8]>::to_vec);
-            let record = [&b"XIDMPRECORD"[..], words[1], producer, &name, id];
+            let record = [&b"XIDMPRECORD"[..], args[1], producer, &name, id];
             Ok(vec![add, record.iter().collect()])
         }
         (Some(_), []) => Err(MALFORMED.into()),
@@ -164,11 +164,11 @@ impl Life {
         loop {
             options = match options {
                 [] => return Ok(Self::Endless),
-                [word, ..] if is(word, &["KEEPTTL"]) => return Ok(Self::Kept),
+                [arg, ..] if is(arg, &["KEEPTTL"]) => return Ok(Self::Kept),
                 [unit, time, ..] if is(unit, &["EX", "PX", "EXAT", "PXAT"]) => {
                     return expiry(unit, time).map(Self::Until);
                 }
-                [word, _, rest @ ..] if is(word, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => rest,
+                [arg, _, rest @ ..] if is(arg, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => rest,
                 [_, rest @ ..] => rest,
             };
         }
@@ -183,8 +183,8 @@ fn expiry(unit: &[u8], time: &[u8]) -> Result<i64> {
 }
 
 /// Returns true if an argument is one of these options, ignoring case.
-pub(crate) fn is(word: &[u8], options: &[&str]) -> bool {
+pub(crate) fn is(arg: &[u8], options: &[&str]) -> bool {
     options
         .iter()
-        .any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
+        .any(|option| arg.eq_ignore_ascii_case(option.as_bytes()))
 }

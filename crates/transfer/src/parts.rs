@@ -10,7 +10,7 @@ use kvorum_resp::answer::Elements;
 use crate::error::{Error, Result};
 use crate::fields;
 use crate::filters::{Chunks, SCANDUMP};
-use crate::plain::{PlainType, words_of};
+use crate::plain::{PlainType, elements_of};
 use crate::source::{NO_END, NO_KEY, PART_BYTES, PART_ELEMENTS_MAX, walked};
 use crate::store::{Store, number, parsed};
 use crate::streams::{Pending, lists, retention_in, text_in, texts};
@@ -55,18 +55,18 @@ pub(crate) fn read(store: &mut impl Store, large: LargeKey<'_>, visit: Visit<'_>
 
 /// Passes the elements of a reply to `visit`, hash fields with their expiry times. Skips fields that are
 /// gone.
-pub(crate) fn visit_words(
+pub(crate) fn visit_elements(
     kind: PlainType,
-    words: &[&[u8]],
+    args: &[&[u8]],
     expiries: &[i64],
     visit: Visit<'_>,
 ) -> Result<()> {
     let expiries = expiries.iter().copied().chain(std::iter::repeat(NO_END));
-    let elements = words.chunks_exact(kind.width()).zip(expiries);
+    let elements = args.chunks_exact(kind.width()).zip(expiries);
     elements
         .filter(|(_, end)| *end != NO_KEY)
-        .try_for_each(|(words, end)| {
-            let part = kind.part(words, (end != NO_END).then_some(end));
+        .try_for_each(|(args, end)| {
+            let part = kind.part(args, (end != NO_END).then_some(end));
             visit(part.ok_or(Error::Protocol)?)
         })
 }
@@ -80,8 +80,8 @@ struct Reading<'a, S> {
 }
 
 impl<S: Store> Reading<'_, S> {
-    fn query(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
-        self.store.query(Request::new(self.key, words))
+    fn query(&mut self, args: &[&[u8]]) -> Result<Vec<u8>> {
+        self.store.query(Request::new(self.key, args))
     }
 
     fn string(&mut self) -> Result<Vec<u8>> {
@@ -122,11 +122,11 @@ impl<S: Store> Reading<'_, S> {
                 true => ((index + count < len as usize).then_some(at), &reply[..]),
                 false => walked(&reply).ok_or(Error::Protocol)?,
             };
-            let words = words_of(part).unwrap_or_default();
-            let expiries = self.field_expiries(kind, &words)?;
-            visit_words(kind, &words, &expiries, visit)?;
-            index += words.len();
-            cursor = next.filter(|_| !kind.is_indexed() || !words.is_empty());
+            let args = elements_of(part).unwrap_or_default();
+            let expiries = self.field_expiries(kind, &args)?;
+            visit_elements(kind, &args, &expiries, visit)?;
+            index += args.len();
+            cursor = next.filter(|_| !kind.is_indexed() || !args.is_empty());
         }
         if index == 0 {
             Err(Error::Replaced)
@@ -135,12 +135,12 @@ impl<S: Store> Reading<'_, S> {
         }
     }
 
-    fn field_expiries(&mut self, kind: PlainType, words: &[&[u8]]) -> Result<Vec<i64>> {
-        if !kind.has_expiries() || words.is_empty() {
+    fn field_expiries(&mut self, kind: PlainType, args: &[&[u8]]) -> Result<Vec<i64>> {
+        if !kind.has_expiries() || args.is_empty() {
             return Ok(Vec::new());
         }
         let request = Request::with(self.key, |out| {
-            fields::put_expiry_query(self.key, words, out)
+            fields::put_expiry_query(self.key, args, out)
         });
         let reply = self
             .store
@@ -153,12 +153,12 @@ impl<S: Store> Reading<'_, S> {
     /// Reads the last part together with the length. A collection that has become small is returned whole,
     /// whatever the cursor, and only its length in the same step shows that members have come twice.
     fn last_part(&mut self, kind: PlainType, requests: &[Request; 2]) -> Result<Vec<u8>> {
-        let commands = requests.each_ref().map(Request::words);
+        let commands = requests.each_ref().map(Request::args);
         let both = lists(&self.store.query(Request::step(self.key, &[], &commands))?);
         let [len, reply]: [Vec<u8>; 2] = both.try_into().map_err(|_| Error::Protocol)?;
         let told = walked(&reply)
-            .and_then(|(_, part)| words_of(part))
-            .map_or(0, |words| words.len());
+            .and_then(|(_, part)| elements_of(part))
+            .map_or(0, |args| args.len());
         match number(&len)? as usize * kind.width() == told {
             true => Err(Error::Replaced),
             false => Ok(reply),
@@ -184,8 +184,8 @@ impl<S: Store> Reading<'_, S> {
             &[b"COUNT", count.as_bytes()],
             counters.last,
             |id, entry| {
-                let words = lists(entry).pop().ok_or(Error::Protocol)?;
-                visit(Part::Entry(id, &words_of(&words).ok_or(Error::Protocol)?))
+                let args = lists(entry).pop().ok_or(Error::Protocol)?;
+                visit(Part::Entry(id, &elements_of(&args).ok_or(Error::Protocol)?))
             },
         )?;
         visit(Part::Counters(counters))?;

@@ -6,7 +6,7 @@
 use kvorum_kv::types::{Copying, ValueType};
 use kvorum_rdb::{Kind, Part};
 use kvorum_resp::answer::Elements;
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 
 use crate::equivalence::is_same_document;
 
@@ -66,12 +66,12 @@ impl PlainType {
     pub(crate) fn put_read(self, key: &[u8], out: &mut Vec<u8>) {
         let (command, options) = self.copying.read;
         let options = options.iter().map(|option| option.as_bytes());
-        put_words(out, &request(command, key, options));
+        put_args(out, &request(command, key, options));
     }
 
     /// Appends the request for the number of elements.
     pub(crate) fn put_len(self, key: &[u8], out: &mut Vec<u8>) {
-        put_words(out, &self.of.len_request(key));
+        put_args(out, &self.of.len_request(key));
     }
 
     /// Appends the request for about `count` more elements: of a list from `index` on, of others after
@@ -88,17 +88,17 @@ impl PlainType {
             return self.put_range(key, index, count, out);
         };
         let count = count.to_string();
-        put_words(out, &[scan, key, cursor, b"COUNT", count.as_bytes()]);
+        put_args(out, &[scan, key, cursor, b"COUNT", count.as_bytes()]);
     }
 
     fn put_range(self, key: &[u8], first: usize, count: usize, out: &mut Vec<u8>) {
         let ends = [first.to_string(), ((first + count) as i64 - 1).to_string()];
         let ends = ends.iter().map(String::as_bytes);
-        put_words(out, &request(self.copying.look, key, ends));
+        put_args(out, &request(self.copying.look, key, ends));
     }
 
     /// Returns the command that adds these elements to a value.
-    pub(crate) fn add<'a>(self, key: &'a [u8], words: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    pub(crate) fn add<'a>(self, key: &'a [u8], args: &[&'a [u8]]) -> Vec<&'a [u8]> {
         let (command, order) = self.copying.add;
         if order.is_sorted() {
             let options = self.copying.single.unwrap_or_default().iter();
@@ -106,44 +106,43 @@ impl PlainType {
                 command,
                 key,
                 options
-                    .map(|word| word.as_bytes())
-                    .chain(words.iter().copied()),
+                    .map(|arg| arg.as_bytes())
+                    .chain(args.iter().copied()),
             );
         }
-        let elements = words.chunks_exact(self.width());
-        let words = elements.flat_map(|element| order.iter().map(|at| element[*at]));
-        request(command, key, words)
+        let elements = args.chunks_exact(self.width());
+        let args = elements.flat_map(|element| order.iter().map(|at| element[*at]));
+        request(command, key, args)
     }
 
     /// Appends the request that reads the same elements from the other side; for a list, from `index` on.
-    pub(crate) fn put_look(self, key: &[u8], words: &[&[u8]], index: usize, out: &mut Vec<u8>) {
+    pub(crate) fn put_look(self, key: &[u8], args: &[&[u8]], index: usize, out: &mut Vec<u8>) {
         if self.is_single() {
-            put_words(out, &[self.copying.look.as_bytes(), key]);
+            put_args(out, &[self.copying.look.as_bytes(), key]);
         } else if self.is_indexed() {
-            self.put_range(key, index, words.len(), out);
+            self.put_range(key, index, args.len(), out);
         } else {
-            let names = words.iter().step_by(self.width()).copied();
-            put_words(out, &request(self.copying.look, key, names));
+            let names = args.iter().step_by(self.width()).copied();
+            put_args(out, &request(self.copying.look, key, names));
         }
     }
 
-    /// Returns true if the reply to [`Self::put_look`] matches `words`.
-    pub(crate) fn is_same(self, words: &[&[u8]], reply: &[u8]) -> bool {
+    /// Returns true if the reply to [`Self::put_look`] matches `args`.
+    pub(crate) fn is_same(self, args: &[&[u8]], reply: &[u8]) -> bool {
         let (mut reply, confirms) = (Elements::new(reply), self.copying.confirms);
         if self.is_single() {
-            return confirms(&mut reply, words);
+            return confirms(&mut reply, args);
         }
-        let mut elements = words.chunks(self.width());
-        reply.array() == Some(words.len() / self.width())
+        let mut elements = args.chunks(self.width());
+        reply.array() == Some(args.len() / self.width())
             && elements.all(|element| confirms(&mut reply, element))
     }
 
     /// Like [`Self::is_same`], but a document may differ as it does after the same commands in RedisJSON.
-    pub(crate) fn is_equivalent(self, words: &[&[u8]], reply: &[u8]) -> bool {
-        self.is_same(words, reply)
+    pub(crate) fn is_equivalent(self, args: &[&[u8]], reply: &[u8]) -> bool {
+        self.is_same(args, reply)
             || self.of.rdb == Kind::Json
-                && (Elements::new(reply).text())
-                    .is_some_and(|text| is_same_document(words[0], text))
+                && (Elements::new(reply).text()).is_some_and(|text| is_same_document(args[0], text))
     }
 }
 
@@ -156,7 +155,7 @@ fn request<'a>(
 }
 
 /// Parses a reply as a string or an array of strings. Returns `None` if there is no value.
-pub(crate) fn words_of(reply: &[u8]) -> Option<Vec<&[u8]>> {
+pub(crate) fn elements_of(reply: &[u8]) -> Option<Vec<&[u8]>> {
     let mut elements = Elements::new(reply);
     if reply.first() != Some(&b'*') {
         return elements.text().map(|text| vec![text]);
@@ -190,11 +189,11 @@ mod tests {
 
     #[test]
     fn words_are_those_of_the_reply() {
-        assert_eq!(words_of(b"$1\r\na\r\n"), Some(vec![&b"a"[..]]));
-        assert_eq!(words_of(b"$-1\r\n"), None);
-        assert_eq!(words_of(b"*0\r\n"), None);
+        assert_eq!(elements_of(b"$1\r\na\r\n"), Some(vec![&b"a"[..]]));
+        assert_eq!(elements_of(b"$-1\r\n"), None);
+        assert_eq!(elements_of(b"*0\r\n"), None);
         let pair = vec![&b"a"[..], b""];
-        assert_eq!(words_of(b"*2\r\n$1\r\na\r\n$0\r\n\r\n"), Some(pair));
+        assert_eq!(elements_of(b"*2\r\n$1\r\na\r\n$0\r\n\r\n"), Some(pair));
         let added = of("zset").add(b"z", &[b"m", b"1"]);
         assert_eq!(added, [&b"ZADD"[..], b"z", b"1", b"m"]);
     }

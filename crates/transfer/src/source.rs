@@ -7,14 +7,14 @@ use kvorum_base::slot::slot_of_key;
 use kvorum_client::{Link, Places, reply_text};
 use kvorum_kv::limits::WRITE_BYTES_MAX;
 use kvorum_resp::answer::Elements;
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 use kvorum_tls::Tls;
 
 use crate::address::Address;
 use crate::error::{Error, Result};
 use crate::fields;
 use crate::libraries::{self, Libraries};
-use crate::plain::{PlainType, words_of};
+use crate::plain::{PlainType, elements_of};
 use crate::report::Report;
 use crate::store::number;
 use crate::units::now_ms;
@@ -29,7 +29,7 @@ pub(crate) const PART_BYTES: u64 = 256 << 10;
 pub(crate) const PART_ELEMENTS_MAX: u64 = 4096;
 /// The most arguments of a value that is written in one step: small ones take little memory, but as much
 /// time.
-pub(crate) const WORDS_MAX: usize = 32 * 1024;
+pub(crate) const ARGS_MAX: usize = 32 * 1024;
 /// The size of an element if the source denies MEMORY USAGE. A high guess only makes the parts smaller.
 const GUESSED_ELEMENT_BYTES: u64 = 512;
 
@@ -66,11 +66,11 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    pub(crate) fn new(key: &[u8], kind: PlainType, end: i64, words: &[Vec<u8>]) -> Self {
+    pub(crate) fn new(key: &[u8], kind: PlainType, end: i64, args: &[Vec<u8>]) -> Self {
         let mut reply = Vec::new();
-        put_words(
+        put_args(
             &mut reply,
-            &words.iter().map(Vec::as_slice).collect::<Vec<_>>(),
+            &args.iter().map(Vec::as_slice).collect::<Vec<_>>(),
         );
         Self {
             key: key.to_vec(),
@@ -81,8 +81,8 @@ impl Record {
         }
     }
 
-    pub(crate) fn words(&self) -> Vec<&[u8]> {
-        words_of(&self.reply).unwrap_or_default()
+    pub(crate) fn args(&self) -> Vec<&[u8]> {
+        elements_of(&self.reply).unwrap_or_default()
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -164,7 +164,7 @@ impl Source {
         };
         source.select(address.database).await?;
         let mut request = Vec::new();
-        put_words(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
+        put_args(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
         fields::put_expiry_query(b"kvorum", &[b"field", b""], &mut request);
         let replies = source.exchange(&request, 2).await?;
         // In a cluster, another node may own the probe's key. A redirect also shows that the command exists.
@@ -189,18 +189,18 @@ impl Source {
     }
 
     /// Sends one command, and returns its reply, which may be an error reply.
-    pub(crate) async fn reply_to(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
+    pub(crate) async fn reply_to(&mut self, args: &[&[u8]]) -> Result<Vec<u8>> {
         let mut request = Vec::new();
-        put_words(&mut request, words);
+        put_args(&mut request, args);
         Ok(self.exchange(&request, 1).await?.pop().unwrap_or_default())
     }
 
     /// Sends one command, and fails on an error reply.
-    pub(crate) async fn query(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
-        let reply = self.reply_to(words).await?;
+    pub(crate) async fn query(&mut self, args: &[&[u8]]) -> Result<Vec<u8>> {
+        let reply = self.reply_to(args).await?;
         match reply.strip_prefix(b"-") {
             None => Ok(reply),
-            Some(error) => Err(self.refusal(words[0], error)),
+            Some(error) => Err(self.refusal(args[0], error)),
         }
     }
 
@@ -254,13 +254,13 @@ impl Source {
         pattern: Option<&str>,
     ) -> Result<(Option<Vec<u8>>, Vec<Vec<u8>>)> {
         let count = KEYS_AT_ONCE.to_string();
-        let mut words: Vec<&[u8]> = vec![b"SCAN", cursor, b"COUNT", count.as_bytes()];
+        let mut args: Vec<&[u8]> = vec![b"SCAN", cursor, b"COUNT", count.as_bytes()];
         if let Some(pattern) = pattern {
-            words.extend([&b"MATCH"[..], pattern.as_bytes()]);
+            args.extend([&b"MATCH"[..], pattern.as_bytes()]);
         }
-        let reply = self.query(&words).await?;
+        let reply = self.query(&args).await?;
         let (next, keys) = walked(&reply).ok_or_else(|| self.refusal(b"SCAN", &reply))?;
-        let keys = words_of(keys).unwrap_or_default();
+        let keys = elements_of(keys).unwrap_or_default();
         Ok((next, keys.into_iter().map(<[u8]>::to_vec).collect()))
     }
 
@@ -268,8 +268,8 @@ impl Source {
     async fn look(&mut self, keys: &[Vec<u8>]) -> Result<Vec<(String, u64)>> {
         let mut requests = Vec::new();
         for key in keys {
-            put_words(&mut requests, &[b"TYPE", key]);
-            put_words(&mut requests, &[b"MEMORY", b"USAGE", key]);
+            put_args(&mut requests, &[b"TYPE", key]);
+            put_args(&mut requests, &[b"MEMORY", b"USAGE", key]);
         }
         let replies = self.exchange(&requests, 2 * keys.len()).await?;
         let looks = replies.chunks_exact(2).map(|reply| {
@@ -313,7 +313,7 @@ impl Source {
         let is_own = |key: &&Vec<u8>| self.slots.contains(slot_of_key(key));
         let (own, mut requests) = (Vec::from_iter(keys.iter().filter(is_own)), Vec::new());
         for key in &own {
-            put_words(&mut requests, &[b"TYPE", key]);
+            put_args(&mut requests, &[b"TYPE", key]);
         }
         let replies = self.exchange(&requests, own.len()).await?;
         let absent = own
@@ -336,7 +336,7 @@ impl Source {
             let (end, reply) = (replies.next(), replies.next());
             let end = self.end_of(&end.unwrap_or_default());
             let reply = self.answer(b"a read", reply)?;
-            if end == NO_KEY || words_of(&reply).is_none() {
+            if end == NO_KEY || elements_of(&reply).is_none() {
                 changed.push(key);
                 continue;
             }
@@ -357,7 +357,7 @@ impl Source {
         let (hashes, mut requests): (Vec<_>, _) =
             (records.iter_mut().filter(is_asked).collect(), Vec::new());
         for hash in &hashes {
-            fields::put_expiry_query(&hash.key, &hash.words(), &mut requests);
+            fields::put_expiry_query(&hash.key, &hash.args(), &mut requests);
         }
         let replies = self.exchange(&requests, hashes.len()).await?;
         for (hash, reply) in hashes.into_iter().zip(replies) {
@@ -366,17 +366,13 @@ impl Source {
         Ok(())
     }
 
-    /// Fetches the expiry times of the hash fields in `words`, which is a part of a large collection.
-    pub(crate) async fn field_expiries(
-        &mut self,
-        head: &Head,
-        words: &[&[u8]],
-    ) -> Result<Vec<i64>> {
+    /// Fetches the expiry times of the hash fields in `args`, which is a part of a large collection.
+    pub(crate) async fn field_expiries(&mut self, head: &Head, args: &[&[u8]]) -> Result<Vec<i64>> {
         if !self.has_field_expiries || !head.kind.has_expiries() {
             return Ok(Vec::new());
         }
         let mut request = Vec::new();
-        fields::put_expiry_query(&head.key, words, &mut request);
+        fields::put_expiry_query(&head.key, args, &mut request);
         let reply = self.exchange(&request, 1).await?.pop();
         self.expiries_in(&reply.unwrap_or_default())
     }
@@ -400,7 +396,7 @@ impl Source {
         } else {
             b"PTTL"
         };
-        put_words(out, &[command, key]);
+        put_args(out, &[command, key]);
     }
 
     pub(crate) fn end_of(&self, reply: &[u8]) -> i64 {
@@ -451,7 +447,7 @@ impl Source {
                     part.to_vec()
                 }
             };
-            let len = words_of(&part).map_or(0, |words| words.len());
+            let len = elements_of(&part).map_or(0, |args| args.len());
             walk.index += len;
             if len > 0 {
                 return Ok(Some(part));
@@ -622,7 +618,7 @@ impl<'a> Reader<'a> {
         // The size was only an estimate from some elements, so a value may turn out to be large.
         let is_large = |record: &mut Record| {
             !record.kind.is_single()
-                && (record.bytes() > 4 * PART_BYTES || record.words().len() > WORDS_MAX)
+                && (record.bytes() > 4 * PART_BYTES || record.args().len() > ARGS_MAX)
         };
         for Record {
             key, kind, reply, ..

@@ -12,9 +12,9 @@ use kvorum_resp::answer::Elements;
 use crate::error::{Error, Result};
 use crate::fields;
 use crate::parts::Visit;
-use crate::plain::words_of;
+use crate::plain::elements_of;
 use crate::source::walked;
-use crate::streams::{Words, lists};
+use crate::streams::{Argv, lists};
 use crate::target::Target;
 
 const KEYS_AT_ONCE: &[u8] = b"1000";
@@ -44,7 +44,7 @@ pub(crate) trait Store {
     }
 
     /// Returns the next cursor, which is 0 at the end, and some keys from `cursor` on. No key comes twice.
-    fn scan(&mut self, cursor: u64, pattern: &[u8]) -> Result<(u64, Words)> {
+    fn scan(&mut self, cursor: u64, pattern: &[u8]) -> Result<(u64, Argv)> {
         scan_all(self, cursor, pattern)
     }
 
@@ -91,10 +91,10 @@ impl Cluster<'_> {
     ) -> Result<(u16, Vec<u8>)> {
         let (first, last) = slots.into_inner();
         let run = [first, last].map(|slot| slot.to_string().into_bytes());
-        let words = [&[&b"KVORUM.SLOTS"[..]], before, &[&run[0], &run[1]], behind].concat();
+        let args = [&[&b"KVORUM.SLOTS"[..]], before, &[&run[0], &run[1]], behind].concat();
         let reply = self.query(Request {
             slot: first,
-            ..Request::new(b"", &words)
+            ..Request::new(b"", &args)
         })?;
         let [runs, answer]: [Vec<u8>; 2] = lists(&reply).try_into().map_err(|_| Error::Protocol)?;
         let last = lists(&runs)
@@ -111,7 +111,7 @@ impl Store for Cluster<'_> {
     }
 
     /// Scans slot by slot. A SCAN at each node would miss slots that move or get a new primary meanwhile.
-    fn scan(&mut self, cursor: u64, pattern: &[u8]) -> Result<(u64, Words)> {
+    fn scan(&mut self, cursor: u64, pattern: &[u8]) -> Result<(u64, Argv)> {
         if !self.target.is_node {
             return scan_all(self, cursor, pattern);
         }
@@ -139,7 +139,7 @@ impl Store for Cluster<'_> {
 pub(crate) fn each_page<S: Store>(
     store: &mut S,
     pattern: &[u8],
-    mut take: impl FnMut(&mut S, Words) -> Result<()>,
+    mut take: impl FnMut(&mut S, Argv) -> Result<()>,
 ) -> Result<()> {
     let mut cursor = 0;
     loop {
@@ -152,13 +152,9 @@ pub(crate) fn each_page<S: Store>(
     }
 }
 
-fn scan_all(
-    store: &mut (impl Store + ?Sized),
-    cursor: u64,
-    pattern: &[u8],
-) -> Result<(u64, Words)> {
+fn scan_all(store: &mut (impl Store + ?Sized), cursor: u64, pattern: &[u8]) -> Result<(u64, Argv)> {
     let cursor = cursor.to_string();
-    let words = [
+    let args = [
         b"SCAN",
         cursor.as_bytes(),
         b"MATCH",
@@ -166,14 +162,14 @@ fn scan_all(
         b"COUNT",
         KEYS_AT_ONCE,
     ];
-    scanned(&store.query(Request::new(b"", &words))?).ok_or(Error::Protocol)
+    scanned(&store.query(Request::new(b"", &args))?).ok_or(Error::Protocol)
 }
 
 /// Parses a reply to SCAN or a similar command into the cursor and the elements.
-pub(crate) fn scanned(reply: &[u8]) -> Option<(u64, Words)> {
-    let (next, words) = walked(reply)?;
-    let words = crate::streams::words(&words_of(words).unwrap_or_default());
-    Some((next.map_or(Some(0), |next| parsed(&next))?, words))
+pub(crate) fn scanned(reply: &[u8]) -> Option<(u64, Argv)> {
+    let (next, args) = walked(reply)?;
+    let args = crate::streams::args_from(&elements_of(args).unwrap_or_default());
+    Some((next.map_or(Some(0), |next| parsed(&next))?, args))
 }
 
 fn slot_behind(slot: u16) -> Option<u16> {

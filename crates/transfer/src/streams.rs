@@ -13,7 +13,7 @@ use crate::file::builder::Builder;
 use crate::parts::{id_in, number_in};
 use crate::progress::notice;
 use crate::report::name_of;
-use crate::source::{Source, WORDS_MAX};
+use crate::source::{ARGS_MAX, Source};
 use crate::store::{number, parsed};
 use crate::target::{Put, Target, is_too_long};
 use crate::units::now_ms;
@@ -25,19 +25,19 @@ const STEPS_MAX: usize = 1000;
 /// The largest stream whose DUMP is requested. The source serves no other client meanwhile.
 const DUMPED_BYTES_MAX: u64 = 64 << 20;
 
-pub(crate) type Words = Vec<Vec<u8>>;
+pub(crate) type Argv = Vec<Vec<u8>>;
 
-pub(crate) fn words(text: &[&[u8]]) -> Words {
-    text.iter().map(|word| word.to_vec()).collect()
+pub(crate) fn args_from(text: &[&[u8]]) -> Argv {
+    text.iter().map(|arg| arg.to_vec()).collect()
 }
 
 /// A value that is being built under a temporary name, by commands that are sent in batches.
 pub(crate) struct Making<'a> {
     target: &'a mut Target,
     pub(crate) name: Vec<u8>,
-    steps: Vec<Words>,
+    steps: Vec<Argv>,
     bytes: usize,
-    words: usize,
+    args: usize,
     /// Why the target has refused the value, if it has.
     refused: Option<String>,
 }
@@ -49,27 +49,27 @@ impl<'a> Making<'a> {
             target,
             steps: Vec::new(),
             bytes: 0,
-            words: 0,
+            args: 0,
             refused: None,
         })
     }
 
-    pub(crate) async fn add(&mut self, command: Words) -> Result<()> {
+    pub(crate) async fn add(&mut self, command: Argv) -> Result<()> {
         let views: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         if is_too_long(&views) {
             self.refused
                 .get_or_insert_with(|| crate::import::TOO_LONG.into());
         }
         self.bytes += command.iter().map(Vec::len).sum::<usize>();
-        self.words += command.len();
+        self.args += command.len();
         self.steps.push(command);
-        if self.bytes > STEP_BYTES || self.words >= WORDS_MAX || self.steps.len() >= STEPS_MAX {
+        if self.bytes > STEP_BYTES || self.args >= ARGS_MAX || self.steps.len() >= STEPS_MAX {
             self.send().await?;
         }
         Ok(())
     }
 
-    pub(crate) async fn add_all(&mut self, commands: Vec<Words>) -> Result<()> {
+    pub(crate) async fn add_all(&mut self, commands: Vec<Argv>) -> Result<()> {
         for command in commands {
             self.add(command).await?;
         }
@@ -78,7 +78,7 @@ impl<'a> Making<'a> {
 
     async fn send(&mut self) -> Result<()> {
         let steps = std::mem::take(&mut self.steps);
-        (self.bytes, self.words) = (0, 0);
+        (self.bytes, self.args) = (0, 0);
         if steps.is_empty() || self.refused.is_some() {
             return Ok(());
         }
@@ -109,10 +109,10 @@ impl<'a> Making<'a> {
 }
 
 /// Commands that make a stream without entries.
-pub(crate) fn empty_stream(name: &[u8]) -> [Words; 2] {
+pub(crate) fn empty_stream(name: &[u8]) -> [Argv; 2] {
     [
-        words(&[b"XGROUP", b"CREATE", name, b"kvorum", b"0", b"MKSTREAM"]),
-        words(&[b"XGROUP", b"DESTROY", name, b"kvorum"]),
+        args_from(&[b"XGROUP", b"CREATE", name, b"kvorum", b"0", b"MKSTREAM"]),
+        args_from(&[b"XGROUP", b"DESTROY", name, b"kvorum"]),
     ]
 }
 
@@ -122,17 +122,22 @@ pub(crate) fn claim(
     id: &[u8],
     since_ms: i64,
     times: &[u8],
-) -> Words {
+) -> Argv {
     let since = since_ms.to_string();
-    let mut command = words(&[b"XCLAIM", name, group, consumer, b"0", id]);
-    command.extend(words(&[b"TIME", since.as_bytes(), b"RETRYCOUNT", times]));
-    command.extend(words(&[b"FORCE", b"JUSTID"]));
+    let mut command = args_from(&[b"XCLAIM", name, group, consumer, b"0", id]);
+    command.extend(args_from(&[
+        b"TIME",
+        since.as_bytes(),
+        b"RETRYCOUNT",
+        times,
+    ]));
+    command.extend(args_from(&[b"FORCE", b"JUSTID"]));
     command
 }
 
 /// Copies a stream. Reads the groups first: a pending but deleted entry needs a placeholder entry.
 pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u8]) -> Result<()> {
-    let groups = groups(async |words| source.query(words).await, key).await?;
+    let groups = groups(async |args| source.query(args).await, key).await?;
     let pending = groups
         .iter()
         .flat_map(|group| &group.pending)
@@ -212,7 +217,7 @@ struct Group {
     name: Vec<u8>,
     last: Id,
     read: Option<u64>,
-    consumers: Words,
+    consumers: Argv,
     pending: Vec<Pending>,
 }
 
@@ -324,8 +329,8 @@ pub(crate) async fn compare(source: &mut Source, target: &mut Target, key: &[u8]
             None => break,
         }
     }
-    let here = groups(async |words| source.query(words).await, key).await?;
-    let there = groups(async |words| target.read(key, words).await, key).await?;
+    let here = groups(async |args| source.query(args).await, key).await?;
+    let there = groups(async |args| target.read(key, args).await, key).await?;
     Ok(here
         .iter()
         .map(Group::essence)
@@ -337,7 +342,7 @@ async fn page(
     source: &mut Source,
     key: &[u8],
     from: &[u8],
-) -> Result<Option<(Vec<u8>, Vec<(Vec<u8>, Words)>)>> {
+) -> Result<Option<(Vec<u8>, Vec<(Vec<u8>, Argv)>)>> {
     let asked = [b"XRANGE", key, from, b"+", b"COUNT", ENTRIES_AT_ONCE];
     let reply = source.query(&asked).await?;
     let mut entries = Vec::new();
@@ -374,7 +379,7 @@ pub(crate) fn lists(reply: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Returns the strings and numbers of an array reply, as strings.
-pub(crate) fn texts(reply: &[u8]) -> Words {
+pub(crate) fn texts(reply: &[u8]) -> Argv {
     lists(reply)
         .iter()
         .filter_map(|element| text_of(element))

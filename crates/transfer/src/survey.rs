@@ -17,7 +17,7 @@ use crate::address::Address;
 use crate::error::Result;
 use crate::file::known_database;
 use crate::indexes::Indexes;
-use crate::plain::words_of;
+use crate::plain::elements_of;
 use crate::progress::Progress;
 use crate::report::{Named, Report, name_of};
 use crate::source::{Head, Load, Reader, Source};
@@ -140,7 +140,7 @@ impl Survey {
             match load {
                 Some(Load::Small(all)) => all
                     .iter()
-                    .for_each(|record| note(&record.key, None, is_too_long(&record.words()))),
+                    .for_each(|record| note(&record.key, None, is_too_long(&record.args()))),
                 Some(Load::Large(head)) => note(
                     &head.key,
                     None,
@@ -169,15 +169,15 @@ fn why_refused(name: &str) -> Option<&'static str> {
 }
 
 /// Returns true if an argument is longer than a cluster accepts by default.
-fn is_too_long(words: &[&[u8]]) -> bool {
+fn is_too_long(args: &[&[u8]]) -> bool {
     const _: () = assert!(BULK_BYTES_DEFAULT == 128 << 20, "the text says so");
-    words.iter().any(|word| word.len() > BULK_BYTES_DEFAULT)
+    args.iter().any(|arg| arg.len() > BULK_BYTES_DEFAULT)
 }
 
 async fn has_long_element(source: &mut Source, head: &Head) -> Result<bool> {
     let (mut walk, _) = source.walk(head).await?;
     while let Some(part) = source.part(head, &mut walk).await? {
-        if is_too_long(&words_of(&part).unwrap_or_default()) {
+        if is_too_long(&elements_of(&part).unwrap_or_default()) {
             return Ok(true);
         }
     }

@@ -190,14 +190,14 @@ impl Target {
             let (key, kind) = (&record.key, record.kind);
             requests.push(Request::new(key, &[b"PEXPIRETIME", key]));
             requests.push(Request::with(key, |out| {
-                kind.put_look(key, &record.words(), 0, out);
+                kind.put_look(key, &record.args(), 0, out);
             }));
             if !kind.is_single() {
                 requests.push(Request::with(key, |out| kind.put_len(key, out)));
             }
             if kind.has_expiries() {
                 requests.push(Request::with(key, |out| {
-                    fields::put_expiry_query(key, &record.words(), out);
+                    fields::put_expiry_query(key, &record.args(), out);
                 }));
             }
         }
@@ -205,10 +205,10 @@ impl Target {
         let mut replies = replies.iter();
         let mut next = || replies.next().map_or(&[][..], Vec::as_slice);
         let same = records.iter().map(|record| {
-            let (kind, words) = (record.kind, record.words());
-            let is_same = is_same_end(next(), record.end) & confirms(kind, &words, next());
+            let (kind, args) = (record.kind, record.args());
+            let is_same = is_same_end(next(), record.end) & confirms(kind, &args, next());
             is_same
-                & (kind.is_single() || is_len(next(), words.len() / kind.width()))
+                & (kind.is_single() || is_len(next(), args.len() / kind.width()))
                 & (!kind.has_expiries() || are_same_expiries(next(), &record.field_expiries))
         });
         Ok(same.collect())
@@ -235,20 +235,20 @@ impl Target {
         &mut self,
         key: &[u8],
         kind: PlainType,
-        words: &[&[u8]],
+        args: &[&[u8]],
         expiries: &[i64],
         index: usize,
     ) -> Result<bool> {
         let mut requests = vec![Request::with(key, |out| {
-            kind.put_look(key, words, index, out);
+            kind.put_look(key, args, index, out);
         })];
         if kind.has_expiries() {
             requests.push(Request::with(key, |out| {
-                fields::put_expiry_query(key, words, out)
+                fields::put_expiry_query(key, args, out)
             }));
         }
         let replies = self.query(&requests).await?;
-        Ok(kind.is_same(words, &replies[0])
+        Ok(kind.is_same(args, &replies[0])
             && replies
                 .get(1)
                 .is_none_or(|reply| are_same_expiries(reply, expiries)))
@@ -258,9 +258,9 @@ impl Target {
     pub(crate) async fn put(&mut self, records: &[Record], replaces: bool) -> Result<Vec<Put>> {
         let requests = records.iter().map(|record| {
             let (key, end) = (&record.key[..], text_of(record.end));
-            let words = record.words();
+            let args = record.args();
             if record.kind.is_string() {
-                let value = words.first().copied().unwrap_or_default();
+                let value = args.first().copied().unwrap_or_default();
                 let mut request = command(&[b"SET", key, value]);
                 if let Some(end) = &end {
                     request.extend(command(&[b"PXAT", end]));
@@ -271,7 +271,7 @@ impl Target {
                 return Request::new(key, &request);
             }
             let name = self.name_beside(key, b"");
-            let adding = fields::adding(&name, record.kind, &words, &record.field_expiries);
+            let adding = fields::adding(&name, record.kind, &args, &record.field_expiries);
             let mut commands = borrowed(&adding);
             commands.extend(take_place(&name, key, end.as_deref(), replaces));
             Request::step(key, &[], &commands)
@@ -315,10 +315,10 @@ impl Target {
         &mut self,
         name: &[u8],
         kind: PlainType,
-        words: &[&[u8]],
+        args: &[&[u8]],
         expiries: &[i64],
     ) -> Result<Put> {
-        self.run(name, &fields::adding(name, kind, words, expiries))
+        self.run(name, &fields::adding(name, kind, args, expiries))
             .await
     }
 
@@ -332,8 +332,8 @@ impl Target {
     }
 
     /// Sends an idempotent command, such as a read of `key`, and returns its reply.
-    pub(crate) async fn read(&mut self, key: &[u8], words: &[&[u8]]) -> Result<Vec<u8>> {
-        let replies = self.query(&[Request::new(key, words)]).await?;
+    pub(crate) async fn read(&mut self, key: &[u8], args: &[&[u8]]) -> Result<Vec<u8>> {
+        let replies = self.query(&[Request::new(key, args)]).await?;
         Ok(replies.into_iter().next().unwrap_or_default())
     }
 
@@ -413,12 +413,12 @@ impl Target {
     }
 }
 
-fn command<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
-    words.to_vec()
+fn command<'a>(args: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    args.to_vec()
 }
 
 fn borrowed(commands: &[Vec<Vec<u8>>]) -> Vec<Vec<&[u8]>> {
-    let commands = commands.iter().map(|words| words.iter().map(Vec::as_slice));
+    let commands = commands.iter().map(|args| args.iter().map(Vec::as_slice));
     commands.map(Iterator::collect).collect()
 }
 
@@ -480,7 +480,7 @@ fn outcome(reply: &[u8]) -> Result<Put> {
 /// Classifies an error reply: it refuses only this value, or it ends the whole import.
 fn refusal(text: String) -> Result<Put> {
     let is_general = ["MISCONF", "NOAUTH", "SESSIONLIMIT"];
-    match is_general.iter().any(|word| text.starts_with(word)) {
+    match is_general.iter().any(|arg| text.starts_with(arg)) {
         _ if text.starts_with("OOM") => Err(Error::OutOfMemory(text)),
         true => Err(failed!("the target refuses to write: {text}")),
         false => Ok(Put::Refused(text)),
@@ -489,8 +489,8 @@ fn refusal(text: String) -> Result<Put> {
 
 /// Returns true if an argument is longer than any cluster accepts. For shorter ones the cluster decides, and
 /// its refusal names `proto-max-bulk-len`.
-pub(crate) fn is_too_long(words: &[&[u8]]) -> bool {
-    words.iter().any(|word| word.len() > WRITE_BYTES_MAX)
+pub(crate) fn is_too_long(args: &[&[u8]]) -> bool {
+    args.iter().any(|arg| arg.len() > WRITE_BYTES_MAX)
 }
 
 fn is_len(reply: &[u8], len: usize) -> bool {

@@ -33,12 +33,12 @@ impl Boundary {
 
 impl Transaction {
     /// Adds a command, and returns the index of its reply.
-    pub(crate) fn add(&mut self, database: u8, words: &[&[u8]]) -> usize {
+    pub(crate) fn add(&mut self, database: u8, args: &[&[u8]]) -> usize {
         self.select(database);
-        self.arguments.push(words.len().to_string().as_bytes());
-        for word in words {
-            self.arguments.push(word);
-            self.bytes += word.len();
+        self.arguments.push(args.len().to_string().as_bytes());
+        for arg in args {
+            self.arguments.push(arg);
+            self.bytes += arg.len();
         }
         self.commands += 1;
         self.commands - 1
@@ -82,14 +82,14 @@ impl Transaction {
     /// Returns the request, which does nothing unless the watched key has this version.
     pub(crate) fn request(&self, watched: &[u8], version: &[u8]) -> Request {
         let count = self.commands.to_string();
-        let mut words = vec![
+        let mut args = vec![
             &b"KVORUM.EXEC"[..],
             b"1",
             watched,
             version,
             count.as_bytes(),
         ];
-        words.extend(self.arguments.as_args().iter());
-        Request::new(watched, &words)
+        args.extend(self.arguments.as_args().iter());
+        Request::new(watched, &args)
     }
 }

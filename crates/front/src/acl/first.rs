@@ -102,11 +102,11 @@ impl Acl {
             return;
         };
         users.is_on_its_way = true;
-        let words = kvorum_kv::putting(if is_second { &users.rows } else { &[] });
+        let args = kvorum_kv::putting(if is_second { &users.rows } else { &[] });
         let request_id = RequestId::by_nobody(is_second.into());
         cx.send_to_manager(
             request_id,
-            &words,
+            &args,
             cx.env.now_tick + FIRST_USERS_DEADLINE_TICKS,
         );
     }

@@ -122,9 +122,9 @@ impl Changes {
         if change.rows.is_empty() && !change.rests_on_all {
             return cx.clients.reply_stored(request_id, &change.reply);
         }
-        let words = kvorum_kv::putting(&change.rows);
+        let argv = kvorum_kv::putting(&change.rows);
         self.sent.insert(request_id.conn, (request, change));
-        cx.send_to_manager(request_id, &words, deadline_tick);
+        cx.send_to_manager(request_id, &argv, deadline_tick);
     }
 
     /// Handles the shard manager's answer to a change. The caller has already adopted the catalog in it.
@@ -196,8 +196,8 @@ impl Changes {
 /// Begins a change of the function libraries. The shard manager computes the new rows itself.
 pub(crate) fn change_libraries(cx: &mut Context, call: &Call<'_>) -> Ran {
     cx.clients.go_alone(call)?;
-    let words = kvorum_kv::change_of_catalog(call.args, call.mode != PortMode::Redis);
-    cx.send_to_manager(call.request_id, &words, call.deadline_tick);
+    let args = kvorum_kv::change_of_catalog(call.args, call.mode != PortMode::Redis);
+    cx.send_to_manager(call.request_id, &args, call.deadline_tick);
     Ok(())
 }
 
@@ -214,8 +214,8 @@ pub(crate) fn config_set_queued(
         [] => {}
         [[row, ..]] if row[1..] == *NOTIFICATIONS.as_bytes() => {
             let request_id = RequestId::by_nobody(UNAWAITED_SEQ);
-            let words = kvorum_kv::putting(&change.rows);
-            cx.send_to_manager(request_id, &words, cx.env.deadline_tick());
+            let argv = kvorum_kv::putting(&change.rows);
+            cx.send_to_manager(request_id, &argv, cx.env.deadline_tick());
         }
         _ => {
             return replies

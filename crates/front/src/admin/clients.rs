@@ -81,10 +81,10 @@ impl ClientCommands<'_> {
     }
 
     /// Answers a command about clients that a node has pushed to this router. Its first argument is a number.
-    pub(crate) fn answer_node(&mut self, link: LinkId, words: Args<'_>) {
-        if words.len() > 1 {
-            let rows = store(|replies| self.run_for_other(words.skip(1)).write_reply(replies));
-            let answer: [&[u8]; 4] = [b"KVORUM.LINK", b"ROWS", words.get(0), &rows];
+    pub(crate) fn answer_node(&mut self, link: LinkId, args: Args<'_>) {
+        if args.len() > 1 {
+            let rows = store(|replies| self.run_for_other(args.skip(1)).write_reply(replies));
+            let answer: [&[u8]; 4] = [b"KVORUM.LINK", b"ROWS", args.get(0), &rows];
             let link = self.cx.router.remote.touch(link.index);
             link.put(answer.into_iter(), Awaited::Nobody, self.cx.env.now_tick);
         }

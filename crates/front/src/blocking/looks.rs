@@ -79,10 +79,10 @@ impl Wait {
         let keys: Vec<&[u8]> = self.blocked().keys().collect();
         let due = self.parts.iter().filter(|(_, part)| part.is_due());
         for (number, part) in due {
-            let words = self.blocked().narrowed(&part.places);
+            let args = self.blocked().narrowed(&part.places);
             let slot = slot_of(keys[part.places[0]]);
             let call = self.call(cx.env.deadline_tick());
-            cx.send_words(&call, words, slot, Owner::Look(*number));
+            cx.send_args(&call, args, slot, Owner::Look(*number));
         }
         for part in self.parts.values_mut().filter(|part| part.is_due()) {
             part.stage = Stage::Looking;

@@ -96,7 +96,7 @@ fn claimed_idle_ms(spec: &Spec, args: Args<'_>) -> Option<u64> {
         return None;
     }
     let pairs = args.iter().zip(args.iter().skip(1));
-    let claims = pairs.filter(|(word, _)| word.eq_ignore_ascii_case(b"claim"));
+    let claims = pairs.filter(|(arg, _)| arg.eq_ignore_ascii_case(b"claim"));
     claims
         .filter_map(|(_, ms)| str::from_utf8(ms).ok()?.parse().ok())
         .min()
@@ -369,8 +369,8 @@ impl Blocking {
                 let Some(Via::Link(link)) = at else { continue };
                 cx.router.remote.want_map();
                 if is_due && let Some(link) = cx.router.remote.touch_if_up(link) {
-                    let words = ["KVORUM.AWAIT", &number.to_string(), "STILL"];
-                    link.put_text(&words, Awaited::Still(number), now_tick);
+                    let args = ["KVORUM.AWAIT", &number.to_string(), "STILL"];
+                    link.put_text(&args, Awaited::Still(number), now_tick);
                 }
             }
         }

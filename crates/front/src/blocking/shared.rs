@@ -20,8 +20,8 @@ use super::{Blocking, End, Wait};
 use crate::backend::wait_queues::is_nothing;
 use crate::context::Context;
 use crate::limits::{
-    BURST_COST_MAX, BURST_GROWTH, SHARED_TRIES_MAX, SHARED_TRIES_REFUSED_MAX, SHARED_TRY_TICKS,
-    WORD_COST,
+    ARG_COST, BURST_COST_MAX, BURST_GROWTH, SHARED_TRIES_MAX, SHARED_TRIES_REFUSED_MAX,
+    SHARED_TRY_TICKS,
 };
 use crate::outcome::Outcome;
 use crate::request::Call;
@@ -86,7 +86,7 @@ impl SharedTries {
             route: (version, home.filter(|_| !wait.blocked().reads_all_keys())),
             offered,
             slots,
-            cost: args.payload_bytes() + args.len() * WORD_COST,
+            cost: args.payload_bytes() + args.len() * ARG_COST,
         });
         self.is_due = true;
     }
@@ -174,10 +174,10 @@ impl Blocking {
                 .map(|part| wait.blocked().narrowed(&part.places));
             let members = match wait.blocked().reads_all_keys() {
                 true => of_parts.collect(),
-                false => vec![wait.tried_words()],
+                false => vec![wait.tried_args()],
             };
-            for words in &members {
-                builder.push(wait.spec, words.as_args());
+            for args in &members {
+                builder.push(wait.spec, args.as_args());
             }
             waits.push((one.number, members.len()));
             for slot in &one.slots {
@@ -190,7 +190,7 @@ impl Blocking {
         };
         let until_tick = cx.env.now_tick + SHARED_TRY_TICKS;
         let owner = Owner::Tries(first.number);
-        cx.send_words(&call, builder.into_logged(), slot_of(home), owner);
+        cx.send_args(&call, builder.into_logged(), slot_of(home), owner);
         self.shared.sent.insert(
             first.number,
             Burst {

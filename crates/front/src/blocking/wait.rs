@@ -104,7 +104,7 @@ impl Wait {
         pinned.map(|pinned| self.args = pinned).is_some() || is_nothing(reply)
     }
 
-    pub(super) fn tried_words(&self) -> ArgsBuf {
+    pub(super) fn tried_args(&self) -> ArgsBuf {
         match self.looks() {
             true => self
                 .blocked()
@@ -123,9 +123,9 @@ impl Wait {
         };
         self.is_tried = true;
         let call = self.call(until_tick.min(cx.env.deadline_tick()));
-        let words = self.tried_words();
-        let slot = keys_of(self.spec, words.as_args()).first_slot();
-        cx.send_words(&call, words, slot, Owner::Wait(self.number));
+        let args = self.tried_args();
+        let slot = keys_of(self.spec, args.as_args()).first_slot();
+        cx.send_args(&call, args, slot, Owner::Wait(self.number));
     }
 
     /// Records that an attempt found nothing. Only an attempt on all keys proves that they are all empty.

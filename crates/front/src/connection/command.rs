@@ -126,9 +126,9 @@ pub(crate) fn killed<'a>(
         return filter(b"addr", args.get(2), own);
     }
     let mut filters = BTreeMap::from([(b"skipme".to_vec(), filter(b"skipme", b"yes", own)?)]);
-    let mut words = args.iter().skip(2);
-    while let Some(option) = words.next().map(<[u8]>::to_ascii_lowercase) {
-        let value = words.next().ok_or(SYNTAX)?;
+    let mut argv = args.iter().skip(2);
+    while let Some(option) = argv.next().map(<[u8]>::to_ascii_lowercase) {
+        let value = argv.next().ok_or(SYNTAX)?;
         let filter: Filter<'_> = match (&option[..], parse_integer(value)) {
             (b"maxage", Some(age @ 1..)) => {
                 Box::new(move |other| other.age(now_tick) >= age as u64)

@@ -18,12 +18,12 @@ pub(crate) struct Hello<'a> {
 
 impl<'a> Hello<'a> {
     pub(crate) fn parse(args: Args<'a>) -> Result<Self, Vec<u8>> {
-        let (mut hello, mut words) = (Self::default(), args.words_from(1));
-        hello.version = words.next().map(protocol_version).transpose()?;
-        while let Some(option) = words.keyword() {
+        let (mut hello, mut rest) = (Self::default(), args.cursor_from(1));
+        hello.version = rest.next().map(protocol_version).transpose()?;
+        while let Some(option) = rest.keyword() {
             match &*option {
-                b"auth" if words.has(2) => hello.credentials = words.next().zip(words.next()),
-                b"setname" if let Some(name) = words.next() => {
+                b"auth" if rest.has(2) => hello.credentials = rest.next().zip(rest.next()),
+                b"setname" if let Some(name) = rest.next() => {
                     check_name(name)?;
                     hello.name = Some(name);
                 }

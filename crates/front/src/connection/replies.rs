@@ -183,13 +183,13 @@ impl Clients {
     pub(crate) fn push_on_link(
         &mut self,
         conn: ConnId,
-        word: &[u8],
+        arg: &[u8],
         value: impl FnOnce(&mut Replies<'_>),
     ) {
         if let Some(link) = self.touch(conn) {
             link.connection.push_in(Some(Version::Resp3), |replies| {
                 replies.push(2);
-                replies.bulk(word);
+                replies.bulk(arg);
                 value(replies);
             });
         }

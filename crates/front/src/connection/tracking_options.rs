@@ -29,16 +29,16 @@ impl TrackingOptions {
         before: Option<&Self>,
         find: impl Fn(i64) -> Option<ConnId>,
     ) -> Result<Option<Self>, String> {
-        let (mut options, mut words) = (Self::default(), args.words_from(3));
-        while let Some(option) = words.keyword() {
+        let (mut options, mut rest) = (Self::default(), args.cursor_from(3));
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"bcast" => options.is_broadcast = true,
                 b"optin" => options.opts_in = true,
                 b"optout" => options.opts_out = true,
                 b"noloop" => options.has_no_loop = true,
-                b"prefix" => options.prefixes.push(words.next().ok_or(SYNTAX)?.to_vec()),
+                b"prefix" => options.prefixes.push(rest.next().ok_or(SYNTAX)?.to_vec()),
                 b"redirect" => {
-                    let id = words.next().ok_or(SYNTAX)?;
+                    let id = rest.next().ok_or(SYNTAX)?;
                     if options.redirect.is_some() {
                         return Err(
                             "ERR A client can only redirect to a single other client".into()

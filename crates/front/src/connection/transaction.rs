@@ -88,12 +88,12 @@ impl Client {
         let (Some(user), Some(queue)) = (&self.restricted, self.connection.transaction()) else {
             return Ok(());
         };
-        for words in queue.queued().iter().map(ArgsBuf::as_args) {
-            let Ok(spec) = Transaction::spec_of(words) else {
+        for args in queue.queued().iter().map(ArgsBuf::as_args) {
+            let Ok(spec) = Transaction::spec_of(args) else {
                 continue;
             };
-            let denial = user.permissions.check(spec, words).err();
-            let of_patterns = user.permissions.check_patterns(spec, words).err();
+            let denial = user.permissions.check(spec, args).err();
+            let of_patterns = user.permissions.check_patterns(spec, args).err();
             match denial.or(of_patterns.map(|_| Denial::Key(0, b""))) {
                 Some(Denial::Command(_)) => {
                     return Err("no permission to execute the command or subcommand");

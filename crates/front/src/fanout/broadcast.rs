@@ -63,22 +63,22 @@ pub(crate) struct Findings {
     /// The hashes of scripts that a node of the first release has. Such a node does not return their texts.
     scripts: BTreeSet<Vec<u8>>,
     /// For each command such as CLIENT LIST, the results of the other processes that have answered.
-    rows: BTreeMap<Words, Rows>,
+    rows: BTreeMap<Argv, Rows>,
 }
 
-type Words = Vec<Vec<u8>>;
+type Argv = Vec<Vec<u8>>;
 
-fn words_of(command: Args<'_>) -> Words {
+fn args_of(command: Args<'_>) -> Argv {
     command.iter().map(<[u8]>::to_vec).collect()
 }
 
 impl Findings {
     pub(super) fn add_rows(&mut self, command: Args<'_>, rows: Rows) {
-        self.rows.entry(words_of(command)).or_default().add(rows);
+        self.rows.entry(args_of(command)).or_default().add(rows);
     }
 
     pub(crate) fn rows(&self, command: Args<'_>) -> Option<&Rows> {
-        self.rows.get(&words_of(command))
+        self.rows.get(&args_of(command))
     }
 
     pub(crate) fn has_script(&self, hash: &[u8]) -> bool {
@@ -93,7 +93,7 @@ struct Needs {
     totals: bool,
     forgetting: bool,
     /// The commands such as CLIENT LIST to run at all nodes, each with whether routers must run it too.
-    rows: BTreeMap<Words, bool>,
+    rows: BTreeMap<Argv, bool>,
     scripts: BTreeSet<Vec<u8>>,
 }
 
@@ -130,7 +130,7 @@ impl Needs {
             _ => {
                 return self
                     .rows
-                    .extend(needs_routers(spec).map(|needs| (words_of(args), needs)));
+                    .extend(needs_routers(spec).map(|needs| (args_of(args), needs)));
             }
         };
         let unknown = hashes.filter(|hash| hash.len() == 40 && !is_known(hash));
@@ -214,8 +214,8 @@ impl Fanout {
         findings.awaited =
             (questions.len() + needs.rows.len()) * nodes.len() + usize::from(needs.keys);
         for (command, needs_routers) in needs.rows {
-            let words = command.iter().collect();
-            self.request_rows(cx, &call.with(call.spec, &words), needs_routers, &nodes);
+            let args = command.iter().collect();
+            self.request_rows(cx, &call.with(call.spec, &args), needs_routers, &nodes);
         }
         self.findings[&conn].awaited == 0
     }
@@ -234,8 +234,8 @@ impl Fanout {
             } else {
                 "NODE"
             };
-            let words = call.args.behind(&["KVORUM.LINK", "CLIENTS", whose]);
-            cx.send_generated(call, &words, Slot::default(), Owner::Broadcast(*node));
+            let args = call.args.behind(&["KVORUM.LINK", "CLIENTS", whose]);
+            cx.send_generated(call, &args, Slot::default(), Owner::Broadcast(*node));
         }
         if needs_routers && !cx.env.is_router() {
             self.findings
@@ -273,9 +273,9 @@ impl Fanout {
                 });
             }
         } else if args.get(1) == b"SCRIPTS" && matches!(outcome, Outcome::Done([b'-', ..])) {
-            let words = args.skip(2).behind(&["SCRIPT", "EXISTS"]);
-            let call = sub_request.call(&words);
-            return cx.send_generated(&call, &words, sub_request.slot, sub_request.owner);
+            let argv = args.skip(2).behind(&["SCRIPT", "EXISTS"]);
+            let call = sub_request.call(&argv);
+            return cx.send_generated(&call, &argv, sub_request.slot, sub_request.owner);
         } else if elements.array().is_some() {
             for hash in args.iter().skip(2) {
                 match elements.element() {

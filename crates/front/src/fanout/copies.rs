@@ -79,12 +79,12 @@ fn parse(reply: &[u8]) -> Option<(SlotSet, [i64; 2], u64)> {
 /// Asks a slot's owner how many disks have a log index, after a backoff if `waits` is above 0.
 fn query(cx: &mut Context, call: &Call<'_>, slot: Slot, place: [i64; 2], waits: u32) {
     let [group, index] = place;
-    let words: ArgsBuf = format!("KVORUM.LINK COPIES {slot} {group} {index}")
+    let args: ArgsBuf = format!("KVORUM.LINK COPIES {slot} {group} {index}")
         .split(' ')
         .collect();
-    let spec = kvorum_kv::find(words.as_args()).expect("a command of the table");
+    let spec = kvorum_kv::find(args.as_args()).expect("a command of the table");
     let call = Call { spec, ..*call }.until(cx.env.now_tick + BROADCAST_TICKS_MAX);
-    let mut request = SubRequest::new(&call, words, slot, Owner::Copies);
+    let mut request = SubRequest::new(&call, args, slot, Owner::Copies);
     request.waits = waits;
     cx.send_request(request);
 }

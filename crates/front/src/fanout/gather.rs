@@ -188,11 +188,11 @@ impl Fanout {
         let is_of_versions =
             matches!(gather.goal, Goal::Moment { .. }) && first != gather.requests.len();
         for (part, (slot, args)) in (first as u32..).zip(&gather.requests) {
-            let words = match is_of_versions {
+            let argv = match is_of_versions {
                 true => &args.as_args().skip(1).behind(&["KVORUM.VERSIONS"]),
                 false => args,
             };
-            cx.send_generated(call, words, *slot, Owner::Part(part));
+            cx.send_generated(call, argv, *slot, Owner::Part(part));
         }
         self.gathers.bytes += gather.bytes;
         self.gathers.open.insert(call.request_id.key(), gather);
@@ -257,12 +257,12 @@ mod tests {
     use super::*;
     use kvorum_resp::{OutBuf, Version};
 
-    fn request(words: &[&str]) -> ArgsBuf {
-        words.iter().collect()
+    fn request(args: &[&str]) -> ArgsBuf {
+        args.iter().collect()
     }
 
-    fn gather(words: &[&str], answers: &[Outcome<'_>]) -> String {
-        let request = request(words);
+    fn gather(argv: &[&str], answers: &[Outcome<'_>]) -> String {
+        let request = request(argv);
         let args = request.as_args();
         let spec = kvorum_kv::find(args).expect("a command");
         let mut gather = Gather::new(spec, args, Goal::Reply);
@@ -288,9 +288,9 @@ mod tests {
         let request = request(&["MSET", "a", "1", "b", "2", "{a}x", "3", "a", "4"]);
         let spec = kvorum_kv::find(request.as_args()).expect("MSET");
         let (parts, part_of_key) = split(spec, request.as_args());
-        let words: Vec<String> = parts.iter().map(|(_, args)| format!("{args:?}")).collect();
+        let argv: Vec<String> = parts.iter().map(|(_, args)| format!("{args:?}")).collect();
         assert_eq!(
-            words,
+            argv,
             [
                 r#"["MSET", "a", "1", "{a}x", "3", "a", "4"]"#,
                 r#"["MSET", "b", "2"]"#

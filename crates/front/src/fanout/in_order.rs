@@ -83,9 +83,9 @@ impl Fanout {
                 .clients
                 .reply_error(call.request_id, RequestRefusal::FULL.text());
         }
-        let words = query.words(reading.database);
+        let args = query.args(reading.database);
         self.in_order.insert(call.request_id.conn, reading);
-        cx.send_generated(call, &words, Slot::default(), Owner::InOrder);
+        cx.send_generated(call, &args, Slot::default(), Owner::InOrder);
     }
 
     /// Handles a shard's answer to KVORUM.RANGE: requests the next part, or replies to the client.

@@ -110,7 +110,7 @@ impl Fanout {
             cx.clients.push_on_link(*conn, wire::CLIENTS, |replies| {
                 replies.array(1 + command.len());
                 replies.bulk(number.to_string().as_bytes());
-                command.iter().for_each(|word| replies.bulk(word));
+                command.iter().for_each(|arg| replies.bulk(arg));
             });
         }
         let until_tick = cx.env.now_tick + RELAY_TICKS_MAX;

@@ -23,7 +23,7 @@ use kvorum_base::{Prng, Slot, SlotSet};
 use kvorum_kv::ranges::{is_among, scan_of_ranges};
 use kvorum_kv::spec::AllKeys;
 use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Spec, TOO_MANY_KEYS, cursor_of, slot_of_cursor};
-use kvorum_resp::covered::{Covered, slot_words};
+use kvorum_resp::covered::{Covered, slot_args};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -59,7 +59,7 @@ enum Kind {
     /// SCAN in an ordered database: the arguments before the slots, the keys with their cursors, and the
     /// lowest next cursor of any shard.
     Page {
-        words: ArgsBuf,
+        args: ArgsBuf,
         keys: Vec<(i64, Vec<u8>)>,
         next: Option<i64>,
     },
@@ -99,11 +99,11 @@ impl Kind {
             AllKeys::Random => Self::Random { drawn: None },
             AllKeys::Scan
                 if ordered != 0
-                    && let Some((database, words)) = scan_of_ranges(args)
+                    && let Some((database, argv)) = scan_of_ranges(args)
                     && is_among(ordered, database) =>
             {
                 Self::Page {
-                    words,
+                    args: argv,
                     keys: Vec::new(),
                     next: None,
                 }
@@ -136,21 +136,21 @@ impl Sweep {
             Kind::Keys => &[b"KEYS", args.get(1)],
             Kind::Random { .. } => &[b"RANDOM", chance.as_bytes(), &database],
             Kind::Scan { .. } => &[b"SCAN"],
-            Kind::Page { words, .. } => &words.as_args().iter().collect::<Vec<_>>(),
+            Kind::Page { args: argv, .. } => &argv.as_args().iter().collect::<Vec<_>>(),
         };
         let name = (!matches!(self.kind, Kind::Install { .. } | Kind::Page { .. }))
             .then_some(&b"KVORUM.SLOTS"[..]);
-        let mut words: ArgsBuf = name.iter().chain(head).collect();
+        let mut argv: ArgsBuf = name.iter().chain(head).collect();
         if let Kind::Scan { cursor } = self.kind {
             let slot = slot_of_cursor(cursor);
             for number in [slot.get().into(), u64::from(SLOT_COUNT - 1), cursor] {
-                words.push(number.to_string().as_bytes());
+                argv.push(number.to_string().as_bytes());
             }
-            args.iter().skip(2).for_each(|option| words.push(option));
-            return Some((slot, words));
+            args.iter().skip(2).for_each(|option| argv.push(option));
+            return Some((slot, argv));
         }
-        slot_words(&self.left).for_each(|word| words.push(&word));
-        Some((first, words))
+        slot_args(&self.left).for_each(|arg| argv.push(&arg));
+        Some((first, argv))
     }
 
     /// Adds a shard's reply: the runs of slots that it covered, and its result. `None` if it is malformed.
@@ -317,9 +317,9 @@ impl Fanout {
         } else if matches!(sweep.kind, Kind::Keys) && !cx.clients.may_gather(others.sum()) {
             cx.clients
                 .reply_error(call.request_id, RequestRefusal::FULL.text());
-        } else if let Some((slot, words)) = sweep.question(&mut self.chance) {
+        } else if let Some((slot, args)) = sweep.question(&mut self.chance) {
             self.sweeps.insert(call.request_id.conn, sweep);
-            cx.send_generated(call, &words, slot, Owner::Sweep);
+            cx.send_generated(call, &args, slot, Owner::Sweep);
         } else if let Kind::Databases(keys) = sweep.kind {
             self.found(cx, call.request_id, |findings| findings.keys = Some(keys));
         } else if matches!(sweep.kind, Kind::Install { .. }) && sweep.spec.all_keys.is_some() {

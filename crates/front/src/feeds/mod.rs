@@ -105,9 +105,9 @@ impl Feeds {
         let Some(slot) = slot.filter(|slot| self.requested.insert(*slot)) else {
             return;
         };
-        let words: ArgsBuf = ["KVORUM.LINK", "FEED", &slot.to_string()].iter().collect();
+        let args: ArgsBuf = ["KVORUM.LINK", "FEED", &slot.to_string()].iter().collect();
         let deadline_tick = cx.env.now_tick + FEED_SILENCE_TICKS;
-        let call = own_call(RequestId::by_nobody(0), &words, deadline_tick);
+        let call = own_call(RequestId::by_nobody(0), &args, deadline_tick);
         cx.send(&call, slot, Owner::Feed);
     }
 

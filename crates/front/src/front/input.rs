@@ -102,8 +102,8 @@ impl Front {
     fn expand(&mut self, conn: ConnId, request: &Request<'_>, groups: &mut dyn Groups) {
         let (client, seq) = (&mut self.cx.clients[conn], request.seq);
         match texts::expand(request.args.get(1), client.texts.get_or_insert_default()) {
-            Ok(words) => {
-                let args = words.as_args();
+            Ok(argv) => {
+                let args = argv.as_args();
                 self.permit(conn, &Request { seq, args }, groups);
             }
             Err(_) => client.connection.close_before(seq),

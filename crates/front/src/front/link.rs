@@ -32,7 +32,7 @@ impl Front {
         let Call {
             request_id, args, ..
         } = *call;
-        let word = args.iter().nth(2).unwrap_or_default();
+        let arg = args.iter().nth(2).unwrap_or_default();
         let is_link = self.cx.clients[request_id.conn].is_link();
         match (&*Keyword::of(args.get(1)), is_link) {
             (b"burst" | b"reads" | b"try", true) => self.serve_burst(call, args, None, groups),
@@ -42,7 +42,7 @@ impl Front {
             (b"clients", true) if args.len() > 3 => self.client_commands().answer_front_end(call),
             (b"rows", true) if args.len() == 4 => {
                 self.fanout
-                    .router_answered(&mut self.cx, request_id.conn, word, args.get(3));
+                    .router_answered(&mut self.cx, request_id.conn, arg, args.get(3));
                 self.cx.clients.reply_ok(request_id, Ok(()));
             }
             (b"at", true) if args.len() > 3 => self.run_at_home(call, groups),
@@ -60,11 +60,11 @@ impl Front {
             }
             (b"calls", true) => {
                 self.monitors
-                    .set_link(request_id.conn, word.eq_ignore_ascii_case(b"on"));
+                    .set_link(request_id.conn, arg.eq_ignore_ascii_case(b"on"));
                 self.cx.clients.reply_ok(request_id, Ok(()));
             }
             (b"headroom", true) => {
-                let bytes = parse_integer(word).and_then(|bytes| u64::try_from(bytes).ok());
+                let bytes = parse_integer(arg).and_then(|bytes| u64::try_from(bytes).ok());
                 let bytes = bytes.map(|bytes| bytes.max(HEADROOM_BYTES_MIN));
                 self.cx.clients.set_link_headroom(request_id.conn, bytes);
                 self.cx.clients.reply_ok(request_id, Ok(()));
@@ -125,10 +125,10 @@ impl Front {
             let waits = queues.still_waits(waiter);
             return clients.reply(request_id, |replies| replies.integer(waits.into()));
         }
-        let mut words = args.words_from(0);
-        let is_registration = words.has(2) && words.accept("post");
-        let is_look = !is_registration && words.has(2) && words.accept("look");
-        let args = words.rest();
+        let mut rest = args.cursor_from(0);
+        let is_registration = rest.has(2) && rest.accept("post");
+        let is_look = !is_registration && rest.has(2) && rest.accept("look");
+        let args = rest.rest();
         let waits =
             kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?)));
         let mut call = match waits {
@@ -202,8 +202,8 @@ impl Front {
         let stamps: Vec<_> = specs.map(|spec| statistics.stamp(spec)).collect();
         if self.monitors.has_clients() {
             for member in members {
-                let words = member.spelled_out(call.args);
-                (self.monitors).show_request(&mut self.cx, conn, member.spec, words.as_args());
+                let args = member.spelled_out(call.args);
+                (self.monitors).show_request(&mut self.cx, conn, member.spec, args.as_args());
             }
         }
         self.cx.env.counters.commands += stamps.len().saturating_sub(1) as u64;

@@ -153,9 +153,9 @@ impl Front {
             self.cx.router.wait_queues.signal_all_ready();
         }
         self.signal_ready(|| effects.touched.iter().map(|name| &name[..]));
-        for words in effects.messages.iter().filter(|_| is_primary) {
+        for args in effects.messages.iter().filter(|_| is_primary) {
             self.pubsub
-                .publish(&mut self.cx, Message::of(words.as_args()));
+                .publish(&mut self.cx, Message::of(args.as_args()));
         }
     }
 

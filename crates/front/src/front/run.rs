@@ -338,8 +338,8 @@ fn key_of_large_value<'a>(spec: &'static Spec, args: Args<'a>) -> Option<&'a [u8
     if spec.keys != Keys::Transaction && merge_of(spec).is_none() {
         return None;
     }
-    let large = args.iter().filter(|word| word.len() > VALUE_BYTES_MAX);
-    let value = large.max_by_key(|word| word.len())?;
+    let large = args.iter().filter(|arg| arg.len() > VALUE_BYTES_MAX);
+    let value = large.max_by_key(|arg| arg.len())?;
     let keys = keys_of(spec, args).skip(1);
     keys.filter(|name| name.as_ptr() < value.as_ptr()).last()
 }

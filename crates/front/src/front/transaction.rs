@@ -159,10 +159,7 @@ impl Front {
         groups: &mut dyn Groups,
     ) {
         let Some(answers) = transaction.answers() else {
-            return self.run_or_hold(
-                &call.with(Transaction::spec(), &transaction.words()),
-                groups,
-            );
+            return self.run_or_hold(&call.with(Transaction::spec(), &transaction.args()), groups);
         };
         self.cx.clients.reply(call.request_id, |replies| {
             replies.array(answers.len());
@@ -176,7 +173,7 @@ impl Front {
         call: &Call<'_>,
         groups: &mut dyn Groups,
     ) -> Result<bool, Cause> {
-        let is_message = |words: &Args<'_>| kvorum_kv::find(*words).is_ok_and(Spec::is_message);
+        let is_message = |args: &Args<'_>| kvorum_kv::find(*args).is_ok_and(Spec::is_message);
         let Some(Ok(transaction)) =
             (!self.cx.env.is_router()).then(|| Transaction::parse(call.args))
         else {
@@ -186,17 +183,16 @@ impl Front {
         if messages.is_empty() {
             return Ok(false);
         }
-        if (messages.iter()).any(|words| words.payload_bytes() > MESSAGE_BYTES_MAX) {
+        if (messages.iter()).any(|args| args.payload_bytes() > MESSAGE_BYTES_MAX) {
             self.cx.clients.reply_error(call.request_id, TOO_LONG);
             return Ok(true);
         }
         let count =
-            |words: &Args<'_>| format!(":{}\r\n", self.pubsub.reached(&self.cx, call, *words));
+            |args: &Args<'_>| format!(":{}\r\n", self.pubsub.reached(&self.cx, call, *args));
         let counts: Vec<String> = messages.iter().map(count).collect();
         let mut rest = transaction;
         let places = rest.parts.iter_mut();
-        let places =
-            places.filter(|part| matches!(part, Part::Command(words) if is_message(words)));
+        let places = places.filter(|part| matches!(part, Part::Command(args) if is_message(args)));
         for (part, count) in places.zip(&counts) {
             *part = Part::Answered(count.as_bytes());
         }

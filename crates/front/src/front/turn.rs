@@ -205,14 +205,14 @@ impl Front {
             Received::Catalog(encoded) => self.receive_catalog(encoded),
             Received::Changed(batch) => self.feeds.receive(&mut self.cx, batch),
             Received::Ranges(report) => self.cx.receive_ranges(report),
-            Received::AboutClients(words) => {
-                self.client_commands().answer_node(link, words.as_args())
+            Received::AboutClients(args) => {
+                self.client_commands().answer_node(link, args.as_args())
             }
             Received::Called(line) => {
                 self.monitors
                     .show(&mut self.cx, None, &String::from_utf8_lossy(line));
             }
-            Received::Published(word, rest) => _ = self.pubsub.receive(&mut self.cx, word, rest),
+            Received::Published(arg, rest) => _ = self.pubsub.receive(&mut self.cx, arg, rest),
         }
         self.settle();
     }

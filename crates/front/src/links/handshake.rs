@@ -20,10 +20,10 @@ pub(crate) fn handshake(cx: &mut Context, call: &Call<'_>, step: &[u8]) -> Ran {
     } = *call;
     let (client, keys) = (&cx.clients[request_id.conn], cx.env.config.links);
     let challenge = || proof(&keys.salt, &client.profile.serial.to_le_bytes());
-    let word = args.iter().nth(2).unwrap_or_default();
+    let arg = args.iter().nth(2).unwrap_or_default();
     let proved = || {
         let mut accepted = [keys.key, keys.other].into_iter().flatten();
-        accepted.find(|key| same_bytes(&proof(key, &challenge()), word))
+        accepted.find(|key| same_bytes(&proof(key, &challenge()), arg))
     };
     match (step, client.is_link()) {
         (b"challenge", _) => {

@@ -162,9 +162,9 @@ pub(crate) fn note_peer(cx: &mut Context, host: &str, ip: Option<String>) {
 fn push_hosts(cx: &mut Context, conn: ConnId) {
     let ips = &cx.env.peer_ips;
     if cx.clients[conn].incarnation.is_some() && !ips.is_empty() {
-        let words = Vec::from_iter(ips.iter().flat_map(|(host, ip)| [host, ip]));
+        let args = Vec::from_iter(ips.iter().flat_map(|(host, ip)| [host, ip]));
         (cx.clients).push_on_link(conn, wire::HOSTS, |replies| {
-            replies.bulk_array(words.iter());
+            replies.bulk_array(args.iter());
         });
     }
 }

@@ -61,11 +61,11 @@ pub(super) fn request_of<'a>(
 ) -> (ArgsBuf, Split) {
     let (mut split, mut parts, mut meetings) = (Split::default(), Vec::new(), Vec::new());
     for member in members {
-        split.add(member, cx, groups, |at, slot, fragment, words| {
+        split.add(member, cx, groups, |at, slot, fragment, args| {
             if at == parts.len() {
                 parts.push(epoch::begin_part(slot));
             }
-            epoch::put_fragment(&mut parts[at], fragment, member.spec, words);
+            epoch::put_fragment(&mut parts[at], fragment, member.spec, args);
         });
         // The home parses no keys, so list the slots used together. It counts them to colocate slots.
         let spots = split.spots(split.len() - 1..split.len());

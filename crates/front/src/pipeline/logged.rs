@@ -240,9 +240,9 @@ impl Pipelines {
         groups: &dyn Groups,
     ) {
         let members = ids.iter().flat_map(|id| self.queues[*id].burst());
-        let (spec, words, slot, split) = if let Some(slot) = epoch_home {
-            let (words, split) = request_of(members, slot, cx, groups);
-            (&EPOCH, words, slot, Some(split))
+        let (spec, args, slot, split) = if let Some(slot) = epoch_home {
+            let (args, split) = request_of(members, slot, cx, groups);
+            (&EPOCH, args, slot, Some(split))
         } else {
             let has_scripts = matches!(shared, Some(((_, Sharing::Scripts), _)));
             let keys_of =
@@ -252,8 +252,8 @@ impl Pipelines {
                 .unwrap_or_else(|| own_home(members.clone(), cx, groups));
             let mut builder = Builder::new(&LOGGED, home);
             for member in members {
-                if let Some((spec, words)) = member.borrowing() {
-                    builder.push(spec, words.as_args());
+                if let Some((spec, args)) = member.borrowing() {
+                    builder.push(spec, args.as_args());
                 }
                 builder.push(member.spec, member.args.as_args());
             }
@@ -269,7 +269,7 @@ impl Pipelines {
             deadline_tick,
             ..first.members[0].call()
         };
-        let mut sub_request = SubRequest::new(&call, words, slot, Owner::Burst(number));
+        let mut sub_request = SubRequest::new(&call, args, slot, Owner::Burst(number));
         // Set the protocol here, since the first client may have disconnected.
         sub_request.version = first.version;
         cx.send_request(sub_request);

@@ -9,7 +9,7 @@ use kvorum_resp::{Args, ArgsBuf, Reason, Version};
 use super::speculation::Prospect;
 use crate::backend::Shard;
 use crate::event::PortMode;
-use crate::limits::{BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX, WORD_COST};
+use crate::limits::{ARG_COST, BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX};
 use crate::request::{Call, RequestId};
 
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Member {
 /// Returns the cost of a request in a burst, in bytes. A script's text is sent only once, and is not counted.
 pub(super) fn cost_of(spec: &Spec, args: Args<'_>) -> usize {
     let text_bytes = if has_text(spec) { args.get(1).len() } else { 0 };
-    args.payload_bytes() - text_bytes + args.len() * WORD_COST
+    args.payload_bytes() - text_bytes + args.len() * ARG_COST
 }
 
 impl Member {

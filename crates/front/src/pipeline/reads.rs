@@ -100,9 +100,9 @@ impl Reading {
     fn add(&mut self, id: QueueId, pipelines: &Pipelines, cx: &Context, groups: &dyn Groups) {
         let (start, place, mut parts) = (self.split.len(), self.readers.len(), 0);
         for member in pipelines.queues[id].burst() {
-            self.split.add(member, cx, groups, |at, _, _, words| {
+            self.split.add(member, cx, groups, |at, _, _, args| {
                 if at == self.parts.len() {
-                    let home = keys_of(member.spec, words).next().unwrap_or_default();
+                    let home = keys_of(member.spec, args).next().unwrap_or_default();
                     self.parts.push(Part {
                         request: Some(Builder::new(&READS, home)),
                         ..Part::default()
@@ -113,7 +113,7 @@ impl Reading {
                     part.readers.push(place);
                     parts += 1;
                 }
-                (part.request.iter_mut()).for_each(|request| request.push(member.spec, words));
+                (part.request.iter_mut()).for_each(|request| request.push(member.spec, args));
             });
         }
         self.readers.push(Reader {
@@ -181,12 +181,12 @@ impl Pipelines {
 
     /// Implements a planted bug: gives a client the replies of an earlier one with the same reads.
     fn join_late(&mut self, id: QueueId) -> bool {
-        let words = |id: QueueId| self.queues[id].burst().map(|member| member.args.as_args());
+        let args = |id: QueueId| self.queues[id].burst().map(|member| member.args.as_args());
         for reading in self.readings.all.values_mut() {
             let is_alike = |reader: &Reader| {
                 reader.awaited > 0
                     && self.queues[reader.id].version == self.queues[id].version
-                    && words(reader.id).eq(words(id))
+                    && args(reader.id).eq(args(id))
             };
             if let Some(at) = reading.readers.iter().position(is_alike) {
                 for part in reading

@@ -45,9 +45,9 @@ pub(super) struct Split {
     spots: Vec<Spot>,
     /// For each command, the end of its entries in `spots`.
     ends: Vec<u32>,
-    /// This and `words` are scratch buffers that are reused between commands.
+    /// This and `args` are scratch buffers that are reused between commands.
     order: Vec<(u32, usize)>,
-    words: ArgsBuf,
+    args: ArgsBuf,
 }
 
 /// Returns true if these keys all go to one shard.
@@ -116,14 +116,14 @@ impl Split {
         self.order.sort_unstable();
         let mut fragment = Fragment::First;
         for keys in self.order.chunk_by(|one, next| one.0 == next.0) {
-            self.words.clear();
-            self.words.push(args.get(0));
+            self.args.clear();
+            self.args.push(args.get(0));
             for (_, at) in keys {
-                (1 + at * step..=(at + 1) * step).for_each(|at| self.words.push(args.get(at)));
+                (1 + at * step..=(at + 1) * step).for_each(|at| self.args.push(args.get(at)));
             }
             let (part, slot) = (keys[0].0 as usize, spots[keys[0].1].slot);
             self.parts[part].len += 1;
-            put(part, slot, fragment, self.words.as_args());
+            put(part, slot, fragment, self.args.as_args());
             fragment = Fragment::Further;
         }
     }

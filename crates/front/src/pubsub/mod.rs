@@ -153,17 +153,17 @@ impl PubSub {
 
     /// At a node: returns the receiver count for a PUBLISH. A cluster client gets only this node's count, as
     /// in a Redis Cluster. So does a router before 0.3.0, which adds its own.
-    pub(crate) fn reached(&self, cx: &Context, call: &Call<'_>, words: Args<'_>) -> u64 {
+    pub(crate) fn reached(&self, cx: &Context, call: &Call<'_>, args: Args<'_>) -> u64 {
         if call.mode == PortMode::Redis
             || cx
                 .clients
                 .get(call.request_id.conn)
                 .is_some_and(Client::is_current_link)
         {
-            return self.listeners.reached(words) + self.subscriber_counts.reached(words);
+            return self.listeners.reached(args) + self.subscriber_counts.reached(args);
         }
         let mut reached = 0;
-        self.listeners.each(&Message::of(words), |conn, _| {
+        self.listeners.each(&Message::of(args), |conn, _| {
             reached += u64::from(!cx.clients.is_link(conn) && !is_of_sentinel(cx, conn));
         });
         reached

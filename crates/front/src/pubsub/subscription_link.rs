@@ -154,16 +154,16 @@ impl PubSub {
     pub(crate) fn receive(
         &mut self,
         cx: &mut Context,
-        word: &[u8],
+        arg: &[u8],
         mut rest: Elements<'_>,
     ) -> Option<()> {
         let name = rest.text()?;
-        let (kind, channel) = match word {
+        let (kind, channel) = match arg {
             b"message" => (Kind::Channel, name),
             b"smessage" => (Kind::Shard, name),
             b"pmessage" => (Kind::Pattern, rest.text()?),
             _ => {
-                self.subscription_link.confirmed += u64::from(Kind::of(word)?.1);
+                self.subscription_link.confirmed += u64::from(Kind::of(arg)?.1);
                 cx.clients.retries_held = true;
                 return Some(());
             }

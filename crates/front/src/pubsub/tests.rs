@@ -35,13 +35,13 @@ impl Pair {
     }
 
     fn subscribe(&mut self, kind: Kind, name: &str) {
-        let words = ArgsBuf::from_iter(["", name]);
+        let args = ArgsBuf::from_iter(["", name]);
         let who = Subscriber {
             conn: ConnId::default(),
             weight: Weight::Counted,
         };
         self.listeners
-            .change(who, kind, true, words.as_args(), &mut Replies::nobody());
+            .change(who, kind, true, args.as_args(), &mut Replies::nobody());
         self.reporter.note(vec![(kind, name.into())]);
     }
 

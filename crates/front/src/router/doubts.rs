@@ -29,7 +29,7 @@ const RECEIPT_GONE: Outcome<'_> = Outcome::Unknown(
 );
 const NO_RECEIVERS: Outcome<'_> = Outcome::Done(b":0\r\n");
 
-pub(super) fn words_of(question: &Question) -> ArgsBuf {
+pub(super) fn args_of(question: &Question) -> ArgsBuf {
     [&b"KVORUM.LINK"[..], b"RECEIPT", &question.encode()]
         .into_iter()
         .collect()

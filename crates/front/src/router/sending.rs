@@ -5,7 +5,7 @@ use kvorum_kv::{Keys, LOOK, Operation, Spec, burst, keys_of, names_all_keys};
 use kvorum_resp::{Args, Version};
 
 use super::Router;
-use super::doubts::{MANAGER, words_of};
+use super::doubts::{MANAGER, args_of};
 use super::table::{Id, Owner, Replica, Stage, SubRequest};
 use crate::backend::Via;
 use crate::backend::local::{Admission, Groups, Request};
@@ -127,11 +127,11 @@ impl Router {
         let request = &self.table[id];
         let (mut call, conn) = (request.call(&request.args), request.request_id.conn);
         call.receipt = receipt;
-        let question = request.open_question().map(words_of);
-        if let Some(words) = &question {
+        let question = request.open_question().map(args_of);
+        if let Some(args) = &question {
             call = call.with(
-                kvorum_kv::find(words.as_args()).expect("a command of the table"),
-                words,
+                kvorum_kv::find(args.as_args()).expect("a command of the table"),
+                args,
             );
         }
         let keys;
@@ -239,8 +239,8 @@ impl Router {
             link.request_calls(wants_calls, env.now_tick);
             link.report_headroom(headroom, env.now_tick);
             let args = request.args.as_args();
-            let words = match (request.home, request.owner) {
-                _ if let Some(question) = request.open_question() => &words_of(question),
+            let argv = match (request.home, request.owner) {
+                _ if let Some(question) = request.open_question() => &args_of(question),
                 (Some(home), _) => &args.behind(&["KVORUM.LINK", "AT", &home.to_string()]),
                 (_, Owner::Wait(number)) => &args.behind(&["KVORUM.AWAIT", &number.to_string()]),
                 (_, Owner::Registration(number)) => {
@@ -251,13 +251,13 @@ impl Router {
                 }
                 _ => &request.args,
             };
-            let (words, id) = (words.as_args(), &self.id_bytes[..]);
-            let places = usize::from(id.is_empty())..words.len() + 1;
-            let words = places.map(|at| at.checked_sub(1).map_or(id, |at| words.get(at)));
+            let (argv, id) = (argv.as_args(), &self.id_bytes[..]);
+            let places = usize::from(id.is_empty())..argv.len() + 1;
+            let argv = places.map(|at| at.checked_sub(1).map_or(id, |at| argv.get(at)));
             let awaited = Awaited::Request(ticket, request.spec);
             match request.open_question() {
-                Some(_) => link.put(words, awaited, env.now_tick),
-                None => link.put_short(words, request.spec, args, awaited, env),
+                Some(_) => link.put(argv, awaited, env.now_tick),
+                None => link.put_short(argv, request.spec, args, awaited, env),
             }
             env.counters.sent += 1;
         }

@@ -164,12 +164,12 @@ impl Cursors {
         }
         (open.reads, open.end_tick) = (open.reads + 1, end_tick(cx, &open.cursor));
         open.cursor.set_count(count);
-        let Some(words) = open.cursor.resumption(has_room) else {
+        let Some(argv) = open.cursor.resumption(has_room) else {
             self.read(cx, call.request_id, id);
             return Ok(None);
         };
         let mut request = open.request.clone();
-        words.iter().for_each(|word| request.push(word));
+        argv.iter().for_each(|arg| request.push(arg));
         let read = open.reads;
         Ok(Some((request, Refill { id, read })))
     }

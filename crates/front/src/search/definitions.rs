@@ -91,9 +91,9 @@ fn change_dictionary(
     adds: bool,
     change: &mut Change,
 ) -> Done<i64> {
-    let (name, words) = (args.get(1), Vec::from_iter(args.iter().skip(2)));
+    let (name, argv) = (args.get(1), Vec::from_iter(args.iter().skip(2)));
     let before = rows::dictionary(catalog, name);
-    let edited = edit_dictionary(before, &words, adds).map_err(|error| text_of(&error));
+    let edited = edit_dictionary(before, &argv, adds).map_err(|error| text_of(&error));
     let after = edited.as_ref().map_or(before, |(after, _)| after);
     change.put(DICTIONARY_ROW, name, before, after.to_vec());
     let is_full = || rows_of(catalog.rows(), DICTIONARY_ROW).count() >= DICTIONARIES_MAX;
@@ -121,25 +121,25 @@ impl<'a> Draft<'a> {
                 .extend(rows::all(self.catalog).map(|(name, _)| (name, Vec::new())));
             return Ok(());
         };
-        let (words, name) = (Vec::from_iter(args.iter().skip(1)), args.get(1));
+        let (argv, name) = (Vec::from_iter(args.iter().skip(1)), args.get(1));
         let (name, row) = match command {
-            Is::Create => (name, self.create(&words)?),
+            Is::Create => (name, self.create(&argv)?),
             Is::Alter => {
                 let (name, old) = self.index(name)?;
-                let new = old.altered(&words[1..]).map_err(|error| text_of(&error))?;
+                let new = old.altered(&argv[1..]).map_err(|error| text_of(&error))?;
                 (name, rows::of_definition(&new))
             }
             Is::SynUpdate => {
                 let (name, old) = self.index(name)?;
                 // Synonyms apply to all documents immediately, so this option changes nothing.
-                let skips = words[2].eq_ignore_ascii_case(b"SKIPINITIALSCAN");
-                let added = &words[2 + usize::from(skips)..];
-                let synonyms = old.synonyms().clone().with_words(words[1], added);
+                let skips = argv[2].eq_ignore_ascii_case(b"SKIPINITIALSCAN");
+                let added = &argv[2 + usize::from(skips)..];
+                let synonyms = old.synonyms().clone().with_words(argv[1], added);
                 let synonyms = synonyms.map_err(|error| text_of(&error))?;
                 (name, rows::of_definition(&old.with_synonyms(synonyms)))
             }
-            Is::DropIndex => (self.drop_aliases(name, &words[1..])?, Vec::new()),
-            _ => (name, self.alias(command, &words)?),
+            Is::DropIndex => (self.drop_aliases(name, &argv[1..])?, Vec::new()),
+            _ => (name, self.alias(command, &argv)?),
         };
         if self.read(name).is_empty() && rows::all(self.catalog).count() >= INDEXES_MAX {
             return Err(
@@ -165,13 +165,13 @@ impl<'a> Draft<'a> {
             .map(|()| (name, definition))
     }
 
-    fn create(&mut self, words: &[&'a [u8]]) -> Done<Vec<u8>> {
+    fn create(&mut self, args: &[&'a [u8]]) -> Done<Vec<u8>> {
         if self.client.database() != DATABASE {
             return Err("Cannot create index on db != 0".into());
         }
-        let definition = Definition::parse(words).map_err(|error| text_of(&error))?;
+        let definition = Definition::parse(args).map_err(|error| text_of(&error))?;
         check_permissions(self.client, self.request, definition.prefixes(), false)?;
-        match self.read(words[0]) {
+        match self.read(args[0]) {
             [] => Ok(rows::of_definition(&definition)),
             _ => Err("Index already exists".into()),
         }
@@ -191,8 +191,8 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the new row of an alias.
-    fn alias(&mut self, command: Is, words: &[&'a [u8]]) -> Done<Vec<u8>> {
-        let old = self.read(words[0]);
+    fn alias(&mut self, command: Is, args: &[&'a [u8]]) -> Done<Vec<u8>> {
+        let old = self.read(args[0]);
         match (command, rows::alias_in(old)) {
             (Is::AliasDel, None) => return Err("Alias does not exist".into()),
             (Is::AliasAdd, Some(_)) => return Err("Alias already exists".into()),
@@ -202,7 +202,7 @@ impl<'a> Draft<'a> {
             (_, Some(index)) if !self.read(index).is_empty() => drop(self.index(index)?),
             _ => {}
         }
-        words.get(1).map_or(Ok(Vec::new()), |index| {
+        args.get(1).map_or(Ok(Vec::new()), |index| {
             Ok(rows::of_alias(self.index(index)?.0))
         })
     }

@@ -27,7 +27,7 @@ use kvorum_kv::search::{
     is_shard_search, rows, script_of_add,
 };
 use kvorum_kv::{Catalog, Rule, SearchCommand as Is, Spec, installing, named, swept_slots};
-use kvorum_resp::covered::{Covered, slot_words};
+use kvorum_resp::covered::{Covered, slot_args};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::config::Config;
@@ -210,10 +210,10 @@ impl Searches {
                 }));
             }
             Is::DictDump => {
-                let words = Vec::from_iter(blocks_in(rows::dictionary(catalog, args.get(1))));
+                let argv = Vec::from_iter(blocks_in(rows::dictionary(catalog, args.get(1))));
                 return Ok(confirming(|replies| {
-                    replies.set(words.len());
-                    words.iter().for_each(|word| replies.bulk(word));
+                    replies.set(argv.len());
+                    argv.iter().for_each(|arg| replies.bulk(arg));
                 }));
             }
             Is::DropIndex => (Command::Keys, 3),
@@ -230,25 +230,25 @@ impl Searches {
             .definition(rows::resolve(catalog, args.get(1)).1)
             .ok_or_else(|| unknown(order.spec, args.get(1)))?;
         permit(index.prefixes())?;
-        let words = Vec::from_iter(args.iter().skip(skipped));
+        let argv = Vec::from_iter(args.iter().skip(skipped));
         match order.command {
-            Is::Del if !index.covers(words[0]) => Ok(confirming(|replies| replies.integer(0))),
-            Is::Del => writing([b"DEL", words[0]].iter().collect(), args),
+            Is::Del if !index.covers(argv[0]) => Ok(confirming(|replies| replies.integer(0))),
+            Is::Del => writing([b"DEL", argv[0]].iter().collect(), args),
             Is::Add => {
                 // As in Redis, the key need not have a prefix of the index.
-                if !index.covers(words[0]) {
-                    permit(&[words[0].to_vec()])?;
+                if !index.covers(argv[0]) {
+                    permit(&[argv[0].to_vec()])?;
                 }
-                writing(coordinate(|| script_of_add(&words))?, args)
+                writing(coordinate(|| script_of_add(&argv))?, args)
             }
             Is::SynDump => Ok(confirming(|replies| index.synonyms().reply(replies))),
             Is::Explain | Is::ExplainLines => {
-                let text = coordinate(|| explain(&words, &index))?;
+                let text = coordinate(|| explain(&argv, &index))?;
                 Ok(explaining(&text, order.command == Is::ExplainLines))
             }
             _ => {
                 let mut search =
-                    coordinate(|| Coordinator::new(command, &words, Arc::clone(&index)))?;
+                    coordinate(|| Coordinator::new(command, &argv, Arc::clone(&index)))?;
                 check_level(
                     cx,
                     !search.is_normalized() || Rule::Synonyms.holds_at(cx.env.level),
@@ -469,21 +469,16 @@ impl Search {
         }
     }
 
-    fn send(&mut self, cx: &mut Context, words: &ArgsBuf, slot: Slot) {
+    fn send(&mut self, cx: &mut Context, args: &ArgsBuf, slot: Slot) {
         self.open += 1;
-        cx.send_generated(
-            &self.order.call(cx),
-            words,
-            slot,
-            Owner::Search(self.number),
-        );
+        cx.send_generated(&self.order.call(cx), args, slot, Owner::Search(self.number));
     }
 
     /// Sends a command on some slots to the owner of the first, if there is any.
-    fn send_for(&mut self, cx: &mut Context, mut words: ArgsBuf, slots: &SlotSet) {
+    fn send_for(&mut self, cx: &mut Context, mut args: ArgsBuf, slots: &SlotSet) {
         if let Some(first) = slots.next_from(0) {
-            slot_words(slots).for_each(|word| words.push(&word));
-            self.send(cx, &words, first);
+            slot_args(slots).for_each(|arg| args.push(&arg));
+            self.send(cx, &args, first);
         }
     }
 
@@ -500,7 +495,7 @@ impl Search {
             request,
             self.order.command == Is::Verify,
         );
-        self.send_for(cx, question.words().iter().collect(), slots);
+        self.send_for(cx, question.args().iter().collect(), slots);
     }
 
     /// Deletes the found keys. Each DEL has the keys of one shard, so it needs no loan unless a slot moved.
@@ -510,9 +505,9 @@ impl Search {
             let longest = keys.iter().map(Vec::len).max().unwrap_or(0);
             let count = (DELETE_BYTES_MAX / longest.max(1)).clamp(1, DELETE_KEYS_MAX);
             for keys in keys.chunks(count) {
-                let mut words: ArgsBuf = [b"DEL"].iter().collect();
-                (keys.iter()).for_each(|key| words.push(&name_of(DATABASE, key)));
-                self.send(cx, &words, slot_of(words.as_args().get(1)));
+                let mut args: ArgsBuf = [b"DEL"].iter().collect();
+                (keys.iter()).for_each(|key| args.push(&name_of(DATABASE, key)));
+                self.send(cx, &args, slot_of(args.as_args().get(1)));
             }
         }
         self.stage = Stage::Deleting {
@@ -545,8 +540,8 @@ impl Search {
             match (verdict.ok_or(MALFORMED)?, &mut self.stage) {
                 (Verdict::Catalog(catalog), _) => return Ok(Some(catalog.to_vec())),
                 (Verdict::Behind, _) => {
-                    let words = installing(self.catalog.encoded()).iter().collect();
-                    self.send_for(cx, words, &covered.slots);
+                    let args = installing(self.catalog.encoded()).iter().collect();
+                    self.send_for(cx, args, &covered.slots);
                 }
                 (Verdict::Partial(partial), Stage::Searching(coordinator, _)) => {
                     coordinate(|| coordinator.add(partial))?;

@@ -52,12 +52,12 @@ impl OutputLimits {
     /// Replaces the limits of the classes that a value names. `Err` says what is wrong with the value.
     pub(crate) fn with(mut self, value: &[u8]) -> Result<Self, &'static str> {
         let value = value.to_ascii_lowercase();
-        let words = Vec::from_iter(
+        let args = Vec::from_iter(
             value
                 .split(u8::is_ascii_whitespace)
-                .filter(|word| !word.is_empty()),
+                .filter(|arg| !arg.is_empty()),
         );
-        let (classes, []) = words.as_chunks() else {
+        let (classes, []) = args.as_chunks() else {
             return Err("Wrong number of arguments in buffer limit configuration.");
         };
         let checked = |number: Option<i64>| {

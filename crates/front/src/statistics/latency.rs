@@ -74,17 +74,17 @@ mod tests {
     use kvorum_kv::command::table;
     use kvorum_resp::{ArgsBuf, OutBuf, Outcome as ReplyKind, Version};
 
-    fn ask(statistics: &mut Statistics, words: &[&str]) -> String {
-        let request: ArgsBuf = words.iter().collect();
+    fn ask(statistics: &mut Statistics, argv: &[&str]) -> String {
+        let request: ArgsBuf = argv.iter().collect();
         let args = request.as_args();
         let spec = kvorum_kv::find(args).expect("a command");
         let kvorum_kv::Run::Node(kvorum_kv::NodeCommand::Latency(command)) = spec.run else {
-            panic!("{words:?} is not for the client layer");
+            panic!("{argv:?} is not for the client layer");
         };
         let mut out = OutBuf::new();
         let mut replies = Replies::client(&mut out, Version::Resp2);
         statistics.answer(command, args, &mut replies);
-        assert!(replies.is_whole(), "{words:?}");
+        assert!(replies.is_whole(), "{argv:?}");
         String::from_utf8(out.to_vec()).expect("text")
     }
 

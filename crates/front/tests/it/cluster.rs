@@ -71,8 +71,8 @@ pub(crate) fn conn_of(link: LinkId) -> ConnId {
     }
 }
 
-fn request(words: &[&[u8]]) -> ArgsBuf {
-    words.iter().collect()
+fn request(args: &[&[u8]]) -> ArgsBuf {
+    args.iter().collect()
 }
 
 /// What a data command is refused with.
@@ -173,8 +173,8 @@ impl Cluster {
     }
 
     /// Something that no client of the router does, in the only shard.
-    pub(crate) fn change(&mut self, words: &[&[u8]]) {
-        run(&mut self.shards[0], request(words).as_args());
+    pub(crate) fn change(&mut self, args: &[&[u8]]) {
+        run(&mut self.shards[0], request(args).as_args());
     }
 
     fn value(&self, shard: usize, key: &[u8]) -> Option<Vec<u8>> {
@@ -399,7 +399,7 @@ impl Cluster {
         let stored = run(&mut self.shards[shard], args);
         if !is_nothing(&stored) {
             let messages: Vec<ArgsBuf> = messages.unwrap_or_default();
-            let messages = messages.iter().map(|words| Message::of(words.as_args()));
+            let messages = messages.iter().map(|argv| Message::of(argv.as_args()));
             self.published.extend(messages);
         }
         if unknown {
@@ -415,14 +415,14 @@ fn take_messages(args: Args<'_>) -> (ArgsBuf, Vec<ArgsBuf>) {
     let (mut transaction, mut messages) =
         (Transaction::parse(args).expect("a transaction"), Vec::new());
     for part in &mut transaction.parts {
-        if let Part::Command(words) = *part
-            && find(words).is_ok_and(|spec| spec.is_message())
+        if let Part::Command(argv) = *part
+            && find(argv).is_ok_and(|spec| spec.is_message())
         {
-            messages.push(words.into());
+            messages.push(argv.into());
             *part = Part::Answered(b":1\r\n");
         }
     }
-    (transaction.words(), messages)
+    (transaction.args(), messages)
 }
 
 /// Runs a command and gives its stored reply.

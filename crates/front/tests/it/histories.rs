@@ -84,8 +84,8 @@ macro_rules! ensure {
     };
 }
 
-fn words(words: &[&str]) -> Vec<String> {
-    words.iter().map(|word| (*word).to_owned()).collect()
+fn args_from(args: &[&str]) -> Vec<String> {
+    args.iter().map(|arg| (*arg).to_owned()).collect()
 }
 
 impl Storm {
@@ -96,12 +96,12 @@ impl Storm {
             let conn = world.open(index);
             if index % 2 == 1 {
                 // Over the links of the other version.
-                let unanswered = words(&["CLIENT", "REPLY", "SKIP"]);
-                world.send(conn, &[unanswered, words(&["HELLO", "3"])]);
+                let unanswered = args_from(&["CLIENT", "REPLY", "SKIP"]);
+                world.send(conn, &[unanswered, args_from(&["HELLO", "3"])]);
             }
             if index < 3 {
-                let unanswered = words(&["CLIENT", "REPLY", "SKIP"]);
-                world.send(conn, &[unanswered, words(&["READONLY"])]);
+                let unanswered = args_from(&["CLIENT", "REPLY", "SKIP"]);
+                world.send(conn, &[unanswered, args_from(&["READONLY"])]);
             }
             askers.push(Asker {
                 conn,
@@ -114,7 +114,10 @@ impl Storm {
         }
         let setter = world.open(100);
         for number in 0..FIXED {
-            world.send(setter, &[words(&["SET", &format!("fixed-{number}"), "x"])]);
+            world.send(
+                setter,
+                &[args_from(&["SET", &format!("fixed-{number}"), "x"])],
+            );
         }
         world.calm();
         assert_eq!(world.replies(setter).len() as u64, FIXED);
@@ -186,14 +189,14 @@ impl Storm {
         let mut requests = Vec::new();
         let asked = &mut self.askers[at].asked;
         if guarded {
-            requests.extend([words(&["WATCH", &key]), words(&["GET", &key])]);
+            requests.extend([args_from(&["WATCH", &key]), args_from(&["GET", &key])]);
             asked.extend([Asked::Watch, Asked::Get { key: key.clone() }]);
         }
         requests.extend([
-            words(&["MULTI"]),
-            words(&["APPEND", &key, &token]),
-            words(&["APPEND", &twin, &token]),
-            words(&["EXEC"]),
+            args_from(&["MULTI"]),
+            args_from(&["APPEND", &key, &token]),
+            args_from(&["APPEND", &twin, &token]),
+            args_from(&["EXEC"]),
         ]);
         asked.extend([Asked::Multi, Asked::Queued, Asked::Queued]);
         asked.push(Asked::Exec {
@@ -239,27 +242,27 @@ impl Storm {
 
     fn request(&mut self, at: usize, asked: &Asked) -> Vec<String> {
         match asked {
-            Asked::Append { key, token } => words(&["APPEND", key, token]),
-            Asked::Get { key } => words(&["GET", key]),
-            Asked::Bits { key } => words(&["BITCOUNT", key]),
+            Asked::Append { key, token } => args_from(&["APPEND", key, token]),
+            Asked::Get { key } => args_from(&["GET", key]),
+            Asked::Bits { key } => args_from(&["BITCOUNT", key]),
             Asked::MultiSet { keys, value } => {
-                let mut request = words(&["MSET"]);
+                let mut request = args_from(&["MSET"]);
                 for key in keys {
                     request.extend([key.clone(), value.clone()]);
                 }
                 request
             }
             Asked::MultiGet { keys } => {
-                let mut request = words(&["MGET"]);
+                let mut request = args_from(&["MGET"]);
                 request.extend(keys.iter().cloned());
                 request
             }
             Asked::Walk => {
                 let cursor = self.askers[at].cursor.take().expect("a cursor");
-                words(&["SCAN", &cursor, "MATCH", "fixed-*", "COUNT", "60"])
+                args_from(&["SCAN", &cursor, "MATCH", "fixed-*", "COUNT", "60"])
             }
-            Asked::Count => words(&["DBSIZE"]),
-            Asked::Ping => words(&["PING"]),
+            Asked::Count => args_from(&["DBSIZE"]),
+            Asked::Ping => args_from(&["PING"]),
             Asked::Watch | Asked::Multi | Asked::Queued | Asked::Exec { .. } => {
                 unreachable!("a transaction is drawn as a whole")
             }

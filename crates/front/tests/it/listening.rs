@@ -3,7 +3,7 @@
 use kvorum_base::ConnId;
 use kvorum_front::Event;
 
-use crate::scenes::{ask, bulk, ok, run_until, words};
+use crate::scenes::{args_from, ask, bulk, ok, run_until};
 use crate::world::{Reply, World};
 
 /// What a listener is told: words, and a number at the end of some.
@@ -30,7 +30,7 @@ fn run_until_told(world: &mut World, conn: ConnId, text: &str) {
 fn who_listens_is_told_by_name_and_by_pattern() {
     let mut world = World::new(1, 3, 3);
     let (listener, other) = (world.open(0), world.open(1));
-    world.send(listener, &[words("SUBSCRIBE news more")]);
+    world.send(listener, &[args_from("SUBSCRIBE news more")]);
     run_until(&mut world, |world| world.replies(listener).len() == 2);
     let subscribed = [told("subscribe news 1"), told("subscribe more 2")];
     assert_eq!(world.replies(listener), subscribed);
@@ -65,7 +65,10 @@ fn a_message_does_not_overtake_what_its_client_wrote() {
     world
         .cluster
         .begin_move(kvorum_base::SlotSet::of_runs([(slot("k"), slot("k"))]), key);
-    world.send(other, &[words("SET k v"), words("PUBLISH changed k")]);
+    world.send(
+        other,
+        &[args_from("SET k v"), args_from("PUBLISH changed k")],
+    );
     for _ in 0..50 {
         (0..20).for_each(|_| world.network());
         world.step(Event::Tick);
@@ -90,7 +93,7 @@ fn a_message_of_a_transaction_comes_when_that_has_happened() {
         }
         let before = world.replies(other).len();
         let transaction = ["MULTI", "SET k v", "PUBLISH changed k", "EXEC"];
-        world.send(other, &transaction.map(words));
+        world.send(other, &transaction.map(args_from));
         run_until(&mut world, |world| world.replies(other).len() == before + 4);
         let expected = if is_changed {
             Reply::Bulk(None)

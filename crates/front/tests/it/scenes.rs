@@ -7,14 +7,14 @@ use kvorum_front::limits::{ANSWER_GRACE_TICKS, CLIENT_REQUESTS_MAX, DEADLINE_LOO
 
 use crate::world::{DEADLINE_TICKS, Reply, World};
 
-pub(crate) fn words(text: &str) -> Vec<String> {
+pub(crate) fn args_from(text: &str) -> Vec<String> {
     text.split(' ').map(str::to_owned).collect()
 }
 
 /// Sends one request and runs the world until it is answered.
 pub(crate) fn ask(world: &mut World, conn: ConnId, text: &str) -> Reply {
     let before = world.replies(conn).len();
-    world.send(conn, &[words(text)]);
+    world.send(conn, &[args_from(text)]);
     run_until(world, |world| world.replies(conn).len() > before);
     world.replies(conn)[before].clone()
 }
@@ -51,7 +51,7 @@ pub(crate) fn flush_while_slots_move(seed: u64, planted: Planted) -> Result<(), 
     for number in 0..60 {
         assert_eq!(ask(&mut world, conn, &format!("SET key-{number} x")), ok());
     }
-    world.send(conn, &[words("FLUSHALL")]);
+    world.send(conn, &[args_from("FLUSHALL")]);
     let before = world.replies(conn).len();
     for _ in 0..4 * DEADLINE_TICKS {
         for _ in 0..5 {
@@ -92,8 +92,8 @@ fn flushall_leaves_nothing_behind_while_slots_move() {
 pub(crate) fn count_while_keys_walk(planted: Planted) -> Reply {
     let mut world = World::with_bug(1, 3, 3, planted);
     let change = |world: &mut World, line: &str| {
-        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        world.cluster.change(&words);
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        world.cluster.change(&args);
     };
     let walk = |world: &mut World, verb: &str| {
         change(world, &format!("KVORUM.RANGES {verb} 0 m"));
@@ -116,7 +116,7 @@ pub(crate) fn count_while_keys_walk(planted: Planted) -> Reply {
 
     // The count has the lower range, and waits for the upper one to arrive beside it.
     world.cluster.begin_move(run_of(upper, upper), 0);
-    world.send(conn, &[words("DBSIZE")]);
+    world.send(conn, &[args_from("DBSIZE")]);
     for _ in 0..500 {
         world.network();
     }
@@ -175,7 +175,7 @@ fn keys_of_several_slots_are_in_one_step_where_one_shard_has_all() {
     let conns = [one.open(0), several.open(0)];
     let requests = "SET a 1;RENAME a b;GET b;MSETNX a 2 c 3;MULTI;SET a 4;GET b;EXEC;\
         WATCH a b;MULTI;GET c;EXEC";
-    let requests: Vec<Vec<String>> = requests.split(';').map(words).collect();
+    let requests: Vec<Vec<String>> = requests.split(';').map(args_from).collect();
     one.send(conns[0], &requests);
     several.send(conns[1], &requests);
     run_until(&mut one, |world| world.replies(conns[0]).len() == 12);
@@ -209,10 +209,10 @@ fn a_read_over_slots_does_not_show_half_of_a_write() {
         let mut world = World::new(seed, 3, 1);
         let (writer, reader) = (world.open(0), world.open(1));
         let writes: Vec<_> = (0..20)
-            .map(|n| words(&format!("MSET a {n} b {n} c {n}")))
+            .map(|n| args_from(&format!("MSET a {n} b {n} c {n}")))
             .collect();
         world.send(writer, &writes);
-        world.send(reader, &vec![words("MGET a b c"); 5]);
+        world.send(reader, &vec![args_from("MGET a b c"); 5]);
         run_until(&mut world, |world| world.replies(reader).len() == 5);
         for reply in world.replies(reader) {
             let Reply::Array(values) = reply else {
@@ -270,7 +270,7 @@ fn each_database_has_its_own_keys_in_all_shards() {
     assert_eq!(left, [0, 0, 0].map(Reply::Integer));
 }
 
-fn wrong_requests_over_the_keyspace_get_redis_s_words() {
+fn wrong_requests_over_the_keyspace_get_redis_s_args() {
     let mut world = World::new(1, 3, 3);
     let conn = world.open(0);
     let error = |text: &str| Reply::Error(text.to_owned());
@@ -308,7 +308,10 @@ fn keys_of_several_slots_are_split_and_put_together() {
 fn a_client_of_version_3_gets_that_version() {
     let mut world = World::new(3, 3, 3);
     let conn = world.open(0);
-    world.send(conn, &[words("CLIENT REPLY SKIP"), words("HELLO 3")]);
+    world.send(
+        conn,
+        &[args_from("CLIENT REPLY SKIP"), args_from("HELLO 3")],
+    );
     assert_eq!(ask(&mut world, conn, "GET nothing"), Reply::Bulk(None));
     assert_eq!(ask(&mut world, conn, "SET a 1"), ok());
     let values = Reply::Array(vec![bulk("1"), Reply::Bulk(None)]);
@@ -324,7 +327,11 @@ fn a_sealed_slot_is_waited_for_alone_and_refused_in_the_end() {
     world.cluster.begin_move(run_of(slot.get(), slot.get()), 0);
     world.send(
         slow,
-        &[words("APPEND a 1"), words("APPEND a 2"), words("SET b 1")],
+        &[
+            args_from("APPEND a 1"),
+            args_from("APPEND a 2"),
+            args_from("SET b 1"),
+        ],
     );
     for number in 0..20 {
         assert_eq!(ask(&mut world, other, &format!("SET b {number}")), ok());
@@ -352,7 +359,7 @@ fn a_pipeline_has_time_for_as_long_as_it_gets_on() {
     let mut world = World::new(4, 3, 3);
     let conn = world.open(0);
     assert_eq!(ask(&mut world, conn, "SET a 0"), ok());
-    world.send(conn, &["INCR a"; 60].map(words));
+    world.send(conn, &["INCR a"; 60].map(args_from));
     let pass = |world: &mut World, ticks| (0..ticks).for_each(|_| world.step(Event::Tick));
     for done in 1..=30 {
         pass(&mut world, DEADLINE_TICKS / 10);
@@ -402,10 +409,10 @@ fn a_router_that_is_asked_to_stop_finishes_what_it_took() {
     world.send(
         busy,
         &[
-            words("SET b 2"),
-            words("DBSIZE"),
-            words("GET a"),
-            words("GET b"),
+            args_from("SET b 2"),
+            args_from("DBSIZE"),
+            args_from("GET a"),
+            args_from("GET b"),
         ],
     );
     world.step(Event::Shutdown);
@@ -423,7 +430,7 @@ fn a_router_that_is_asked_to_stop_finishes_what_it_took() {
 fn requests_of_a_client_that_is_gone_go_on() {
     let mut world = World::new(7, 3, 3);
     let (gone, other) = (world.open(0), world.open(1));
-    world.send(gone, &[words("SET a 1"), words("SET a 2")]);
+    world.send(gone, &[args_from("SET a 1"), args_from("SET a 2")]);
     world.step(Event::Closed { conn: gone });
     world.calm();
     assert_eq!(ask(&mut world, other, "GET a"), bulk("2"));
@@ -437,8 +444,8 @@ fn a_node_that_falls_silent_holds_up_nobody_but_who_wrote_to_it() {
     let shard = world.cluster.truth.owner[usize::from(kvorum_base::slot::slot_of(b"a").get())];
     let old = world.cluster.truth.primary[shard].expect("a primary");
     world.silent[old] = true;
-    world.send(writer, &[words("APPEND a 1")]);
-    world.send(reader, &[words("GET a")]);
+    world.send(writer, &[args_from("APPEND a 1")]);
+    world.send(reader, &[args_from("GET a")]);
     for _ in 0..200 {
         world.network();
     }
@@ -469,7 +476,10 @@ fn a_long_read_holds_up_nobody_but_its_client() {
     for (asked, reply) in [("BITCOUNT k", Reply::Integer(3)), ("KEYS *", keys)] {
         world.cluster.is_slow = true;
         let before = world.replies(slow).len();
-        world.send(slow, &[words(asked), words("GET k"), words("SET k a")]);
+        world.send(
+            slow,
+            &[args_from(asked), args_from("GET k"), args_from("SET k a")],
+        );
         for _ in 0..20 {
             assert_eq!(ask(&mut world, other, "SET k a"), ok());
         }
@@ -487,7 +497,7 @@ fn a_client_that_sends_too_much_at_once_is_held_up_and_served() {
     let conn = world.open(0);
     assert_eq!(ask(&mut world, conn, "SET key-0 0"), ok());
     let requests: Vec<Vec<String>> = (0..MANY)
-        .map(|number| words(&format!("SET key-{number} {number}")))
+        .map(|number| args_from(&format!("SET key-{number} {number}")))
         .collect();
     world.send(conn, &requests);
     assert_eq!(
@@ -516,7 +526,7 @@ fn what_is_sent_through_a_session_happens_once_over_broken_links() {
     for number in 1..=200 {
         let before = world.replies(conn).len();
         let request = format!("KVORUM.ONCE {token} {number} INCR counter");
-        world.send(conn, &[words(&request)]);
+        world.send(conn, &[args_from(&request)]);
         for _ in 0..30 {
             world.network();
             if world.prng.chance(1, 15) {
@@ -615,7 +625,7 @@ fn pipelined_reads_never_go_back_in_time() {
     let (reader, writer) = (world.open(0), world.open(1));
     ask(&mut world, writer, "SET a 10000");
     for round in 1..=300 {
-        world.send(reader, &["GET a"; 4].map(words));
+        world.send(reader, &["GET a"; 4].map(args_from));
         ask(&mut world, writer, "INCR a");
         run_until(&mut world, |world| world.replies(reader).len() == 4 * round);
     }
@@ -632,7 +642,7 @@ fn a_read_that_finds_no_room_waits_for_those_before_it() {
     world.cluster.notify_all();
     world.cluster.room = 2;
     assert_eq!(ask(&mut world, conn, "SET a 1"), ok());
-    world.send(conn, &["GET a"; 5].map(words));
+    world.send(conn, &["GET a"; 5].map(args_from));
     run_until(&mut world, |world| world.replies(conn).len() == 6);
     assert_eq!(world.replies(conn)[1..], ["1"; 5].map(bulk));
 }
@@ -644,7 +654,7 @@ in_each_setup! {
     keys_of_several_slots_are_in_one_step_where_one_shard_has_all,
     a_read_over_slots_does_not_show_half_of_a_write,
     each_database_has_its_own_keys_in_all_shards,
-    wrong_requests_over_the_keyspace_get_redis_s_words,
+    wrong_requests_over_the_keyspace_get_redis_s_args,
     keys_of_several_slots_are_split_and_put_together,
     a_client_of_version_3_gets_that_version,
     a_sealed_slot_is_waited_for_alone_and_refused_in_the_end,

@@ -66,12 +66,12 @@ impl Groups for OwnGroups<'_> {
                 session.sequence.to_string(),
             ]
         });
-        let words = once
+        let args = once
             .iter()
             .flatten()
             .map(String::as_bytes)
             .chain(request.operation.args.iter());
-        self.taken.push((request.to, words.collect()));
+        self.taken.push((request.to, args.collect()));
         Admission::Taken
     }
 

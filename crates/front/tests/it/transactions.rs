@@ -4,7 +4,7 @@ use kvorum_base::SlotSet;
 use kvorum_base::slot::slot_of;
 use kvorum_front::Event;
 
-use crate::scenes::{ask, bulk, ok, run_until, words};
+use crate::scenes::{args_from, ask, bulk, ok, run_until};
 use crate::world::{Reply, World};
 
 fn array(replies: &[Reply]) -> Reply {
@@ -102,7 +102,7 @@ fn a_transaction_waits_for_its_slot_and_for_a_primary() {
     world.cluster.truth.primary[to] = None;
     let before = world.replies(conn).len();
     let requests = ["WATCH {t}n", "MULTI", "INCR {t}n", "EXEC"];
-    world.send(conn, &requests.map(words));
+    world.send(conn, &requests.map(args_from));
     for _ in 0..100 {
         for _ in 0..20 {
             world.network();

@@ -9,7 +9,7 @@ use kvorum_base::ConnId;
 use kvorum_front::Event;
 use kvorum_front::limits::STILL_TICKS;
 
-use crate::scenes::{ask, bulk, ok, run_until, words};
+use crate::scenes::{args_from, ask, bulk, ok, run_until};
 use crate::setup::seeds;
 use crate::world::{KEYS, Reply, World};
 
@@ -87,8 +87,8 @@ fn storm(seed: u64) -> (usize, usize) {
         })
         .collect();
     for index in [1, 3, 5] {
-        let unanswered = words("CLIENT REPLY SKIP");
-        world.send(workers[index].conn, &[unanswered, words("HELLO 3")]);
+        let unanswered = args_from("CLIENT REPLY SKIP");
+        world.send(workers[index].conn, &[unanswered, args_from("HELLO 3")]);
     }
     let mut pushed = 0;
     for _ in 0..12_000 {
@@ -159,7 +159,7 @@ fn step(world: &mut World, worker: &mut Worker, pushes: bool, pushed: &mut u64, 
         format!("BLPOP key-{key} {seconds}")
     };
     worker.seen += 1;
-    world.send(worker.conn, &[words(&request)]);
+    world.send(worker.conn, &[args_from(&request)]);
 }
 
 fn each_element_comes_to_one_of_those_who_wait() {
@@ -185,7 +185,7 @@ fn stands_in_line(world: &World) -> bool {
 fn who_waits_holds_up_nobody_else_and_is_served_when_something_comes() {
     let mut world = World::new(3, 3, 3);
     let (waiting, other) = (world.open(0), world.open(1));
-    world.send(waiting, &[words("BLPOP key 0"), words("PING")]);
+    world.send(waiting, &[args_from("BLPOP key 0"), args_from("PING")]);
     for number in 0..50 {
         let set = ask(&mut world, other, &format!("SET key-{number} x"));
         assert_eq!(set, ok());
@@ -203,7 +203,7 @@ fn who_waits_holds_up_nobody_else_and_is_served_when_something_comes() {
 fn waiting_outlives_the_end_of_a_primary_and_of_a_link() {
     let mut world = World::new(4, 3, 1);
     let (waiting, other) = (world.open(0), world.open(1));
-    world.send(waiting, &[words("BLPOP key 0")]);
+    world.send(waiting, &[args_from("BLPOP key 0")]);
     run_until(&mut world, stands_in_line);
     for (dies, next) in [(0, 1), (1, 0)] {
         world.down[next] = false;
@@ -225,7 +225,7 @@ fn a_reader_of_new_entries_misses_none_while_the_primary_changes() {
     let mut world = World::new(9, 3, 1);
     let (waiting, other) = (world.open(0), world.open(1));
     ask(&mut world, other, "XADD key 1-0 f a");
-    world.send(waiting, &[words("XREAD BLOCK 0 STREAMS key $")]);
+    world.send(waiting, &[args_from("XREAD BLOCK 0 STREAMS key $")]);
     run_until(&mut world, stands_in_line);
     world.cluster.truth.primary[0] = Some(1);
     world.cluster.notify_all();
@@ -243,7 +243,7 @@ fn a_reader_of_new_entries_misses_none_while_the_primary_changes() {
 fn waiting_outlives_a_primary_that_falls_silent() {
     let mut world = World::new(5, 3, 1);
     let (waiting, other) = (world.open(0), world.open(1));
-    world.send(waiting, &[words("BLPOP key 0")]);
+    world.send(waiting, &[args_from("BLPOP key 0")]);
     run_until(&mut world, stands_in_line);
     world.silent[0] = true;
     world.cluster.truth.primary[0] = Some(1);
@@ -267,7 +267,7 @@ fn ask_about_waits(world: &mut World) {
 fn a_place_that_a_node_has_forgotten_is_taken_again() {
     let mut world = World::new(7, 3, 1);
     let (waiting, other) = (world.open(0), world.open(1));
-    world.send(waiting, &[words("BLPOP key 0")]);
+    world.send(waiting, &[args_from("BLPOP key 0")]);
     run_until(&mut world, stands_in_line);
     world.cluster.lines.clear();
     ask_about_waits(&mut world);
@@ -283,10 +283,10 @@ fn a_link_that_is_dead_at_one_end_is_found_out() {
     let mut world = World::new(8, 3, 1);
     let waiting = world.open(0);
     // Over the link of version 3 the router asks for nothing else.
-    let unanswered = words("CLIENT REPLY SKIP");
+    let unanswered = args_from("CLIENT REPLY SKIP");
     world.send(
         waiting,
-        &[unanswered, words("HELLO 3"), words("BLPOP key 0")],
+        &[unanswered, args_from("HELLO 3"), args_from("BLPOP key 0")],
     );
     run_until(&mut world, stands_in_line);
     world.silent[0] = true;
@@ -312,11 +312,11 @@ fn waiting_ends_in_time_by_order_and_with_the_client() {
         ),
     ] {
         let before = world.replies(waiting).len();
-        world.send(waiting, &[words("BLMOVE key key2 LEFT LEFT 0")]);
+        world.send(waiting, &[args_from("BLMOVE key key2 LEFT LEFT 0")]);
         run_until(&mut world, |world| world.replies(waiting).len() > before);
         let refused = "CROSSSLOT Keys in request don't hash to the same slot".to_owned();
         assert_eq!(world.replies(waiting)[before], Reply::Error(refused));
-        world.send(waiting, &[words("BLMOVE key {key}2 LEFT LEFT 0")]);
+        world.send(waiting, &[args_from("BLMOVE key {key}2 LEFT LEFT 0")]);
         run_until(&mut world, stands_in_line);
         let unblocked = ask(&mut world, other, &format!("CLIENT UNBLOCK 1{how}"));
         assert_eq!(unblocked, Reply::Integer(1));
@@ -327,7 +327,7 @@ fn waiting_ends_in_time_by_order_and_with_the_client() {
             Reply::Integer(0)
         );
     }
-    world.send(waiting, &[words("BLPOP key 0")]);
+    world.send(waiting, &[args_from("BLPOP key 0")]);
     run_until(&mut world, stands_in_line);
     assert_eq!(
         ask(&mut world, other, "CLIENT KILL ID 1"),
@@ -346,7 +346,7 @@ fn an_unknown_pop_over_slots_closes_the_connection() {
         let conn = world.open(0);
         ask(&mut world, conn, "RPUSH b job");
         world.cluster.whims = 400;
-        world.send(conn, &[words("BLPOP a b 0")]);
+        world.send(conn, &[args_from("BLPOP a b 0")]);
         run_until(&mut world, |world| {
             world.is_closed(conn) || world.replies(conn).len() == 2
         });

@@ -140,10 +140,10 @@ impl World {
     /// A client sends requests in one piece.
     pub(crate) fn send(&mut self, conn: ConnId, requests: &[Vec<String>]) {
         let mut bytes = Vec::new();
-        for words in requests {
-            bytes.extend(format!("*{}\r\n", words.len()).bytes());
-            for word in words {
-                bytes.extend(format!("${}\r\n{word}\r\n", word.len()).bytes());
+        for args in requests {
+            bytes.extend(format!("*{}\r\n", args.len()).bytes());
+            for arg in args {
+                bytes.extend(format!("${}\r\n{arg}\r\n", arg.len()).bytes());
             }
         }
         self.step(Event::Bytes { conn, data: &bytes });
@@ -185,10 +185,10 @@ impl World {
         if self.taken.is_empty() && self.awaited.is_empty() {
             return;
         }
-        for (to, words) in std::mem::take(&mut self.taken) {
-            let args = words.as_args();
+        for (to, argv) in std::mem::take(&mut self.taken) {
+            let args = argv.as_args();
             if self.cluster.keeps(args) || self.prng.chance(1, 3) {
-                self.taken.push((to, words));
+                self.taken.push((to, argv));
                 continue;
             }
             let mut stored = b"-CLUSTERDOWN connection refused by all peers\r\n".to_vec();

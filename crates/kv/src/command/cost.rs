@@ -12,7 +12,7 @@ use kvorum_resp::{Args, Replies};
 use crate::command::compound::{burst, session, transaction};
 use crate::command::reach::finds_keys;
 use crate::command::{Command, keys_of_applied};
-use crate::limits::{COMMAND_UNITS, UNGUARDED_BYTES_MAX, UNGUARDED_WORDS_MAX};
+use crate::limits::{COMMAND_UNITS, UNGUARDED_ARGS_MAX, UNGUARDED_BYTES_MAX};
 use crate::refusal::STOPPED;
 use crate::spec::{Cost, Flags, Group, Keys, Run, Spec};
 use crate::state::Keyspace;
@@ -77,7 +77,7 @@ fn bytes_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> u64 {
 fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) -> u64 {
     let (mut sum, mut count) = (0u64, 0);
     match spec.keys {
-        _ if args.len() > UNGUARDED_WORDS_MAX
+        _ if args.len() > UNGUARDED_ARGS_MAX
             && (spec.group != Group::Kvorum || spec.keys == Keys::Transaction) =>
         {
             u64::MAX

@@ -517,7 +517,7 @@ impl<'a> KeysOf<'a> {
             }
             _ => Vec::new(),
         };
-        listed.retain(|word| keeps_data || !is_overlong(word));
+        listed.retain(|arg| keeps_data || !is_overlong(arg));
         listed.reverse();
         listed
     }

@@ -46,23 +46,23 @@ pub(crate) fn named_at(
         // A script without keys has no other argument to carry the database.
         let said = |at| at == 2 && database != 0;
         let count = format!("-{database}");
-        let word = |(at, word)| if said(at) { count.as_bytes() } else { word };
-        return Ok(said(2).then(|| args.iter().enumerate().map(word).collect()));
+        let arg = |(at, arg)| if said(at) { count.as_bytes() } else { arg };
+        return Ok(said(2).then(|| args.iter().enumerate().map(arg).collect()));
     }
     let is_of_keys = spec.is_of_shards() || matches!(spec.run, Run::Node(NodeCommand::Watch));
     let is_own = |key| is_its_own_name(database, key);
     if !is_of_keys || declared_keys_of(spec, args).all(is_own) {
         return Ok(None);
     }
-    let mut words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
+    let mut argv: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
     for at in spec.keys.positions(args) {
-        words[at] = match spec.script {
+        argv[at] = match spec.script {
             // Non-key data in KEYS is prefixed too: the first item selects the script's database.
             Some(_) => name_of(database, args.get(at)).into_owned(),
             None => checked_name(database, args.get(at))?,
         };
     }
-    Ok(Some(words.iter().collect()))
+    Ok(Some(argv.iter().collect()))
 }
 
 /// Adds the database to the keys of the request wrapped at index `at`. An invalid one is refused later.
@@ -86,17 +86,17 @@ pub(super) fn checked_name(database: u8, key: &[u8]) -> Result<Vec<u8>, Refusal>
 /// Adds the database to a request about all keys.
 fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<ArgsBuf> {
     let (job, sign) = (spec.all_keys?, sign_of(database));
-    let mut words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
+    let mut argv: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
     match job {
-        AllKeys::List => words[1] = name_of(database, &words[1]).into_owned(),
+        AllKeys::List => argv[1] = name_of(database, &argv[1]).into_owned(),
         AllKeys::Scan => {
-            let is_match = |at: &usize| words[*at].eq_ignore_ascii_case(b"match");
+            let is_match = |at: &usize| argv[*at].eq_ignore_ascii_case(b"match");
             let mut options = Vec::new();
             let mut at = 2;
-            while let Some(word) = words.get(at) {
+            while let Some(arg) = argv.get(at) {
                 options.push(at);
                 let has_two_values =
-                    Rule::Users.holds_at(level) && word.eq_ignore_ascii_case(scan::WITHIN);
+                    Rule::Users.holds_at(level) && arg.eq_ignore_ascii_case(scan::WITHIN);
                 at += 2 + usize::from(has_two_values);
             }
             let matches: Vec<usize> = options.into_iter().filter(is_match).collect();
@@ -105,18 +105,18 @@ fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<Ar
                 .map(|at| at + 1)
                 .filter(|at| *at < args.len())
             {
-                words[at] = name_of(database, &words[at]).into_owned();
+                argv[at] = name_of(database, &argv[at]).into_owned();
             }
             if matches.is_empty() && database != 0 {
                 // Before the other options, so that an incomplete last option stays incomplete.
                 let all = [b"MATCH".to_vec(), name_of(database, b"*").into_owned()];
-                words.splice(2..2, all);
+                argv.splice(2..2, all);
             }
         }
-        AllKeys::Count | AllKeys::Random if database != 0 => words.push(sign.to_vec()),
+        AllKeys::Count | AllKeys::Random if database != 0 => argv.push(sign.to_vec()),
         // Always appended, so that a client's last argument is never mistaken for the database.
-        AllKeys::FlushDatabase => words.push(sign.to_vec()),
+        AllKeys::FlushDatabase => argv.push(sign.to_vec()),
         AllKeys::Count | AllKeys::Random | AllKeys::FlushAll => return None,
     }
-    Some(words.iter().collect())
+    Some(argv.iter().collect())
 }

@@ -111,7 +111,7 @@ impl<'a> Operation<'a> {
         level == LEVEL_MAX
             || match &self.transaction {
                 _ if !Rule::LargeValues.holds_at(level)
-                    && self.args.iter().any(|word| word.len() > VALUE_BYTES_MAX) =>
+                    && self.args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) =>
                 {
                     false
                 }
@@ -121,9 +121,9 @@ impl<'a> Operation<'a> {
                 {
                     false
                 }
-                Some(transaction) => transaction.commands().all(|words| {
-                    let spec = Transaction::spec_of(words).ok();
-                    spec.is_none_or(|spec| is_known_at(level, spec, words))
+                Some(transaction) => transaction.commands().all(|args| {
+                    let spec = Transaction::spec_of(args).ok();
+                    spec.is_none_or(|spec| is_known_at(level, spec, args))
                 }),
                 None => is_known_at(level, self.spec, self.args),
             }

@@ -122,11 +122,11 @@ pub(crate) fn variable_positions<'a>(
     keys: Keys,
     len: usize,
     name: i32,
-    word: impl Fn(usize) -> &'a [u8],
+    arg: impl Fn(usize) -> &'a [u8],
 ) -> impl DoubleEndedIterator<Item = usize> {
     let (mut target, mut rest, mut distance) = (0..0, 0..0, 1);
     if let Keys::Streams { .. } = keys {
-        rest = keys_at(1 - name as usize, len, &word);
+        rest = keys_at(1 - name as usize, len, &arg);
     }
     if let Keys::Counted {
         at,
@@ -135,7 +135,7 @@ pub(crate) fn variable_positions<'a>(
     } = keys
     {
         let at = at - name as usize;
-        let count = (at < len).then(|| parse_integer(word(at))).flatten();
+        let count = (at < len).then(|| parse_integer(arg(at))).flatten();
         let count = count.and_then(|count| usize::try_from(count).ok());
         if let Some(count) = count.filter(|count| count.saturating_mul(step) < len - at) {
             let first = 1 - name as usize;
@@ -143,7 +143,7 @@ pub(crate) fn variable_positions<'a>(
             (rest, distance) = (at + 1..at + 1 + count * step, step);
         }
     }
-    if let Some(at) = stored_at(keys, len, name, word) {
+    if let Some(at) = stored_at(keys, len, name, arg) {
         rest = at..at + 1;
     }
     target.chain(rest.step_by(distance))
@@ -154,7 +154,7 @@ fn stored_at<'a>(
     keys: Keys,
     len: usize,
     name: i32,
-    word: impl Fn(usize) -> &'a [u8],
+    arg: impl Fn(usize) -> &'a [u8],
 ) -> Option<usize> {
     let Keys::Storing { from, options } = keys else {
         return None;
@@ -162,7 +162,7 @@ fn stored_at<'a>(
     let (mut at, mut stored) = (from - name as usize, None);
     while at < len {
         let mut known = options.iter();
-        let option = known.find(|(name, _)| word(at).eq_ignore_ascii_case(name.as_bytes()));
+        let option = known.find(|(name, _)| arg(at).eq_ignore_ascii_case(name.as_bytes()));
         at += 1;
         if let Some((name, count)) = option {
             if name.starts_with("store") && at < len {
@@ -183,11 +183,11 @@ pub(crate) fn stored_key(keys: Keys, args: Args<'_>) -> Option<&[u8]> {
 pub(crate) fn keys_at<'a>(
     mut at: usize,
     len: usize,
-    word: &impl Fn(usize) -> &'a [u8],
+    arg: &impl Fn(usize) -> &'a [u8],
 ) -> Range<usize> {
     while at < len {
-        let option = word(at);
-        at += words_of(option);
+        let option = arg(at);
+        at += args_of(option);
         if option.eq_ignore_ascii_case(b"streams") {
             return at..at + (len - at) / 2;
         }
@@ -197,7 +197,7 @@ pub(crate) fn keys_at<'a>(
 
 /// Returns the number of arguments of an XREAD option, including itself. CLAIM and its number count as two
 /// options, so that a request's keys are the same at every level.
-pub(crate) fn words_of(option: &[u8]) -> usize {
+pub(crate) fn args_of(option: &[u8]) -> usize {
     match &*Keyword::of(option) {
         b"group" => 3,
         b"block" | b"kvorum.block" | b"count" => 2,

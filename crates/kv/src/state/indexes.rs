@@ -561,9 +561,9 @@ mod tests {
         let mut keyspace = Keyspace::new([0; 16]);
         let rows = Rows::from_iter((0..count).map(|number| {
             let line = format!("i{number} PREFIX 1 k{number} SCHEMA t TAG");
-            let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
-            let row = rows::of_definition(&Definition::parse(&words).expect("a definition"));
-            ([&[INDEX_ROW], words[0]].concat().into(), row.into())
+            let args = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            let row = rows::of_definition(&Definition::parse(&args).expect("a definition"));
+            ([&[INDEX_ROW], args[0]].concat().into(), row.into())
         }));
         assert!(keyspace.revise_catalog(&rows));
         settle(&keyspace, Memory::Ample);

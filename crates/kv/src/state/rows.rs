@@ -29,9 +29,9 @@ pub fn of_definition(definition: &Definition) -> Vec<u8> {
     }
     row.push(DEFINITION);
     definition
-        .words()
+        .args()
         .iter()
-        .for_each(|word| put_block(&mut row, word));
+        .for_each(|arg| put_block(&mut row, arg));
     row
 }
 
@@ -44,8 +44,8 @@ pub fn of_alias(index: &[u8]) -> Vec<u8> {
 /// Decodes the index definition in a row; `None` for an alias, or for options unknown to this version.
 #[must_use]
 pub fn definition_in(row: &[u8]) -> Option<Definition> {
-    let words = blocks_in(schema_in(row).strip_prefix(&[DEFINITION])?);
-    let definition = Definition::parse(&Vec::from_iter(words)).ok()?;
+    let args = blocks_in(schema_in(row).strip_prefix(&[DEFINITION])?);
+    let definition = Definition::parse(&Vec::from_iter(args)).ok()?;
     Some(definition.with_synonyms(Synonyms::decode(synonyms_in(row))))
 }
 

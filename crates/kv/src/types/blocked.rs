@@ -128,11 +128,11 @@ impl<'a> Blocked<'a> {
                     .collect()
             }
             Keys::Counted { .. } => {
-                let mut words: ArgsBuf = head(2).collect();
-                words.push(places.len().to_string().as_bytes());
+                let mut argv: ArgsBuf = head(2).collect();
+                argv.push(places.len().to_string().as_bytes());
                 let options = args.iter().skip(3 + self.keys().count());
-                from(3).chain(options).for_each(|word| words.push(word));
-                words
+                from(3).chain(options).for_each(|arg| argv.push(arg));
+                argv
             }
             _ => head(1)
                 .chain(from(1))
@@ -144,12 +144,12 @@ impl<'a> Blocked<'a> {
     /// Returns XREAD's arguments, with each `$` replaced by its id from [`Preview::pins`].
     #[must_use]
     pub fn pinned(self, pins: &[(usize, String)]) -> ArgsBuf {
-        let mut words: Vec<&[u8]> = self.args.iter().collect();
-        let first_id = words.len() - self.keys().count();
+        let mut args: Vec<&[u8]> = self.args.iter().collect();
+        let first_id = args.len() - self.keys().count();
         for (place, id) in pins {
-            words[first_id + place] = id.as_bytes();
+            args[first_id + place] = id.as_bytes();
         }
-        words.into_iter().collect()
+        args.into_iter().collect()
     }
 
     /// Inspects the command's keys without running it.
@@ -202,8 +202,8 @@ mod tests {
             ),
             ("BLMOVE a b LEFT LEFT 0", "BLMOVE a b LEFT LEFT 0", 1),
         ] {
-            let words: ArgsBuf = whole.split(' ').collect();
-            let args = words.as_args();
+            let argv: ArgsBuf = whole.split(' ').collect();
+            let args = argv.as_args();
             let spec = crate::find(args).expect("a command");
             let blocked = Blocked { spec, args };
             assert_eq!(blocked.narrowed(&[0, 2]), narrow.split(' ').collect());

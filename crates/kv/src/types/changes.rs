@@ -12,7 +12,7 @@ use kvorum_base::name::parts_of;
 use kvorum_keyspace::collection::{CollectionRef, Comparison, Element, Pair};
 use kvorum_keyspace::{Locator, PinnedItem, StoredKey, ValueRef};
 use kvorum_resp::ArgsBuf;
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 
 use super::rdb::Place;
 use super::{CollectionType, strings};
@@ -22,7 +22,7 @@ use crate::limits::{PAGE_BYTES, PAGE_KEYS};
 const PAGE_ELEMENTS: u64 = 2 * PAGE_KEYS;
 const ELEMENTS_PER_KEY: u64 = 8;
 /// A generated command takes no further element once it has this many arguments.
-const COMMAND_WORDS: usize = 512;
+const COMMAND_ARGS: usize = 512;
 /// A flag in a cursor's `step`: the key was deleted, and is being rewritten whole.
 const REWRITING: u64 = 1 << 62;
 
@@ -92,8 +92,8 @@ impl Steps {
     }
 
     /// Runs a step that writes one [command](Changes::command).
-    pub(crate) fn command(&mut self, out: &mut Changes<'_>, verb: &str, words: &[&[u8]]) -> Flow {
-        self.run(|_| out.look().map(|()| out.command(verb, words)))
+    pub(crate) fn command(&mut self, out: &mut Changes<'_>, verb: &str, args: &[&[u8]]) -> Flow {
+        self.run(|_| out.look().map(|()| out.command(verb, args)))
     }
 
     /// Runs a step that calls `each` with the elements that may differ between two sorted versions.
@@ -225,28 +225,28 @@ impl<'a> Changes<'a> {
     }
 
     /// Writes a command on the current key. `verb` is the command name, with any subcommand.
-    pub(crate) fn command(&mut self, verb: &str, words: &[&[u8]]) {
+    pub(crate) fn command(&mut self, verb: &str, args: &[&[u8]]) {
         self.close_command();
-        self.element(verb, words);
+        self.element(verb, args);
         self.close_command();
     }
 
     /// Adds an element to the last command if that has this verb, and otherwise begins such a command.
-    pub(crate) fn element(&mut self, verb: &str, words: &[&[u8]]) {
+    pub(crate) fn element(&mut self, verb: &str, args: &[&[u8]]) {
         let open = self.open.as_args();
-        if open.iter().next() != Some(verb.as_bytes()) || open.len() >= COMMAND_WORDS {
+        if open.iter().next() != Some(verb.as_bytes()) || open.len() >= COMMAND_ARGS {
             self.close_command();
             verb.split(' ')
-                .for_each(|word| self.open.push(word.as_bytes()));
+                .for_each(|arg| self.open.push(arg.as_bytes()));
             self.open.push(parts_of(&self.name).1);
         }
-        words.iter().for_each(|word| self.open.push(word));
+        args.iter().for_each(|arg| self.open.push(arg));
     }
 
     fn close_command(&mut self) {
         if !self.open.as_args().is_empty() {
-            let words = Vec::from_iter(self.open.as_args().iter());
-            self.writes.put(parts_of(&self.name).0, &words);
+            let args = Vec::from_iter(self.open.as_args().iter());
+            self.writes.put(parts_of(&self.name).0, &args);
             self.open.clear();
         }
     }
@@ -258,11 +258,11 @@ impl<'a> Changes<'a> {
 }
 
 impl Commands {
-    fn put(&mut self, database: u8, words: &[&[u8]]) {
+    fn put(&mut self, database: u8, args: &[&[u8]]) {
         if self.database.replace(database) != Some(database) {
-            put_words(&mut self.bytes, &[b"SELECT", &digits(database.into())]);
+            put_args(&mut self.bytes, &[b"SELECT", &digits(database.into())]);
         }
-        put_words(&mut self.bytes, words);
+        put_args(&mut self.bytes, args);
     }
 }
 

@@ -30,7 +30,7 @@ pub struct Copying {
 
 type ToPart = for<'a> fn(&[&'a [u8]], Option<i64>) -> Option<Part<'a>>;
 
-pub(super) fn is_last_word(reply: &mut Elements<'_>, element: &[&[u8]]) -> bool {
+pub(super) fn is_last_arg(reply: &mut Elements<'_>, element: &[&[u8]]) -> bool {
     reply.text() == element.last().copied()
 }
 

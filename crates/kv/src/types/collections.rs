@@ -13,7 +13,7 @@ use kvorum_keyspace::collection::{
 };
 use kvorum_keyspace::{Found, KeyAccess, Located, Rule, ValueRef};
 use kvorum_resp::number::{parse_integer, put_double};
-use kvorum_resp::{Args, Replies, Words};
+use kvorum_resp::{ArgCursor, Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
 use crate::glob;
@@ -270,7 +270,7 @@ enum Draws {
 impl Draws {
     /// Parses the count after the key, and whether WITHVALUES or WITHSCORES follows.
     fn parse(args: Args<'_>, kind: Kind) -> Result<(Self, bool), Refusal> {
-        let word = match kind {
+        let arg = match kind {
             Kind::Hash => Some(b"withvalues"),
             Kind::SortedSet => Some(b"withscores"),
             _ => None,
@@ -278,23 +278,23 @@ impl Draws {
         if args.len() == 2 {
             return Ok((Self::One, false));
         }
-        if word.is_none() && args.len() > 3 {
+        if arg.is_none() && args.len() > 3 {
             return Err(SYNTAX);
         }
         let count = signed(args.get(2))?;
-        let has_word =
-            args.len() == 4 && word.is_some_and(|word| args.get(3).eq_ignore_ascii_case(word));
-        if args.len() > 3 && !has_word {
+        let has_arg =
+            args.len() == 4 && arg.is_some_and(|arg| args.get(3).eq_ignore_ascii_case(arg));
+        if args.len() > 3 && !has_arg {
             return Err(SYNTAX);
         }
-        if has_word && count.unsigned_abs() > i64::MAX.unsigned_abs() / 2 {
+        if has_arg && count.unsigned_abs() > i64::MAX.unsigned_abs() / 2 {
             return Err(OUT_OF_RANGE);
         }
         let draws = match count {
             0.. => Self::Distinct(count.unsigned_abs()),
             _ => Self::Any(count.unsigned_abs()),
         };
-        Ok((draws, has_word))
+        Ok((draws, has_arg))
     }
 
     /// Draws random indexes. An absent key gives none, whatever the count. Otherwise an excessive count gets
@@ -460,15 +460,15 @@ impl Default for Options<'_> {
 impl<'a> Options<'a> {
     fn parse(args: Args<'a>, knows_novalues: bool) -> Result<Self, Refusal> {
         let mut options = Self::default();
-        let mut words = Words::new(args);
-        while let Some(option) = words.keyword() {
+        let mut rest = ArgCursor::new(args);
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"novalues" if knows_novalues => options.has_values = false,
-                b"count" => match words.integer()? {
+                b"count" => match rest.integer()? {
                     ..=0 => return Err(SYNTAX),
                     count => options.count = count.unsigned_abs(),
                 },
-                b"match" => options.pattern = Some(words.value()?),
+                b"match" => options.pattern = Some(rest.value()?),
                 _ => return Err(SYNTAX),
             }
         }
@@ -570,8 +570,8 @@ fn reply_found(found: &[Element<'_>], kind: Kind, replies: &mut Replies<'_>) {
 /// Returns true if a logged LMPOP or ZMPOP has the keyword `end`, such as LEFT or MIN, after its keys.
 pub(super) fn pops_from(args: Args<'_>, end: &[u8]) -> bool {
     let keys = parse_integer(args.get(0)).and_then(|keys| usize::try_from(keys).ok());
-    let word = keys.and_then(|keys| args.iter().nth(keys + 1));
-    word.is_some_and(|word| word.eq_ignore_ascii_case(end))
+    let arg = keys.and_then(|keys| args.iter().nth(keys + 1));
+    arg.is_some_and(|arg| arg.eq_ignore_ascii_case(end))
 }
 
 /// Returns true if Redis would keep a hash, set or sorted set as a listpack.

@@ -68,10 +68,10 @@ pub(crate) mod conditions {
     /// Only if the new expiry time is earlier.
     pub(crate) const LT: u8 = 8;
 
-    pub(crate) fn of(word: &[u8]) -> Option<u8> {
+    pub(crate) fn of(arg: &[u8]) -> Option<u8> {
         let known = [(b"nx", NX), (b"xx", XX), (b"gt", GT), (b"lt", LT)];
         let mut known = known.into_iter();
-        Some(known.find(|(name, _)| word.eq_ignore_ascii_case(*name))?.1)
+        Some(known.find(|(name, _)| arg.eq_ignore_ascii_case(*name))?.1)
     }
 
     /// Returns true if all conditions in the mask `all` let the expiry time `new` replace `old`.

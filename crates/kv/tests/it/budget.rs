@@ -253,9 +253,9 @@ fn a_read_in_the_log_leaves_no_trace() {
     ask(&mut keyspace, &format!("SADD {{t}}s{members}"));
     let mut other = view_and_load(&keyspace);
     let mut logged = Vec::new();
-    let words: ArgsBuf = "SRANDMEMBER {t}s".split(' ').collect();
-    let spec = find(words.as_args()).expect("a command");
-    resolve(spec, words.as_args(), &mut logged).expect("a right one");
+    let args: ArgsBuf = "SRANDMEMBER {t}s".split(' ').collect();
+    let spec = find(args.as_args()).expect("a command");
+    resolve(spec, args.as_args(), &mut logged).expect("a right one");
     Command::decode(&logged).apply(&mut keyspace, &mut Replies::nobody());
     let kept = format!("KVORUM.ONCE {token} 1 KVORUM.EXEC 0 1 3 SRANDMEMBER {{t}}s 5");
     assert_eq!(ask(&mut keyspace, &kept), ask(&mut other, &kept));

@@ -10,7 +10,7 @@ use kvorum_resp::{ArgsBuf, OutBuf, Replies, Version};
 use crate::loans::{Cluster, SINCE, draw_command};
 use crate::support::{keyspace_at, run};
 
-pub(crate) fn words(line: &str) -> ArgsBuf {
+pub(crate) fn args_from(line: &str) -> ArgsBuf {
     line.split(' ').collect()
 }
 
@@ -112,13 +112,13 @@ fn run_over_shards(cluster: &mut Cluster, home: usize, burst: &[u8]) -> Option<V
 
 fn draw_plain(prng: &mut Prng) -> ArgsBuf {
     loop {
-        let words = words(&draw_command(prng));
-        let spec = find(words.as_args()).expect("a command");
+        let args = args_from(&draw_command(prng));
+        let spec = find(args.as_args()).expect("a command");
         if matches!(
-            Role::of(spec, words.as_args()),
+            Role::of(spec, args.as_args()),
             Some(Role::Read | Role::Write)
         ) {
-            return words;
+            return args;
         }
     }
 }
@@ -127,20 +127,20 @@ fn draw_member(prng: &mut Prng) -> ArgsBuf {
     let commands = [(); 3].map(|()| draw_plain(prng));
     let parts = commands
         .iter()
-        .map(|words| Part::Command(words.as_args()))
+        .map(|args| Part::Command(args.as_args()))
         .collect();
     match prng.below(12) {
         0 => Transaction {
             versions: Vec::new(),
             parts,
         }
-        .words(),
+        .args(),
         1 => Transaction {
             versions: vec![(b"k1", -1)],
             parts,
         }
-        .words(),
-        2 => words("SET k1 wrong words"),
+        .args(),
+        2 => args_from("SET k1 wrong words"),
         _ => draw_plain(prng),
     }
 }
@@ -176,14 +176,18 @@ fn a_watch_sees_that_an_earlier_member_has_removed_a_borrowed_key() {
             "KVORUM.EXEC 1 b {} 1 2 INCR a",
             cluster.shards[0].version_of(b"b")
         );
-        let replies = run_over_shards(&mut cluster, 2, &logged(&[removal, &watching].map(words)));
+        let replies = run_over_shards(
+            &mut cluster,
+            2,
+            &logged(&[removal, &watching].map(args_from)),
+        );
         assert_eq!(replies.expect("run")[1], "*-1\r\n", "{removal}");
     }
 }
 
 #[test]
 fn a_key_that_travels_is_not_tried() {
-    let burst = logged(&["SET b 1", "COPY b a", "INCR b", "INCR c", "MGET a b c"].map(words));
+    let burst = logged(&["SET b 1", "COPY b a", "INCR b", "INCR c", "MGET a b c"].map(args_from));
     let replies = run_over_shards(&mut Cluster::new(1, 0), 2, &burst).expect("run");
     assert_eq!(replies[4], "*3\r\n$1\r\n1\r\n$1\r\n2\r\n$1\r\n1\r\n");
 }
@@ -202,7 +206,7 @@ fn a_burst_with_trials_runs_whole_or_not_at_all() {
         full.into_iter()
             .for_each(|at: usize| cluster.shards[at].set_ceiling(Some(1)));
         let before = cluster.shards.each_ref().map(Keyspace::state_hash);
-        let burst = logged(&["MSET a 1 b 1 c 1", &format!("GET {long}"), "INCR c"].map(words));
+        let burst = logged(&["MSET a 1 b 1 c 1", &format!("GET {long}"), "INCR c"].map(args_from));
         assert_eq!(
             run_over_shards(&mut cluster, 2, &burst),
             None,
@@ -219,7 +223,8 @@ fn a_member_over_shards_sees_one_clock() {
         run(&mut cluster.shards[2], "SET a 1 PXAT 1010");
         run(&mut cluster.shards[0], "SET b 1 PXAT 1010");
         cluster.shards[2].advance_clock(UnixMillis(clock));
-        run_over_shards(&mut cluster, 2, &logged(&[words(member)])).map(|replies| replies.concat())
+        run_over_shards(&mut cluster, 2, &logged(&[args_from(member)]))
+            .map(|replies| replies.concat())
     };
     let persist = "KVORUM.EXEC 0 2 2 PERSIST a 2 PERSIST b";
     assert_eq!(
@@ -235,8 +240,8 @@ fn a_member_over_shards_sees_one_clock() {
 #[test]
 fn all_replicas_end_a_burst_at_the_same_member() {
     let slow: ArgsBuf = ["EVAL", "for i = 1, 100000 do end", "0"].iter().collect();
-    for heavy in [words("GET long"), slow] {
-        let burst = logged(&vec![[words("INCR n"), heavy]; 500].concat());
+    for heavy in [args_from("GET long"), slow] {
+        let burst = logged(&vec![[args_from("INCR n"), heavy]; 500].concat());
         let [mut primary, mut follower] = [1000; 2].map(keyspace_at);
         for keyspace in [&mut primary, &mut follower] {
             run(keyspace, "SETRANGE long 1000000 x");
@@ -246,7 +251,7 @@ fn all_replicas_end_a_burst_at_the_same_member() {
         assert!((2..1000).contains(&ran), "{ran}");
         assert_eq!(primary.state_hash(), follower.state_hash());
         assert_eq!(
-            apply(&mut follower, &logged(&[words("INCRBY n 0")])),
+            apply(&mut follower, &logged(&[args_from("INCRBY n 0")])),
             [format!(":{}\r\n", ran.div_ceil(2))]
         );
     }
@@ -256,7 +261,7 @@ fn all_replicas_end_a_burst_at_the_same_member() {
 fn a_burst_has_each_script_once() {
     let script = |name: &str| format!("return{{'{name}',ARGV[1]}}--{}", "-".repeat(10_000));
     let call = |at: usize| {
-        words(&format!(
+        args_from(&format!(
             "{} {} 0 {at}",
             ["EVAL", "EVAL_RO"][at % 2],
             script(["x", "y", "z"][at % 3])
@@ -276,7 +281,7 @@ fn a_burst_has_each_script_once() {
 
 #[test]
 fn a_logged_burst_has_these_bytes() {
-    let burst = logged(&["EVAL x 0"].map(words));
+    let burst = logged(&["EVAL x 0"].map(args_from));
     assert_eq!(
         burst,
         b"\xa4\x00\x02\x0e\xe5\x01\x02\x08\0\0\0\0\0\0\0\0\x010\x02\x01x"
@@ -288,20 +293,20 @@ fn a_damaged_request_is_refused_or_runs() {
     let (prng, keyspace) = (&mut Prng::new(1), &mut keyspace_at(1));
     let writes = builder(
         &LOGGED,
-        &["EVAL return 1 k", "MSET a 1 b 2", "KVORUM.EXEC 0 1 2 GET a"].map(words),
+        &["EVAL return 1 k", "MSET a 1 b 2", "KVORUM.EXEC 0 1 2 GET a"].map(args_from),
     );
-    let reads = builder(&READS, &["GET a", "MGET a b"].map(words));
+    let reads = builder(&READS, &["GET a", "MGET a b"].map(args_from));
     let (requests, mut refused) = ([writes.into_logged(), reads.into_reads(Wish::Both)], 0);
     for round in 0..5000 {
-        let mut words: Vec<Vec<u8>> = requests[round % 2]
+        let mut args: Vec<Vec<u8>> = requests[round % 2]
             .as_args()
             .iter()
             .map(<[u8]>::to_vec)
             .collect();
-        let at = 3 + prng.index(words.len() - 3);
-        let place = prng.index(words[at].len());
-        words[at][place] = prng.below(100) as u8;
-        let (request, mut logged): (ArgsBuf, _) = (words.iter().collect(), Vec::new());
+        let at = 3 + prng.index(args.len() - 3);
+        let place = prng.index(args[at].len());
+        args[at][place] = prng.below(100) as u8;
+        let (request, mut logged): (ArgsBuf, _) = (args.iter().collect(), Vec::new());
         match burst::checked(request.as_args()) {
             None => refused += 1,
             Some(spec) if spec.is_read() => {

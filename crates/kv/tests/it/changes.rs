@@ -11,7 +11,7 @@ use kvorum_resp::answer::Elements;
 
 use crate::documents::{PATH_WRITES, Tree, large_document};
 use crate::ranges;
-use crate::support::{Requests, collection_words, keyspace_at, request, run, seeds, view_and_load};
+use crate::support::{Requests, collection_args, keyspace_at, request, run, seeds, view_and_load};
 
 /// A source, and a standby that gets its batches.
 struct Journal {
@@ -71,9 +71,9 @@ fn content(keyspace: &mut Keyspace, view: &str) -> BTreeMap<Vec<u8>, Vec<String>
     all
 }
 
-fn in_database(keyspace: &mut Keyspace, database: u8, words: &ArgsBuf) -> Vec<u8> {
-    let renamed = named(find(words.as_args()).unwrap(), words.as_args(), database).unwrap();
-    request(keyspace, renamed.as_ref().unwrap_or(words))
+fn in_database(keyspace: &mut Keyspace, database: u8, args: &ArgsBuf) -> Vec<u8> {
+    let renamed = named(find(args.as_args()).unwrap(), args.as_args(), database).unwrap();
+    request(keyspace, renamed.as_ref().unwrap_or(args))
 }
 
 impl Journal {
@@ -130,14 +130,14 @@ impl Journal {
     fn apply(&mut self, commands: &[u8]) {
         let (mut elements, mut database) = (Elements::new(commands), 0);
         while let Some(len) = elements.array() {
-            let words = Vec::from_iter((0..len).map(|_| elements.text().unwrap()));
-            if let [b"SELECT", [digit]] = words[..] {
+            let args = Vec::from_iter((0..len).map(|_| elements.text().unwrap()));
+            if let [b"SELECT", [digit]] = args[..] {
                 database = digit - b'0';
                 continue;
             }
-            let words = words.iter().collect();
-            let reply = in_database(&mut self.copy, database, &words);
-            assert!(reply[0] != b'-', "{words:?}: {}", reply.escape_ascii());
+            let args = args.iter().collect();
+            let reply = in_database(&mut self.copy, database, &args);
+            assert!(reply[0] != b'-', "{args:?}: {}", reply.escape_ascii());
         }
     }
 
@@ -198,9 +198,9 @@ fn all_types_in_two_databases_with_deadlines_and_flushes() {
 fn collections_that_grow_large() {
     for kind in ["hash", "list", "set", "sorted"] {
         follow(1, seeds(25, 80), |source, prng| {
-            let mut drawn = std::iter::repeat_with(|| collection_words(prng));
-            let words = drawn.find(|words| words[1].contains(kind)).unwrap();
-            request(source, &words.iter().collect());
+            let mut drawn = std::iter::repeat_with(|| collection_args(prng));
+            let args = drawn.find(|args| args[1].contains(kind)).unwrap();
+            request(source, &args.iter().collect());
         });
     }
 }

@@ -45,15 +45,15 @@ macro_rules! changed {
 }
 
 /// What a write does to the twin, and its reply.
-fn apply(twin: &mut Twin, words: &[String]) -> String {
-    let key = words[1].as_str();
-    let rest = &words[2..];
+fn apply(twin: &mut Twin, args: &[String]) -> String {
+    let key = args[1].as_str();
+    let rest = &args[2..];
     let pairs = || {
         rest.chunks(2)
             .map(|pair| (pair[0].clone(), pair[1].clone()))
     };
     let index = |at: usize| rest[at].parse::<usize>().expect("a number");
-    match words[0].as_str() {
+    match args[0].as_str() {
         "DEL" => number(usize::from(twin.remove(key).is_some())),
         "HSET" => changed!(twin, key, Hash, |hash| {
             let before = hash.len();
@@ -123,27 +123,27 @@ fn draw(prng: &mut Prng) -> Vec<String> {
     }
     let kind = if name == "RPUSH" { "L" } else { &name[..1] };
     let kind = if prng.chance(1, 50) { "Z" } else { kind };
-    let mut words = vec![name.to_owned(), format!("{kind}{}", prng.below(3))];
+    let mut args = vec![name.to_owned(), format!("{kind}{}", prng.below(3))];
     let member = |prng: &mut Prng| format!("m{}", prng.below(700));
     match name {
-        "LTRIM" => words.extend([prng.below(30).to_string(), prng.below(3000).to_string()]),
-        "LREM" => words.extend(["0".to_owned(), member(prng)]),
+        "LTRIM" => args.extend([prng.below(30).to_string(), prng.below(3000).to_string()]),
+        "LREM" => args.extend(["0".to_owned(), member(prng)]),
         _ => {
             for _ in 0..[1, 2, 200][prng.index(3)] {
                 match name {
-                    "HSET" => words.extend([member(prng), prng.below(1000).to_string()]),
-                    "ZADD" => words.extend([prng.below(90).to_string(), member(prng)]),
-                    _ => words.push(member(prng)),
+                    "HSET" => args.extend([member(prng), prng.below(1000).to_string()]),
+                    "ZADD" => args.extend([prng.below(90).to_string(), member(prng)]),
+                    _ => args.push(member(prng)),
                 }
             }
         }
     }
-    words
+    args
 }
 
 /// The lines of a reply that are values.
-fn told(keyspace: &mut Keyspace, words: &str) -> Vec<String> {
-    let reply = request(keyspace, &words.split(' ').collect::<ArgsBuf>());
+fn told(keyspace: &mut Keyspace, args: &str) -> Vec<String> {
+    let reply = request(keyspace, &args.split(' ').collect::<ArgsBuf>());
     let text = String::from_utf8(reply).expect("text");
     let is_value =
         |line: &&str| !line.is_empty() && !line.starts_with(['$', '*', '%', '~', 'P', 'p']);
@@ -217,15 +217,15 @@ fn collections_are_their_twins() {
         let (mut keyspace, mut twin) = (keyspace_at(0), Twin::new());
         let mut views = Vec::new();
         for step in 0..1500 {
-            let words = draw(&mut prng);
-            let reply = request(&mut keyspace, &words.iter().collect());
-            let expected = apply(&mut twin, &words);
+            let args = draw(&mut prng);
+            let reply = request(&mut keyspace, &args.iter().collect());
+            let expected = apply(&mut twin, &args);
             let shown = String::from_utf8_lossy(&reply);
             assert_eq!(
                 shown,
                 expected,
                 "step {step} of seed {seed}: {:?}",
-                &words[..3]
+                &args[..3]
             );
             if prng.chance(1, 100) {
                 views.push(keyspace.view());
@@ -278,14 +278,14 @@ fn a_large_collection_moves_in_pieces_and_only_changes_follow() {
     let (all, _) = send(&mut delta, &mut target);
     assert!(all > 4 * LARGE * 5, "{all} bytes");
 
-    for words in [
+    for args in [
         "RPUSH {tag}list last",
         "LPOP {tag}list",
         "SREM {tag}set e500",
         "HSET {tag}hash 700 other",
         "ZADD {tag}sorted 17 e90000",
     ] {
-        run(&mut source, words);
+        run(&mut source, args);
     }
     let mut delta = Delta::new(Some(delta.into_new()), source.freeze(&slots));
     let (changed, _) = send(&mut delta, &mut target);
@@ -315,13 +315,13 @@ fn a_large_collection_moves_in_pieces_and_only_changes_follow() {
 #[test]
 fn a_large_collection_is_freed_in_steps() {
     let mut keyspace = with_large();
-    for words in [
+    for args in [
         "DEL {tag}list",
         "SET {tag}set v",
         "DEL {tag}hash",
         "FLUSHALL",
     ] {
-        run(&mut keyspace, words);
+        run(&mut keyspace, args);
     }
     assert_eq!(keyspace.len(), 0);
     let mut steps = 0;
@@ -383,9 +383,9 @@ fn a_walk_finds_every_member_that_stays_once() {
     }
 }
 
-fn ask(keyspace: &mut Keyspace, words: &[&[u8]]) -> Vec<u8> {
+fn ask(keyspace: &mut Keyspace, argv: &[&[u8]]) -> Vec<u8> {
     let mut args = ArgsBuf::new();
-    words.iter().for_each(|word| args.push(word));
+    argv.iter().for_each(|arg| args.push(arg));
     request(keyspace, &args)
 }
 
@@ -416,10 +416,10 @@ fn reads_in_a_kept_transaction_have_a_bound() {
     let token = opened.split(|byte| *byte == b'\n').nth(1).expect("a token");
     let token = &token[..token.len() - 1];
     ask(&mut keyspace, &[b"HSET", b"h", b"f", &vec![b'v'; 1 << 20]]);
-    let words = b"KVORUM.EXEC 0 1 4 HRANDFIELD h -16384 WITHVALUES".split(|byte| *byte == b' ');
+    let args = b"KVORUM.EXEC 0 1 4 HRANDFIELD h -16384 WITHVALUES".split(|byte| *byte == b' ');
     let once: Vec<&[u8]> = [&b"KVORUM.ONCE"[..], token, b"1"]
         .into_iter()
-        .chain(words)
+        .chain(args)
         .collect();
     let reply = ask(&mut keyspace, &once);
     assert!(
@@ -456,11 +456,11 @@ fn a_set_that_is_named_often_costs_what_one_does() {
 #[test]
 fn much_can_leave_a_sorted_set_at_once() {
     let mut keyspace = keyspace_at(1_000_000);
-    let words: Vec<String> = (0..20_000)
+    let args: Vec<String> = (0..20_000)
         .flat_map(|n| [n.to_string(), format!("m{n}")])
         .collect();
     let add = [b"ZADD".as_slice(), b"z"].into_iter();
-    let add: Vec<&[u8]> = add.chain(words.iter().map(String::as_bytes)).collect();
+    let add: Vec<&[u8]> = add.chain(args.iter().map(String::as_bytes)).collect();
     ask(&mut keyspace, &add);
     let range: [&[u8]; 4] = [b"ZREMRANGEBYSCORE", b"z", b"100", b"17999"];
     assert_eq!(ask(&mut keyspace, &range), number(17_900).into_bytes());

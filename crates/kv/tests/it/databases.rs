@@ -13,8 +13,8 @@ use kvorum_resp::{ArgsBuf, Replies};
 use crate::support::{keyspace_at, run, view_and_load};
 
 /// What a client is answered that has chosen this database.
-fn ask(keyspace: &mut Keyspace, database: u8, words: &[&[u8]]) -> String {
-    let args: ArgsBuf = words.iter().collect();
+fn ask(keyspace: &mut Keyspace, database: u8, argv: &[&[u8]]) -> String {
+    let args: ArgsBuf = argv.iter().collect();
     let mut reply = Vec::new();
     let mut replies = Replies::stored(&mut reply);
     let run = || -> Result<(), Refusal> {
@@ -69,8 +69,8 @@ fn data_in_keys_reaches_a_script_unchanged_and_is_refused_only_as_a_key() {
         let mut data = vec![1; KEY_BYTES_MAX + 1];
         data[0] = first;
         let mut eval = |script: &str| {
-            let words = [b"EVAL", script.as_bytes(), b"1", &data, &data];
-            ask(&mut keyspace, database, &words)
+            let args = [b"EVAL", script.as_bytes(), b"1", &data, &data];
+            ask(&mut keyspace, database, &args)
         };
         assert_eq!(eval("return KEYS[1] == ARGV[1]"), ":1\r\n");
         assert_eq!(eval("return redis.call('INCR', 'n')"), ":1\r\n");
@@ -79,8 +79,8 @@ fn data_in_keys_reaches_a_script_unchanged_and_is_refused_only_as_a_key() {
         assert_eq!(ask(&mut keyspace, database, &[b"INCR", b"n"]), ":2\r\n");
         assert_eq!(keyspace.len(), 1);
         let watch: [&[u8]; 8] = [b"KVORUM.EXEC", b"1", &data, b"0", b"1", b"2", b"DEL", b"n"];
-        for words in [&watch[..], &[b"SINTERCARD", b"1", &data]] {
-            let reply = ask(&mut keyspace, database, words);
+        for args in [&watch[..], &[b"SINTERCARD", b"1", &data]] {
+            let reply = ask(&mut keyspace, database, args);
             assert!(reply.starts_with("-ERR a key is longer"), "{reply}");
         }
     }
@@ -94,9 +94,9 @@ fn data_in_keys_stays_out_of_the_logs_that_older_programs_apply() {
         "FCALL_RO f 1 DATA",
         "KVORUM.EXEC 0 1 4 EVAL return 1 DATA",
     ] {
-        for (word, is_old) in [(&data[..], false), (&data[1..], true)] {
-            let words: ArgsBuf = line.replace("DATA", word).split(' ').collect();
-            let (spec, args) = (find(words.as_args()).unwrap(), words.as_args());
+        for (arg, is_old) in [(&data[..], false), (&data[1..], true)] {
+            let argv: ArgsBuf = line.replace("DATA", arg).split(' ').collect();
+            let (spec, args) = (find(argv.as_args()).unwrap(), argv.as_args());
             let operation = Operation::parse(spec, args).unwrap();
             assert!(operation.is_known_at(5), "{line}");
             assert_eq!(operation.is_known_at(4), is_old, "{line}");
@@ -118,13 +118,13 @@ fn nobody_names_another_database_by_hand() {
 
 /// The same for words with spaces between them, in which `@` stands for the sign of database 3.
 fn say(keyspace: &mut Keyspace, database: u8, request: &str) -> String {
-    let signed = |word: &str| {
-        let parts: Vec<_> = word.split('@').map(str::as_bytes).collect();
+    let signed = |arg: &str| {
+        let parts: Vec<_> = arg.split('@').map(str::as_bytes).collect();
         parts.join(&sign_of(3)[..])
     };
-    let words: Vec<Vec<u8>> = request.split(' ').map(signed).collect();
-    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    ask(keyspace, database, &words)
+    let args: Vec<Vec<u8>> = request.split(' ').map(signed).collect();
+    let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+    ask(keyspace, database, &args)
 }
 
 #[test]

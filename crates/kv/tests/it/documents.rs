@@ -182,14 +182,14 @@ fn text_in(keyspace: &mut Keyspace, line: &str) -> String {
 /// A value that DUMP and RESTORE have carried to another key.
 pub(crate) fn copy_by_payload(keyspace: &mut Keyspace, from: &str, to: &str) {
     let reply = request(keyspace, &["DUMP", from].iter().collect());
-    let words = [
+    let args = [
         b"RESTORE",
         to.as_bytes(),
         b"0",
         Elements::new(&reply).text().unwrap(),
         b"REPLACE",
     ];
-    assert_eq!(request(keyspace, &words.iter().collect()), b"+OK\r\n");
+    assert_eq!(request(keyspace, &args.iter().collect()), b"+OK\r\n");
 }
 
 #[test]

@@ -60,8 +60,8 @@ fn dump(keyspace: &mut Keyspace, key: &str) -> Vec<u8> {
 }
 
 fn restore(keyspace: &mut Keyspace, key: &str, payload: &[u8]) -> String {
-    let words: [&[u8]; 5] = [b"RESTORE", key.as_bytes(), b"0", payload, b"REPLACE"];
-    String::from_utf8(request(keyspace, &words.iter().collect())).expect("text")
+    let args: [&[u8]; 5] = [b"RESTORE", key.as_bytes(), b"0", payload, b"REPLACE"];
+    String::from_utf8(request(keyspace, &args.iter().collect())).expect("text")
 }
 
 /// Reads that tell all of a value which the server has put into its payload. `#` is the key.
@@ -156,11 +156,11 @@ fn a_hash_needs_the_later_version_only_while_a_field_has_a_deadline() {
 fn a_script_of_the_first_level_takes_no_payload_of_redis() {
     let script = b"return redis.pcall('RESTORE', KEYS[1], 0, ARGV[1])";
     let payload = &values("redis-7.0")["text"];
-    let words: [&[u8]; 5] = [b"EVAL", script, b"1", b"k", payload];
-    let words = words.iter().collect();
-    let reply = request(&mut keyspace_of_level(LEVEL_FIRST, CLOCK), &words);
+    let args: [&[u8]; 5] = [b"EVAL", script, b"1", b"k", payload];
+    let args = args.iter().collect();
+    let reply = request(&mut keyspace_of_level(LEVEL_FIRST, CLOCK), &args);
     assert!(reply.starts_with(b"-ERR this is a payload of Redis"));
-    assert_eq!(request(&mut keyspace_at(CLOCK), &words), OK.as_bytes());
+    assert_eq!(request(&mut keyspace_at(CLOCK), &args), OK.as_bytes());
 }
 
 #[test]
@@ -302,8 +302,8 @@ fn what_a_payload_expands_to_is_bounded_and_counted() {
     assert!(keyspace.meter().certain() - before > 31 << 20);
     // The fields of these entries stand in the payload once.
     let name = vec![b'f'; 1 << 20];
-    let words = [&name[..], b"v"];
-    let mut parts: Vec<_> = (1..=33).map(|ms| Part::Entry(Id(ms, 0), &words)).collect();
+    let args = [&name[..], b"v"];
+    let mut parts: Vec<_> = (1..=33).map(|ms| Part::Entry(Id(ms, 0), &args)).collect();
     parts.push(Part::Counters(Counters {
         last: Id(33, 0),
         ..Counters::default()

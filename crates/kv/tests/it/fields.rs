@@ -115,8 +115,8 @@ fn a_hash_is_its_twin_however_far_removal_is() {
                 assert_eq!(loaded.state_hash(), keyspace.state_hash());
                 let dumped = request(&mut loaded, &["DUMP", "h"].iter().collect());
                 if let Some(payload) = Elements::new(&dumped).text() {
-                    let words = [b"RESTORE", &b"g"[..], b"0", payload];
-                    assert_eq!(request(&mut loaded, &words.iter().collect()), b"+OK\r\n");
+                    let args = [b"RESTORE", &b"g"[..], b"0", payload];
+                    assert_eq!(request(&mut loaded, &args.iter().collect()), b"+OK\r\n");
                 }
                 compare(&mut loaded, "g", &twin);
                 loaded.check();

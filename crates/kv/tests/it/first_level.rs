@@ -59,9 +59,9 @@ fn draw(prng: &mut Prng, template: &str) -> Vec<String> {
 /// Of the reply, the state and the counted work after each request.
 fn checksum(requests: impl Iterator<Item = ArgsBuf>) -> u32 {
     let mut keyspace = keyspace_of_level(LEVEL_FIRST, 0);
-    requests.zip(1..).fold(0, |checksum, (words, clock)| {
+    requests.zip(1..).fold(0, |checksum, (args, clock)| {
         keyspace.advance_clock(UnixMillis(clock));
-        let mut seen = request(&mut keyspace, &words);
+        let mut seen = request(&mut keyspace, &args);
         keyspace.remove_expired(4);
         seen.extend(keyspace.state_hash().to_le_bytes());
         seen.extend(keyspace.spent().to_le_bytes());
@@ -76,12 +76,12 @@ fn commands_do_what_the_first_release_does() {
         let mut prng = Prng::new(1);
         checksum((0..3000).map(|_| {
             let template = templates[prng.index(templates.len())];
-            let mut words = draw(&mut prng, template);
+            let mut args = draw(&mut prng, template);
             if prng.chance(1, 3) {
                 let script = ["EVAL", "return redis.pcall(unpack(ARGV))", "0"];
-                words.splice(0..0, script.map(str::to_owned));
+                args.splice(0..0, script.map(str::to_owned));
             }
-            words.iter().collect()
+            args.iter().collect()
         }))
     });
     assert_eq!(
@@ -96,8 +96,8 @@ fn scripts_do_what_the_first_release_does() {
     let mut payload = b"kvorum\x02\x03\x01b\x01a".to_vec();
     payload.extend(crc32c_from(0, &payload).to_le_bytes());
     let requests = SCRIPTS.iter().map(|script| {
-        let words: [&[u8]; 4] = [b"EVAL", script.as_bytes(), b"0", &payload];
-        words.iter().collect()
+        let args: [&[u8]; 4] = [b"EVAL", script.as_bytes(), b"0", &payload];
+        args.iter().collect()
     });
     assert_eq!(checksum(requests), 1606067487);
 }
@@ -138,13 +138,13 @@ fn newer_commands_and_options_are_unknown() {
             &format!("EVAL return(redis.pcall(unpack(ARGV))) 0 {line}"),
         );
         assert!(reply.contains(error), "{line}: {reply}");
-        let words: ArgsBuf = line.split(' ').collect();
-        let queued = format!("KVORUM.EXEC 0 1 {} {line}", words.as_args().len());
+        let args: ArgsBuf = line.split(' ').collect();
+        let queued = format!("KVORUM.EXEC 0 1 {} {line}", args.as_args().len());
         // A read asks for the level when it runs, so it may enter the log.
         let may_enter = line.starts_with("XREAD") || line.starts_with("HSCAN");
-        for words in [words, queued.split(' ').collect()] {
-            assert_eq!(is_known_at(LEVEL_FIRST, &words), may_enter, "{words:?}");
-            assert!(is_known_at(LEVEL_MAX, &words), "{words:?}");
+        for args in [args, queued.split(' ').collect()] {
+            assert_eq!(is_known_at(LEVEL_FIRST, &args), may_enter, "{args:?}");
+            assert!(is_known_at(LEVEL_MAX, &args), "{args:?}");
         }
     }
     for line in [
@@ -163,40 +163,40 @@ fn newer_commands_and_options_are_unknown() {
     assert!(!is_known_at(LEVEL_FIRST, &restore.iter().collect()));
 }
 
-fn is_known_at(level: u32, words: &ArgsBuf) -> bool {
-    let spec = find(words.as_args()).expect("a command");
-    let operation = Operation::parse(spec, words.as_args()).expect("an operation");
+fn is_known_at(level: u32, args: &ArgsBuf) -> bool {
+    let spec = find(args.as_args()).expect("a command");
+    let operation = Operation::parse(spec, args.as_args()).expect("an operation");
     operation.is_known_at(level)
 }
 
 #[test]
 fn a_group_claims_as_it_reads_once_the_level_is_raised() {
-    let words = |text: &str| text.split(' ').collect::<ArgsBuf>();
+    let args = |text: &str| text.split(' ').collect::<ArgsBuf>();
     let claim = "XREADGROUP GROUP g c CLAIM 0 STREAMS s >";
-    assert!(!is_known_at(LEVEL_FIRST, &words(claim)));
-    let of_such_names = words("XREADGROUP GROUP claim 0 STREAMS claim 0");
+    assert!(!is_known_at(LEVEL_FIRST, &args(claim)));
+    let of_such_names = args("XREADGROUP GROUP claim 0 STREAMS claim 0");
     assert!(is_known_at(LEVEL_FIRST, &of_such_names));
     let mut keyspace = keyspace_of_level(LEVEL_FIRST, 0);
-    request(&mut keyspace, &words("XGROUP CREATE s g 0 MKSTREAM"));
-    let script = words(&format!(
+    request(&mut keyspace, &args("XGROUP CREATE s g 0 MKSTREAM"));
+    let script = args(&format!(
         "EVAL return(redis.pcall(unpack(ARGV))) 1 s {claim}"
     ));
     assert_eq!(request(&mut keyspace, &script), b"-ERR syntax error\r\n");
     keyspace.raise_level(LEVEL_MAX);
-    assert_eq!(request(&mut keyspace, &words(claim)), b"*-1\r\n");
+    assert_eq!(request(&mut keyspace, &args(claim)), b"*-1\r\n");
 }
 
 #[test]
 fn scripts_tell_the_version_of_hello_once_the_level_is_raised() {
     let mut keyspace = keyspace_of_level(LEVEL_FIRST, 0);
-    let words = ["EVAL", SCRIPTS[0], "0"].iter().collect();
+    let args = ["EVAL", SCRIPTS[0], "0"].iter().collect();
     assert_eq!(
-        request(&mut keyspace, &words),
+        request(&mut keyspace, &args),
         b"*2\r\n$6\r\n7.0.15\r\n:458767\r\n"
     );
     keyspace.raise_level(LEVEL_MAX);
     assert_eq!(
-        request(&mut keyspace, &words),
+        request(&mut keyspace, &args),
         b"*2\r\n$5\r\n8.4.0\r\n:525312\r\n"
     );
 }

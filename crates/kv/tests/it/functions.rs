@@ -14,9 +14,9 @@ const COUNTING: &[u8] = b"#!lua name=counting\nlocal calls = 0
         calls = calls + 1 return {calls, redis.call('INCRBY', keys[1], args[1])} end)";
 
 /// Has the manager make a change; gives the client's reply.
-fn change(manager: &mut Keyspace, words: &[&[u8]], may_come_again: bool) -> String {
-    let words: ArgsBuf = [&[&b"FUNCTION"[..]], words].concat().iter().collect();
-    let told = request(manager, &change_of_catalog(words.as_args(), may_come_again));
+fn change(manager: &mut Keyspace, args: &[&[u8]], may_come_again: bool) -> String {
+    let args: ArgsBuf = [&[&b"FUNCTION"[..]], args].concat().iter().collect();
+    let told = request(manager, &change_of_catalog(args.as_args(), may_come_again));
     let mut elements = Elements::new(&told);
     assert_eq!(elements.array(), Some(2));
     let reply = elements.raw().expect("a reply");
@@ -110,8 +110,8 @@ fn a_change_is_made_whole_or_not_at_all() {
         ),
         (&[b"LOAD", wordy], "at most 2 MiB"),
     ];
-    for (words, error) in refused {
-        let reply = change(&mut manager, words, false);
+    for (args, error) in refused {
+        let reply = change(&mut manager, args, false);
         assert!(reply.contains(error), "{reply}");
         assert_eq!(manager.state_hash(), before);
     }
@@ -125,12 +125,12 @@ fn a_change_is_made_whole_or_not_at_all() {
         change(&mut manager, &[b"LOAD", &[COUNTING, b" "].concat()], true)
             .contains("already exists")
     );
-    for words in [
+    for args in [
         &[&b"RESTORE"[..], payload, b"REPLACE"][..],
         &[b"FLUSH"],
         &[b"RESTORE", payload],
     ] {
-        assert_eq!(change(&mut manager, words, false), "+OK");
+        assert_eq!(change(&mut manager, args, false), "+OK");
     }
     assert_eq!(run(&mut manager, "FCALL count 1 k 5"), "*2\r\n:1\r\n:5\r\n");
 }

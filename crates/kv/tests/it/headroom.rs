@@ -4,7 +4,7 @@ use kvorum_kv::catalog::RequestLimits;
 use kvorum_kv::{Command, Headroom, Keyspace, LEVEL_MAX, Limit, Pace};
 use kvorum_resp::ArgsBuf;
 
-use crate::bursts::words;
+use crate::bursts::args_from;
 use crate::support::{keyspace_of_level, run};
 use crate::whole::{eval, guarded, logged, multi, set_limits};
 
@@ -40,13 +40,16 @@ fn repeated(body: &str) -> ArgsBuf {
 #[test]
 fn everything_that_a_step_holds_counts() {
     for request in [
-        words("SORT {a}ones BY nosort GET {a}* STORE {a}o"),
-        multi(&[words("SET a 1"), words("SRANDMEMBER s -200")]),
-        multi(&[words("SET a 1"), words("SRANDMEMBER s -200000")]),
-        multi(&vec![words("GETEX v1 PX 99"); 200]),
-        words(&format!("HGETEX h PX 99 FIELDS 200{}", " f".repeat(200))),
-        multi(&[words(&format!("JSON.MGET{} $", " j".repeat(60)))]),
-        multi(&[words(&format!("JSON.GET j INDENT {}", "i".repeat(600_000)))]),
+        args_from("SORT {a}ones BY nosort GET {a}* STORE {a}o"),
+        multi(&[args_from("SET a 1"), args_from("SRANDMEMBER s -200")]),
+        multi(&[args_from("SET a 1"), args_from("SRANDMEMBER s -200000")]),
+        multi(&vec![args_from("GETEX v1 PX 99"); 200]),
+        args_from(&format!("HGETEX h PX 99 FIELDS 200{}", " f".repeat(200))),
+        multi(&[args_from(&format!("JSON.MGET{} $", " j".repeat(60)))]),
+        multi(&[args_from(&format!(
+            "JSON.GET j INDENT {}",
+            "i".repeat(600_000)
+        ))]),
         repeated("t[i] = v"),
         repeated("redis.call('PUBLISH', 'news', v)"),
         repeated("redis.call('SETRANGE', 'v1', 0, v)"),
@@ -93,7 +96,7 @@ fn a_reply_fits_the_least_room_on_its_way_unless_its_limit_is_set() {
         reply_bytes: 1 << 20,
         ..Headroom::UNLIMITED
     });
-    let gets = |count| multi(&vec![words("GET v1"); count]);
+    let gets = |count| multi(&vec![args_from("GET v1"); count]);
     assert!(guarded(keyspace, &gets(100), Pace::Long).is_ok());
     assert_eq!(
         guarded(keyspace, &gets(110), Pace::Long),
@@ -108,11 +111,11 @@ fn a_reply_fits_the_least_room_on_its_way_unless_its_limit_is_set() {
 fn commands_that_repeat_a_value_have_a_guard_from_level_6_on() {
     let fields = " f".repeat(2_000);
     for request in [
-        words(&format!("HGETEX h PX 99 FIELDS 2000{fields}")),
-        words(&format!("HMGET h{fields}")),
-        words(&format!("MGET{}", " v1".repeat(2_000))),
-        multi(&vec![words("SET v1 x NX GET"); 1_000]),
-        multi(&vec![words("GETEX v1"); 1_000]),
+        args_from(&format!("HGETEX h PX 99 FIELDS 2000{fields}")),
+        args_from(&format!("HMGET h{fields}")),
+        args_from(&format!("MGET{}", " v1".repeat(2_000))),
+        multi(&vec![args_from("SET v1 x NX GET"); 1_000]),
+        multi(&vec![args_from("GETEX v1"); 1_000]),
     ] {
         let logged = logged(&request);
         let pace = |level| Command::decode(&logged).pace(&filled(level), u64::MAX);

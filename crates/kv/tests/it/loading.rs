@@ -15,8 +15,8 @@ use crate::support::{SECRET, keyspace_at, keyspace_of_level, request, view_and_l
 fn small() -> Keyspace {
     let mut keyspace = keyspace_at(1000);
     request(&mut keyspace, &["KVORUM.SESSION", "9"].iter().collect());
-    let words = ["KVORUM.ONCE", "1-10000", "1", "SET", "k", "v", "PX", "5"];
-    request(&mut keyspace, &words.iter().collect());
+    let args = ["KVORUM.ONCE", "1-10000", "1", "SET", "k", "v", "PX", "5"];
+    request(&mut keyspace, &args.iter().collect());
     keyspace
 }
 
@@ -141,7 +141,7 @@ fn the_order_counts() {
 #[test]
 fn elements_are_not_believed() {
     let mut keyspace = keyspace_at(0);
-    for words in [
+    for args in [
         "HSET h a 1 b 2 c 3",
         "RPUSH l a b",
         "ZADD z 1 a 2 b",
@@ -149,7 +149,7 @@ fn elements_are_not_believed() {
         "XGROUP CREATE x g 0",
         "XREADGROUP GROUP g c STREAMS x >",
     ] {
-        request(&mut keyspace, &words.split(' ').collect());
+        request(&mut keyspace, &args.split(' ').collect());
     }
     // Elements as they are, changed in one byte, left out, repeated, and behind the wrong key.
     type Changed<'a> = &'a dyn Fn(usize, &[u8]) -> Vec<Vec<u8>>;
@@ -240,9 +240,9 @@ fn at_level_2_too_long_keys_and_values_are_refused() {
         "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n"
     );
     // Admission keeps a longer argument out of the log, whatever its command.
-    let words: kvorum_resp::ArgsBuf = ["LPUSH", "l", &(value + "v")].iter().collect();
-    let spec = kvorum_kv::find(words.as_args()).unwrap();
-    let operation = kvorum_kv::Operation::plain(spec, words.as_args());
+    let args: kvorum_resp::ArgsBuf = ["LPUSH", "l", &(value + "v")].iter().collect();
+    let spec = kvorum_kv::find(args.as_args()).unwrap();
+    let operation = kvorum_kv::Operation::plain(spec, args.as_args());
     assert_eq!(
         [2, 4, 5].map(|level| operation.is_known_at(level)),
         [false, false, true]
@@ -278,10 +278,10 @@ fn at_level_2_the_longest_strings_are_loaded_again() {
     let mut keyspace = keyspace_of_level(2, 1_000);
     // As a primary does, which logs only what is known at its level.
     let mut ask = |line: &str| {
-        let words: kvorum_resp::ArgsBuf = line.split(' ').collect();
-        let spec = kvorum_kv::find(words.as_args()).unwrap();
-        match kvorum_kv::Operation::plain(spec, words.as_args()).is_known_at(2) {
-            true => request(&mut keyspace, &words),
+        let args: kvorum_resp::ArgsBuf = line.split(' ').collect();
+        let spec = kvorum_kv::find(args.as_args()).unwrap();
+        match kvorum_kv::Operation::plain(spec, args.as_args()).is_known_at(2) {
+            true => request(&mut keyspace, &args),
             false => b"-ERR".to_vec(),
         }
     };

@@ -15,7 +15,7 @@ use kvorum_kv::loans::{LoanId, LockedAt, ParcelChunk, Phase, RemoteTrial, Wants}
 use kvorum_kv::{Command, Fixed, Keyspace, Reach};
 use kvorum_resp::Replies;
 
-use crate::bursts::{logged, words};
+use crate::bursts::{args_from, logged};
 use crate::loans::{encoded, script, shard, step, transaction};
 use crate::support::view_and_load;
 
@@ -69,7 +69,7 @@ enum Request {
 }
 
 fn burst() -> Request {
-    let burst = logged(&["INCRBY b 2", "INCR c", "DECR b"].map(words));
+    let burst = logged(&["INCRBY b 2", "INCR c", "DECR b"].map(args_from));
     let plan = Command::decode(&burst).plan(&|name| (name == b"b").then_some(GroupId(0)));
     Request::Burst(plan.expect("a trial"))
 }
@@ -81,7 +81,8 @@ fn wants(home: usize, request: &Request) -> Wants {
         Request::Transaction => wants,
         Request::Burst(plan) => plan.trials[0].1.clone(),
         Request::Script => {
-            let commands = ["INCRBY b 5", "SET b 2", "INCR b"].map(|line| encoded(&words(line)));
+            let commands =
+                ["INCRBY b 5", "SET b 2", "INCR b"].map(|line| encoded(&args_from(line)));
             let commands = [(name.into(), commands.to_vec())].into();
             RemoteTrial {
                 commands,

@@ -23,11 +23,11 @@ pub(crate) fn shard(number: u16) -> Keyspace {
     keyspace
 }
 
-pub(crate) fn encoded(words: &ArgsBuf) -> Vec<u8> {
+pub(crate) fn encoded(args: &ArgsBuf) -> Vec<u8> {
     let mut out = Vec::new();
     resolve(
-        find(words.as_args()).expect("a command"),
-        words.as_args(),
+        find(args.as_args()).expect("a command"),
+        args.as_args(),
         &mut out,
     )
     .expect("right arguments");
@@ -38,18 +38,18 @@ pub(crate) fn encoded(words: &ArgsBuf) -> Vec<u8> {
 pub(crate) fn transaction(text: &str) -> Vec<u8> {
     let commands: Vec<ArgsBuf> = text
         .split(';')
-        .map(|words| words.split_whitespace().collect())
+        .map(|args| args.split_whitespace().collect())
         .collect();
     let parts = commands
         .iter()
-        .map(|words| Part::Command(words.as_args()))
+        .map(|args| Part::Command(args.as_args()))
         .collect();
     encoded(
         &Transaction {
             versions: Vec::new(),
             parts,
         }
-        .words(),
+        .args(),
     )
 }
 
@@ -233,12 +233,12 @@ pub(crate) fn draw_command(prng: &mut Prng) -> String {
         1 => "FLUSHDB",
         _ => COMMANDS[prng.index(COMMANDS.len())],
     };
-    let words = text.split(' ').map(|word| match word {
+    let args = text.split(' ').map(|arg| match arg {
         "K" => format!("k{}", 1 + prng.below(9)),
         "N" => (1 + prng.below(9)).to_string(),
-        word => word.to_owned(),
+        arg => arg.to_owned(),
     });
-    words.collect::<Vec<_>>().join(" ")
+    args.collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn random_transactions_and_scripts_answer_as_in_one_keyspace() {
             let commands: Vec<String> = (0..=prng.below(5)).map(|_| draw_command(prng)).collect();
             let calls = commands
                 .iter()
-                .map(|words| format!("redis.pcall('{}')", words.replace(' ', "','")));
+                .map(|args| format!("redis.pcall('{}')", args.replace(' ', "','")));
             let command = match prng.chance(1, 2) {
                 true => transaction(&commands.join(";")),
                 false => script(&format!(
@@ -380,8 +380,8 @@ fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
             &script("for n = 1, 2000 do redis.call('SADD', 'a', n) end"),
         );
         let watched = if is_spoiled { 1 } else { 0 };
-        let words = format!("KVORUM.EXEC 1 b {watched} 3 2 INCR b 3 PEXPIRE a 500 2 SPOP a");
-        let logged = encoded(&words.split(' ').collect());
+        let args = format!("KVORUM.EXEC 1 b {watched} 3 2 INCR b 3 PEXPIRE a 500 2 SPOP a");
+        let logged = encoded(&args.split(' ').collect());
         let (command, id) = (
             Command::decode(&logged),
             LoanId {

@@ -101,20 +101,20 @@ impl Model {
         }
     }
 
-    fn run(&mut self, words: &[&str]) -> String {
-        let number = |at: usize| words[at].parse::<i64>().expect("a number");
-        let key = words.get(1).copied().unwrap_or_default();
+    fn run(&mut self, args: &[&str]) -> String {
+        let number = |at: usize| args[at].parse::<i64>().expect("a number");
+        let key = args.get(1).copied().unwrap_or_default();
         let old = self.keys.get(key).cloned();
         let after = |clock: u64, ms: i64| clock.saturating_add_signed(ms);
-        match words[0] {
-            "SET" => self.set(key, words, old.as_ref()),
+        match args[0] {
+            "SET" => self.set(key, args, old.as_ref()),
             "MSET" => {
-                for pair in words[1..].chunks(2) {
+                for pair in args[1..].chunks(2) {
                     self.write(pair[0], pair[1].as_bytes(), None);
                 }
                 OK.to_owned()
             }
-            "DEL" => integer(words[1..].iter().filter(|key| self.remove(key)).count() as i64),
+            "DEL" => integer(args[1..].iter().filter(|key| self.remove(key)).count() as i64),
             "INCRBY" => {
                 let before = old
                     .as_ref()
@@ -131,29 +131,24 @@ impl Model {
                 }
             }
             "INCR" => self.run(&["INCRBY", key, "1"]),
-            "INCRBYFLOAT" => self.add_float(key, words[2], old.as_ref()),
+            "INCRBYFLOAT" => self.add_float(key, args[2], old.as_ref()),
             "APPEND" => {
                 let expiry = old.as_ref().and_then(|held| held.expiry);
                 let mut value = old.map_or_else(Vec::new, |held| held.value);
-                value.extend_from_slice(words[2].as_bytes());
+                value.extend_from_slice(args[2].as_bytes());
                 self.write(key, &value, expiry);
                 integer(value.len() as i64)
             }
             "SETRANGE" => {
                 let expiry = old.as_ref().and_then(|held| held.expiry);
                 let mut value = old.map_or_else(Vec::new, |held| held.value);
-                let (start, chunk) = (number(2) as usize, words[3].as_bytes());
+                let (start, chunk) = (number(2) as usize, args[3].as_bytes());
                 value.resize(value.len().max(start + chunk.len()), 0);
                 value[start..start + chunk.len()].copy_from_slice(chunk);
                 self.write(key, &value, expiry);
                 integer(value.len() as i64)
             }
-            "PEXPIRE" => self.expire(
-                key,
-                after(self.clock, number(2)),
-                words.get(3),
-                old.as_ref(),
-            ),
+            "PEXPIRE" => self.expire(key, after(self.clock, number(2)), args.get(3), old.as_ref()),
             "PERSIST" => match old {
                 Some(held) if held.expiry.is_some() => {
                     self.write(key, &held.value, None);
@@ -192,14 +187,14 @@ impl Model {
                 let end = (self.clock + 1000 * number(1) as u64).next_multiple_of(1000);
                 bulk(format!("{}-{end}", self.sessions).as_bytes())
             }
-            "KVORUM.ONCE" => self.once(words),
+            "KVORUM.ONCE" => self.once(args),
             other => panic!("the model does not know {other}"),
         }
     }
 
-    fn set(&mut self, key: &str, words: &[&str], old: Option<&ModelKey>) -> String {
-        let has = |word: &str| words[3..].contains(&word);
-        let expiry = match words.get(4) {
+    fn set(&mut self, key: &str, args: &[&str], old: Option<&ModelKey>) -> String {
+        let has = |arg: &str| args[3..].contains(&arg);
+        let expiry = match args.get(4) {
             Some(time) if has("PX") => Some(self.clock + time.parse::<u64>().expect("ms")),
             _ if has("EX") => Some(self.clock + 1000),
             _ if has("KEEPTTL") => old.and_then(|held| held.expiry),
@@ -207,7 +202,7 @@ impl Model {
         };
         let is_met = !(has("NX") && old.is_some() || has("XX") && old.is_none());
         if is_met {
-            self.write(key, words[2].as_bytes(), expiry);
+            self.write(key, args[2].as_bytes(), expiry);
         }
         if has("GET") {
             told(old)
@@ -263,9 +258,9 @@ impl Model {
         integer(1)
     }
 
-    fn once(&mut self, words: &[&str]) -> String {
-        let (token, command) = (words[1].to_owned(), &words[3..]);
-        let sequence: u64 = words[2].parse().expect("a number");
+    fn once(&mut self, args: &[&str]) -> String {
+        let (token, command) = (args[1].to_owned(), &args[3..]);
+        let sequence: u64 = args[2].parse().expect("a number");
         let end: u64 = token
             .split('-')
             .nth(1)
@@ -280,7 +275,7 @@ impl Model {
             );
         }
         let at = (slot_of(command[1].as_bytes()).get(), token.clone());
-        let said: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
+        let said: Vec<String> = command.iter().map(|arg| (*arg).to_owned()).collect();
         if let Some(row) = self.rows.get(&at) {
             match row.replies.get(&sequence) {
                 Some((same, reply)) if *same == said => return reply.clone(),
@@ -324,13 +319,13 @@ fn the_keyspace_is_its_model() {
                 model.advance(clock);
             }
             let drawn = requests.draw(&mut prng);
-            let words: Vec<&str> = drawn
+            let args: Vec<&str> = drawn
                 .as_args()
                 .iter()
-                .map(|word| std::str::from_utf8(word).expect("text"))
+                .map(|arg| std::str::from_utf8(arg).expect("text"))
                 .collect();
             let reply = request(&mut keyspace, &drawn);
-            let expected = model.run(&words);
+            let expected = model.run(&args);
             let shown = String::from_utf8_lossy(&reply);
             assert_eq!(shown, expected, "step {step} of seed {seed}: {drawn:?}");
             requests.learn(&[reply]);
@@ -380,12 +375,12 @@ fn a_scan_finds_every_key_that_stays_once() {
         let count = (prng.below(60) + 1).to_string();
         let scan: ArgsBuf = ["SCAN", &cursor, "COUNT", &count].iter().collect();
         let reply = String::from_utf8(request(&mut keyspace, &scan)).expect("text");
-        let mut words = reply
+        let mut args = reply
             .split("\r\n")
-            .filter(|word| !word.starts_with(['*', '$']));
-        cursor = words.next().expect("a cursor").to_owned();
-        for word in words.filter(|word| word.starts_with("stay")) {
-            *seen.entry(word.to_owned()).or_default() += 1;
+            .filter(|arg| !arg.starts_with(['*', '$']));
+        cursor = args.next().expect("a cursor").to_owned();
+        for arg in args.filter(|arg| arg.starts_with("stay")) {
+            *seen.entry(arg.to_owned()).or_default() += 1;
         }
         if cursor == "0" {
             break;

@@ -23,18 +23,18 @@ fn each_poll_replies_as_in_the_log_and_changes_nothing() {
     run(&mut keyspace, "SET text t");
     let hash = keyspace.state_hash();
     for line in POLLS.split("; ") {
-        let (words, mut reply) = (ArgsBuf::from_iter(line.split(' ')), Vec::new());
-        let spec = find(words.as_args()).unwrap();
-        let poll = Poll::of(spec, words.as_args()).unwrap();
+        let (args, mut reply) = (ArgsBuf::from_iter(line.split(' ')), Vec::new());
+        let spec = find(args.as_args()).unwrap();
+        let poll = Poll::of(spec, args.as_args()).unwrap();
         assert!(poll.finds_nothing(&keyspace), "{line}");
         poll.reply(&keyspace, &mut Replies::stored(&mut reply));
-        assert_eq!(reply, request(&mut keyspace, &words), "{line}");
+        assert_eq!(reply, request(&mut keyspace, &args), "{line}");
         assert_eq!(keyspace.state_hash(), hash, "{line}");
         tried.insert(spec.name);
 
-        let words = ArgsBuf::from_iter(line.replacen(" q", " text", 1).split(' '));
+        let args = ArgsBuf::from_iter(line.replacen(" q", " text", 1).split(' '));
         assert!(
-            !Poll::of(spec, words.as_args())
+            !Poll::of(spec, args.as_args())
                 .unwrap()
                 .finds_nothing(&keyspace),
             "{line}"

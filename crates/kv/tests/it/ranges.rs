@@ -277,8 +277,8 @@ fn a_step_that_is_taken_back_leaves_the_ranges_as_they_were() {
     keyspace.table_mut().set_served(slot, false);
     let before = keyspace.state_hash();
     let ran = keyspace.step(Reach::Cluster, None, |keyspace| {
-        for words in ["DEL a", "SET c 4", "SET x 5", "FLUSHALL", "SET d 6"] {
-            run(keyspace, words);
+        for args in ["DEL a", "SET c 4", "SET x 5", "FLUSHALL", "SET d 6"] {
+            run(keyspace, args);
         }
     });
     assert!(ran.is_err());

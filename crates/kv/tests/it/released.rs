@@ -56,8 +56,8 @@ struct LaterOption {
 
 fn later_options() -> impl Iterator<Item = LaterOption> {
     listed("option").map(|(level, line)| {
-        let mut words = line.splitn(3, ' ');
-        let [command, option, example] = [(); 3].map(|()| words.next().unwrap_or_default());
+        let mut args = line.splitn(3, ' ');
+        let [command, option, example] = [(); 3].map(|()| args.next().unwrap_or_default());
         LaterOption {
             level,
             command,
@@ -69,9 +69,9 @@ fn later_options() -> impl Iterator<Item = LaterOption> {
 
 /// The upper-case words in lines of `syntax.txt`.
 fn keywords_in(syntax: &str) -> BTreeSet<&str> {
-    let words = syntax.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter));
-    let is_keyword = |word: &&str| word.starts_with(char::is_uppercase);
-    words.filter(is_keyword).collect()
+    let args = syntax.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter));
+    let is_keyword = |arg: &&str| arg.starts_with(char::is_uppercase);
+    args.filter(is_keyword).collect()
 }
 
 /// Whether replicas parse the options of a command. They do for the definitions of indexes too.
@@ -131,8 +131,8 @@ fn a_later_option_is_refused_below_its_level() {
         if matches!(spec.expect("a command").run, Run::Node(_)) {
             continue;
         }
-        let (example, mut words) = (later.example, later.example.split(' '));
-        assert!(words.any(|word| word == later.option), "{example}");
+        let (example, mut args) = (later.example, later.example.split(' '));
+        assert!(args.any(|arg| arg == later.option), "{example}");
         for level in LEVEL_FIRST..=LEVEL_MAX {
             let keyspace = &mut keyspace_of_level(level, 1);
             run(keyspace, "HSET h f v");

@@ -189,15 +189,15 @@ fn draw(prng: &mut Prng) -> String {
     if usual.contains(" k") && !usual.starts_with("KEYS") && prng.chance(1, 2) {
         return usual;
     }
-    let words = MORE[prng.index(MORE.len())]
+    let args = MORE[prng.index(MORE.len())]
         .split(' ')
-        .map(|word| match word {
+        .map(|arg| match arg {
             "K" => format!("k{}", 1 + prng.below(9)),
             "S" => ["a", "b", "c"][prng.index(3)].to_owned(),
             "V" => "v".repeat(600),
-            word => word.to_owned(),
+            arg => arg.to_owned(),
         });
-    Vec::from_iter(words).join(" ")
+    Vec::from_iter(args).join(" ")
 }
 
 /// The first request whose reply differs from that of one keyspace.
@@ -211,9 +211,9 @@ fn first_difference(count: u64, restarts: u64, planted: Planted) -> Option<Strin
         for clock in (1001..1200).map(UnixMillis) {
             let commands: Vec<String> = (0..=prng.below(6)).map(|_| draw(prng)).collect();
             // Each reply decides whether the next command runs.
-            let calls = commands.iter().map(|words| {
-                let words = words.replace(' ', "','");
-                format!("t[#t+1]=t[#t]==1 and 0 or redis.pcall('{words}') ")
+            let calls = commands.iter().map(|args| {
+                let args = args.replace(' ', "','");
+                format!("t[#t+1]=t[#t]==1 and 0 or redis.pcall('{args}') ")
             });
             let command = match prng.chance(1, 3) {
                 true => transaction(&commands.join(";")),

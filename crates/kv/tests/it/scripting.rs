@@ -39,7 +39,7 @@ fn replicas_agree_whatever_scripts_do() {
             SCRIPTS.len() - 2
         };
         let key = |prng: &mut Prng| format!("{{t}}{}", prng.below(6));
-        let words = [
+        let args = [
             "EVAL".to_owned(),
             SCRIPTS[prng.index(most)].to_owned(),
             "2".to_owned(),
@@ -47,10 +47,10 @@ fn replicas_agree_whatever_scripts_do() {
             key(&mut prng),
             prng.below(20).to_string(),
         ];
-        let words: ArgsBuf = words.iter().collect();
-        let spec = find(words.as_args()).expect("a command");
+        let args: ArgsBuf = args.iter().collect();
+        let spec = find(args.as_args()).expect("a command");
         let mut command = Vec::new();
-        resolve(spec, words.as_args(), &mut command).expect("a right one");
+        resolve(spec, args.as_args(), &mut command).expect("a right one");
         let clock = UnixMillis(1_000_000 + round * 7);
         let [primary, follower] = &mut replicas;
         for keyspace in [&mut *primary, &mut *follower] {
@@ -71,7 +71,7 @@ fn replicas_agree_whatever_scripts_do() {
             primary.state_hash(),
             follower.state_hash(),
             "after {round}: {:?}",
-            words.as_args()
+            args.as_args()
         );
         primary.remove_expired(10);
         follower.remove_expired(10);
@@ -132,8 +132,8 @@ fn whatever_a_script_gives_back_is_a_reply() {
     for _ in 0..20_000 {
         let version = prng.range(2, 4);
         let script = format!("redis.setresp({version}) return {}", value(&mut prng, 4));
-        let words: ArgsBuf = ["EVAL", &script, "0"].iter().collect();
+        let args: ArgsBuf = ["EVAL", &script, "0"].iter().collect();
         // It is checked to be whole.
-        request(&mut keyspace, &words);
+        request(&mut keyspace, &args);
     }
 }

@@ -51,7 +51,7 @@ impl Runner for Script {
                 self.reload()?;
                 Ok(String::new())
             }
-            "encode" => encode(&words(&command.args[0], &command.args[1..])),
+            "encode" => encode(&args_from(&command.args[0], &command.args[1..])),
             "keep" => {
                 let reply = self.request(&command.args[1], &command.args[2..]);
                 self.kept
@@ -67,9 +67,9 @@ impl Script {
     fn request(&mut self, name: &str, args: &[String]) -> String {
         let args: Vec<String> = args
             .iter()
-            .map(|word| self.kept.get(word).unwrap_or(word).clone())
+            .map(|arg| self.kept.get(arg).unwrap_or(arg).clone())
             .collect();
-        let reply = request(&mut self.keyspace, &words(name, &args));
+        let reply = request(&mut self.keyspace, &args_from(name, &args));
         self.keyspace.check();
         show(&reply)
     }
@@ -91,10 +91,10 @@ impl Script {
 }
 
 /// A request. A character of a script stands for one byte.
-fn words(name: &str, args: &[String]) -> ArgsBuf {
+fn args_from(name: &str, args: &[String]) -> ArgsBuf {
     std::iter::once(name)
         .chain(args.iter().map(String::as_str))
-        .map(|word| word.chars().map(|c| c as u32 as u8).collect::<Vec<u8>>())
+        .map(|arg| arg.chars().map(|c| c as u32 as u8).collect::<Vec<u8>>())
         .collect()
 }
 
@@ -320,14 +320,14 @@ fn every_command_has_a_script() {
         }
     }
     for spec in table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands)) {
-        let words = spec.name.replace('|', " ");
+        let args = spec.name.replace('|', " ");
         let is_run = scripts
             .lines()
-            .any(|line| line == words || line.starts_with(&format!("{words} ")))
-            || scripts.contains(&format!("keep s {words}"));
+            .any(|line| line == args || line.starts_with(&format!("{args} ")))
+            || scripts.contains(&format!("keep s {args}"));
         assert!(
             is_run || matches!(spec.run, Run::Node(_)),
-            "no script runs '{words}'"
+            "no script runs '{args}'"
         );
     }
 }

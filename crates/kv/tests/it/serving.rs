@@ -7,8 +7,8 @@ use kvorum_base::{Prng, Slot, SlotSet, UnixMillis};
 use kvorum_kv::{Change, Command, Delta, Keyspace, find, resolve};
 use kvorum_resp::{ArgsBuf, Replies};
 
-fn run(keyspace: &mut Keyspace, words: &[&str]) -> String {
-    let args: ArgsBuf = words.iter().collect();
+fn run(keyspace: &mut Keyspace, argv: &[&str]) -> String {
+    let args: ArgsBuf = argv.iter().collect();
     let mut encoded = Vec::new();
     let spec = find(args.as_args()).expect("a command");
     resolve(spec, args.as_args(), &mut encoded).expect("a right one");

@@ -42,9 +42,9 @@ impl Shards {
     }
 
     fn run(&self, script: &str) -> Run {
-        let words: ArgsBuf = ["EVAL", script, "0"].iter().collect();
+        let args: ArgsBuf = ["EVAL", script, "0"].iter().collect();
         let requests = Requests {
-            all: vec![(kvorum_kv::find(words.as_args()).unwrap(), words)],
+            all: vec![(kvorum_kv::find(args.as_args()).unwrap(), args)],
             ..Requests::default()
         };
         requests.run(&mut None, self, &Fetched::default(), Pace::Long)
@@ -58,9 +58,9 @@ impl Shards {
 
 fn apply(keyspace: &mut Keyspace, lines: &str) {
     for line in lines.split("; ") {
-        let (words, mut logged): (ArgsBuf, _) = (line.split(' ').collect(), Vec::new());
-        let spec = kvorum_kv::find(words.as_args()).unwrap();
-        kvorum_kv::resolve(spec, words.as_args(), &mut logged).unwrap();
+        let (args, mut logged): (ArgsBuf, _) = (line.split(' ').collect(), Vec::new());
+        let spec = kvorum_kv::find(args.as_args()).unwrap();
+        kvorum_kv::resolve(spec, args.as_args(), &mut logged).unwrap();
         kvorum_kv::apply(keyspace, &logged, &mut Replies::nobody());
     }
 }

@@ -6,15 +6,15 @@ use kvorum_kv::{Delta, Keyspace, OUT_OF_MEMORY};
 use kvorum_resp::ArgsBuf;
 
 use crate::support::{
-    collection_words, keyspace_at, keyspace_of_level, request, run, send, target, view_and_load,
+    collection_args, keyspace_at, keyspace_of_level, request, run, send, target, view_and_load,
 };
 
 const LARGE: u64 = 100_000;
 const KEY: &str = "{tag}x";
 
-fn ask(keyspace: &mut Keyspace, words: &[&[u8]]) -> Vec<u8> {
+fn ask(keyspace: &mut Keyspace, argv: &[&[u8]]) -> Vec<u8> {
     let mut args = ArgsBuf::new();
-    words.iter().for_each(|word| args.push(word));
+    argv.iter().for_each(|arg| args.push(arg));
     request(keyspace, &args)
 }
 
@@ -47,13 +47,13 @@ fn a_large_stream_moves_in_pieces_and_only_changes_follow() {
     let (all, _) = send(&mut delta, &mut target);
     assert!(all > LARGE as usize * 15, "{all} bytes");
 
-    for words in [
+    for args in [
         "XADD {tag}x 200000 field value",
         "XDEL {tag}x 70000",
         "XACK {tag}x g 17 4000",
         "XREADGROUP GROUP g d COUNT 3 STREAMS {tag}x >",
     ] {
-        run(&mut source, words);
+        run(&mut source, args);
     }
     let mut delta = Delta::new(Some(delta.into_new()), source.freeze(&slots));
     let (changed, _) = send(&mut delta, &mut target);
@@ -133,14 +133,14 @@ fn a_long_entry_that_is_named_often_is_told_a_few_times() {
     let token = opened.split("\r\n").nth(1).expect("a token");
     let ids = " 1".repeat(10_000);
     let own = format!("{}{}", " x".repeat(10_000), " 0".repeat(10_000));
-    for (number, words) in [
+    for (number, args) in [
         format!("XCLAIM x g c 0{ids}"),
         format!("XREADGROUP GROUP g c STREAMS{own}"),
     ]
     .iter()
     .enumerate()
     {
-        let once = format!("KVORUM.ONCE {token} {} {words}", number + 1);
+        let once = format!("KVORUM.ONCE {token} {} {args}", number + 1);
         let reply = run(&mut keyspace, &once);
         assert!(
             reply.len() > 4 * long.len() && reply.len() < 5 * long.len(),
@@ -174,15 +174,15 @@ fn the_parts_of_a_stream_agree() {
         let mut keyspace = keyspace_at(1000);
         let mut clock = 1000;
         for step in 0..6000 {
-            let words = collection_words(&mut prng);
-            if !words[0].starts_with('X') {
+            let args = collection_args(&mut prng);
+            if !args[0].starts_with('X') {
                 continue;
             }
             if prng.chance(1, 5) {
                 clock += prng.below(40);
                 keyspace.advance_clock(UnixMillis(clock));
             }
-            request(&mut keyspace, &words.iter().collect());
+            request(&mut keyspace, &args.iter().collect());
             if step % 50 == 0 {
                 keyspace.check();
                 let loaded = view_and_load(&keyspace);
@@ -210,7 +210,7 @@ fn only_new_consumers_are_refused_memory() {
     keyspace.set_ceiling(Some(0));
     let refused = format!("-{OUT_OF_MEMORY}\r\n");
     let before = keyspace.state_hash();
-    for words in [
+    for args in [
         format!("XADD {KEY} * f v"),
         format!("XGROUP CREATE {KEY} h 0"),
         format!("XGROUP CREATECONSUMER {KEY} g new"),
@@ -220,7 +220,7 @@ fn only_new_consumers_are_refused_memory() {
         format!("KVORUM.ONCE {token} 1 XREADGROUP GROUP g new STREAMS {KEY} >"),
         format!("KVORUM.EXEC 0 1 6 XCLAIM {KEY} g new 0 1"),
     ] {
-        assert_eq!(run(&mut keyspace, &words), refused, "{words}");
+        assert_eq!(run(&mut keyspace, &args), refused, "{args}");
     }
     assert_eq!(keyspace.state_hash(), before);
     let read = format!("XREADGROUP GROUP g old STREAMS {KEY} >");
@@ -255,7 +255,7 @@ fn what_is_looked_at_is_counted() {
         &format!("XREADGROUP GROUP g d STREAMS {KEY} >"),
     );
     let ids = " 30000".repeat(5000);
-    for (words, least) in [
+    for (args, least) in [
         (format!("XRANGE {KEY} - +"), MANY * 200),
         (format!("XREVRANGE {KEY} + -"), MANY * 200),
         (format!("XREAD STREAMS {KEY} 0"), MANY * 100),
@@ -272,19 +272,19 @@ fn what_is_looked_at_is_counted() {
         (format!("XINFO STREAM {KEY} FULL COUNT 0"), MANY * 200),
     ] {
         let before = keyspace.spent();
-        let reply = run(&mut keyspace, &words);
+        let reply = run(&mut keyspace, &args);
         assert!(!reply.starts_with('-'), "{reply}");
         let units = keyspace.spent() - before;
         assert!(
             units >= least,
             "{units} for {}",
-            &words[..words.len().min(40)]
+            &args[..args.len().min(40)]
         );
     }
-    for words in ["XLEN", "XINFO STREAM"] {
+    for args in ["XLEN", "XINFO STREAM"] {
         let before = keyspace.spent();
-        run(&mut keyspace, &format!("{words} {KEY}"));
-        assert!(keyspace.spent() - before < 2000, "{words}");
+        run(&mut keyspace, &format!("{args} {KEY}"));
+        assert!(keyspace.spent() - before < 2000, "{args}");
     }
 }
 
@@ -298,8 +298,8 @@ fn pending_entries_of_a_consumer_are_the_same_in_both_ways() {
         run(&mut keyspace, &read);
         keyspace.advance_clock(UnixMillis(keyspace.clock().get() + 10));
     }
-    let mut ids = |words: &str| -> Vec<String> {
-        let reply = run(&mut keyspace, &format!("XPENDING {KEY} g {words}"));
+    let mut ids = |args: &str| -> Vec<String> {
+        let reply = run(&mut keyspace, &format!("XPENDING {KEY} g {args}"));
         let ids = reply.lines().filter(|line| line.ends_with("-0"));
         ids.map(str::to_owned).collect()
     };
@@ -318,14 +318,14 @@ fn pending_entries_of_a_consumer_are_the_same_in_both_ways() {
 #[test]
 fn a_stream_is_restored_as_it_was_dumped() {
     let mut keyspace = with_entries(500);
-    for words in [
+    for args in [
         "XGROUP CREATE {tag}x g 0",
         "XREADGROUP GROUP g c COUNT 200 STREAMS {tag}x >",
         "XREADGROUP GROUP g d COUNT 7 STREAMS {tag}x >",
         "XDEL {tag}x 3 300",
         "XGROUP CREATE {tag}x h $",
     ] {
-        run(&mut keyspace, words);
+        run(&mut keyspace, args);
     }
     let dumped = ask(&mut keyspace, &[b"DUMP", KEY.as_bytes()]);
     let begin = dumped
@@ -339,14 +339,14 @@ fn a_stream_is_restored_as_it_was_dumped() {
     let restored = ask(&mut other, &[b"RESTORE", KEY.as_bytes(), b"0", payload]);
     assert_eq!(restored, b"+OK\r\n");
     other.check();
-    for words in [
+    for args in [
         "XINFO STREAM {tag}x FULL COUNT 0",
         "XPENDING {tag}x g - + 1000 c",
         "DUMP {tag}x",
         "XREADGROUP GROUP g c COUNT 3 STREAMS {tag}x >",
         "XADD {tag}x 501 f v",
     ] {
-        assert_eq!(run(&mut keyspace, words), run(&mut other, words), "{words}");
+        assert_eq!(run(&mut keyspace, args), run(&mut other, args), "{args}");
     }
 }
 

@@ -35,8 +35,8 @@ pub(crate) fn request(keyspace: &mut Keyspace, args: &ArgsBuf) -> Vec<u8> {
 }
 
 /// The same for words with spaces between them, as text.
-pub(crate) fn run(keyspace: &mut Keyspace, words: &str) -> String {
-    let reply = request(keyspace, &words.split(' ').collect());
+pub(crate) fn run(keyspace: &mut Keyspace, args: &str) -> String {
+    let reply = request(keyspace, &args.split(' ').collect());
     String::from_utf8_lossy(&reply).into_owned()
 }
 
@@ -129,10 +129,10 @@ impl Requests {
     }
 
     pub(crate) fn draw(&mut self, prng: &mut Prng) -> ArgsBuf {
-        let mut words = self.words(prng);
-        let first_key = words.get(1).cloned().unwrap_or_default();
-        let can_wrap = !words[0].starts_with("FLUSH") && !words[0].starts_with("KVORUM");
-        if can_wrap && words[0] != "MSET" && prng.chance(1, 5) && !self.tokens.is_empty() {
+        let mut args = self.args(prng);
+        let first_key = args.get(1).cloned().unwrap_or_default();
+        let can_wrap = !args[0].starts_with("FLUSH") && !args[0].starts_with("KVORUM");
+        if can_wrap && args[0] != "MSET" && prng.chance(1, 5) && !self.tokens.is_empty() {
             // Mostly new numbers, some repeated, some long past; few commands, so that a repeated
             // number often meets its own.
             let token = self.tokens[prng.index(self.tokens.len())].clone();
@@ -142,12 +142,12 @@ impl Requests {
                 .saturating_sub(prng.below(5) * prng.below(12))
                 .max(1);
             if prng.chance(1, 2) {
-                words = vec!["INCR".to_owned(), first_key];
+                args = vec!["INCR".to_owned(), first_key];
             }
             let wrapped = ["KVORUM.ONCE".to_owned(), token, sequence.to_string()];
-            words = wrapped.into_iter().chain(words).collect();
+            args = wrapped.into_iter().chain(args).collect();
         }
-        words.iter().collect()
+        args.iter().collect()
     }
 
     /// What jobs over the keyspace ask for: views that come and go, fences, and writes that meet them.
@@ -218,15 +218,15 @@ impl Requests {
             return self.draw(prng);
         }
         if prng.chance(1, 6) {
-            return derived_words(prng).iter().collect();
+            return derived_args(prng).iter().collect();
         }
         if prng.chance(1, 5) {
-            return document_words(prng).split(' ').collect();
+            return document_args(prng).split(' ').collect();
         }
-        collection_words(prng).iter().collect()
+        collection_args(prng).iter().collect()
     }
 
-    fn words(&self, prng: &mut Prng) -> Vec<String> {
+    fn args(&self, prng: &mut Prng) -> Vec<String> {
         let key = self.key(prng);
         let value = match prng.below(12) {
             0 => "x".repeat(prng.below(3000) as usize),
@@ -260,7 +260,7 @@ impl Requests {
 
 /// A request on a collection: few keys of each type and few members, so that they meet; sometimes very many
 /// at once, so that some collections are large. All keys are of one slot.
-pub(crate) fn collection_words(prng: &mut Prng) -> Vec<String> {
+pub(crate) fn collection_args(prng: &mut Prng) -> Vec<String> {
     let kind = prng.index(TYPES.len());
     let key = |prng: &mut Prng| {
         let kind = if prng.chance(1, 50) {
@@ -291,7 +291,7 @@ pub(crate) fn collection_words(prng: &mut Prng) -> Vec<String> {
             false => vec!["DEL".to_owned(), key_of(kind)],
         };
     }
-    let words = |text: String| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    let args = |text: String| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
     match (kind, prng.below(10)) {
         (0, 0..7) if prng.chance(1, 2) => {
             let (ms, fields) = (prng.below(3000), format!("FIELDS {many}"));
@@ -300,50 +300,50 @@ pub(crate) fn collection_words(prng: &mut Prng) -> Vec<String> {
                 1 => (format!("HGETEX {key} PERSIST"), members(prng)),
                 _ => (format!("HSETEX {key} PX {ms}"), reversed(pairs(prng))),
             };
-            [words(format!("{command} {fields}")), rest].concat()
+            [args(format!("{command} {fields}")), rest].concat()
         }
-        (0, 0..5) => [words(format!("HSET {key}")), reversed(pairs(prng))].concat(),
-        (0, 5..7) => [words(format!("HDEL {key}")), members(prng)].concat(),
-        (0, 7) => words(format!("HINCRBY {key} n{} 3", prng.below(5))),
-        (0, 8) => words(format!("HSETNX {key} m{} v", prng.below(900))),
-        (0, _) => words(format!("HINCRBYFLOAT {key} f 0.5")),
-        (1, 0..3) => [words(format!("RPUSH {key}")), members(prng)].concat(),
-        (1, 3) => [words(format!("LPUSH {key}")), members(prng)].concat(),
-        (1, 4) => words(format!("LPOP {key} {}", prng.below(many + 1))),
-        (1, 5) => words(format!(
+        (0, 0..5) => [args(format!("HSET {key}")), reversed(pairs(prng))].concat(),
+        (0, 5..7) => [args(format!("HDEL {key}")), members(prng)].concat(),
+        (0, 7) => args(format!("HINCRBY {key} n{} 3", prng.below(5))),
+        (0, 8) => args(format!("HSETNX {key} m{} v", prng.below(900))),
+        (0, _) => args(format!("HINCRBYFLOAT {key} f 0.5")),
+        (1, 0..3) => [args(format!("RPUSH {key}")), members(prng)].concat(),
+        (1, 3) => [args(format!("LPUSH {key}")), members(prng)].concat(),
+        (1, 4) => args(format!("LPOP {key} {}", prng.below(many + 1))),
+        (1, 5) => args(format!(
             "LTRIM {key} {} -{}",
             prng.below(20),
             prng.below(20) + 1
         )),
-        (1, 6) => words(format!("LSET {key} {} other", place(prng))),
-        (1, 7) => words(format!("LREM {key} {} m{}", place(prng), prng.below(900))),
-        (1, 8) => words(format!("LINSERT {key} BEFORE m{} between", prng.below(900))),
-        (1, _) => words(format!("LMOVE {key} {other} LEFT RIGHT")),
-        (2, 0..5) => [words(format!("SADD {key}")), members(prng)].concat(),
-        (2, 5) => [words(format!("SREM {key}")), members(prng)].concat(),
-        (2, 6) => words(format!("SPOP {key} {}", prng.below(many + 1))),
-        (2, 7) => words(format!("SPOP {key}")),
-        (2, 8) => words(format!("SMOVE {key} {other} m{}", prng.below(900))),
-        (2, _) => words(format!("SUNIONSTORE {key} {key} {other}")),
-        (3, 0..5) => [words(format!("ZADD {key}")), pairs(prng)].concat(),
-        (3, 5) => [words(format!("ZREM {key}")), members(prng)].concat(),
-        (3, 6) => words(format!("ZPOPMAX {key} {}", prng.below(many + 1))),
-        (3, 7) => words(format!("ZINCRBY {key} 1.5 m{}", prng.below(900))),
-        (3, 8) => words(format!("ZREMRANGEBYSCORE {key} {} 20", prng.below(20))),
-        (3, _) => words(format!("ZUNIONSTORE {key} 2 {key} {other} WEIGHTS 1 -1")),
+        (1, 6) => args(format!("LSET {key} {} other", place(prng))),
+        (1, 7) => args(format!("LREM {key} {} m{}", place(prng), prng.below(900))),
+        (1, 8) => args(format!("LINSERT {key} BEFORE m{} between", prng.below(900))),
+        (1, _) => args(format!("LMOVE {key} {other} LEFT RIGHT")),
+        (2, 0..5) => [args(format!("SADD {key}")), members(prng)].concat(),
+        (2, 5) => [args(format!("SREM {key}")), members(prng)].concat(),
+        (2, 6) => args(format!("SPOP {key} {}", prng.below(many + 1))),
+        (2, 7) => args(format!("SPOP {key}")),
+        (2, 8) => args(format!("SMOVE {key} {other} m{}", prng.below(900))),
+        (2, _) => args(format!("SUNIONSTORE {key} {key} {other}")),
+        (3, 0..5) => [args(format!("ZADD {key}")), pairs(prng)].concat(),
+        (3, 5) => [args(format!("ZREM {key}")), members(prng)].concat(),
+        (3, 6) => args(format!("ZPOPMAX {key} {}", prng.below(many + 1))),
+        (3, 7) => args(format!("ZINCRBY {key} 1.5 m{}", prng.below(900))),
+        (3, 8) => args(format!("ZREMRANGEBYSCORE {key} {} 20", prng.below(20))),
+        (3, _) => args(format!("ZUNIONSTORE {key} 2 {key} {other} WEIGHTS 1 -1")),
         (_, 0..4) => {
             // The ids of two of three streams can be guessed.
             let id = if key.ends_with('2') { "*" } else { "5-*" };
-            [words(format!("XADD {key} {id}")), pairs(prng)].concat()
+            [args(format!("XADD {key} {id}")), pairs(prng)].concat()
         }
-        _ => words(stream_words(prng, &key, &other)),
+        _ => args(stream_args(prng, &key, &other)),
     }
 }
 
 const TYPES: [&str; 5] = ["hash", "list", "set", "sorted", "stream"];
 
 /// A request on a document with several nodes, or on a Bloom filter that grows.
-fn document_words(prng: &mut Prng) -> String {
+fn document_args(prng: &mut Prng) -> String {
     let (key, number) = (format!("{{tag}}json{}", prng.below(2)), prng.below(60));
     let items = String::from_iter((0..=number).map(|_| format!(" {}", prng.below(100_000))));
     match prng.below(12) {
@@ -364,7 +364,7 @@ fn document_words(prng: &mut Prng) -> String {
 }
 
 /// What consumers do with a stream, and what takes away from it.
-fn stream_words(prng: &mut Prng, key: &str, other: &str) -> String {
+fn stream_args(prng: &mut Prng, key: &str, other: &str) -> String {
     let group = format!("g{}", prng.below(2));
     let reader = format!("{group} c{}", prng.below(3));
     let ids: String = (0..=prng.below(9))
@@ -399,7 +399,7 @@ fn stream_words(prng: &mut Prng, key: &str, other: &str) -> String {
 }
 
 /// A request that keeps what it computes: elements in another order, counts of them, places on the earth.
-fn derived_words(prng: &mut Prng) -> Vec<String> {
+fn derived_args(prng: &mut Prng) -> Vec<String> {
     let number = |prng: &mut Prng| prng.below(3);
     let (from, to) = (number(prng), number(prng));
     let degrees = |prng: &mut Prng| format!("{}.{}", prng.below(170) as i64 - 85, prng.below(1000));

@@ -9,7 +9,7 @@ use kvorum_kv::{
 };
 use kvorum_resp::{ArgsBuf, Replies};
 
-use crate::bursts::words;
+use crate::bursts::args_from;
 use crate::support::{Requests, keyspace_at, keyspace_of_level, request, run};
 
 pub(crate) fn set_limits(keyspace: &mut Keyspace, limits: &[(&str, u64)]) {
@@ -61,13 +61,13 @@ pub(crate) fn guarded(
 pub(crate) fn multi(commands: &[ArgsBuf]) -> ArgsBuf {
     let parts = commands
         .iter()
-        .map(|words| Part::Command(words.as_args()))
+        .map(|args| Part::Command(args.as_args()))
         .collect();
     Transaction {
         versions: Vec::new(),
         parts,
     }
-    .words()
+    .args()
 }
 
 pub(crate) fn eval(script: &str) -> ArgsBuf {
@@ -97,8 +97,8 @@ fn draw_step(prng: &mut Prng, requests: &mut Requests) -> ArgsBuf {
     let (mut commands, mut script) = (Vec::new(), String::new());
     for _ in 0..=prng.below(8) {
         let command = match prng.below(30) {
-            0 => words(&format!("SETBIT far {} 1", (1 << 31) + prng.below(9))),
-            1 => words("DEL far"),
+            0 => args_from(&format!("SETBIT far {} 1", (1 << 31) + prng.below(9))),
+            1 => args_from("DEL far"),
             _ => requests.draw_any(prng),
         };
         let burden = draw_burden(prng);
@@ -106,7 +106,7 @@ fn draw_step(prng: &mut Prng, requests: &mut Requests) -> ArgsBuf {
             let quoted: Vec<_> = command
                 .as_args()
                 .iter()
-                .map(|word| format!("'{}'", word.escape_ascii()))
+                .map(|arg| format!("'{}'", arg.escape_ascii()))
                 .collect();
             script += &format!("redis.pcall(unpack({{{}}})) {burden}", quoted.join(","));
             commands.push(command);
@@ -189,7 +189,8 @@ fn random_steps_at_random_limits_leave_all_or_nothing() {
 
 #[test]
 fn memory_is_checked_at_the_start_or_at_the_first_write() {
-    let transfer = multi(&["DECRBY from 10", "SETRANGE filler 9999 x", "INCRBY to 10"].map(words));
+    let transfer =
+        multi(&["DECRBY from 10", "SETRANGE filler 9999 x", "INCRBY to 10"].map(args_from));
     let script = eval(
         "redis.call('DECRBY','from',10) redis.call('SETRANGE','filler',9999,'x') \
          redis.call('INCRBY','to',10)",
@@ -268,16 +269,16 @@ fn only_what_may_be_large_has_a_guard_and_only_at_level_3() {
         run(&mut keyspace, "SETRANGE long 2000000 x");
         run(&mut keyspace, "SADD few 1 2");
         for (request, is_large) in [
-            (words("SET long 1"), false),
-            (words("SUNIONSTORE other few few"), false),
+            (args_from("SET long 1"), false),
+            (args_from("SUNIONSTORE other few few"), false),
             (
-                multi(&["INCR a", "SMEMBERS few", "DEL long"].map(words)),
+                multi(&["INCR a", "SMEMBERS few", "DEL long"].map(args_from)),
                 false,
             ),
-            (words("BITOP NOT other long"), true),
-            (words("SETBIT other 99999999 1"), true),
-            (multi(&["INCR a", "GET long"].map(words)), true),
-            (multi(&vec![words("INCR a"); 9000]), true),
+            (args_from("BITOP NOT other long"), true),
+            (args_from("SETBIT other 99999999 1"), true),
+            (multi(&["INCR a", "GET long"].map(args_from)), true),
+            (multi(&vec![args_from("INCR a"); 9000]), true),
             (eval("return 1"), true),
             (
                 multi(
@@ -285,7 +286,7 @@ fn only_what_may_be_large_has_a_guard_and_only_at_level_3() {
                         format!("SET a {}", "x".repeat(9999)),
                         format!("BITOP OR b{}", " a".repeat(4000)),
                     ]
-                    .map(|line| words(&line)),
+                    .map(|line| args_from(&line)),
                 ),
                 true,
             ),
@@ -403,7 +404,7 @@ fn scripts_and_payloads_take_large_values_within_the_working_memory_from_level_5
     assert_eq!(guarded(old, &script, Pace::Long), Err(too_long));
     run(old, "SETRANGE a 33999999 x");
     assert!(matches!(
-        guarded(old, &words("DUMP a"), Pace::Long),
+        guarded(old, &args_from("DUMP a"), Pace::Long),
         Err(Limit::Fixed(_))
     ));
 
@@ -423,7 +424,7 @@ fn scripts_and_payloads_take_large_values_within_the_working_memory_from_level_5
     let dumped = keyspace.step(terms, None, |keyspace| {
         kvorum_kv::apply(
             keyspace,
-            &logged(&words("DUMP a")),
+            &logged(&args_from("DUMP a")),
             &mut Replies::draft(&mut reply, usize::MAX),
         );
     });
@@ -436,7 +437,7 @@ fn scripts_and_payloads_take_large_values_within_the_working_memory_from_level_5
     assert_eq!(guarded(keyspace, &script, Pace::Long), Err(Limit::Scratch));
     assert_eq!(guarded(keyspace, &restore, Pace::Long), Err(Limit::Scratch));
     keyspace.set_ceiling(None);
-    let publish = words("EVAL redis.call('PUBLISH','c',redis.call('GET',KEYS[1])) 1 a");
+    let publish = args_from("EVAL redis.call('PUBLISH','c',redis.call('GET',KEYS[1])) 1 a");
     let too_long = Limit::Fixed("ERR a message has at most 32 MiB".to_owned());
     assert_eq!(guarded(keyspace, &publish, Pace::Long), Err(too_long));
     assert_eq!(

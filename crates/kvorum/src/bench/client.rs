@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
 use kvorum_client::{Link, Retry};
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 use tokio::time::{sleep, sleep_until};
 
 use super::load::Request;
@@ -316,10 +316,10 @@ impl Client {
 pub(crate) async fn query_once(
     address: &str,
     flags: &LoginFlags,
-    words: &[&[u8]],
+    args: &[&[u8]],
 ) -> Result<Vec<u8>, String> {
     let mut link = Link::connect(address, &flags.login()).await?;
-    Ok(link.query(words).await?)
+    Ok(link.query(args).await?)
 }
 
 fn put_request(shared: &Shared, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {
@@ -337,9 +337,9 @@ fn put_request(shared: &Shared, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {
     let keys = (ends.into_iter().chain([names.len()]))
         .map(|end| &names[std::mem::replace(&mut start, end)..end]);
     let value = &*shared.value;
-    let words: Vec<&[u8]> = match job.request {
-        Request::Get => return put_words(out, &[b"GET", &names]),
-        Request::Set => return put_words(out, &[b"SET", &names, value]),
+    let args: Vec<&[u8]> = match job.request {
+        Request::Get => return put_args(out, &[b"GET", &names]),
+        Request::Set => return put_args(out, &[b"SET", &names, value]),
         Request::Mget(_) => once(&b"MGET"[..]).chain(keys).collect(),
         Request::Mset(_) => (once(&b"MSET"[..]).chain(keys.flat_map(|key| [key, value]))).collect(),
         Request::Script => {
@@ -347,7 +347,7 @@ fn put_request(shared: &Shared, job: Job, prng: &mut Prng, out: &mut Vec<u8>) {
             call.into_iter().chain(keys).chain([value]).collect()
         }
     };
-    put_words(out, &words);
+    put_args(out, &args);
 }
 
 /// Returns true if a read found no value for one of its keys.

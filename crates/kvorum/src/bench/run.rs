@@ -98,8 +98,8 @@ pub(super) fn measure(options: &RunOptions) -> Result<Totals, String> {
 async fn load_script(options: &RunOptions) -> Result<Vec<u8>, String> {
     let mut sha = Vec::new();
     for address in &options.address {
-        let words: [&[u8]; 3] = [b"SCRIPT", b"LOAD", SCRIPT.as_bytes()];
-        let reply = query_once(address, &options.login, &words).await?;
+        let args: [&[u8]; 3] = [b"SCRIPT", b"LOAD", SCRIPT.as_bytes()];
+        let reply = query_once(address, &options.login, &args).await?;
         let Some(line) = reply.strip_prefix(b"$40\r\n") else {
             let reply = String::from_utf8_lossy(reply.trim_ascii_end());
             return Err(format!("{address} refused the script: {reply}"));

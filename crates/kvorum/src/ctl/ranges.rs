@@ -176,12 +176,12 @@ fn change(named: &[String], database: u8, key: &[u8], verb: &str) -> Result<(), 
     })
 }
 
-fn query(named: &[String], words: &[&[u8]]) -> Result<(), String> {
+fn query(named: &[String], args: &[&[u8]]) -> Result<(), String> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
-    let words = [&[&b"KVORUM.RANGES"[..]], words].concat();
+    let args = [&[&b"KVORUM.RANGES"[..]], args].concat();
     let asked = nodes
-        .query_primary(&words, TIMEOUT)
+        .query_primary(&args, TIMEOUT)
         .map(drop)
         .map_err(String::from);
     asked.map_err(|text| text.strip_prefix("ERR ").unwrap_or(&text).to_owned())

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
-use kvorum_resp::covered::{Covered, slot_words};
+use kvorum_resp::covered::{Covered, slot_args};
 
 use crate::error::{Error, Result};
 use crate::store::client::{Reply, Store, Try};
@@ -176,7 +176,7 @@ impl From<Uncovered> for Error {
     }
 }
 
-/// Sends a command that names slots to their owners, until each slot is covered by one reply. `words` builds
+/// Sends a command that names slots to their owners, until each slot is covered by one reply. `args` builds
 /// the request with a given number, without the slots. No number is reused, so a request with an unknown
 /// outcome can be told from the next. `done` gets each request's number, node and covered slots.
 ///
@@ -189,15 +189,15 @@ impl From<Uncovered> for Error {
 fn cover(
     store: &mut Store,
     seeds: &[String],
-    words: impl Fn(u32) -> Vec<String>,
+    args: impl Fn(u32) -> Vec<String>,
     mut done: impl FnMut(u32, &str, SlotSet),
 ) -> Result<i64, Uncovered> {
     let began = Instant::now();
     let (mut left, mut at, mut next_seed) = (SlotSet::all(), seeds[0].clone(), 0);
     let (mut number, mut redirects, mut seams) = (0, 0, 0i64);
     loop {
-        let request = words(number).into_iter().map(String::into_bytes);
-        let request = Vec::from_iter(request.chain(slot_words(&left)));
+        let request = args(number).into_iter().map(String::into_bytes);
+        let request = Vec::from_iter(request.chain(slot_args(&left)));
         let request: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
         let reply = store.query_at(&at, &request);
         let covered = reply.as_deref().ok().and_then(Covered::read);
@@ -218,7 +218,7 @@ fn cover(
             }
             Err(Try::Reply(Reply::Error(text))) => return Err(Uncovered::Refused(at, text)),
             Err(Try::Reply(other)) => {
-                let text = format!("{:?} is answered with {other:?}", words(number));
+                let text = format!("{:?} is answered with {other:?}", args(number));
                 return Err(Uncovered::Refused(at, text));
             }
             Err(Try::Elsewhere(to)) => {

@@ -103,7 +103,7 @@ pub(crate) fn entries(chunk: &Chunk, mut each: impl FnMut(&Entry<'_>) -> Result<
         .unwrap_or_default();
     let mut cursor = b"0".to_vec();
     loop {
-        let words: [&[u8]; 10] = [
+        let args: [&[u8]; 10] = [
             b"KVORUM.VIEW",
             b"READ",
             view,
@@ -115,7 +115,7 @@ pub(crate) fn entries(chunk: &Chunk, mut each: impl FnMut(&Entry<'_>) -> Result<
             b"COUNT",
             PAGE_KEYS.as_bytes(),
         ];
-        let (next, items) = fetch_page(&mut pager, &mut store, &words)?;
+        let (next, items) = fetch_page(&mut pager, &mut store, &args)?;
         for item in items.chunks_exact(3) {
             let [Reply::Bulk(Some(key)), Reply::Bulk(Some(type_name)), value] = item else {
                 return Err(Error::new("a page of a view is malformed"));
@@ -177,9 +177,9 @@ fn object_of(hash: &Reply) -> Vec<u8> {
 fn fetch_page(
     pager: &mut Pager,
     store: &mut Store,
-    words: &[&[u8]],
+    args: &[&[u8]],
 ) -> Result<(Vec<u8>, Vec<Reply>)> {
-    let fetched = pager.fetch(|node| match store.try_at(node, words) {
+    let fetched = pager.fetch(|node| match store.try_at(node, args) {
         Try::Reply(Reply::Error(text)) if text.starts_with("NOVIEW ") => Err(NoPage::NoView),
         Try::Reply(reply) => Ok((node.to_owned(), reply)),
         Try::Elsewhere(to) => Err(NoPage::Unavailable(format!("{node} redirects to {to}"))),

@@ -83,8 +83,8 @@ fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Views> {
         let tag = to_hex(&random::<8>());
         let name = |number: u32| format!("mr:{tag}:{number}");
         let pin = |number| {
-            let words = ["KVORUM.VIEW", "PIN", &name(number), &life];
-            words.map(str::to_owned).to_vec()
+            let args = ["KVORUM.VIEW", "PIN", &name(number), &life];
+            args.map(str::to_owned).to_vec()
         };
         let mut views = Vec::new();
         let seams = cover(store, nodes, pin, |number, _, slots| {
@@ -152,9 +152,9 @@ impl Keeper {
         let thread = std::thread::spawn(move || {
             let mut store = open(views.values().next().map_or(&[], Vec::as_slice));
             let life = LIFE.as_secs().to_string();
-            let mut say = |words: &[&str]| {
+            let mut say = |args: &[&str]| {
                 for (view, nodes) in &views {
-                    notify_holder(&mut store, nodes, view, words);
+                    notify_holder(&mut store, nodes, view, args);
                 }
             };
             loop {
@@ -187,10 +187,10 @@ pub(crate) fn part_of(chunk: &Chunk) -> Result<Url> {
 
 /// Sends a subcommand about a view to the shard that has it. A failure is harmless in the end, since a view
 /// that is not renewed expires.
-pub(super) fn notify_holder(store: &mut Store, nodes: &[String], view: &str, words: &[&str]) {
-    let (verb, rest) = words.split_first().expect("a command has a verb");
+pub(super) fn notify_holder(store: &mut Store, nodes: &[String], view: &str, args: &[&str]) {
+    let (verb, rest) = args.split_first().expect("a command has a verb");
     let mut request: Vec<&[u8]> = vec![b"KVORUM.VIEW", verb.as_bytes(), view.as_bytes()];
-    request.extend(rest.iter().map(|word| word.as_bytes()));
+    request.extend(rest.iter().map(|arg| arg.as_bytes()));
     let began = Instant::now();
     while !is_settled(store, nodes, &request) && began.elapsed() < BRIEFLY {
         std::thread::sleep(PAUSE);

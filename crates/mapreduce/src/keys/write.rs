@@ -231,7 +231,7 @@ impl Writer {
 
     /// Raises the fence of a part on all slots. Returns false if another writer has raised it higher.
     fn raise(&mut self, part: u32, number: u64) -> Result<bool> {
-        let words = [
+        let args = [
             "KVORUM.FENCE".to_owned(),
             "RAISE".to_owned(),
             self.fence(part),
@@ -241,7 +241,7 @@ impl Writer {
         match cover(
             &mut self.store,
             &self.nodes,
-            |_| words.to_vec(),
+            |_| args.to_vec(),
             |_, _, _| {},
         ) {
             Ok(_) => Ok(true),
@@ -319,7 +319,7 @@ impl Writer {
         }
         let requests: Vec<Vec<&[u8]>> = requests
             .iter()
-            .map(|words| words.iter().map(Vec::as_slice).collect())
+            .map(|args| args.iter().map(Vec::as_slice).collect())
             .collect();
         let (replies, error) = self.store.pipeline(node, &requests);
         Ok((replies, error.is_some()))

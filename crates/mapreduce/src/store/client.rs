@@ -11,7 +11,7 @@ use std::time::Duration;
 use kvorum_client::mark::{self, Failure, Mark, Shard};
 use kvorum_client::{Cluster, Login, Purpose, Request, Retry, Runtime};
 use kvorum_resp::answer::{Element, Elements};
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 use kvorum_tls::blocking::Stream;
 
 use crate::error::{Error, Result};
@@ -74,8 +74,8 @@ impl Store {
     ///
     /// # Errors
     /// If there is none within the timeout, or if the store refuses.
-    pub(crate) fn query(&mut self, key: &str, words: &[&[u8]]) -> Result<Reply> {
-        let (request, timeout) = ([Request::new(key.as_bytes(), words)], self.timeout);
+    pub(crate) fn query(&mut self, key: &str, args: &[&[u8]]) -> Result<Reply> {
+        let (request, timeout) = ([Request::new(key.as_bytes(), args)], self.timeout);
         let replies = self.wait(async |cluster| cluster.query(&request, timeout).await);
         match replies.map(|replies| decode(&replies[0])) {
             Ok(Reply::Error(text)) => Err(Error::new(format!("the store refuses: {text}"))),
@@ -99,9 +99,9 @@ impl Store {
         let Some(first) = keys.first() else {
             return Ok(Vec::new());
         };
-        let mut words: Vec<&[u8]> = vec![b"MGET"];
-        words.extend(keys.iter().map(String::as_bytes));
-        let values = match self.query(first, &words)? {
+        let mut args: Vec<&[u8]> = vec![b"MGET"];
+        args.extend(keys.iter().map(String::as_bytes));
+        let values = match self.query(first, &args)? {
             Reply::Array(items) if items.len() == keys.len() => items,
             other => return Err(senseless("MGET", &other)),
         };
@@ -119,15 +119,15 @@ impl Store {
     /// Sets a key with the TTL `life`.
     pub(crate) fn set_for(&mut self, key: &str, value: &[u8], life: Duration) -> Result<()> {
         let life = life.as_millis().to_string();
-        let words = [b"SET", key.as_bytes(), value, b"PX", life.as_bytes()];
-        self.query(key, &words).map(drop)
+        let args = [b"SET", key.as_bytes(), value, b"PX", life.as_bytes()];
+        self.query(key, &args).map(drop)
     }
 
     /// Sets a key unless it exists. Returns `None` if it has `value` now, else its other value. `value` must
     /// be unique to this writer, so that a retry recognises its own earlier write.
     pub(crate) fn set_once(&mut self, key: &str, value: &[u8]) -> Result<Option<Vec<u8>>> {
-        let words = [b"SET", key.as_bytes(), value, b"NX", b"GET"];
-        match self.query(key, &words)? {
+        let args = [b"SET", key.as_bytes(), value, b"NX", b"GET"];
+        match self.query(key, &args)? {
             Reply::Bulk(there) => Ok(there.filter(|there| there != value)),
             other => Err(senseless("SET", &other)),
         }
@@ -140,13 +140,13 @@ impl Store {
     }
 
     /// Sends a request to one server, once. The caller decides whether and where to ask again.
-    pub(crate) fn try_at(&mut self, at: &str, words: &[&[u8]]) -> Try {
-        Try::of(self.query_at(at, words))
+    pub(crate) fn try_at(&mut self, at: &str, args: &[&[u8]]) -> Try {
+        Try::of(self.query_at(at, args))
     }
 
     /// As [`Self::try_at`], but the reply is not decoded.
-    pub(crate) fn query_at(&mut self, at: &str, words: &[&[u8]]) -> kvorum_client::Result<Vec<u8>> {
-        self.wait(async |cluster| cluster.query_at(at, words).await)
+    pub(crate) fn query_at(&mut self, at: &str, args: &[&[u8]]) -> kvorum_client::Result<Vec<u8>> {
+        self.wait(async |cluster| cluster.query_at(at, args).await)
     }
 
     /// Sends requests in one pipeline, and returns the replies up to any error. The outcome of the remaining
@@ -157,9 +157,7 @@ impl Store {
         requests: &[Vec<&[u8]>],
     ) -> (Vec<Reply>, Option<io::Error>) {
         let (mut bytes, count) = (Vec::new(), requests.len());
-        requests
-            .iter()
-            .for_each(|words| put_words(&mut bytes, words));
+        requests.iter().for_each(|args| put_args(&mut bytes, args));
         let sent = self.wait(async |cluster| Ok(cluster.pipeline(at, &bytes, count).await));
         let (replies, error) = sent.unwrap_or_else(|error| (Vec::new(), Some(error)));
         let replies = replies.iter().map(|reply| decode(reply));

@@ -77,7 +77,7 @@ impl StoreOptions {
     }
 
     /// Returns these options as arguments for a child process, without user and password.
-    pub(crate) fn words(&self) -> [String; 2] {
+    pub(crate) fn args(&self) -> [String; 2] {
         ["--cluster".to_owned(), self.cluster.join(",")]
     }
 }

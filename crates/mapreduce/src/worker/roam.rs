@@ -171,7 +171,7 @@ impl Roamer<'_> {
             .args(self.prefix)
             .arg("coordinate")
             .arg(id.as_str())
-            .args(self.site.store.words())
+            .args(self.site.store.args())
             .arg("--secret-file")
             .arg(&self.site.secret_file)
             .arg("--listen")

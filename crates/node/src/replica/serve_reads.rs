@@ -298,8 +298,8 @@ fn shows_expired(
 }
 
 /// Decodes the refusal that `refuse_for_level` has stored in the arguments of a placeholder read.
-fn refusal_for_level(words: Args<'_>) -> RequestRefusal {
-    match words.get(0) {
+fn refusal_for_level(args: Args<'_>) -> RequestRefusal {
+    match args.get(0) {
         [] => RequestRefusal::CROSS_SLOT,
         text => RequestRefusal::error(text),
     }

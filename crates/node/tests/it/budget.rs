@@ -34,8 +34,8 @@ pub(crate) fn primary(bench: &mut Bench) -> NodeId {
 fn replies(bench: &mut Bench) -> Vec<String> {
     let trace = std::mem::take(&mut bench.trace);
     let told = trace.lines().filter_map(|line| line.strip_prefix("c: "));
-    let words = told.flat_map(|line| line.split(' '));
-    let firsts = words.filter(|word| word.starts_with([':', '-', '+', '$', '*']));
+    let args = told.flat_map(|line| line.split(' '));
+    let firsts = args.filter(|arg| arg.starts_with([':', '-', '+', '$', '*']));
     firsts.map(str::to_owned).collect()
 }
 

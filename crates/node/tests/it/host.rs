@@ -581,7 +581,7 @@ impl Bench {
         }
     }
 
-    pub(crate) fn send(&mut self, name: &str, id: NodeId, words: &[String]) {
+    pub(crate) fn send(&mut self, name: &str, id: NodeId, args: &[String]) {
         let host = self.hosts.get_mut(&id).expect("a host");
         let conn = match host.clients.get(name) {
             Some(conn) => *conn,
@@ -610,7 +610,7 @@ impl Bench {
             }
         };
         let mut bytes = Vec::new();
-        for line in words {
+        for line in args {
             bytes.extend_from_slice(line.as_bytes());
             bytes.extend_from_slice(b"\r\n");
         }

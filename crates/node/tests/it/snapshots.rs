@@ -67,9 +67,9 @@ pub(crate) fn random_keyspace(prng: &mut Prng, writes: u64) -> Keyspace {
         let name = number.to_string();
         let view = ["KVORUM.VIEW", "PIN", &name, "60", "0", "9000"];
         let fence = ["KVORUM.FENCE", "RAISE", &name, "2000000", "7", "0", "16383"];
-        for words in [&view[..], &fence] {
-            let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-            write(&mut keyspace, &words);
+        for args in [&view[..], &fence] {
+            let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
+            write(&mut keyspace, &args);
         }
     }
     for sequence in 1..=writes {

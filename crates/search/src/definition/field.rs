@@ -8,7 +8,7 @@ use kvorum_vectors::{Algorithm, ElementType, Metric, Space};
 use super::Identifier;
 use crate::error::{Error, Result};
 use crate::report::Report;
-use crate::syntax::{Grammar, Words, bad_arguments, name_of, named};
+use crate::syntax::{ArgCursor, Grammar, bad_arguments, name_of, named};
 use crate::text::lowercase;
 
 const TYPES: &[(&str, FieldType)] = &[
@@ -95,14 +95,14 @@ impl FieldType {
 }
 
 impl Field {
-    pub(super) fn parse(identifier: Identifier, words: &mut Words<'_>) -> Result<Self> {
-        let name = words.optional("AS")?.unwrap_or(&identifier.text).to_vec();
-        let kind = words
+    pub(super) fn parse(identifier: Identifier, args: &mut ArgCursor<'_>) -> Result<Self> {
+        let name = args.optional("AS")?.unwrap_or(&identifier.text).to_vec();
+        let kind = args
             .next()
             .ok_or_else(|| Error::about("No type for the field", &name))?;
         let kind = named(TYPES, "field type", kind)?;
         let vector = (kind == FieldType::Vector)
-            .then(|| VectorOptions::parse(words))
+            .then(|| VectorOptions::parse(args))
             .transpose()?;
         let separator = identifier.path.is_none().then_some(b',');
         let mut field = Self {
@@ -114,7 +114,7 @@ impl Field {
             separator,
             vector,
         };
-        while field.parse_option(words)? {}
+        while field.parse_option(args)? {}
         Ok(field)
     }
 
@@ -199,20 +199,20 @@ impl Field {
     }
 
     /// Parses one option of the field. Returns `false` if the next argument begins another field instead.
-    pub(super) fn parse_option(&mut self, words: &mut Words<'_>) -> Result<bool> {
-        if let Some(flag) = words.peek().and_then(|word| self.flag_named(word)) {
-            words.next();
+    pub(super) fn parse_option(&mut self, args: &mut ArgCursor<'_>) -> Result<bool> {
+        if let Some(flag) = args.peek().and_then(|word| self.flag_named(word)) {
+            args.next();
             self.flags |= 1 << flag as u8;
-        } else if begins_field(*words) {
+        } else if begins_field(*args) {
             return Ok(false);
-        } else if self.kind == FieldType::Text && words.accept("WEIGHT") {
-            self.weight = words.magnitude_of("WEIGHT")?;
-        } else if self.kind == FieldType::Tag && words.accept("SEPARATOR") {
-            let [separator] = words.value_of("SEPARATOR")? else {
+        } else if self.kind == FieldType::Text && args.accept("WEIGHT") {
+            self.weight = args.magnitude_of("WEIGHT")?;
+        } else if self.kind == FieldType::Tag && args.accept("SEPARATOR") {
+            let [separator] = args.value_of("SEPARATOR")? else {
                 return Err(bad_arguments("SEPARATOR: it must be a single character"));
             };
             self.separator = Some(*separator);
-        } else if words.accept("PHONETIC") {
+        } else if args.accept("PHONETIC") {
             return Err(Error::unsupported("argument", "PHONETIC"));
         } else {
             return Ok(false);
@@ -222,26 +222,26 @@ impl Field {
 }
 
 impl VectorOptions {
-    fn parse(words: &mut Words<'_>) -> Result<Self> {
-        let has_graph = named(ALGORITHMS, "vector algorithm", words.value_of("VECTOR")?)?;
-        let mut words = words.counted("VECTOR")?;
+    fn parse(args: &mut ArgCursor<'_>) -> Result<Self> {
+        let has_graph = named(ALGORITHMS, "vector algorithm", args.value_of("VECTOR")?)?;
+        let mut args = args.counted("VECTOR")?;
         let (mut element_type, mut dimensions, mut metric) = (None, None, None);
         let (mut m, mut ef_construction, mut ef_runtime, mut epsilon) = (16, 200, 10, 0.01);
-        while let Some(option) = words.option() {
+        while let Some(option) = args.option() {
             match option.as_str() {
                 "TYPE" => {
-                    element_type = Some(named(ELEMENT_TYPES, &option, words.value_of(&option)?)?);
+                    element_type = Some(named(ELEMENT_TYPES, &option, args.value_of(&option)?)?);
                 }
-                "DIM" => dimensions = Some(words.integer_of(&option)?),
+                "DIM" => dimensions = Some(args.integer_of(&option)?),
                 "DISTANCE_METRIC" => {
-                    metric = Some(named(METRICS, &option, words.value_of(&option)?)?);
+                    metric = Some(named(METRICS, &option, args.value_of(&option)?)?);
                 }
-                "M" if has_graph => m = words.integer_of(&option)?,
-                "EF_CONSTRUCTION" if has_graph => ef_construction = words.integer_of(&option)?,
-                "EF_RUNTIME" if has_graph => ef_runtime = words.integer_of(&option)?,
-                "EPSILON" if has_graph => epsilon = words.magnitude_of(&option)?,
+                "M" if has_graph => m = args.integer_of(&option)?,
+                "EF_CONSTRUCTION" if has_graph => ef_construction = args.integer_of(&option)?,
+                "EF_RUNTIME" if has_graph => ef_runtime = args.integer_of(&option)?,
+                "EPSILON" if has_graph => epsilon = args.magnitude_of(&option)?,
                 // These only tune Redis's allocations.
-                "INITIAL_CAP" | "BLOCK_SIZE" => _ = words.integer_of::<u64>(&option)?,
+                "INITIAL_CAP" | "BLOCK_SIZE" => _ = args.integer_of::<u64>(&option)?,
                 _ => return Err(Error::unsupported("vector attribute", option)),
             }
         }
@@ -300,7 +300,7 @@ impl VectorOptions {
 }
 
 /// Distinguishes a field like `weight NUMERIC` from an option like `WEIGHT 2`.
-fn begins_field(mut words: Words<'_>) -> bool {
-    words.next();
-    words.accept("AS") || TYPES.iter().any(|(name, _)| words.accept(name))
+fn begins_field(mut args: ArgCursor<'_>) -> bool {
+    args.next();
+    args.accept("AS") || TYPES.iter().any(|(name, _)| args.accept(name))
 }

@@ -64,12 +64,12 @@ impl Reply {
     }
 }
 
-pub(super) fn words_of_info(reply: &[u8]) -> Result<Vec<Vec<u8>>> {
-    let words = Reply::read(&mut Elements::new(reply), 0).and_then(|info| index_words(&info));
+pub(super) fn args_of_info(reply: &[u8]) -> Result<Vec<Vec<u8>>> {
+    let words = Reply::read(&mut Elements::new(reply), 0).and_then(|info| index_args(&info));
     words.ok_or_else(|| Error::new("The reply to FT.INFO does not describe a whole index"))
 }
 
-fn index_words(info: &Reply) -> Option<Vec<Vec<u8>>> {
+fn index_args(info: &Reply) -> Option<Vec<Vec<u8>>> {
     let mut words = vec![info.get("index_name")?.word()?];
     for (name, value) in info.get("index_definition")?.entries() {
         match &name[..] {
@@ -92,12 +92,12 @@ fn index_words(info: &Reply) -> Option<Vec<Vec<u8>>> {
     }
     words.push("SCHEMA".into());
     for attribute in info.get("attributes")?.items() {
-        words.extend(field_words(&attribute.words()?)?);
+        words.extend(field_args(&attribute.words()?)?);
     }
     Some(words)
 }
 
-fn field_words(attribute: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
+fn field_args(attribute: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
     let ([_, identifier, _, name, _, kind], options) = attribute.split_first_chunk()?;
     let mut words = vec![identifier.clone(), "AS".into(), name.clone(), kind.clone()];
     match options {

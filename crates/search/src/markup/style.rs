@@ -7,7 +7,7 @@ use super::summary::Summary;
 use crate::definition::Definition;
 use crate::error::{Error, Result, check_limit};
 use crate::limits::FIELDS_MAX;
-use crate::syntax::{Grammar, Words};
+use crate::syntax::{ArgCursor, Grammar};
 
 /// The bytes before and after a highlighted word.
 pub(super) type Tags = [Vec<u8>; 2];
@@ -33,23 +33,23 @@ pub(super) struct Style<'a> {
 struct ByField<T>(BTreeMap<Option<Vec<u8>>, Arc<T>>);
 
 impl Styles {
-    pub(crate) fn parse_highlight(&mut self, words: &mut Words<'_>) -> Result<()> {
-        let (names, mut tags) = (field_names(words, "HIGHLIGHT")?, [&b"<b>"[..], b"</b>"]);
-        while words.accept("TAGS") {
-            tags = [words.value_of("HIGHLIGHT")?, words.value_of("HIGHLIGHT")?];
+    pub(crate) fn parse_highlight(&mut self, args: &mut ArgCursor<'_>) -> Result<()> {
+        let (names, mut tags) = (field_names(args, "HIGHLIGHT")?, [&b"<b>"[..], b"</b>"]);
+        while args.accept("TAGS") {
+            tags = [args.value_of("HIGHLIGHT")?, args.value_of("HIGHLIGHT")?];
         }
         self.tags.set(names, tags.map(Vec::from))
     }
 
-    pub(crate) fn parse_summarize(&mut self, words: &mut Words<'_>) -> Result<()> {
-        let (names, mut summary) = (field_names(words, "SUMMARIZE")?, Summary::default());
+    pub(crate) fn parse_summarize(&mut self, args: &mut ArgCursor<'_>) -> Result<()> {
+        let (names, mut summary) = (field_names(args, "SUMMARIZE")?, Summary::default());
         loop {
-            if words.accept("FRAGS") {
-                summary.fragments_max = words.integer_of("SUMMARIZE")?;
-            } else if words.accept("LEN") {
-                summary.context_words = words.integer_of("SUMMARIZE")?;
-            } else if words.accept("SEPARATOR") {
-                summary.separator = words.value_of("SUMMARIZE")?.to_vec();
+            if args.accept("FRAGS") {
+                summary.fragments_max = args.integer_of("SUMMARIZE")?;
+            } else if args.accept("LEN") {
+                summary.context_words = args.integer_of("SUMMARIZE")?;
+            } else if args.accept("SEPARATOR") {
+                summary.separator = args.value_of("SUMMARIZE")?.to_vec();
             } else {
                 return self.summaries.set(names, summary);
             }
@@ -105,9 +105,9 @@ impl<T> ByField<T> {
     }
 }
 
-fn field_names<'a>(words: &mut Words<'a>, clause: &str) -> Result<&'a [&'a [u8]]> {
-    match words.accept("FIELDS") {
-        true => Ok(words.counted(clause)?.rest()),
+fn field_names<'a>(args: &mut ArgCursor<'a>, clause: &str) -> Result<&'a [&'a [u8]]> {
+    match args.accept("FIELDS") {
+        true => Ok(args.counted(clause)?.rest()),
         false => Ok(&[]),
     }
 }

@@ -10,7 +10,7 @@ use super::columns::{Columns, Source, property_name};
 use super::reducer::Reducer;
 use crate::error::{Result, check_limit};
 use crate::limits::{GROUPS_PER_ROW_MAX, UNSLICED_UNITS_MAX};
-use crate::syntax::{Grammar, Words};
+use crate::syntax::{ArgCursor, Grammar};
 use crate::value::{self, Row, Value, decode_values};
 
 /// The work of finding a group, or of updating one reducer.
@@ -28,25 +28,25 @@ pub(crate) struct Groups {
 /// The arguments of one GROUPBY.
 #[derive(Debug)]
 pub(crate) struct GroupClause<'a> {
-    properties: Words<'a>,
+    properties: ArgCursor<'a>,
     reducers: Vec<ReduceClause<'a>>,
 }
 
 #[derive(Debug)]
 struct ReduceClause<'a> {
     function: &'a [u8],
-    arguments: Words<'a>,
+    arguments: ArgCursor<'a>,
     alias: Option<&'a [u8]>,
 }
 
 impl<'a> GroupClause<'a> {
-    pub(crate) fn parse(words: &mut Words<'a>) -> Result<Self> {
-        let (properties, mut reducers) = (words.counted("GROUPBY")?, Vec::new());
-        while let Some(function) = words.optional("REDUCE")? {
+    pub(crate) fn parse(args: &mut ArgCursor<'a>) -> Result<Self> {
+        let (properties, mut reducers) = (args.counted("GROUPBY")?, Vec::new());
+        while let Some(function) = args.optional("REDUCE")? {
             reducers.push(ReduceClause {
                 function,
-                arguments: words.counted("REDUCE")?,
-                alias: words.optional("AS")?,
+                arguments: args.counted("REDUCE")?,
+                alias: args.optional("AS")?,
             });
         }
         Ok(Self {

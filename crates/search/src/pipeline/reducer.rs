@@ -13,7 +13,7 @@ use super::columns::Columns;
 use super::sort::SortKey;
 use super::sum::Sum;
 use crate::error::{Error, Result};
-use crate::syntax::{Grammar, Words, bad_arguments, keyword};
+use crate::syntax::{ArgCursor, Grammar, bad_arguments, keyword};
 use crate::value::{Row, Value, add_count};
 
 /// The memory of an entry of a B-tree or a heap, beyond its value.
@@ -72,11 +72,11 @@ pub(super) enum Summary {
 impl Reducer {
     pub(super) fn parse(
         name: &[u8],
-        mut words: Words<'_>,
+        mut args: ArgCursor<'_>,
         columns: &mut Columns<'_>,
     ) -> Result<Self> {
         let name = keyword(name);
-        let mut column = |words: &mut Words<'_>| columns.resolve(words.value_of(&name)?);
+        let mut column = |args: &mut ArgCursor<'_>| columns.resolve(args.value_of(&name)?);
         let moments = |column, moment| Self::Moments {
             column,
             moment,
@@ -95,44 +95,44 @@ impl Reducer {
         };
         let reducer = match name.as_str() {
             "COUNT" => Self::Count(0),
-            "SUM" => moments(column(&mut words)?, Moment::Sum),
-            "AVG" => moments(column(&mut words)?, Moment::Average),
-            "STDDEV" => moments(column(&mut words)?, Moment::Deviation),
-            "MIN" => extreme(SortKey::ascending(column(&mut words)?)),
-            "MAX" => extreme(SortKey::descending(column(&mut words)?)),
+            "SUM" => moments(column(&mut args)?, Moment::Sum),
+            "AVG" => moments(column(&mut args)?, Moment::Average),
+            "STDDEV" => moments(column(&mut args)?, Moment::Deviation),
+            "MIN" => extreme(SortKey::ascending(column(&mut args)?)),
+            "MAX" => extreme(SortKey::descending(column(&mut args)?)),
             "COUNT_DISTINCT" | "COUNT_DISTINCTISH" => {
-                histogram(column(&mut words)?, Summary::CountDistinct)
+                histogram(column(&mut args)?, Summary::CountDistinct)
             }
-            "TOLIST" => histogram(column(&mut words)?, Summary::List),
-            "QUANTILE" => match (column(&mut words)?, words.magnitude_of(&name)?) {
+            "TOLIST" => histogram(column(&mut args)?, Summary::List),
+            "QUANTILE" => match (column(&mut args)?, args.magnitude_of(&name)?) {
                 (column, share @ ..=1.0) => {
                     // The resolution only tunes Redis's estimate.
-                    if words.has_count() {
-                        words.next();
+                    if args.has_count() {
+                        args.next();
                     }
                     histogram(column, Summary::Quantile(share))
                 }
                 _ => return Err(bad_arguments(&name)),
             },
             "FIRST_VALUE" => Self::First {
-                column: column(&mut words)?,
-                by: match words.accept("BY") {
+                column: column(&mut args)?,
+                by: match args.accept("BY") {
                     true => Some(SortKey {
-                        column: column(&mut words)?,
-                        is_descending: words.descending(),
+                        column: column(&mut args)?,
+                        is_descending: args.descending(),
                     }),
                     false => None,
                 },
                 best: None,
             },
             "RANDOM_SAMPLE" => Self::Sample {
-                column: column(&mut words)?,
-                size: words.integer_of(&name)?,
+                column: column(&mut args)?,
+                size: args.integer_of(&name)?,
                 drawn: BinaryHeap::new(),
             },
             _ => return Err(Error::unsupported("reducer", &name)),
         };
-        words.end()?;
+        args.end()?;
         Ok(reducer)
     }
 

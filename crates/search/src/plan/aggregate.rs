@@ -6,19 +6,19 @@ use crate::definition::Definition;
 use crate::error::Result;
 use crate::pipeline::{Builder, Clause, Source};
 use crate::query::Scorer;
-use crate::syntax::{Grammar, Words};
+use crate::syntax::{ArgCursor, Grammar};
 
-pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
-    let text = words.value_of("FT.AGGREGATE")?;
+pub(super) fn plan(mut args: ArgCursor<'_>, definition: &Definition) -> Result<Plan> {
+    let text = args.value_of("FT.AGGREGATE")?;
     let (mut options, mut clauses) = (Options::new(1), Vec::new());
     let (mut adds_scores, mut cursor, mut batch) = (false, None, None);
-    while let Some(option) = words.option() {
+    while let Some(option) = args.option() {
         match option.as_str() {
             "ADDSCORES" => adds_scores = true,
-            RESUME => batch = Some(Batch::parse(&mut words)?),
-            _ if CursorOptions::accept(&mut cursor, &option, &mut words)? => {}
-            _ if options.accept(&option, &mut words)? => {}
-            _ => clauses.push(Clause::parse(&option, &mut words)?),
+            RESUME => batch = Some(Batch::parse(&mut args)?),
+            _ if CursorOptions::accept(&mut cursor, &option, &mut args)? => {}
+            _ if options.accept(&option, &mut args)? => {}
+            _ => clauses.push(Clause::parse(&option, &mut args)?),
         }
     }
     let query = options.query(text, definition)?;

@@ -12,7 +12,7 @@ use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::pipeline::{Builder, Clause, Sort, SortKey, Source, Stage, Table, property_name};
 use crate::query::{Node, Probe, Query, Scorer};
-use crate::syntax::{Grammar, Words, bad_arguments, keyword, magnitude, parse};
+use crate::syntax::{ArgCursor, Grammar, bad_arguments, keyword, magnitude, parse};
 use crate::value::Row;
 
 /// The first three columns. The second holds the distance until the fusion, and the similarity after it.
@@ -53,27 +53,27 @@ struct CombineClause<'a> {
     alias: Option<&'a [u8]>,
 }
 
-pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
-    words.expect("SEARCH")?;
-    let text = words.value_of("SEARCH")?;
+pub(super) fn plan(mut args: ArgCursor<'_>, definition: &Definition) -> Result<Plan> {
+    args.expect("SEARCH")?;
+    let text = args.value_of("SEARCH")?;
     let (mut options, mut text_alias) = (Options::new(2), None);
-    while !words.accept("VSIM") {
-        match keyword(words.value_of("VSIM")?).as_str() {
-            "SCORER" => options.scorer = Some(Scorer::parse(words.value_of("SCORER")?)?),
-            YIELD => text_alias = Some(words.value_of(YIELD)?),
+    while !args.accept("VSIM") {
+        match keyword(args.value_of("VSIM")?).as_str() {
+            "SCORER" => options.scorer = Some(Scorer::parse(args.value_of("SCORER")?)?),
+            YIELD => text_alias = Some(args.value_of(YIELD)?),
             other => return Err(Error::unsupported("argument", other)),
         }
     }
-    let mut vector = VectorClause::parse(&mut words)?;
-    let combine = CombineClause::parse(&mut words)?;
+    let mut vector = VectorClause::parse(&mut args)?;
+    let combine = CombineClause::parse(&mut args)?;
     let (mut clauses, mut cursor) = (Vec::new(), None);
-    while let Some(option) = words.option() {
+    while let Some(option) = args.option() {
         // NOSORT allows any order, also the sorted one.
         if option != "NOSORT"
-            && !CursorOptions::accept(&mut cursor, &option, &mut words)?
-            && !options.accept(&option, &mut words)?
+            && !CursorOptions::accept(&mut cursor, &option, &mut args)?
+            && !options.accept(&option, &mut args)?
         {
-            clauses.push(Clause::parse(&option, &mut words)?);
+            clauses.push(Clause::parse(&option, &mut args)?);
         }
     }
 
@@ -118,43 +118,43 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
 }
 
 impl<'a> VectorClause<'a> {
-    fn parse(words: &mut Words<'a>) -> Result<Self> {
+    fn parse(args: &mut ArgCursor<'a>) -> Result<Self> {
         let mut clause = Self {
-            field: property_name(words.value_of("VSIM")?),
-            vector: words.value_of("VSIM")?,
-            is_range: words.accept("RANGE"),
+            field: property_name(args.value_of("VSIM")?),
+            vector: args.value_of("VSIM")?,
+            is_range: args.accept("RANGE"),
             attributes: BTreeMap::new(),
             filter: None,
         };
-        if clause.is_range || words.accept("KNN") {
-            clause.add_attributes(words.counted("VSIM")?)?;
+        if clause.is_range || args.accept("KNN") {
+            clause.add_attributes(args.counted("VSIM")?)?;
         }
         loop {
             // A second FILTER is a step of the pipeline.
-            if clause.filter.is_none() && words.accept("FILTER") {
-                let mut filter = if words.has_count() {
-                    words.counted("FILTER")?
+            if clause.filter.is_none() && args.accept("FILTER") {
+                let mut filter = if args.has_count() {
+                    args.counted("FILTER")?
                 } else {
-                    words.values_of(1, "FILTER")?
+                    args.values_of(1, "FILTER")?
                 };
                 clause.filter = Some(filter.value_of("FILTER")?);
                 clause.add_attributes(filter)?;
             } else if let Some(name) = [YIELD, "POLICY", "BATCH_SIZE"]
                 .into_iter()
-                .find(|name| words.accept(name))
+                .find(|name| args.accept(name))
             {
                 clause
                     .attributes
-                    .insert(name.to_owned(), words.value_of(name)?);
+                    .insert(name.to_owned(), args.value_of(name)?);
             } else {
                 return Ok(clause);
             }
         }
     }
 
-    fn add_attributes(&mut self, mut words: Words<'a>) -> Result<()> {
-        while let Some(name) = words.option() {
-            let value = words.value_of(&name)?;
+    fn add_attributes(&mut self, mut args: ArgCursor<'a>) -> Result<()> {
+        while let Some(name) = args.option() {
+            let value = args.value_of(&name)?;
             self.attributes.insert(name, value);
         }
         Ok(())
@@ -201,22 +201,22 @@ impl<'a> VectorClause<'a> {
 }
 
 impl<'a> CombineClause<'a> {
-    fn parse(words: &mut Words<'a>) -> Result<Self> {
+    fn parse(args: &mut ArgCursor<'a>) -> Result<Self> {
         let mut clause = Self {
             method: Method::ReciprocalRank { constant: 60.0 },
             window: 20,
             alias: None,
         };
-        match words.optional("COMBINE")?.map(keyword).as_deref() {
+        match args.optional("COMBINE")?.map(keyword).as_deref() {
             None => return Ok(clause),
             Some("RRF") => {}
             Some("LINEAR") => clause.method = Method::Linear([0.3, 0.7]),
             Some(other) => return Err(Error::unsupported("COMBINE method", other)),
         }
-        let mut arguments = if words.has_count() {
-            words.counted("COMBINE")?
+        let mut arguments = if args.has_count() {
+            args.counted("COMBINE")?
         } else {
-            Words::new(&[])
+            ArgCursor::new(&[])
         };
         while let Some(name) = arguments.option() {
             match (name.as_str(), &mut clause.method) {
@@ -230,7 +230,7 @@ impl<'a> CombineClause<'a> {
                 _ => return Err(Error::unsupported("argument", name)),
             }
         }
-        clause.alias = words.optional(YIELD)?.or(clause.alias);
+        clause.alias = args.optional(YIELD)?.or(clause.alias);
         Ok(clause)
     }
 }

@@ -5,7 +5,7 @@ use crate::error::{Error, Result, check_limit};
 use crate::limits::{FIELDS_MAX, STEPS_MAX};
 use crate::pipeline::{Builder, Clause};
 use crate::query::{Parser, Query, Scorer, Syntax};
-use crate::syntax::{Grammar, Words};
+use crate::syntax::{ArgCursor, Grammar};
 use crate::text::Language;
 
 pub(super) struct Options<'a> {
@@ -27,25 +27,25 @@ impl<'a> Options<'a> {
     }
 
     /// Parses the arguments of a shared option. Returns `false` for any other option.
-    pub(super) fn accept(&mut self, option: &str, words: &mut Words<'a>) -> Result<bool> {
+    pub(super) fn accept(&mut self, option: &str, args: &mut ArgCursor<'a>) -> Result<bool> {
         let syntax = &mut self.syntax;
         match option {
-            "PARAMS" => syntax.parameters.extend(words.counted(option)?)?,
-            "DIALECT" => match words.integer_of(option)? {
+            "PARAMS" => syntax.parameters.extend(args.counted(option)?)?,
+            "DIALECT" => match args.integer_of(option)? {
                 dialect @ 1..=4 => syntax.dialect = dialect,
                 dialect => return Err(Error::unsupported(option, dialect.to_string())),
             },
-            "LANGUAGE" => syntax.language = Some(Language::parse(words.value_of(option)?)?),
+            "LANGUAGE" => syntax.language = Some(Language::parse(args.value_of(option)?)?),
             "VERBATIM" => syntax.is_verbatim = true,
             "NOSTOPWORDS" => syntax.keeps_stopwords = true,
-            "SLOP" => syntax.proximity.slop = words.integer_of::<i64>(option)?.try_into().ok(),
+            "SLOP" => syntax.proximity.slop = args.integer_of::<i64>(option)?.try_into().ok(),
             "INORDER" => syntax.proximity.is_in_order = true,
             "INFIELDS" => {
-                syntax.fields = words.counted(option)?.rest();
+                syntax.fields = args.counted(option)?.rest();
                 check_limit(syntax.fields.len(), FIELDS_MAX, "fields")?;
             }
-            "SCORER" => self.scorer = Some(Scorer::parse(words.value_of(option)?)?),
-            "TIMEOUT" => self.timeout_ms = Some(words.integer_of(option)?).filter(|ms| *ms > 0),
+            "SCORER" => self.scorer = Some(Scorer::parse(args.value_of(option)?)?),
+            "TIMEOUT" => self.timeout_ms = Some(args.integer_of(option)?).filter(|ms| *ms > 0),
             // The count is always exact.
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
             _ => return Ok(false),

@@ -9,14 +9,14 @@ use crate::pipeline::{
     Builder, Columns, Sort, SortKey, Source, parse_limit, property_name, unknown_property,
 };
 use crate::query::{self, Node, Parameters, Query};
-use crate::syntax::{Grammar, Words};
+use crate::syntax::{ArgCursor, Grammar};
 
 #[derive(Default)]
 struct Arguments<'a> {
     limit: Option<(usize, usize)>,
     /// The property, and whether the order descends.
     sort_by: Option<(&'a [u8], bool)>,
-    returned: Option<Words<'a>>,
+    returned: Option<ArgCursor<'a>>,
     filters: Vec<Node>,
     styles: Styles,
     no_content: bool,
@@ -25,12 +25,12 @@ struct Arguments<'a> {
     with_sort_keys: bool,
 }
 
-pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
-    let text = words.value_of("FT.SEARCH")?;
+pub(super) fn plan(mut args: ArgCursor<'_>, definition: &Definition) -> Result<Plan> {
+    let text = args.value_of("FT.SEARCH")?;
     let (mut options, mut arguments) = (Options::new(1), Arguments::default());
-    while let Some(option) = words.option() {
-        if !options.accept(&option, &mut words)? {
-            arguments.parse(&option, &mut words, definition)?;
+    while let Some(option) = args.option() {
+        if !options.accept(&option, &mut args)? {
+            arguments.parse(&option, &mut args, definition)?;
         }
     }
     let mut query = options.query(text, definition)?;
@@ -62,7 +62,7 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
             columns.add_hidden(b"", Source::Computed)?,
         ),
     };
-    let has_content = !arguments.no_content && arguments.returned.is_none_or(|words| words.has(1));
+    let has_content = !arguments.no_content && arguments.returned.is_none_or(|args| args.has(1));
     match arguments.returned {
         _ if !has_content => {}
         Some(names) => add_returned(names, &query, columns, definition)?,
@@ -90,29 +90,29 @@ impl<'a> Arguments<'a> {
     fn parse(
         &mut self,
         option: &str,
-        words: &mut Words<'a>,
+        args: &mut ArgCursor<'a>,
         definition: &Definition,
     ) -> Result<()> {
         match option {
-            "LIMIT" => self.limit = Some(parse_limit(words)?),
+            "LIMIT" => self.limit = Some(parse_limit(args)?),
             "SORTBY" => {
-                self.sort_by = Some((property_name(words.value_of(option)?), words.descending()));
+                self.sort_by = Some((property_name(args.value_of(option)?), args.descending()));
             }
-            "RETURN" => self.returned = Some(words.counted(option)?),
-            "HIGHLIGHT" => self.styles.parse_highlight(words)?,
-            "SUMMARIZE" => self.styles.parse_summarize(words)?,
+            "RETURN" => self.returned = Some(args.counted(option)?),
+            "HIGHLIGHT" => self.styles.parse_highlight(args)?,
+            "SUMMARIZE" => self.styles.parse_summarize(args)?,
             "NOCONTENT" => self.no_content = true,
             "WITHSCORES" => self.with_scores = true,
             "WITHPAYLOADS" => self.with_payloads = true,
             "WITHSORTKEYS" => self.with_sort_keys = true,
             "FILTER" => self
                 .filters
-                .push(filter(words.values_of(3, option)?, definition)?),
+                .push(filter(args.values_of(3, option)?, definition)?),
             "GEOFILTER" => self
                 .filters
-                .push(filter(words.values_of(5, option)?, definition)?),
+                .push(filter(args.values_of(5, option)?, definition)?),
             "INKEYS" => {
-                let keys = words.counted(option)?.rest();
+                let keys = args.counted(option)?.rest();
                 check_limit(keys.len(), CLAUSES_MAX, "keys in INKEYS")?;
                 self.filters
                     .push(Node::Keys(keys.iter().map(|key| key.to_vec()).collect()));
@@ -143,14 +143,14 @@ fn markup(
     .map(Some)
 }
 
-fn filter(mut words: Words<'_>, definition: &Definition) -> Result<Node> {
-    let name = words.value_of("FILTER")?;
+fn filter(mut args: ArgCursor<'_>, definition: &Definition) -> Result<Node> {
+    let name = args.value_of("FILTER")?;
     let id = definition
         .field_named(name)
         .ok_or_else(|| Error::about("Unknown field", name))?;
     match &definition.fields()[id] {
         field if field.has(Flag::NoIndex) => Ok(Node::Nothing),
-        field => query::range((id, field), words.rest(), &Parameters::default()),
+        field => query::range((id, field), args.rest(), &Parameters::default()),
     }
 }
 
@@ -163,7 +163,7 @@ fn sort_column(name: &[u8], columns: &mut Columns<'_>, definition: &Definition) 
 }
 
 fn add_returned(
-    mut names: Words<'_>,
+    mut names: ArgCursor<'_>,
     query: &Query,
     columns: &mut Columns<'_>,
     definition: &Definition,

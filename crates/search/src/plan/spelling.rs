@@ -16,7 +16,7 @@ use crate::limits::{CLAUSES_MAX, PATTERN_BYTES_MAX, SPELLING_EDITS_MAX, UNSLICED
 use crate::pipeline::{Builder, Source, check_memory};
 use crate::query::{NearWord, Node, Query, Statistics};
 use crate::report::{Correction, Report};
-use crate::syntax::{Grammar, Words, bad_arguments};
+use crate::syntax::{ArgCursor, Grammar, bad_arguments};
 use crate::text::{Pattern, lowercase};
 use crate::value::{Row, Value};
 
@@ -38,25 +38,25 @@ pub(crate) struct Spelling {
     statistics: Statistics,
 }
 
-pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
-    let text = words.value_of("FT.SPELLCHECK")?;
+pub(super) fn plan(mut args: ArgCursor<'_>, definition: &Definition) -> Result<Plan> {
+    let text = args.value_of("FT.SPELLCHECK")?;
     let (mut options, mut spelling) = (Options::new(1), Spelling::default());
     (options.syntax.is_verbatim, spelling.edits) = (true, 1);
-    while let Some(option) = words.option() {
+    while let Some(option) = args.option() {
         match option.as_str() {
-            "DISTANCE" => match words.integer_of(&option)? {
+            "DISTANCE" => match args.integer_of(&option)? {
                 edits @ 1..=SPELLING_EDITS_MAX => spelling.edits = edits,
                 _ => return Err(bad_arguments(&option)),
             },
             "TERMS" => {
-                let dictionaries = match words.option().as_deref() {
+                let dictionaries = match args.option().as_deref() {
                     Some("INCLUDE") => &mut spelling.included,
                     Some("EXCLUDE") => &mut spelling.excluded,
                     _ => return Err(bad_arguments(&option)),
                 };
-                dictionaries.insert(words.value_of(&option)?.to_vec(), Vec::new());
+                dictionaries.insert(args.value_of(&option)?.to_vec(), Vec::new());
             }
-            _ if options.accept(&option, &mut words)? => {}
+            _ if options.accept(&option, &mut args)? => {}
             _ => return Err(Error::unsupported("argument", option)),
         }
     }

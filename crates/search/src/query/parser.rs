@@ -23,7 +23,7 @@ use crate::definition::{Definition, FieldId, FieldType, Flag};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{CLAUSES_MAX, EDITS_MAX, PATTERN_BYTES_MAX, PROBES_MAX};
 use crate::syntax::{
-    Grammar, Scanner, Words, bad_arguments, keyword, magnitude, named, parse, unescape,
+    ArgCursor, Grammar, Scanner, bad_arguments, keyword, magnitude, named, parse, unescape,
 };
 use crate::text::{Pattern, is_word_byte, lowercase, tokenize};
 
@@ -371,7 +371,7 @@ impl<'a> Parser<'a> {
 
     fn vector_range(&mut self, field: &[u8], words: &[&'a [u8]]) -> Result<Node> {
         let words = fields::substitute(words, &self.syntax.parameters)?;
-        let mut words = Words::new(&words);
+        let mut words = ArgCursor::new(&words);
         words.expect("VECTOR_RANGE")?;
         let radius = words.magnitude_of("VECTOR_RANGE")?;
         self.probes.push(Probe::within(
@@ -390,7 +390,7 @@ impl<'a> Parser<'a> {
             &fields::bracket(&mut self.scanner)?,
             &self.syntax.parameters,
         )?;
-        let mut words = Words::new(&words);
+        let mut words = ArgCursor::new(&words);
         words.expect("KNN")?;
         let k = words.integer_of("KNN")?;
         let field = unescape(

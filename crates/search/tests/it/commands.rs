@@ -216,8 +216,8 @@ fn definitions_survive_info_and_alter() {
         indexed.answer("INFO").unwrap().reply(replies);
     });
     assert_eq!(
-        Definition::words_of_info(&info).unwrap(),
-        indexed.index.definition().words()
+        Definition::args_of_info(&info).unwrap(),
+        indexed.index.definition().args()
     );
 
     let table = "
@@ -233,7 +233,7 @@ fn definitions_survive_info_and_alter() {
             .unwrap()
             .altered(&slices(&words(line)))
         {
-            Ok(altered) => String::from_utf8(altered.words().join(&b' ')).unwrap(),
+            Ok(altered) => String::from_utf8(altered.args().join(&b' ')).unwrap(),
             Err(error) => error.to_string(),
         }
     });

@@ -81,8 +81,8 @@ fn a_filter_is_checked_and_survives_info() {
         indexed.answer("INFO").unwrap().reply(replies);
     });
     assert_eq!(
-        Definition::words_of_info(&info).unwrap(),
-        indexed.index.definition().words()
+        Definition::args_of_info(&info).unwrap(),
+        indexed.index.definition().args()
     );
     for (filter, error) in [("@n>", "Syntax error"), ("nope(@n)", "`nope`")] {
         let refusal = define(&format!("FILTER {filter} SCHEMA n NUMERIC")).unwrap_err();

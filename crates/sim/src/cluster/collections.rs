@@ -112,10 +112,10 @@ impl Worker {
         let hash = self.key("h", 2);
         let field = format!("f{}", self.client.below(3));
         let value = self.unique();
-        let one = |words: &[&str], input| {
+        let one = |args: &[&str], input| {
             let key = field_name(&hash, &field).as_bytes().into();
             Call {
-                request: request(words),
+                request: request(args),
                 parts: vec![KeyInput { key, input }],
             }
         };
@@ -206,7 +206,7 @@ impl Worker {
         let member = format!("m{}", self.client.below(3));
         // As unique as that, and a number.
         let score = self.unique().replace('c', "1").replace('-', "000000");
-        let (words, input) = match (self.client.below(8), is_sorted) {
+        let (args, input) = match (self.client.below(8), is_sorted) {
             (0..3, true) => (vec!["ZSCORE", &set, &member], Input::Get),
             (0..3, false) => (vec!["SISMEMBER", &set, &member], Input::Get),
             (3, true) => (vec!["ZREM", &set, &member], Input::Del),
@@ -227,7 +227,7 @@ impl Worker {
         };
         let key = field_name(&set, &member).as_bytes().into();
         Call {
-            request: request(&words),
+            request: request(&args),
             parts: vec![KeyInput { key, input }],
         }
     }
@@ -238,7 +238,7 @@ impl Worker {
         assert_eq!(element.len(), ELEMENT_BYTES, "{element}");
         match self.client.below(10) {
             0..5 => {
-                let words = [
+                let args = [
                     "KVORUM.EXEC",
                     "0",
                     "2",
@@ -254,7 +254,7 @@ impl Worker {
                 ];
                 let input = Input::Append(element.as_bytes().into());
                 Call {
-                    request: request(&words),
+                    request: request(&args),
                     parts: vec![KeyInput {
                         key: key.as_bytes().into(),
                         input,

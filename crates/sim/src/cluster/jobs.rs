@@ -55,23 +55,23 @@ impl Worker {
         self.client.go_to(node, mode);
     }
 
-    /// Sends a command for all slots, until each is covered by one reply. `words` are those of the request
+    /// Sends a command for all slots, until each is covered by one reply. `args` are those of the request
     /// of this number. `None` if it does not come to that.
-    async fn cover(&mut self, words: impl Fn(u64) -> Vec<String>) -> Option<Parts> {
+    async fn cover(&mut self, args: impl Fn(u64) -> Vec<String>) -> Option<Parts> {
         let cluster = Rc::clone(&self.client.cluster);
         let (mut left, mut parts) = (SlotSet::all(), Parts::new());
         for number in 0..ASKS_MAX {
             if self.client.is_routed() {
                 self.go_to_any_node(PortMode::Primary);
             }
-            let mut words = words(number);
+            let mut args = args(number);
             let runs = left.runs().flat_map(|(first, last)| [first, last]);
-            words.extend(runs.map(|slot| slot.to_string()));
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let answer = self.client.ask(&[request(&words)]).await.remove(0);
+            args.extend(runs.map(|slot| slot.to_string()));
+            let args: Vec<&str> = args.iter().map(String::as_str).collect();
+            let answer = self.client.ask(&[request(&args)]).await.remove(0);
             cluster.trace(|| {
                 let client = self.client.number;
-                format!("client {client}: {:?} -> {answer:.200?}", &words[..4])
+                format!("client {client}: {:?} -> {answer:.200?}", &args[..4])
             });
             match answer {
                 Answer::Done(reply) => {
@@ -91,8 +91,8 @@ impl Worker {
         None
     }
 
-    async fn is_done(&self, words: &[&str]) -> bool {
-        let answer = self.client.ask(&[request(words)]).await.remove(0);
+    async fn is_done(&self, args: &[&str]) -> bool {
+        let answer = self.client.ask(&[request(args)]).await.remove(0);
         matches!(answer, Answer::Done(Reply::Simple(_) | Reply::Int(_)))
     }
 
@@ -167,7 +167,7 @@ impl Worker {
             "*" => ("16383", "30"),
             _ => (&first[..], "10000"),
         };
-        let words = [
+        let args = [
             "KVORUM.VIEW",
             "READ",
             view,
@@ -179,7 +179,7 @@ impl Worker {
             "COUNT",
             count,
         ];
-        let answer = self.client.ask(&[request(&words)]).await.remove(0);
+        let answer = self.client.ask(&[request(&args)]).await.remove(0);
         match answer {
             Answer::Done(Reply::Error(text)) if text.starts_with("NOVIEW ") => {
                 cluster.hit(Mark::ViewsElsewhere);
@@ -202,8 +202,8 @@ impl Worker {
         // Far behind whatever a clock that jumps may say.
         let end = (WALL_START_MS + 3 * 24 * 3_600_000).to_string();
         let raise = |number: &'static str| {
-            let words = ["KVORUM.FENCE", "RAISE", &name, &end, number].map(str::to_owned);
-            move |_: u64| words.to_vec()
+            let args = ["KVORUM.FENCE", "RAISE", &name, &end, number].map(str::to_owned);
+            move |_: u64| args.to_vec()
         };
         let keys: Vec<String> = (0..3).map(|key| format!("f{name}:{key}")).collect();
         let set = |key: &str, number: &str| {

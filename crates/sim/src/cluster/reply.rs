@@ -31,13 +31,13 @@ impl Reply {
 
     /// Its texts and numbers, separated by spaces. A null is `nil`.
     #[must_use]
-    pub fn words(&self) -> String {
+    pub fn args(&self) -> String {
         match self {
             Self::Simple(text) | Self::Error(text) => text.clone(),
             Self::Int(number) => number.to_string(),
             Self::Bulk(None) => "nil".to_owned(),
             Self::Bulk(Some(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
-            Self::Array(parts) => Vec::from_iter(parts.iter().map(Self::words)).join(" "),
+            Self::Array(parts) => Vec::from_iter(parts.iter().map(Self::args)).join(" "),
         }
     }
 

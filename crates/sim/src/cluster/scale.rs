@@ -232,14 +232,14 @@ impl Session {
     }
 
     /// Runs one command whose words may have spaces.
-    pub async fn query_with_args(&self, words: &[&str]) -> Reply {
-        let mut replies = self.0.exchange(&[request(words)], ms(TIMEOUT_MS)).await;
+    pub async fn query_with_args(&self, args: &[&str]) -> Reply {
+        let mut replies = self.0.exchange(&[request(args)], ms(TIMEOUT_MS)).await;
         replies.pop().expect("a reply")
     }
 
-    /// Runs one command, and returns the [words](Reply::words) of all that has arrived by then.
+    /// Runs one command, and returns the [words](Reply::args) of all that has arrived by then.
     pub async fn say(&self, line: &str) -> String {
-        Reply::Array(self.ask(&[line]).await).words()
+        Reply::Array(self.ask(&[line]).await).args()
     }
 
     /// Switches to RESP3.

@@ -65,7 +65,7 @@ impl Worker {
         let answer = self.client.ask(&requests).await.pop();
         cluster.trace(|| {
             let names: Vec<_> = (commands.iter())
-                .map(|words| String::from_utf8_lossy(&words.join(&b' ')).into_owned())
+                .map(|args| String::from_utf8_lossy(&args.join(&b' ')).into_owned())
                 .collect();
             format!(
                 "client {}: EXEC {names:?} -> {answer:?}",

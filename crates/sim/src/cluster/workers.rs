@@ -59,13 +59,13 @@ const KINDS: [Kind; 5] = [
     Kind::Groups,
 ];
 
-fn words(text: &str) -> Request {
+fn args_from(text: &str) -> Request {
     request(&text.split_whitespace().collect::<Vec<_>>())
 }
 
 impl Kind {
     fn push(self, queue: &str, job: &str) -> Request {
-        words(&match self {
+        args_from(&match self {
             Self::SortedSets => format!("ZADD {queue} 0 {job}"),
             Self::Groups => format!("XADD {queue} * f {job}"),
             _ => format!("LPUSH {queue} {job}"),
@@ -74,7 +74,7 @@ impl Kind {
 
     fn take(self, queues: &[String], worker: usize, timeout_ms: u64) -> Request {
         let (count, keys, seconds) = (queues.len(), queues.join(" "), ms(timeout_ms).as_secs_f64());
-        words(&match self {
+        args_from(&match self {
             Self::Lists => format!("BRPOP {keys} {seconds}"),
             Self::CountedLists => format!("BLMPOP {seconds} {count} {keys} RIGHT"),
             Self::SortedSets => format!("BZPOPMIN {keys} {seconds}"),
@@ -173,7 +173,7 @@ impl Exercise {
         for queue in queues.iter().filter(|_| kind == Kind::Groups) {
             ask(
                 &producer,
-                &[words(&format!("XGROUP CREATE {queue} g $ MKSTREAM"))],
+                &[args_from(&format!("XGROUP CREATE {queue} g $ MKSTREAM"))],
             )
             .await;
         }
@@ -224,14 +224,14 @@ impl Exercise {
 
     /// Pushes jobs to random queues at one moment, and waits until they are taken or no worker is left.
     async fn push(&mut self, count: usize) {
-        let mut requests = vec![words("MULTI")];
+        let mut requests = vec![args_from("MULTI")];
         for _ in 0..count {
             let queue = self.prng.index(self.queues.len());
             let job = format!("job-{queue}-{:02}", self.pushed.len());
             requests.push(self.kind.push(&self.queues[queue], &job));
             self.pushed.insert(job);
         }
-        requests.push(words("EXEC"));
+        requests.push(args_from("EXEC"));
         ask(&self.producer, &requests).await;
         let end = self.cluster.world.now() + ms(DELIVERY_MS_MAX);
         while self.has_waiting_workers() && *self.taken.borrow() != self.pushed {
@@ -337,14 +337,22 @@ impl Exercise {
             Vec::from_iter(
                 queues
                     .iter()
-                    .map(|queue| words(&format!("{command} {queue} {rest}"))),
+                    .map(|queue| args_from(&format!("{command} {queue} {rest}"))),
             )
         };
         let requests = match self.prng.below(5) {
             0 => each("RPOP", ""),
             1 => each("RPOPLPUSH", "done"),
-            2 => [vec![words("MULTI")], each("LPOP", "2"), vec![words("EXEC")]].concat(),
-            3 => vec![words(&format!("LMPOP {count} {} RIGHT", queues.join(" ")))],
+            2 => [
+                vec![args_from("MULTI")],
+                each("LPOP", "2"),
+                vec![args_from("EXEC")],
+            ]
+            .concat(),
+            3 => vec![args_from(&format!(
+                "LMPOP {count} {} RIGHT",
+                queues.join(" ")
+            ))],
             _ => {
                 let head = ["EVAL", POLLING_SCRIPT, &count].into_iter();
                 vec![request(&Vec::from_iter(

@@ -74,14 +74,14 @@ pub(super) fn versioned_key(client: usize) -> String {
     format!("v{client}")
 }
 
-pub(super) fn request(words: &[&str]) -> Request {
-    words.iter().map(|word| word.as_bytes().to_vec()).collect()
+pub(super) fn request(args: &[&str]) -> Request {
+    args.iter().map(|arg| arg.as_bytes().to_vec()).collect()
 }
 
-pub(super) fn call(words: &[&str], input: Input) -> Call {
-    let key = words[1].as_bytes().into();
+pub(super) fn call(args: &[&str], input: Input) -> Call {
+    let key = args[1].as_bytes().into();
     Call {
-        request: request(words),
+        request: request(args),
         parts: vec![KeyInput { key, input }],
     }
 }
@@ -430,8 +430,8 @@ impl Worker {
         };
         let number = session.answered + 1;
         let text = number.to_string();
-        let words = ["KVORUM.ONCE", &session.token, &text, "INCR", &session.key];
-        let once = [request(&words)];
+        let args = ["KVORUM.ONCE", &session.token, &text, "INCR", &session.key];
+        let once = [request(&args)];
         loop {
             let answer = self.client.ask(&once).await.remove(0);
             cluster.trace(|| {

@@ -127,7 +127,7 @@ impl Clerk {
         self.write(key, input, &["APPEND", key, value]).await;
     }
 
-    async fn write(&self, key: &str, input: Input, words: &[&str]) -> Reply {
+    async fn write(&self, key: &str, input: Input, args: &[&str]) -> Reply {
         self.open_session().await;
         let mut once = {
             let mut session = self.session.borrow_mut();
@@ -136,7 +136,7 @@ impl Clerk {
             let number = session.number.to_string();
             request(&["KVORUM.ONCE", &session.token, &number])
         };
-        once.extend(request(words));
+        once.extend(request(args));
         self.run(key, input, once).await
     }
 
@@ -208,6 +208,6 @@ impl Clerk {
     }
 }
 
-fn request(words: &[&str]) -> Request {
-    words.iter().map(|word| word.as_bytes().to_vec()).collect()
+fn request(args: &[&str]) -> Request {
+    args.iter().map(|arg| arg.as_bytes().to_vec()).collect()
 }

@@ -91,8 +91,8 @@ async fn work(
     requests: Rc<Cell<u64>>,
 ) {
     let (text, counter) = (format!("{{{tag}}}"), format!("{{{tag}}}{}", client.number));
-    let ask = async |words: &[&str]| {
-        let request = words.iter().map(|word| word.as_bytes().to_vec()).collect();
+    let ask = async |args: &[&str]| {
+        let request = args.iter().map(|arg| arg.as_bytes().to_vec()).collect();
         let answer = client.ask(&[request]).await.remove(0);
         client.cluster.world.sleep(ms(pause_ms)).await;
         answer

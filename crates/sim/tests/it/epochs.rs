@@ -207,12 +207,12 @@ fn the_home_does_not_write_a_key_that_has_left() {
             // `f` lies in shard 1 too.
             tell(ring, &client, "MSET b 1 f 1 c 1").await;
             move_key(ring, "f", 3).await;
-            let words = format!(
+            let args = format!(
                 "{} {}",
                 outcome(ring, &client).await,
                 at_primary(ring, 3, "GET f").await
             );
-            words
+            args
         },
     );
 }
@@ -308,7 +308,7 @@ fn an_epoch_yields_to_an_older_request() {
         ring.enable(3, 2, true);
         // A deadlock lasts until one of them runs out of time.
         ring.sent_within(800).await;
-        Reply::Array(client.received().await).words()
+        Reply::Array(client.received().await).args()
     });
 }
 

@@ -79,7 +79,7 @@ fn a_silent_shard_delays_only_the_clients_that_need_it() {
         tell(ring, &other, "MGET f b").await;
         ring.host(1).resume();
         ring.sent_within(100).await;
-        assert_eq!(Reply::Array(other.received().await).words(), "1 1");
+        assert_eq!(Reply::Array(other.received().await).args(), "1 1");
         assert_eq!(late.received().await, []);
         assert_eq!(outcome(ring, &late).await, "1 1");
     });
@@ -237,9 +237,9 @@ fn a_point_does_not_fit_a_shard_after_its_recovery() {
         tell(ring, &client, "MGET b d").await;
         at_primary(ring, 2, "SET b 2").await;
         at_primary(ring, 1, "SET d 2").await;
-        let words = outcome(ring, &client).await;
+        let args = outcome(ring, &client).await;
         ring.accept_losses();
-        words
+        args
     });
 }
 

@@ -32,10 +32,10 @@ fn options(seed: u64) -> Options {
 
 /// Changes the row of the operator's order at the shard manager's primary.
 pub(crate) async fn order(ring: &Ring, before: &str, after: &str) {
-    let words = ["KVORUM.CATALOG", "PUT", "bupgrade", before, after];
+    let args = ["KVORUM.CATALOG", "PUT", "bupgrade", before, after];
     for node in 1..=3 {
         let client = ring.connect_at(Port::Cluster(node));
-        if let Reply::Array(_) = client.query_with_args(&words).await {
+        if let Reply::Array(_) = client.query_with_args(&args).await {
             return;
         }
     }

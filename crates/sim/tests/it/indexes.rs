@@ -23,10 +23,10 @@ fn leads_and_is_built(ring: &Ring) -> (bool, bool) {
 async fn leads_with_indexes(ring: &Ring) -> bool {
     let client = ring.connect(2);
     for number in 0..100 {
-        let words = Vec::from_iter((0..200).map(|at| format!("w{number}x{at}"))).join(",");
+        let args = Vec::from_iter((0..200).map(|at| format!("w{number}x{at}"))).join(",");
         assert_eq!(
             client
-                .ask(&[&format!("HSET {{b}}{number} words {words}")])
+                .ask(&[&format!("HSET {{b}}{number} words {args}")])
                 .await,
             [Reply::Int(1)]
         );

@@ -60,7 +60,7 @@ async fn count_listeners(ring: &Ring) -> Result<(), String> {
     listeners[0].say("UNSUBSCRIBE").await;
     ring.sent_within(50).await;
     all_answer(ring, &ports, "PUBLISH news x", "11").await?;
-    assert_eq!(listeners[5].received().await[0].words(), "message news x");
+    assert_eq!(listeners[5].received().await[0].args(), "message news x");
     all_answer(
         ring,
         &ports,

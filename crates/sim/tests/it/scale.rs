@@ -51,7 +51,7 @@ async fn publish(ring: &Ring, publisher: &Session, line: &str) -> (Reply, Vec<u6
 
 /// Each reply or message as its words.
 fn texts(replies: &[Reply]) -> Vec<String> {
-    replies.iter().map(Reply::words).collect()
+    replies.iter().map(Reply::args).collect()
 }
 
 #[test]

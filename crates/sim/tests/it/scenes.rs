@@ -43,14 +43,14 @@ pub(crate) fn stage(
 
 /// The words of all replies to commands that are separated by semicolons.
 pub(crate) async fn ask(client: &Session, lines: &str) -> String {
-    Reply::Array(client.ask(&Vec::from_iter(lines.split("; "))).await).words()
+    Reply::Array(client.ask(&Vec::from_iter(lines.split("; "))).await).args()
 }
 
 /// Runs commands as a new cluster client of a node, which no stalled connection holds up.
 pub(crate) async fn at_primary(ring: &Ring, node: u64, lines: &str) -> String {
-    let words = ask(&ring.connect_at(Port::Cluster(node)), lines).await;
-    assert!(!words.contains("MOVED"), "{lines}: {words}");
-    words
+    let args = ask(&ring.connect_at(Port::Cluster(node)), lines).await;
+    assert!(!args.contains("MOVED"), "{lines}: {args}");
+    args
 }
 
 /// Sends commands that are separated by semicolons, and lets them arrive.
@@ -62,7 +62,7 @@ pub(crate) async fn tell(ring: &Ring, client: &Session, lines: &str) {
 /// The words of all replies that a client has got after some seconds.
 pub(crate) async fn outcome(ring: &Ring, client: &Session) -> String {
     ring.sent_within(3_000).await;
-    Reply::Array(client.received().await).words()
+    Reply::Array(client.received().await).args()
 }
 
 /// Moves the slot of a key to the shard that this node leads, and waits until it is served there.

@@ -34,7 +34,7 @@ fn counters(ring: &Ring, node: u64) -> Counters {
 /// The last reply to some commands.
 async fn ask(client: &Session, lines: &str) -> String {
     let lines = Vec::from_iter(lines.split("; "));
-    client.ask(&lines).await.pop().expect("a reply").words()
+    client.ask(&lines).await.pop().expect("a reply").args()
 }
 
 const LIBRARY: &str = "#!lua name=l\nredis.register_function('get',function(keys) \
@@ -131,7 +131,7 @@ async fn fill(ring: &Ring) {
         client
             .query_with_args(&["FUNCTION", "LOAD", LIBRARY])
             .await
-            .words(),
+            .args(),
         "l"
     );
 }
@@ -281,13 +281,13 @@ fn scripts_that_share_a_round_are_answered_and_counted_one_by_one() {
         clients[0].close();
         assert_eq!(logged(ring).await, before);
         for (client, expected) in clients[1..].iter().zip(["21", "22", "23"]) {
-            assert_eq!(Reply::Array(client.received().await).words(), expected);
+            assert_eq!(Reply::Array(client.received().await).args(), expected);
         }
         assert_eq!(reads(), Some(reads_before + 4));
 
         clients[1].tell(&["EVAL_RO return(redis.call('GET','b')) 0", "GET a", "GET c"]);
         assert_eq!(logged(ring).await, before);
-        assert_eq!(Reply::Array(clients[1].received().await).words(), "2 1 3");
+        assert_eq!(Reply::Array(clients[1].received().await).args(), "2 1 3");
         assert_eq!(reads(), Some(reads_before + 7));
     });
 }
@@ -313,7 +313,7 @@ fn a_script_that_writes_borrows_its_keys_at_once_and_is_remembered() {
             ring.sent_within(300).await;
             assert_eq!(taken_back(), before, "at {port:?}");
             assert_eq!(
-                Reply::Array(listener.received().await).words(),
+                Reply::Array(listener.received().await).args(),
                 "message news d"
             );
         }
@@ -326,6 +326,6 @@ fn a_script_that_writes_borrows_its_keys_at_once_and_is_remembered() {
         assert_eq!(counters(ring, 2).speculations_given_up - before, 5);
         let get = "EVAL return(redis.call('GET','n')) 1 a";
         let replies = client.ask(&[get, "INCR n", get, get, "INCR n", get]).await;
-        assert_eq!(Reply::Array(replies).words(), "60 61 61 61 62 62");
+        assert_eq!(Reply::Array(replies).args(), "60 61 61 61 62 62");
     });
 }

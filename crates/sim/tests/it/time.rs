@@ -64,8 +64,8 @@ struct Prober<'a> {
 
 /// The numbers in a reply. A stream id counts as two.
 fn numbers(reply: &Reply) -> Vec<u64> {
-    let words = reply.words();
-    Vec::from_iter(words.split([' ', '-']).filter_map(|word| word.parse().ok()))
+    let args = reply.args();
+    Vec::from_iter(args.split([' ', '-']).filter_map(|arg| arg.parse().ok()))
 }
 
 impl Prober<'_> {

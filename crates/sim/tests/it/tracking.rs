@@ -34,7 +34,7 @@ impl Reader {
         for _ in 0..3_000 {
             self.unread.extend(self.session.received().await);
             match self.unread.pop_front() {
-                Some(reply) => return reply.words(),
+                Some(reply) => return reply.args(),
                 None => drop(ring.sent_within(1).await),
             }
         }

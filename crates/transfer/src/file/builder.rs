@@ -11,10 +11,10 @@ use super::outline::score_text;
 use crate::error::Result;
 use crate::plain::PlainType;
 use crate::source::{NO_END, PART_BYTES, PART_ELEMENTS_MAX};
-use crate::streams::{Words, claim, empty_stream, words};
+use crate::streams::{Argv, args_from, claim, empty_stream};
 use crate::{fields, filters};
 
-type Run<'a> = &'a mut dyn FnMut(Words) -> Result<()>;
+type Run<'a> = &'a mut dyn FnMut(Argv) -> Result<()>;
 
 pub(crate) struct Builder<'a> {
     name: &'a [u8],
@@ -22,7 +22,7 @@ pub(crate) struct Builder<'a> {
     kind: Option<PlainType>,
     run: Run<'a>,
     /// The buffered arguments for the next command.
-    held: Words,
+    held: Argv,
     held_expiries: Vec<i64>,
     held_bytes: usize,
     /// The ids of the pending entries after the last entry that was added.
@@ -85,7 +85,7 @@ impl<'a> Builder<'a> {
                 self.pending.remove(&id);
                 self.add_placeholders(id)?;
                 self.len += 1;
-                words(&[&[b"XADD", name, &text(&id)], fields].concat())
+                args_from(&[&[b"XADD", name, &text(&id)], fields].concat())
             }
             Part::Counters(counters) => {
                 self.counters = counters;
@@ -106,7 +106,7 @@ impl<'a> Builder<'a> {
             Part::Group(group, last, read) => {
                 self.group = group.to_vec();
                 let read = read.map_or(text(&-1), |read| text(&read));
-                words(&[
+                args_from(&[
                     b"XGROUP",
                     b"CREATE",
                     name,
@@ -117,7 +117,7 @@ impl<'a> Builder<'a> {
                 ])
             }
             Part::Consumer(consumer, _) => {
-                words(&[b"XGROUP", b"CREATECONSUMER", name, &self.group, consumer])
+                args_from(&[b"XGROUP", b"CREATECONSUMER", name, &self.group, consumer])
             }
             Part::Pending {
                 id,
@@ -131,7 +131,7 @@ impl<'a> Builder<'a> {
                 &text(&times),
             ),
             Part::Pending { id, times, .. } => {
-                let mut command = words(&[
+                let mut command = args_from(&[
                     b"XNACK",
                     name,
                     &self.group,
@@ -140,12 +140,12 @@ impl<'a> Builder<'a> {
                     b"1",
                     &text(&id),
                 ]);
-                command.extend(words(&[b"RETRYCOUNT", &text(&times), b"FORCE"]));
+                command.extend(args_from(&[b"RETRYCOUNT", &text(&times), b"FORCE"]));
                 command
             }
             Part::Retention(seconds, requests) => {
                 let (seconds, requests) = (text(&seconds), text(&requests));
-                words(&[
+                args_from(&[
                     b"XCFGSET",
                     name,
                     b"IDMP-DURATION",
@@ -155,7 +155,7 @@ impl<'a> Builder<'a> {
                 ])
             }
             Part::Request(producer, request, id) if id <= self.counters.last => {
-                words(&[b"XIDMPRECORD", name, producer, request, &text(&id)])
+                args_from(&[b"XIDMPRECORD", name, producer, request, &text(&id)])
             }
             // No command sets the counters of IDMP requests, or records a request beyond the last id.
             _ => return Ok(()),
@@ -167,17 +167,22 @@ impl<'a> Builder<'a> {
         if self.trimmed == 0 && self.deleted.is_empty() {
             return self.flush();
         }
-        (self.run)(words(&[b"XTRIM", self.name, b"MAXLEN", &text(&self.len)]))?;
+        (self.run)(args_from(&[
+            b"XTRIM",
+            self.name,
+            b"MAXLEN",
+            &text(&self.len),
+        ]))?;
         for id in &self.deleted {
-            (self.run)(words(&[b"XDEL", self.name, &text(id)]))?;
+            (self.run)(args_from(&[b"XDEL", self.name, &text(id)]))?;
         }
         let command = self.set_counters(self.counters.added);
         (self.run)(command)
     }
 
     fn hold(&mut self, element: &[&[u8]]) -> Result<()> {
-        self.held.extend(words(element));
-        self.held_bytes += element.iter().map(|word| word.len()).sum::<usize>();
+        self.held.extend(args_from(element));
+        self.held_bytes += element.iter().map(|arg| arg.len()).sum::<usize>();
         match self.held_bytes as u64 >= PART_BYTES || self.held.len() as u64 >= PART_ELEMENTS_MAX {
             true => self.flush(),
             false => Ok(()),
@@ -200,7 +205,7 @@ impl<'a> Builder<'a> {
     fn add_placeholders(&mut self, last: Id) -> Result<()> {
         while let Some(id) = self.pending.first().copied().filter(|id| *id <= last) {
             self.pending.remove(&id);
-            (self.run)(words(&[b"XADD", self.name, &text(&id), b"", b""]))?;
+            (self.run)(args_from(&[b"XADD", self.name, &text(&id), b"", b""]))?;
             if self.len == 0 {
                 self.trimmed += 1;
             } else {
@@ -211,9 +216,9 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn set_counters(&self, added: u64) -> Words {
+    fn set_counters(&self, added: u64) -> Argv {
         let (last, deleted) = (text(&self.counters.last), text(&self.counters.deleted));
-        words(&[
+        args_from(&[
             b"XSETID",
             self.name,
             &last,

@@ -156,7 +156,7 @@ impl<'a> Loader<'a> {
             self.flush_selected()?;
         }
         let end = key.end.unwrap_or(NO_END);
-        let Some((kind, words)) = PlainType::of_file(kind).zip(outline.words.take()) else {
+        let Some((kind, args)) = PlainType::of_file(kind).zip(outline.args.take()) else {
             return self.copy_large(Large {
                 name,
                 kind,
@@ -167,7 +167,7 @@ impl<'a> Loader<'a> {
                 offset,
             });
         };
-        let mut record = Record::new(name, kind, end, &words);
+        let mut record = Record::new(name, kind, end, &args);
         if outline.first_end.is_some() {
             record.field_expiries = outline.field_expiries;
         }
@@ -292,10 +292,7 @@ impl<'a> Loader<'a> {
         let mut making = self.runtime.block_on(Making::begin(target, large.name))?;
         let name = making.name.clone();
         let mut run = |command: Vec<Vec<u8>>| {
-            progress.add(
-                0,
-                command.iter().skip(2).map(|word| word.len() as u64).sum(),
-            );
+            progress.add(0, command.iter().skip(2).map(|arg| arg.len() as u64).sum());
             self.runtime.block_on(making.add(command))
         };
         let mut builder = Builder::new(

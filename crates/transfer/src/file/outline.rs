@@ -12,8 +12,8 @@ use crate::error::Result;
 use crate::filters;
 use crate::import::TOO_LONG;
 use crate::plain::PlainType;
-use crate::source::{NO_END, PART_BYTES, WORDS_MAX};
-use crate::streams::Words;
+use crate::source::{ARGS_MAX, NO_END, PART_BYTES};
+use crate::streams::Argv;
 use crate::target::is_too_long;
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub(crate) struct Outline {
     /// Why kvorum cannot store the value, if it cannot.
     pub(super) loss: Option<Loss>,
     /// The whole value as arguments, if it is small enough for one write.
-    pub(super) words: Option<Words>,
+    pub(super) args: Option<Argv>,
     pub(super) parts: u64,
     pub(super) bytes: u64,
     /// A digest of the value that does not depend on the order of its members. It omits the times of streams.
@@ -34,7 +34,7 @@ pub(crate) struct Outline {
     group: u64,
     /// Entries that are pending in any group.
     pub(crate) pending: BTreeSet<Id>,
-    /// The expiry times of the fields in `words`. `first_end` is the earliest of the whole value.
+    /// The expiry times of the fields in `args`. `first_end` is the earliest of the whole value.
     pub(super) field_expiries: Vec<i64>,
     pub(super) first_end: Option<i64>,
 }
@@ -46,7 +46,7 @@ impl Outline {
             kind,
             now_ms,
             is_single: plain.is_some_and(PlainType::is_single),
-            words: plain.map(|_| Vec::new()),
+            args: plain.map(|_| Vec::new()),
             ..Self::default()
         }
     }
@@ -70,7 +70,7 @@ impl Outline {
             Part::Field(field, value, end) => {
                 self.first_end = self.first_end.into_iter().chain(end).min();
                 self.count(&[field, value], end);
-                if self.words.is_some() {
+                if self.args.is_some() {
                     self.field_expiries.push(end.unwrap_or(NO_END));
                 }
             }
@@ -79,7 +79,7 @@ impl Outline {
                 (self.parts, self.bytes) = (self.parts + 1, self.bytes + chunk.len() as u64);
                 self.digest = self.digest.wrapping_add(filters::digest(cursor, chunk));
             }
-            Part::Entry(id, words) => self.count(words, id),
+            Part::Entry(id, args) => self.count(args, id),
             Part::Counters(counters) => self.count(&[], (counters.last, counters.added)),
             Part::Group(name, last, _) => {
                 self.group = digest_of(name);
@@ -104,14 +104,14 @@ impl Outline {
         }
     }
 
-    fn count(&mut self, words: &[&[u8]], more: impl Hash) {
+    fn count(&mut self, args: &[&[u8]], more: impl Hash) {
         let is_string = self.kind == Some(Kind::String);
-        if is_too_long(words) && !is_string {
+        if is_too_long(args) && !is_string {
             return self.add(Part::TooLarge);
         }
         self.parts += 1;
-        self.bytes += words.iter().map(|word| word.len() as u64).sum::<u64>();
-        self.digest = self.digest.wrapping_add(digest_of((words, more)));
+        self.bytes += args.iter().map(|arg| arg.len() as u64).sum::<u64>();
+        self.digest = self.digest.wrapping_add(digest_of((args, more)));
         // A longer string is sent in chunks, which every cluster accepts.
         let is_small = self.bytes
             <= if self.is_single {
@@ -119,11 +119,11 @@ impl Outline {
             } else {
                 PART_BYTES
             };
-        match &mut self.words {
-            Some(held) if is_small && held.len() < WORDS_MAX => {
-                held.extend(words.iter().map(|word| word.to_vec()));
+        match &mut self.args {
+            Some(held) if is_small && held.len() < ARGS_MAX => {
+                held.extend(args.iter().map(|arg| arg.to_vec()));
             }
-            _ => self.words = None,
+            _ => self.args = None,
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::logged::{self, is};
 use crate::progress::notice;
 use crate::report::name_in;
 use crate::store::parsed;
-use crate::streams::{Words, words};
+use crate::streams::{Argv, args_from};
 use crate::target::is_too_long;
 use crate::transaction::{Boundary, Transaction};
 
@@ -31,9 +31,9 @@ pub(super) struct Batch {
     pub(super) tracker: Tracker,
     /// FUNCTION and FT.* commands, which no transaction can hold. They are idempotent, and run just before
     /// it.
-    pub(super) definitions: Vec<Words>,
+    pub(super) definitions: Vec<Argv>,
     /// For each command on keys: the index of its reply, its keys, and whether it is a fresh copy.
-    commands: Vec<(usize, Words, bool)>,
+    commands: Vec<(usize, Argv, bool)>,
     /// The stale keys that cannot be copied again from the source.
     abandoned: BTreeSet<Vec<u8>>,
 }
@@ -61,7 +61,7 @@ impl Batch {
             if let [verb, name, ..] = &command[..]
                 && verb == b"FT.CREATE"
             {
-                self.definitions.push(words(&[b"FT.DROPINDEX", name]));
+                self.definitions.push(args_from(&[b"FT.DROPINDEX", name]));
             }
             self.definitions.push(command);
             return Ok(());
@@ -83,15 +83,14 @@ impl Batch {
             }
             ([b"FUNCTION", verb, rest @ ..], _) => self.definitions.push(match rest {
                 [.., source] if is(verb, &["LOAD"]) => {
-                    words(&[b"FUNCTION", verb, b"REPLACE", source])
+                    args_from(&[b"FUNCTION", verb, b"REPLACE", source])
                 }
                 [payload, policy @ ..]
-                    if is(verb, &["RESTORE"])
-                        && !policy.iter().any(|word| is(word, &["FLUSH"])) =>
+                    if is(verb, &["RESTORE"]) && !policy.iter().any(|arg| is(arg, &["FLUSH"])) =>
                 {
-                    words(&[b"FUNCTION", verb, payload, b"REPLACE"])
+                    args_from(&[b"FUNCTION", verb, payload, b"REPLACE"])
                 }
-                _ => words(command),
+                _ => args_from(command),
             }),
             // kvorum has no such database. The comparison at the end reports it.
             (_, None) => self.distrust(&Vec::from_iter(destination(command))),

@@ -10,7 +10,7 @@ use super::position::{Checkpoint, Ledger, Position, STALE_KEY};
 use crate::error::{Error, Result};
 use crate::progress::notice;
 use crate::store::{Cluster, Store, parsed};
-use crate::streams::{Words, texts};
+use crate::streams::{Argv, texts};
 use crate::transaction::{Boundary, Transaction};
 use crate::units::now_ms;
 
@@ -86,7 +86,7 @@ impl<'a> Committer<'a> {
         &mut self,
         cluster: &mut Cluster<'_>,
         batch: &Batch,
-        [stale, fresh]: &[Words; 2],
+        [stale, fresh]: &[Argv; 2],
         last: &[Position],
     ) -> Result<Vec<(usize, String)>> {
         let (mut from, mut left, mut failures) = (Boundary::default(), &batch.cuts[..], Vec::new());
@@ -140,10 +140,10 @@ impl<'a> Committer<'a> {
 
 fn change_set(transaction: &mut Transaction, command: &[u8], names: &[Vec<u8>]) {
     if !names.is_empty() {
-        let words = [command, STALE_KEY]
+        let args = [command, STALE_KEY]
             .into_iter()
             .chain(names.iter().map(Vec::as_slice));
-        transaction.add(0, &Vec::from_iter(words));
+        transaction.add(0, &Vec::from_iter(args));
     }
 }
 

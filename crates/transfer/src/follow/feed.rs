@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use kvorum_base::name::{database_of, key_of};
 use kvorum_base::slot::slot_of_key;
 use kvorum_resp::answer::Elements;
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 
 use super::batch::Batch;
 use super::parser::{Parser, Unit};
@@ -193,11 +193,11 @@ impl Feed {
             source.select(database_of(&names[0]).into()).await?;
             let mut requests = Vec::new();
             for key in names.iter().map(|name| key_of(name)) {
-                put_words(&mut requests, &[b"MULTI"]);
-                put_words(&mut requests, &[b"ROLE"]);
-                put_words(&mut requests, &[b"DUMP", key]);
+                put_args(&mut requests, &[b"MULTI"]);
+                put_args(&mut requests, &[b"ROLE"]);
+                put_args(&mut requests, &[b"DUMP", key]);
                 source.put_end(key, &mut requests);
-                put_words(&mut requests, &[b"EXEC"]);
+                put_args(&mut requests, &[b"EXEC"]);
             }
             let replies = source.exchange(&requests, 5 * names.len()).await?;
             for (name, replies) in names.iter().zip(replies.chunks_exact(5)) {

@@ -3,12 +3,12 @@
 use kvorum_resp::answer::Scanner;
 
 use crate::error::{Error, Result};
-use crate::plain::words_of;
+use crate::plain::elements_of;
 use crate::store::parsed;
-use crate::streams::{Words, words};
+use crate::streams::{Argv, args_from};
 
 /// Commands with their databases. Names are in upper case.
-pub(super) type Unit = Vec<(u64, Words)>;
+pub(super) type Unit = Vec<(u64, Argv)>;
 
 #[derive(Default)]
 pub(super) struct Parser {
@@ -47,7 +47,7 @@ impl Parser {
             .map_err(|_| Error::Protocol)?
         {
             let mut command =
-                words(&words_of(&self.input[self.taken..][..len]).ok_or(Error::Protocol)?);
+                args_from(&elements_of(&self.input[self.taken..][..len]).ok_or(Error::Protocol)?);
             (self.scanner, self.taken) = (Scanner::default(), self.taken + len);
             self.open_bytes += len as u64;
             command[0].make_ascii_uppercase();
@@ -87,7 +87,7 @@ mod tests {
             "DEL b",
             "exec",
         ] {
-            kvorum_resp::request::put_words(
+            kvorum_resp::request::put_args(
                 &mut stream,
                 &Vec::from_iter(line.split(' ').map(str::as_bytes)),
             );
@@ -97,7 +97,10 @@ mod tests {
             assert_eq!((parser.offset, parser.database), (100, 3));
             parser.input().push(*byte);
         }
-        let wanted = vec![(3, words(&[b"INCR", b"a"])), (5, words(&[b"DEL", b"b"]))];
+        let wanted = vec![
+            (3, args_from(&[b"INCR", b"a"])),
+            (5, args_from(&[b"DEL", b"b"])),
+        ];
         assert_eq!(parser.unit().expect("valid"), Some(wanted));
         assert_eq!(
             (parser.offset, parser.database),

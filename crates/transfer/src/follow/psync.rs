@@ -172,8 +172,8 @@ impl Thread {
 }
 
 async fn send(link: &mut Link, command: &str) -> Result<()> {
-    let words = Vec::from_iter(command.split(' ').map(str::as_bytes));
-    link.send(&Request::new(b"", &words).bytes)
+    let args = Vec::from_iter(command.split(' ').map(str::as_bytes));
+    link.send(&Request::new(b"", &args).bytes)
         .await
         .map_err(Error::Source)
 }

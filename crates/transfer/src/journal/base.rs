@@ -10,7 +10,7 @@ use crate::file::open::{Opened, Reader};
 use crate::file::outline::Outline;
 use crate::file::{each_key, known_database};
 use crate::source::PART_BYTES;
-use crate::streams::Words;
+use crate::streams::Argv;
 
 /// Passes `take` the commands that create the wanted keys in an empty store, including keys that have expired
 /// since. Damage is detected only at the end of a file.
@@ -49,11 +49,11 @@ fn put_key(
             file.path.display()
         ));
     };
-    let mut put = |words: &[&[u8]]| {
+    let mut put = |args: &[&[u8]]| {
         take(&Command {
             database,
             key,
-            words,
+            args,
         })
     };
     if kind == Kind::String {
@@ -77,7 +77,7 @@ fn put_key(
                 outline.visitor(),
             )?;
         }
-        let mut run = |words: Words| put(&Vec::from_iter(words.iter().map(Vec::as_slice)));
+        let mut run = |args: Argv| put(&Vec::from_iter(args.iter().map(Vec::as_slice)));
         let mut builder = Builder::new(key, kind, outline.pending, &mut run)?;
         reader.value(|part| builder.put(part))?;
         builder.finish()?;

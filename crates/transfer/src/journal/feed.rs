@@ -277,7 +277,7 @@ impl Feed<'_> {
                 }
                 let mut next = line(index);
                 (next["db"], next["key"]) = (command.database.into(), shown(command.key));
-                next["command"] = command.words.iter().map(|word| shown(word)).collect();
+                next["command"] = command.args.iter().map(|arg| shown(arg)).collect();
                 held.replace(next).map_or(Ok(()), |line| {
                     writeln!(self.out, "{line}").map_err(&unprinted)
                 })

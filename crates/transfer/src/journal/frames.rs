@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_resp::answer::Elements;
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 
 use crate::dump::{scratch_file, unwritten};
 use crate::error::{Error, Result};
@@ -29,7 +29,7 @@ const SPOOL_MEMORY_BYTES: usize = 1 << 20;
 pub(crate) struct Command<'a> {
     pub(crate) database: u8,
     pub(crate) key: &'a [u8],
-    pub(crate) words: &'a [&'a [u8]],
+    pub(crate) args: &'a [&'a [u8]],
 }
 
 #[derive(Default)]
@@ -73,19 +73,19 @@ pub(crate) fn each_command(
     plain: &[u8],
     mut take: impl FnMut(&Command<'_>) -> Result<()>,
 ) -> Result<()> {
-    let (mut elements, mut database, mut words) = (Elements::new(plain), None, Vec::new());
+    let (mut elements, mut database, mut args) = (Elements::new(plain), None, Vec::new());
     while !elements.rest().is_empty() {
-        words.clear();
+        args.clear();
         for _ in 0..elements.array().ok_or(Error::Protocol)? {
-            words.push(elements.text().ok_or(Error::Protocol)?);
+            args.push(elements.text().ok_or(Error::Protocol)?);
         }
-        match (&words[..], database) {
+        match (&args[..], database) {
             ([b"SELECT", number], _) => database = parsed(number).and_then(known_database),
-            (words @ ([b"XGROUP", _, key, ..] | [_, key, ..]), Some(database)) => {
+            (args @ ([b"XGROUP", _, key, ..] | [_, key, ..]), Some(database)) => {
                 take(&Command {
                     database,
                     key,
-                    words,
+                    args,
                 })?;
             }
             _ => return Err(Error::Protocol),
@@ -96,14 +96,14 @@ pub(crate) fn each_command(
 
 impl Frame {
     /// Adds a command. If the frame is then full, returns its uncompressed bytes and starts a new one.
-    pub(crate) fn add(&mut self, database: u8, words: &[&[u8]]) -> Option<Vec<u8>> {
+    pub(crate) fn add(&mut self, database: u8, args: &[&[u8]]) -> Option<Vec<u8>> {
         if self.database.replace(database) != Some(database) {
-            put_words(
+            put_args(
                 &mut self.plain,
                 &[b"SELECT", database.to_string().as_bytes()],
             );
         }
-        put_words(&mut self.plain, words);
+        put_args(&mut self.plain, args);
         (self.plain.len() >= FRAME_BYTES).then(|| std::mem::take(self).plain)
     }
 
@@ -126,7 +126,7 @@ impl Spool {
 
     pub(crate) fn add(&mut self, command: &Command<'_>) -> Result<()> {
         self.frames += u64::from(self.open.database.is_none());
-        if let Some(plain) = self.open.add(command.database, command.words) {
+        if let Some(plain) = self.open.add(command.database, command.args) {
             self.packed.extend(pack(&plain));
         }
         if self.packed.len() >= SPOOL_MEMORY_BYTES {

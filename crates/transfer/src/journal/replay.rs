@@ -179,7 +179,7 @@ impl<'a> Changes<'a> {
                 && options.selects(key.database, key.name.as_deref().unwrap_or_default())
         };
         base::each_command(folder, self.base, wants, |command| {
-            progress.add(0, command.words.iter().map(|word| word.len() as u64).sum());
+            progress.add(0, command.args.iter().map(|arg| arg.len() as u64).sum());
             spread(&mut before, command)
         })?;
         let parts = Progress::new("replayed", None).into_parts().take(THREADS);
@@ -260,7 +260,7 @@ fn replay_partition(spools: [Spool; 2], progress: &mut Progress) -> Result<Opene
     for spool in spools {
         spool.each_command(|command| {
             replay
-                .run_in(command.database, command.words)
+                .run_in(command.database, command.args)
                 .map_err(|error| {
                     let name = name_in(command.database.into(), command.key);
                     failed!("cannot replay the journal for the key {name}: {error}")

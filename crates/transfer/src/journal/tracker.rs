@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 use crate::moment::keeper::Keeper;
 use crate::moment::nodes::Nodes;
 use crate::moment::{Moment, OLDER_NODE, View};
-use crate::streams::words;
+use crate::streams::args_from;
 use crate::target::is_unfinished;
 use crate::topology::{Connector, Shard};
 
@@ -210,7 +210,7 @@ impl<'a> Link<'a> {
     fn describe(&mut self, mut moment: Moment) -> Result<Mark> {
         let replies = self.nodes.query_primaries(&moment.views, |at, view| {
             let known = self.catalogs[at].version().to_string();
-            words(&[
+            args_from(&[
                 b"KVORUM.VIEW",
                 b"CATALOG",
                 view.name.as_bytes(),

@@ -7,13 +7,13 @@ use kvorum_client::mark::{self, Failure, Mark};
 use kvorum_client::{Cluster, Login, Purpose, Runtime};
 use kvorum_kv::Catalog;
 use kvorum_resp::answer::Elements;
-use kvorum_resp::covered::{Covered, slot_words};
-use kvorum_resp::request::put_words;
+use kvorum_resp::covered::{Covered, slot_args};
+use kvorum_resp::request::put_args;
 
 use super::View;
 use super::keeper::Keeper;
 use crate::error::{Error, Result};
-use crate::streams::{Words, words};
+use crate::streams::{Argv, args_from};
 use crate::target::TIMEOUT;
 use crate::topology::{Connector, Topology};
 
@@ -66,10 +66,10 @@ impl<'a> Nodes<'a> {
     }
 
     /// Sends one node a command, and returns its reply, even an error reply. Fails if there is none.
-    pub(crate) fn query(&mut self, address: &str, words: &[&[u8]]) -> Result<Vec<u8>> {
+    pub(crate) fn query(&mut self, address: &str, args: &[&[u8]]) -> Result<Vec<u8>> {
         Ok(self
             .runtime
-            .block_on(self.cluster.query_at(address, words))?)
+            .block_on(self.cluster.query_at(address, args))?)
     }
 
     /// Shortens the reply timeout to a few seconds, for a caller that retries.
@@ -93,11 +93,11 @@ impl<'a> Nodes<'a> {
     pub(crate) fn query_primaries(
         &mut self,
         views: &[View],
-        request: impl Fn(usize, &View) -> Words,
+        request: impl Fn(usize, &View) -> Argv,
     ) -> Result<Vec<Vec<u8>>> {
         let requests = Vec::from_iter(views.iter().enumerate().map(|(at, view)| {
-            let (words, mut bytes) = (request(at, view), Vec::new());
-            put_words(&mut bytes, &Vec::from_iter(words.iter().map(Vec::as_slice)));
+            let (args, mut bytes) = (request(at, view), Vec::new());
+            put_args(&mut bytes, &Vec::from_iter(args.iter().map(Vec::as_slice)));
             (view.primary.as_str(), bytes)
         }));
         Ok(self
@@ -109,13 +109,13 @@ impl<'a> Nodes<'a> {
     /// idempotent.
     pub fn query_primary(
         &mut self,
-        words: &[&[u8]],
+        args: &[&[u8]],
         timeout: Duration,
     ) -> Result<(String, Vec<u8>)> {
         for first in &self.addresses {
             match self
                 .runtime
-                .block_on(self.cluster.query_from(first, words, timeout))?
+                .block_on(self.cluster.query_from(first, args, timeout))?
             {
                 // Only a node with a replica of the view's shard knows where its primary is.
                 (_, reply) if reply.starts_with(b"-NOVIEW ") => {}
@@ -126,17 +126,17 @@ impl<'a> Nodes<'a> {
         Err(Error::ViewLost)
     }
 
-    /// Sends a command with slot ranges appended to `words`, until each slot is covered exactly once.
-    pub(crate) fn cover(&mut self, words: &[&[u8]]) -> Result<Vec<ShardReply>> {
+    /// Sends a command with slot ranges appended to `args`, until each slot is covered exactly once.
+    pub(crate) fn cover(&mut self, args: &[&[u8]]) -> Result<Vec<ShardReply>> {
         let (mut left, mut parts) = (SlotSet::all(), Vec::new());
         while !left.is_empty() {
-            let ends = Vec::from_iter(slot_words(&left));
-            let words: Vec<&[u8]> = words
+            let ends = Vec::from_iter(slot_args(&left));
+            let args: Vec<&[u8]> = args
                 .iter()
                 .copied()
                 .chain(ends.iter().map(Vec::as_slice))
                 .collect();
-            let (address, reply) = self.query_primary(&words, TIMEOUT)?;
+            let (address, reply) = self.query_primary(&args, TIMEOUT)?;
             // The seam is ignored: marks have their own proof, and a restore counts and empties a cluster
             // that no client uses.
             let Covered { slots, result, .. } = Covered::read(&reply)
@@ -179,9 +179,8 @@ impl<'a> Nodes<'a> {
     }
 
     fn put_rows_within(&mut self, rows: &[[Vec<u8>; 3]], timeout: Duration) -> Result<Catalog> {
-        let words = kvorum_kv::putting(rows);
-        let (_, reply) =
-            self.query_primary(&words.as_args().iter().collect::<Vec<_>>(), timeout)?;
+        let args = kvorum_kv::putting(rows);
+        let (_, reply) = self.query_primary(&args.as_args().iter().collect::<Vec<_>>(), timeout)?;
         let mut elements = Elements::new(&reply);
         elements.array().ok_or(Error::Protocol)?;
         elements.integer().ok_or(Error::Protocol)?;
@@ -193,13 +192,13 @@ impl<'a> Nodes<'a> {
     pub(crate) fn keep(&mut self, views: &[View], life: Duration) {
         let seconds = life.as_secs().to_string();
         for view in views {
-            let words = [
+            let args = [
                 &b"KVORUM.VIEW"[..],
                 b"KEEP",
                 view.name.as_bytes(),
                 seconds.as_bytes(),
             ];
-            drop(self.query_primary(&words, BRIEFLY));
+            drop(self.query_primary(&args, BRIEFLY));
         }
     }
 
@@ -215,8 +214,8 @@ impl<'a> Nodes<'a> {
         let seconds = life.as_secs().to_string();
         let replies = self.query_primaries(&[dropped, kept].concat(), |at, view| {
             match at < dropped.len() {
-                true => words(&[b"KVORUM.VIEW", b"DROP", view.name.as_bytes()]),
-                false => words(&[
+                true => args_from(&[b"KVORUM.VIEW", b"DROP", view.name.as_bytes()]),
+                false => args_from(&[
                     b"KVORUM.VIEW",
                     b"KEEP",
                     view.name.as_bytes(),

@@ -110,17 +110,17 @@ impl<'a, 'r> Pages<'a, 'r> {
     /// differences from an earlier view.
     fn query(&mut self) -> Result<Vec<u8>> {
         let ends = <[u16; 2]>::from(self.runs[0]).map(|slot| slot.to_string());
-        let mut words = vec![&b"KVORUM.VIEW"[..], b"DUMP", self.view.name.as_bytes()];
-        words.extend([
+        let mut args = vec![&b"KVORUM.VIEW"[..], b"DUMP", self.view.name.as_bytes()];
+        args.extend([
             ends[0].as_bytes(),
             ends[1].as_bytes(),
             &self.place,
             self.pattern,
         ]);
-        words.extend(self.earlier.map(str::as_bytes));
+        args.extend(self.earlier.map(str::as_bytes));
         let fetched = self
             .pager
-            .fetch(|node| match self.nodes.query(node, &words) {
+            .fetch(|node| match self.nodes.query(node, &args) {
                 Ok(reply) if reply.starts_with(b"-NOVIEW ") => Err(NoPage::NoView),
                 reply => reply.map_err(|error| NoPage::Unavailable(error.to_string())),
             });

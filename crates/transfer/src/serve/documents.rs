@@ -18,8 +18,8 @@ use crate::moment::pages::Pages;
 const PREFIX_BYTES: usize = 64;
 
 /// Returns true if a command of RedisJSON has a path that its versions read differently.
-pub(super) fn is_ambiguous(words: &[&[u8]]) -> bool {
-    words.get(2).is_some_and(|path| path.contains(&b'\\'))
+pub(super) fn is_ambiguous(args: &[&[u8]]) -> bool {
+    args.get(2).is_some_and(|path| path.contains(&b'\\'))
 }
 
 /// Returns the text of a document at a mark.

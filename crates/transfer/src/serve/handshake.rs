@@ -13,7 +13,7 @@ use super::Options;
 use crate::dump::Server;
 use crate::export::server_of;
 use crate::logged::is;
-use crate::streams::Words;
+use crate::streams::Argv;
 
 /// A connection that has not requested the data within this time is closed.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
@@ -65,8 +65,8 @@ impl Peer {
             server: options.server,
         };
         let mut is_admitted = options.password.is_none();
-        while let Some(words) = peer.request()? {
-            let reply = match (&words[0].to_ascii_uppercase()[..], &words[1..]) {
+        while let Some(args) = peer.request()? {
+            let reply = match (&args[0].to_ascii_uppercase()[..], &args[1..]) {
                 (b"AUTH", [password] | [_, password]) => {
                     is_admitted = (options.password.as_ref())
                         .is_none_or(|own| is_same(own.as_bytes(), password));
@@ -91,7 +91,7 @@ impl Peer {
     }
 
     /// Returns the next request; `None` at the end of the connection.
-    pub(super) fn request(&mut self) -> io::Result<Option<Words>> {
+    pub(super) fn request(&mut self) -> io::Result<Option<Argv>> {
         while self
             .deadline
             .is_none_or(|deadline| Instant::now() < deadline)
@@ -101,11 +101,11 @@ impl Peer {
             let request = self.input.next(&LIMITS, true, &mut data, &mut self.scratch);
             let request =
                 request.map_err(|_| io::Error::other("it does not speak the Redis protocol"))?;
-            let words = request.map(|args| args.iter().map(<[u8]>::to_vec).collect());
+            let argv = request.map(|args| args.iter().map(<[u8]>::to_vec).collect());
             let used = len - data.len();
             self.stream.consume(used);
-            if words.is_some() {
-                return Ok(words);
+            if argv.is_some() {
+                return Ok(argv);
             }
         }
         Ok(None)

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_client::Runtime;
 use kvorum_rdb::{Kind, Version};
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 use kvorum_secret::{random, to_hex};
 use kvorum_tls::blocking::Stream;
 
@@ -239,8 +239,8 @@ impl Replica<'_> {
         let confirmations = self.confirmations;
         scope(|threads| {
             threads.spawn(move || {
-                while let Ok(Some(words)) = peer.request() {
-                    if let [_, name, offset, ..] = &words[..]
+                while let Ok(Some(args)) = peer.request() {
+                    if let [_, name, offset, ..] = &args[..]
                         && is(name, &["ACK"])
                     {
                         lock(confirmations).acknowledge(parsed(offset).unwrap_or(0));
@@ -364,7 +364,7 @@ impl Replica<'_> {
         &Command {
             database,
             key,
-            words,
+            args,
         }: &Command<'_>,
     ) -> Result<()> {
         if !matches(self.pattern.unwrap_or("*").as_bytes(), key) {
@@ -374,51 +374,51 @@ impl Replica<'_> {
         // is deleted first, so the replica keeps no old value under the name of a skipped key.
         let name = || name_in(database.into(), key);
         let version = || self.server.version.ok_or_else(|| needs_server(&name()));
-        match kind_of(words[0]) {
+        match kind_of(args[0]) {
             Some(kind) if self.modules.lacks(kind) => match self.modules.skips_others {
                 true => self.omit(MODULE_KEYS),
                 false => return Err(needs_module(&name())),
             },
             Some(Kind::Json)
-                if documents::is_ambiguous(words)
+                if documents::is_ambiguous(args)
                     || self.rewritten.contains(&(database, key.to_vec())) =>
             {
                 self.rewritten.insert((database, key.to_vec()));
             }
-            None if words[0] == b"HPEXPIREAT" && version()? == Version::Common => {
+            None if args[0] == b"HPEXPIREAT" && version()? == Version::Common => {
                 self.omit(ENDLESS);
             }
-            None if is(words[0], &["XNACK", "XCFGSET", "XIDMPRECORD"])
+            None if is(args[0], &["XNACK", "XCFGSET", "XIDMPRECORD"])
                 && !self.server.has_extended_streams =>
             {
                 self.omit(SIMPLIFIED);
                 // As in the snapshot, a released entry goes to the consumer with the empty name.
-                if let [b"XNACK", _, group, _, _, _, id, _, times, _] = *words {
+                if let [b"XNACK", _, group, _, _, _, id, _, times, _] = *args {
                     let command = claim([key, group, b""], id, 0, times);
                     self.queue_in(database, &Vec::from_iter(command.iter().map(Vec::as_slice)))?;
                 }
             }
             // Redis refuses the request of a trimmed entry, and a replica may stop at an error of its
             // primary.
-            None if words[0] == b"XIDMPRECORD" => {
+            None if args[0] == b"XIDMPRECORD" => {
                 let script: [&[u8]; 3] = [
                     b"EVAL",
                     b"redis.pcall('XIDMPRECORD', KEYS[1], unpack(ARGV))",
                     b"1",
                 ];
-                self.queue_in(database, &[&script[..], &words[1..]].concat())?;
+                self.queue_in(database, &[&script[..], &args[1..]].concat())?;
             }
-            _ => self.queue_in(database, words)?,
+            _ => self.queue_in(database, args)?,
         }
         Ok(())
     }
 
-    fn queue_in(&mut self, database: u8, words: &[&[u8]]) -> Result<()> {
+    fn queue_in(&mut self, database: u8, args: &[&[u8]]) -> Result<()> {
         self.database_max = self.database_max.max(database);
         if self.database.replace(database) != Some(database) {
             self.queue(&[b"SELECT", database.to_string().as_bytes()])?;
         }
-        self.queue(words)
+        self.queue(args)
     }
 
     fn omit(&mut self, omission: &'static str) {
@@ -430,14 +430,14 @@ impl Replica<'_> {
         }
     }
 
-    fn queue(&mut self, words: &[&[u8]]) -> Result<()> {
+    fn queue(&mut self, args: &[&[u8]]) -> Result<()> {
         if self.queued.is_empty() {
             self.send(&[b"MULTI"])?;
         }
-        if !self.queued.contains(words[0]) {
-            self.queued.insert(words[0].to_vec());
+        if !self.queued.contains(args[0]) {
+            self.queued.insert(args[0].to_vec());
         }
-        self.send(words)
+        self.send(args)
     }
 
     fn ping(&mut self) -> Result<()> {
@@ -445,9 +445,9 @@ impl Replica<'_> {
         self.out.flush().map_err(lost)
     }
 
-    fn send(&mut self, words: &[&[u8]]) -> Result<()> {
+    fn send(&mut self, args: &[&[u8]]) -> Result<()> {
         let mut bytes = Vec::new();
-        put_words(&mut bytes, words);
+        put_args(&mut bytes, args);
         self.offset += bytes.len() as u64;
         self.out.write_all(&bytes).map_err(lost)
     }

@@ -88,7 +88,7 @@ impl DataCopy<'_, '_> {
         let mut transaction = Transaction::default();
         for plain in frames {
             each_command(plain, |command| {
-                transaction.add(command.database, command.words);
+                transaction.add(command.database, command.args);
                 Ok(())
             })?;
         }
@@ -104,7 +104,7 @@ impl DataCopy<'_, '_> {
         let mut all = Transaction::default();
         let mut ends = vec![all.end()];
         each_command(plain, |command| {
-            all.add(command.database, command.words);
+            all.add(command.database, command.args);
             ends.push(all.end());
             Ok(())
         })?;

@@ -312,7 +312,7 @@ impl Term<'_, '_> {
                     &folder,
                     base,
                     |_| true,
-                    |one| put(frame.add(one.database, one.words)),
+                    |one| put(frame.add(one.database, one.args)),
                 )?;
                 put(frame.finish())
             })

@@ -48,8 +48,8 @@ impl Remote {
         let link = self.touch(id.index);
         link.state = State::Greeting;
         let incarnation = env.config.incarnation.to_string();
-        let words = ["KVORUM.LINK", "CHALLENGE", "TAGGED", &incarnation];
-        link.put_text(&words, Awaited::Challenge, env.now_tick);
+        let args = ["KVORUM.LINK", "CHALLENGE", "TAGGED", &incarnation];
+        link.put_text(&args, Awaited::Challenge, env.now_tick);
     }
 
     /// Sends HELLO and CLIENT SETNAME on a new link. A first-release node requires the password for that.
@@ -82,18 +82,18 @@ impl Remote {
         let proof = provable.map(|(key, challenge)| proof(&key, challenge));
         // Subscriptions are answered by pushes, which have no numbers.
         let is_numbered = proof.is_some() && index != SUBSCRIPTION_LINK;
-        let mut words: Vec<&[u8]> = match &proof {
+        let mut args: Vec<&[u8]> = match &proof {
             Some(proof) if is_numbered => vec![b"KVORUM.LINK", b"NUMBERED", proof],
             Some(proof) => vec![b"KVORUM.LINK", b"ORDERED", proof],
             None => vec![b"KVORUM.LINK", b"ROUTER"],
         };
-        words.extend(port.as_ref().map(String::as_bytes));
+        args.extend(port.as_ref().map(String::as_bytes));
         let link = self.touch(index);
         link.pushes_calls = challenge.map(|_| false);
         link.key = provable.map(|(key, _)| key);
         link.challenge = challenge.unwrap_or_default().to_vec();
         let awaited = Awaited::Opening { is_numbered };
-        link.put(words.into_iter(), awaited, env.now_tick);
+        link.put(args.into_iter(), awaited, env.now_tick);
     }
 
     /// Re-authenticates with the current secret each open link that has proved another one.
@@ -105,11 +105,11 @@ impl Remote {
             let link = &self[index];
             if link.has_room() && link.key.is_some_and(|proved| proved != key) {
                 let proof = proof(&key, &link.challenge);
-                let words: [&[u8]; 3] = [b"KVORUM.LINK", b"PROOF", &proof];
+                let args: [&[u8]; 3] = [b"KVORUM.LINK", b"PROOF", &proof];
                 let link = self.touch(index);
                 (link.offered, link.offers) = (Some(key), link.offers.wrapping_add(1));
                 link.put(
-                    words.into_iter(),
+                    args.into_iter(),
                     Awaited::Renewal(link.offers),
                     env.now_tick,
                 );
@@ -273,8 +273,8 @@ impl Remote {
                 Received::Nothing
             }
             wire::CLIENTS => {
-                let words = (0..elements.array()?).map(|_| elements.text());
-                Received::AboutClients(words.collect::<Option<_>>()?)
+                let args = (0..elements.array()?).map(|_| elements.text());
+                Received::AboutClients(args.collect::<Option<_>>()?)
             }
             wire::BUSY => {
                 env.pause.receive(elements.integer()?.try_into().ok()?);
@@ -295,7 +295,7 @@ impl Remote {
                 self.follow_rules(env);
                 Received::Nothing
             }
-            word => Received::Published(word, elements),
+            arg => Received::Published(arg, elements),
         })
     }
 

@@ -162,29 +162,29 @@ impl Link {
     }
 
     /// Sends a command that gets no reply, only pushes, such as SUBSCRIBE.
-    pub(crate) fn say<'a>(&mut self, words: impl ExactSizeIterator<Item = &'a [u8]>) {
+    pub(crate) fn say<'a>(&mut self, args: impl ExactSizeIterator<Item = &'a [u8]>) {
         let before = self.out.len();
-        put_request(&mut self.out, words);
+        put_request(&mut self.out, args);
         self.put_bytes += (self.out.len() - before) as u64;
     }
 
     pub(crate) fn put<'a>(
         &mut self,
-        words: impl ExactSizeIterator<Item = &'a [u8]>,
+        args: impl ExactSizeIterator<Item = &'a [u8]>,
         awaited: Awaited,
         now_tick: u64,
     ) {
         if self.sent.len == 0 {
             self.contact_tick = now_tick;
         }
-        self.say(words);
+        self.say(args);
         self.sent.push((awaited, self.put_bytes));
     }
 
-    /// Sends `words`, which end with `request`, and omits the script texts that the node already has.
+    /// Sends `args`, which end with `request`, and omits the script texts that the node already has.
     pub(crate) fn put_short<'a>(
         &mut self,
-        words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+        args: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
         spec: &Spec,
         request: Args<'_>,
         awaited: Awaited,
@@ -198,15 +198,15 @@ impl Link {
 
         let short = Rule::TextsOnce
             .holds_at(level)
-            .then(|| shorten(words.clone(), spec, request, &mut self.texts, self.sent.len));
+            .then(|| shorten(args.clone(), spec, request, &mut self.texts, self.sent.len));
         match short.flatten() {
             Some(short) => self.put([SHORT, &short].into_iter(), awaited, env.now_tick),
-            None => self.put(words, awaited, env.now_tick),
+            None => self.put(args, awaited, env.now_tick),
         }
     }
 
-    pub(crate) fn put_text(&mut self, words: &[&str], awaited: Awaited, now_tick: u64) {
-        self.put(words.iter().map(|word| word.as_bytes()), awaited, now_tick);
+    pub(crate) fn put_text(&mut self, args: &[&str], awaited: Awaited, now_tick: u64) {
+        self.put(args.iter().map(|arg| arg.as_bytes()), awaited, now_tick);
     }
 
     /// Turns on or off the node's pushes of the commands that scripts call, for MONITOR.

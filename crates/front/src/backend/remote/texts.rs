@@ -11,35 +11,35 @@ use kvorum_base::{Malformed, Reader};
 use kvorum_kv::{Spec, texts_of_request};
 use kvorum_resp::Args;
 
-use crate::limits::{LINK_SAVED_BYTES_MAX, WORD_COST};
+use crate::limits::{ARG_COST, LINK_SAVED_BYTES_MAX};
 
 pub(crate) const SHORT: &[u8] = b"KVORUM.SHORT";
 
 /// The original arguments of a shortened request.
 #[derive(Default)]
-pub(crate) struct Words {
+pub(crate) struct OriginalArgs {
     blocks: Vec<u8>,
     ranges: Vec<Range<u32>>,
 }
 
-impl Words {
+impl OriginalArgs {
     pub(crate) fn as_args(&self) -> Args<'_> {
         Args::new(&self.blocks, &self.ranges)
     }
 
-    fn push(&mut self, word: &[u8]) {
-        put_block(&mut self.blocks, word);
+    fn push(&mut self, arg: &[u8]) {
+        put_block(&mut self.blocks, arg);
         let end = self.blocks.len() as u32;
-        self.ranges.push(end - word.len() as u32..end);
+        self.ranges.push(end - arg.len() as u32..end);
     }
 }
 
-/// Encodes `words`, which end with `request`, without known script texts; `None` to send them unchanged.
+/// Encodes `args`, which end with `request`, without known script texts; `None` to send them unchanged.
 ///
 /// The receiver expands everything that it reads immediately. So with many `unanswered` requests the texts
 /// stay in, and the socket applies backpressure.
 pub(crate) fn shorten<'a>(
-    words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+    args: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
     spec: &Spec,
     request: Args<'_>,
     sent: &mut SentTexts,
@@ -50,13 +50,13 @@ pub(crate) fn shorten<'a>(
     if text_bytes == 0 || text_bytes * unanswered > LINK_SAVED_BYTES_MAX {
         return None;
     }
-    let bytes = words.clone().map(|word| word.len() + WORD_COST).sum();
+    let bytes = args.clone().map(|arg| arg.len() + ARG_COST).sum();
     if bytes > MESSAGE_BYTES_MAX {
         return None;
     }
-    let (mut all, mut texts, mut short) = (Words::default(), Vec::new(), Vec::new());
+    let (mut all, mut texts, mut short) = (OriginalArgs::default(), Vec::new(), Vec::new());
     all.blocks.reserve(bytes);
-    words.for_each(|word| all.push(word));
+    args.for_each(|arg| all.push(arg));
     let request = all.as_args().skip(all.ranges.len() - request.len());
     texts_of_request(spec, request, &mut |text| {
         texts.push(range_in(&all.blocks, text));
@@ -66,16 +66,16 @@ pub(crate) fn shorten<'a>(
 }
 
 /// Restores the original arguments from their short form. There is always at least one.
-pub(crate) fn expand(short: &[u8], kept: &mut KeptTexts) -> Result<Words, Malformed> {
-    let Words {
+pub(crate) fn expand(short: &[u8], kept: &mut KeptTexts) -> Result<OriginalArgs, Malformed> {
+    let OriginalArgs {
         mut blocks,
         mut ranges,
-    } = Words::default();
+    } = OriginalArgs::default();
     kept.expand(ShortForm::read(short)?, &mut blocks)?;
     let mut reader = Reader::new(&blocks);
     while !reader.is_empty() || ranges.is_empty() {
         let Range { start, end } = range_in(&blocks, reader.block("word")?);
         ranges.push(start as u32..end as u32);
     }
-    Ok(Words { blocks, ranges })
+    Ok(OriginalArgs { blocks, ranges })
 }

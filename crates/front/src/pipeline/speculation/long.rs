@@ -219,20 +219,20 @@ mod tests {
             state.table_mut().set_planted(planted);
             views.before.insert(group, state.for_summary(true));
             if state.serves(written.as_bytes()) {
-                let (words, mut logged) = (ArgsBuf::from_iter(["SET", written, "1"]), Vec::new());
-                let spec = kvorum_kv::find(words.as_args()).unwrap();
-                kvorum_kv::resolve(spec, words.as_args(), &mut logged).unwrap();
+                let (args, mut logged) = (ArgsBuf::from_iter(["SET", written, "1"]), Vec::new());
+                let spec = kvorum_kv::find(args.as_args()).unwrap();
+                kvorum_kv::resolve(spec, args.as_args(), &mut logged).unwrap();
                 kvorum_kv::apply(&mut state, &logged, &mut Replies::nobody());
             }
             views
                 .after
                 .insert(group, (state.for_summary(true), true, None));
         }
-        let words = ArgsBuf::from_iter(["EVAL", "return redis.call('MGET', 'a', 'b')", "1", "a"]);
+        let args = ArgsBuf::from_iter(["EVAL", "return redis.call('MGET', 'a', 'b')", "1", "a"]);
         let mut job = LongSpeculation {
             number: 1,
             requests: Requests {
-                all: vec![(kvorum_kv::find(words.as_args()).unwrap(), words)],
+                all: vec![(kvorum_kv::find(args.as_args()).unwrap(), args)],
                 ..Requests::default()
             },
             fetched: Fetched::default(),

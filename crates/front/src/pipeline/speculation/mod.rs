@@ -421,7 +421,7 @@ impl Speculation {
             Vec::<(Builder, Version, Slot, usize)>::new(),
         );
         for fetch in &run.reads.remote {
-            let (spec, words, version) = (fetch.spec, fetch.words.as_args(), fetch.version);
+            let (spec, args, version) = (fetch.spec, fetch.args.as_args(), fetch.version);
             let name = fetch.names().next().unwrap_or_default();
             let place = (open.entry((shard_of(cx, name, groups), version))).or_insert(usize::MAX);
             if (bursts.get(*place)).is_none_or(|(.., cost)| *cost > BURST_COST_MAX) {
@@ -430,8 +430,8 @@ impl Speculation {
                 self.round.fetches.push(Vec::new());
             }
             let (builder, .., cost) = &mut bursts[*place];
-            builder.push(spec, words);
-            *cost += cost_of(spec, words);
+            builder.push(spec, args);
+            *cost += cost_of(spec, args);
             self.round.fetches[*place].push(fetch.clone());
         }
         for (place, (builder, version, slot, _)) in bursts.into_iter().enumerate() {
@@ -468,7 +468,7 @@ impl Speculation {
         number: u64,
         place: usize,
         spec: &'static Spec,
-        words: ArgsBuf,
+        argv: ArgsBuf,
         slot: Slot,
     ) -> SubRequest {
         self.round.awaited += 1;
@@ -482,7 +482,7 @@ impl Speculation {
             self.deadline_tick,
         );
         let owner = Owner::Speculation(number, place as u32);
-        let mut request = SubRequest::new(&call, words, slot, owner);
+        let mut request = SubRequest::new(&call, argv, slot, owner);
         request.version = self.requests.version;
         request
     }

@@ -423,7 +423,7 @@ impl Member {
     /// Returns an empty script to precede this command, so that its undeclared keys are borrowed together.
     pub(crate) fn borrowing(&self) -> Option<(&'static Spec, ArgsBuf)> {
         let names = self.learnt.as_ref()?.as_args();
-        let words = names.behind(&["EVAL_RO", BORROWS, &names.len().to_string()]);
-        Some((table::lookup(b"eval_ro")?, words))
+        let args = names.behind(&["EVAL_RO", BORROWS, &names.len().to_string()]);
+        Some((table::lookup(b"eval_ro")?, args))
     }
 }

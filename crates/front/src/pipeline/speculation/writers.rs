@@ -38,12 +38,12 @@ pub(super) fn fingerprint(call: &Call<'_>) -> Fingerprint {
         Keys::Transaction => (Transaction::parse(args)
             .iter()
             .flat_map(Transaction::commands))
-        .filter_map(|words| Some((table::of_request(words)?, words)))
+        .filter_map(|argv| Some((table::of_request(argv)?, argv)))
         .collect(),
         _ => vec![(spec, args)],
     };
-    if let Some((_, words)) = commands.iter().find(|(spec, _)| spec.script.is_some()) {
-        return crc32c(without_permissions(words.get(1)));
+    if let Some((_, argv)) = commands.iter().find(|(spec, _)| spec.script.is_some()) {
+        return crc32c(without_permissions(argv.get(1)));
     }
     match commands.iter().find(|(spec, _)| spec.is_write()) {
         Some((poll, _)) => crc32c_from(call.request_id.conn.index, poll.name.as_bytes()),

@@ -217,8 +217,8 @@ mod tests {
     #[test]
     fn a_filter_waits_for_its_level() {
         for (line, level_min) in [("i SCHEMA n TAG", 4), ("i FILTER @n SCHEMA n TAG", 5)] {
-            let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
-            let row = rows::of_definition(&Definition::parse(&words).expect("a definition"));
+            let argv = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            let row = rows::of_definition(&Definition::parse(&argv).expect("a definition"));
             let request = putting(&[[b"ii".to_vec(), Vec::new(), row]]);
             let (args, spec) = (request.as_args(), &CATALOG[2]);
             let is_known =

@@ -208,7 +208,7 @@ fn put_part(out: &mut Vec<u8>, part: Part<'_>) {
         }
         Part::Scored(member, score) => put(SCORED, &[score.to_bits()], &[member]),
         Part::Chunk(cursor, chunk) => put(CHUNK, &[cursor], &[chunk]),
-        Part::Entry(id, words) => put(ENTRY, &[id.0, id.1, words.len() as u64], words),
+        Part::Entry(id, args) => put(ENTRY, &[id.0, id.1, args.len() as u64], args),
         Part::Counters(Counters {
             last,
             deleted,
@@ -297,7 +297,7 @@ pub fn read_part<T>(
     reader: &mut Reader<'_>,
     take: impl FnOnce(Part<'_>) -> T,
 ) -> Result<T, Malformed> {
-    let mut words = Vec::new();
+    let mut args = Vec::new();
     Ok(take(match reader.u8("part")? {
         TEXT => Part::Text(reader.block("text")?),
         FIELD => {
@@ -312,9 +312,9 @@ pub fn read_part<T>(
         ENTRY => {
             let id = id(reader)?;
             for _ in 0..reader.varint("words")? {
-                words.push(reader.block("word")?);
+                args.push(reader.block("word")?);
             }
-            Part::Entry(id, &words)
+            Part::Entry(id, &args)
         }
         COUNTERS => Part::Counters(Counters {
             last: id(reader)?,

@@ -78,7 +78,7 @@ pub(super) fn by_key<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = (&
         false => usize::from(spec.is_read() || is_counted),
     };
     keys.enumerate().map(move |(at, key)| {
-        let head = (args.iter().take(first)).map(|word| if is_counted { &b"1"[..] } else { word });
+        let head = (args.iter().take(first)).map(|arg| if is_counted { &b"1"[..] } else { arg });
         let rest = match has_ids {
             true => first + count + at..first + count + at + 1,
             false => first + count..args.len(),
@@ -178,10 +178,10 @@ fn stored_reply(access: &mut Access<'_>, spec: &Spec, args: Args<'_>) -> Vec<u8>
 }
 
 /// Encodes a part of a valid command, given as arguments, in its logged form.
-fn part_of(words: &[&[u8]]) -> Vec<u8> {
-    let (words, mut logged) = (ArgsBuf::from_iter(words), Vec::new());
-    find(words.as_args())
-        .and_then(|spec| resolve(spec, words.as_args(), &mut logged))
+fn part_of(args: &[&[u8]]) -> Vec<u8> {
+    let (args, mut logged) = (ArgsBuf::from_iter(args), Vec::new());
+    find(args.as_args())
+        .and_then(|spec| resolve(spec, args.as_args(), &mut logged))
         .expect("the arguments of a valid command");
     logged
 }

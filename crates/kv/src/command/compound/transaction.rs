@@ -132,12 +132,12 @@ impl<'a> Transaction<'a> {
     }
 
     /// Returns the spec of one queued command, whose keys already include their database.
-    pub fn spec_of(words: Args<'_>) -> Result<&'static Spec, Refusal> {
+    pub fn spec_of(args: Args<'_>) -> Result<&'static Spec, Refusal> {
         // DBSIZE and RANDOMKEY carry their database as one extra argument.
         let is_signed = |spec: &&Spec| {
-            spec.arity == 1 && spec.is_read() && words.len() == 2 && by_sign(words.get(1)).is_some()
+            spec.arity == 1 && spec.is_read() && args.len() == 2 && by_sign(args.get(1)).is_some()
         };
-        find(words).or_else(|refusal| table::of_request(words).filter(is_signed).ok_or(refusal))
+        find(args).or_else(|refusal| table::of_request(args).filter(is_signed).ok_or(refusal))
     }
 
     /// Refuses commands about all keys: for a cluster client, and before [`Rule::Loans`].
@@ -168,7 +168,7 @@ impl<'a> Transaction<'a> {
                     reply if is_one_reply(reply) => Part::Answered(reply),
                     _ => return Err(Refusal::new(NO_REPLY)),
                 },
-                words => Part::Command(take(words)?),
+                argv => Part::Command(take(argv)?),
             });
         }
         if at != args.len() {
@@ -183,34 +183,34 @@ impl<'a> Transaction<'a> {
 
     /// Encodes the transaction as a request of KVORUM.EXEC.
     #[must_use]
-    pub fn words(&self) -> ArgsBuf {
-        let mut words: ArgsBuf = [Self::spec().name, &self.versions.len().to_string()]
+    pub fn args(&self) -> ArgsBuf {
+        let mut args: ArgsBuf = [Self::spec().name, &self.versions.len().to_string()]
             .iter()
             .collect();
         for (key, version) in &self.versions {
-            words.push(key);
-            words.push(version.to_string().as_bytes());
+            args.push(key);
+            args.push(version.to_string().as_bytes());
         }
-        words.push(self.parts.len().to_string().as_bytes());
+        args.push(self.parts.len().to_string().as_bytes());
         for part in &self.parts {
             match part {
                 Part::Command(command) => {
-                    words.push(command.len().to_string().as_bytes());
-                    command.iter().for_each(|word| words.push(word));
+                    args.push(command.len().to_string().as_bytes());
+                    command.iter().for_each(|arg| args.push(arg));
                 }
                 Part::Answered(reply) => {
-                    words.push(b"0");
-                    words.push(reply);
+                    args.push(b"0");
+                    args.push(reply);
                 }
             }
         }
-        words
+        args
     }
 
     /// Returns the commands that are not answered yet.
     pub fn commands(&self) -> impl Iterator<Item = Args<'a>> {
         self.parts.iter().filter_map(|part| match part {
-            Part::Command(words) => Some(*words),
+            Part::Command(args) => Some(*args),
             Part::Answered(_) => None,
         })
     }
@@ -249,8 +249,8 @@ impl<'a> Transaction<'a> {
     }
 }
 
-fn count(word: Args<'_>) -> Result<usize, Refusal> {
-    let count = parse_integer(word.get(0)).and_then(|count| usize::try_from(count).ok());
+fn count(arg: Args<'_>) -> Result<usize, Refusal> {
+    let count = parse_integer(arg.get(0)).and_then(|count| usize::try_from(count).ok());
     count.ok_or_else(malformed)
 }
 
@@ -261,9 +261,9 @@ pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
         return Vec::new();
     };
     let mut keys: Vec<&[u8]> = parts.versions.iter().map(|(key, _)| *key).collect();
-    for words in parts.commands() {
-        if let Some(spec) = table::of_request(words).filter(|spec| is_keyed(spec)) {
-            keys.extend(declared_keys_of(spec, words));
+    for argv in parts.commands() {
+        if let Some(spec) = table::of_request(argv).filter(|spec| is_keyed(spec)) {
+            keys.extend(declared_keys_of(spec, argv));
         }
     }
     keys
@@ -332,11 +332,11 @@ pub(crate) fn named(args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Ref
     let mut selected = database;
     let named = transaction.parts.iter().map(|part| match part {
         // Not `spec_of`, which would accept a database argument that the client has forged.
-        Part::Command(words) => match find(*words)? {
-            spec if is_keyed(spec) => naming::named(spec, *words, selected),
+        Part::Command(argv) => match find(*argv)? {
+            spec if is_keyed(spec) => naming::named(spec, *argv, selected),
             // SELECT stays in the request, so that the user's permission for it is checked.
             spec if spec.is(NodeCommand::Select) => {
-                selected = parse_database(words.get(1))?;
+                selected = parse_database(argv.get(1))?;
                 Ok(None)
             }
             _ => Ok(None),
@@ -357,10 +357,10 @@ pub(crate) fn named(args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Ref
     let parts = named.iter().zip(&transaction.parts).map(|(named, part)| {
         named
             .as_ref()
-            .map_or(*part, |words| Part::Command(words.as_args()))
+            .map_or(*part, |argv| Part::Command(argv.as_args()))
     });
     let (versions, parts) = (versions.collect(), parts.collect());
-    Ok(Some(Transaction { versions, parts }.words()))
+    Ok(Some(Transaction { versions, parts }.args()))
 }
 
 fn malformed() -> Refusal {
@@ -374,14 +374,14 @@ fn resolve_exec(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 /// Encodes a command as it would be logged alone. Invalid arguments do not fail the other commands: the error
 /// is logged instead, with the keys, which determine the transaction's slot.
 fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
-    let words = match part {
-        Part::Command(words) => words,
+    let args = match part {
+        Part::Command(args) => args,
         Part::Answered(reply) => {
             put_answer(reply, &[], out);
             return Ok(());
         }
     };
-    let spec = Transaction::spec_of(words)?;
+    let spec = Transaction::spec_of(args)?;
     if spec.is(NodeCommand::Select) {
         put_answer(b"+OK\r\n", &[], out);
         return Ok(());
@@ -389,10 +389,10 @@ fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
     if !is_keyed(spec) {
         return Err(not_queued(spec));
     }
-    if let Err(refusal) = resolve(spec, words, out) {
+    if let Err(refusal) = resolve(spec, args, out) {
         let mut reply = Vec::new();
         refusal.reply(&mut Replies::stored(&mut reply));
-        let keys: Vec<&[u8]> = KeysOf::new(&spec.keys, words, 0).collect();
+        let keys: Vec<&[u8]> = KeysOf::new(&spec.keys, args, 0).collect();
         put_answer(&reply, &keys, out);
     }
     Ok(())

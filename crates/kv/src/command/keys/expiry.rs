@@ -110,10 +110,10 @@ fn encode_expire(
 
 fn parse_conditions(args: Args<'_>) -> Result<u8, Refusal> {
     let mut conditions = 0;
-    for word in args.iter().skip(3) {
-        let Some(condition) = conditions::of(word) else {
+    for arg in args.iter().skip(3) {
+        let Some(condition) = conditions::of(arg) else {
             return Err(Refusal::new(
-                [&b"ERR Unsupported option "[..], printed(word)].concat(),
+                [&b"ERR Unsupported option "[..], printed(arg)].concat(),
             ));
         };
         conditions |= condition;

@@ -275,7 +275,7 @@ impl Work for Matching {
 
 fn randomkey(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let database = crate::command::keys::database(args);
-    let chance = args.iter().skip(1).find(|word| by_sign(word).is_none());
+    let chance = args.iter().skip(1).find(|arg| by_sign(arg).is_none());
     match chance_of(chance.unwrap_or(b"0")) {
         Err(refusal) => refusal.reply(replies),
         Ok(_) if keyspace.reaches_others() => {

@@ -173,8 +173,8 @@ fn dbsize(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 
 fn resolve_flushall(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let known =
-        |word: &[u8]| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async");
-    if args.len() > 2 || args.iter().skip(1).any(|word| !known(word)) {
+        |arg: &[u8]| arg.eq_ignore_ascii_case(b"sync") || arg.eq_ignore_ascii_case(b"async");
+    if args.len() > 2 || args.iter().skip(1).any(|arg| !known(arg)) {
         return Err(SYNTAX);
     }
     out.begin(FLUSHALL, 0);
@@ -184,8 +184,8 @@ fn resolve_flushall(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal
 /// Encodes FLUSHDB for the log, with the database as its only argument.
 fn resolve_flushdb(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let signed = usize::from(by_sign(args.get(args.len() - 1)).is_some());
-    let words = args.part(0, args.len() - signed).ok_or(SYNTAX)?;
-    resolve_flushall(words, &mut Encoder::new(&mut Vec::new()))?;
+    let argv = args.part(0, args.len() - signed).ok_or(SYNTAX)?;
+    resolve_flushall(argv, &mut Encoder::new(&mut Vec::new()))?;
     out.begin(FLUSHALL, 1).argument(&[database(args)]);
     Ok(())
 }

@@ -22,7 +22,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(TWO_KEYS, &["OW", "update"])
         .first_key(&["RW", "access", "delete"])
         .clock(Clock::Unused)
-        .event(Event::Chosen(word_for))
+        .event(Event::Chosen(event_for))
         .traits(Traits::NO_DEL_EVENT)
         .docs(Group::Generic, "1.0.0")
         .summary("Gives a key another name."),
@@ -80,7 +80,7 @@ fn resolve_renamenx(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal
 
 fn resolve_copy(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let (mut mode, mut target) = (mode::COPY | mode::IF_ABSENT, Cow::Borrowed(args.get(2)));
-    let mut words = args.words_from(3);
+    let mut words = args.cursor_from(3);
     while let Some(option) = words.keyword() {
         match &*option {
             b"replace" => mode = mode::COPY,
@@ -120,7 +120,7 @@ fn encode(from: &[u8], to: &[u8], mode: u8, out: &mut Encoder<'_>) -> Result<(),
 }
 
 /// Returns the keyspace event for the source or the destination, by the key's index.
-fn word_for(args: Args<'_>, at: usize) -> &'static str {
+fn event_for(args: Args<'_>, at: usize) -> &'static str {
     let mode = args.get(2)[0];
     match (mode & mode::COPY != 0, mode & mode::IF_THERE != 0, at) {
         (true, ..) => "copy_to",

@@ -106,22 +106,22 @@ impl<'a> Request<'a> {
     /// Parses the cursor and the options that follow it.
     pub(crate) fn parse(args: Args<'a>) -> Result<Self, Refusal> {
         let mut request = Self::from(Position::of_cursor(parse_cursor(args.get(0))?));
-        let mut words = args.words_from(1);
-        while let Some(option) = words.keyword() {
+        let mut rest = args.cursor_from(1);
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"match" => {
-                    let (database, pattern) = parts_of(words.value()?);
+                    let (database, pattern) = parts_of(rest.value()?);
                     request.database = database;
                     request.pattern = (pattern != b"*").then_some(pattern);
                 }
-                b"count" => match words.integer()? {
+                b"count" => match rest.integer()? {
                     ..=0 => return Err(SYNTAX),
                     count => request.count = (count as u64).min(SCAN_COUNT_MAX),
                 },
-                b"type" => request.type_name = Some(words.value()?),
+                b"type" => request.type_name = Some(rest.value()?),
                 WITHIN => {
-                    request.last_slot = Slot(sweep::slot_number(words.value()?).ok_or(SYNTAX)?);
-                    request.beyond = parse_cursor(words.next().ok_or(INVALID_CURSOR)?)?;
+                    request.last_slot = Slot(sweep::slot_number(rest.value()?).ok_or(SYNTAX)?);
+                    request.beyond = parse_cursor(rest.next().ok_or(INVALID_CURSOR)?)?;
                 }
                 _ => return Err(SYNTAX),
             }

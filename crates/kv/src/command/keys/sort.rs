@@ -173,18 +173,18 @@ impl<'a> Request<'a> {
             offset: 0,
             limit: -1,
         };
-        let mut words = args.words_from(1);
-        while let Some(option) = words.keyword() {
+        let mut rest = args.cursor_from(1);
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"asc" => request.is_falling = false,
                 b"desc" => request.is_falling = true,
                 b"alpha" => request.is_text = true,
-                b"limit" if words.has(2) => {
-                    (request.offset, request.limit) = (words.integer()?, words.integer()?);
+                b"limit" if rest.has(2) => {
+                    (request.offset, request.limit) = (rest.integer()?, rest.integer()?);
                 }
-                b"store" if may_store => _ = words.value()?,
-                b"by" => request.sort_by(words.value()?, slot)?,
-                b"get" => request.gets.push(parse_get(words.value()?, slot)?),
+                b"store" if may_store => _ = rest.value()?,
+                b"by" => request.sort_by(rest.value()?, slot)?,
+                b"get" => request.gets.push(parse_get(rest.value()?, slot)?),
                 _ => return Err(SYNTAX),
             }
         }
@@ -601,7 +601,7 @@ mod tests {
     /// A command is admitted to the slot of the key that it will write.
     #[test]
     fn the_key_that_is_found_is_the_one_that_is_meant() {
-        let words = [
+        let argv = [
             "store", "STORE", "by", "get", "limit", "1", "2", "asc", "alpha", "a", "#",
         ];
         let (mut prng, mut stored) = (Prng::new(1), 0);
@@ -609,7 +609,7 @@ mod tests {
             let mut request = ArgsBuf::new();
             request.push(b"key");
             for _ in 0..prng.below(7) {
-                request.push(words[prng.index(words.len())].as_bytes());
+                request.push(argv[prng.index(argv.len())].as_bytes());
             }
             let args = request.as_args();
             if Request::parse(args, true, false).is_err() {

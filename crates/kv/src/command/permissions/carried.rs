@@ -50,25 +50,25 @@ impl Permissions {
     pub fn carried_by(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
         match spec.keys {
             Keys::Wrapped { at } => {
-                let (inner, words) = wrapped(spec, args)?;
-                let inner = self.carried_by(inner, words)?;
+                let (inner, argv) = wrapped(spec, args)?;
+                let inner = self.carried_by(inner, argv)?;
                 Some(args.iter().take(at).chain(inner.as_args().iter()).collect())
             }
             Keys::Transaction => {
                 let Transaction { versions, parts } = Transaction::parse(args).ok()?;
                 let carry = |part: &Part<'_>| match part {
-                    Part::Command(words) => {
-                        self.before_script(Transaction::spec_of(*words).ok()?, *words)
+                    Part::Command(argv) => {
+                        self.before_script(Transaction::spec_of(*argv).ok()?, *argv)
                     }
                     Part::Answered(_) => None,
                 };
                 let carried: Vec<_> = parts.iter().map(carry).collect();
                 carried.iter().flatten().next()?;
                 let parts = parts.iter().zip(&carried).map(|(part, carried)| {
-                    (carried.as_ref()).map_or(*part, |words| Part::Command(words.as_args()))
+                    (carried.as_ref()).map_or(*part, |argv| Part::Command(argv.as_args()))
                 });
                 let parts = parts.collect();
-                Some(Transaction { versions, parts }.words())
+                Some(Transaction { versions, parts }.args())
             }
             _ => self.before_script(spec, args),
         }
@@ -94,7 +94,7 @@ impl Permissions {
             let first_arguments = selector.first_arguments.iter();
             put_list(
                 &mut out,
-                Some(first_arguments.map(|(number, word)| (*number, word))),
+                Some(first_arguments.map(|(number, arg)| (*number, arg))),
             );
             let keys = selector.keys.as_ref().map(|keys| keys.iter());
             let keys = keys.map(|keys| keys.map(|(access, pattern)| (u16::from(*access), pattern)));
@@ -120,19 +120,19 @@ impl Permissions {
 }
 
 /// Splits an argument into its prefix of encoded permissions, if any, and the rest.
-pub(crate) fn split(word: &[u8]) -> (Option<&[u8]>, &[u8]) {
-    let carried = word.strip_prefix(MARK).and_then(|rest| {
+pub(crate) fn split(arg: &[u8]) -> (Option<&[u8]>, &[u8]) {
+    let carried = arg.strip_prefix(MARK).and_then(|rest| {
         let mut reader = Reader::new(rest);
         Some((Some(reader.block("rights").ok()?), reader.rest()))
     });
-    carried.unwrap_or((None, word))
+    carried.unwrap_or((None, arg))
 }
 
 /// Strips the prefix of encoded permissions from an argument.
 #[must_use]
 #[inline]
-pub fn without_permissions(word: &[u8]) -> &[u8] {
-    split(word).1
+pub fn without_permissions(arg: &[u8]) -> &[u8] {
+    split(arg).1
 }
 
 fn put_list<'a>(

@@ -79,8 +79,8 @@ impl Denial<'static> {
     pub fn of_text(text: &[u8], user: &[u8]) -> Option<Self> {
         let after_user = text.get(b"User ".len() + user.len()..).unwrap_or_default();
         let name = after_user.split(|byte| *byte == b'\'').nth(1);
-        let words: ArgsBuf = (name.unwrap_or_default().split(|byte| *byte == b'|')).collect();
-        let command = table::of_request(words.as_args()).map(|spec| Self::Command(spec.name));
+        let args: ArgsBuf = (name.unwrap_or_default().split(|byte| *byte == b'|')).collect();
+        let command = table::of_request(args.as_args()).map(|spec| Self::Command(spec.name));
         let mut all = command
             .into_iter()
             .chain([Self::Key(0, b""), Self::Channel(0, b"")]);
@@ -154,20 +154,20 @@ impl Permissions {
             if !spec.has(Traits::KEY_PATTERNS) || self.selectors.iter().any(reads_all) {
                 return Ok(());
             }
-            let mut words = args.iter().skip(2);
-            while let Some(word) = words.next() {
-                match &word.to_ascii_lowercase()[..] {
-                    b"by" if words.next().is_some_and(|pattern| pattern.contains(&b'*')) => {
+            let mut argv = args.iter().skip(2);
+            while let Some(arg) = argv.next() {
+                match &arg.to_ascii_lowercase()[..] {
+                    b"by" if argv.next().is_some_and(|pattern| pattern.contains(&b'*')) => {
                         return Err(
                             "ERR BY option of SORT denied due to insufficient ACL permissions.",
                         );
                     }
-                    b"get" if words.next().is_some() => {
+                    b"get" if argv.next().is_some() => {
                         return Err(
                             "ERR GET option of SORT denied due to insufficient ACL permissions.",
                         );
                     }
-                    b"store" => drop(words.next()),
+                    b"store" => drop(argv.next()),
                     _ => {}
                 }
             }
@@ -241,9 +241,9 @@ fn wrapped<'a>(spec: &Spec, args: Args<'a>) -> Option<(&'static Spec, Args<'a>)>
     let Keys::Wrapped { at } = spec.keys else {
         return None;
     };
-    let words = (args.len() > at).then(|| args.skip(at))?;
-    let inner = table::of_request(words).filter(|inner| inner.takes(words.len()))?;
-    (!matches!(inner.keys, Keys::Wrapped { .. })).then_some((inner, words))
+    let argv = (args.len() > at).then(|| args.skip(at))?;
+    let inner = table::of_request(argv).filter(|inner| inner.takes(argv.len()))?;
+    (!matches!(inner.keys, Keys::Wrapped { .. })).then_some((inner, argv))
 }
 
 /// Visits the plain commands of a request. A malformed part is left out: the request is refused for it later.
@@ -259,9 +259,9 @@ fn each_command<'a, E>(
         Keys::Transaction => {
             let transaction = Transaction::parse(args).ok();
             let mut commands = transaction.iter().flat_map(Transaction::commands);
-            commands.try_for_each(|words| match Transaction::spec_of(words) {
+            commands.try_for_each(|argv| match Transaction::spec_of(argv) {
                 Ok(spec) if spec.may_be_queued() || spec.is(NodeCommand::Select) => {
-                    visit(spec, words)
+                    visit(spec, argv)
                 }
                 _ => Ok(()),
             })
@@ -336,8 +336,8 @@ impl Selector {
             return self.allows_all();
         }
         let number = commands::number_of(spec);
-        let is_named = |(command, word): &(u16, Vec<u8>)| {
-            *command == number && args.len() > 1 && word.eq_ignore_ascii_case(args.get(1))
+        let is_named = |(command, arg): &(u16, Vec<u8>)| {
+            *command == number && args.len() > 1 && arg.eq_ignore_ascii_case(args.get(1))
         };
         (spec.flags.has(Flags::NO_AUTH)
             || self.commands.has(number)
@@ -365,7 +365,7 @@ impl Selector {
 
 /// Returns the permissions that a user needs for a key with these access flags.
 fn needed_for(access: &[&str]) -> u8 {
-    access.iter().fold(0, |needed, word| match *word {
+    access.iter().fold(0, |needed, arg| match *arg {
         "access" => needed | READ,
         "insert" | "update" | "delete" => needed | WRITE,
         _ => needed,

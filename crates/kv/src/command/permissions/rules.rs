@@ -70,7 +70,7 @@ impl Selector {
             [b'~' | b'%', ..] => self.add_keys(rule)?,
             [b'&', ..] => {
                 let channels = self.channels.as_mut().ok_or(BEHIND_ALL_CHANNELS)?;
-                let pattern = one_word(&rule[1..])?;
+                let pattern = check_no_space(&rule[1..])?;
                 if !channels.contains(&pattern) {
                     channels.push(pattern);
                 }
@@ -103,7 +103,7 @@ impl Selector {
             b"%w" => WRITE,
             _ => return Err(SYNTAX),
         };
-        let pattern = one_word(parts.next().unwrap_or_default())?;
+        let pattern = check_no_space(parts.next().unwrap_or_default())?;
         match keys.iter_mut().find(|(_, known)| *known == pattern) {
             Some((known, _)) => *known |= access,
             None => keys.push((access, pattern)),
@@ -144,17 +144,17 @@ impl Selector {
     /// Applies a rule such as `+select|0`, which allows a command with one first argument only.
     fn allow_first_argument(&mut self, name: &[u8], allows: bool) -> Result<(), WrongRule> {
         let bar = name.iter().rposition(|byte| *byte == b'|');
-        let (command, word) = name.split_at(bar.filter(|_| allows).ok_or(UNKNOWN)?);
+        let (command, arg) = name.split_at(bar.filter(|_| allows).ok_or(UNKNOWN)?);
         let spec = match table::by_full_name(command) {
             None if refused::reason(command).is_some() => return Ok(()),
             spec => spec.ok_or(UNKNOWN)?,
         };
-        match (spec.name.contains('|'), &word[1..]) {
+        match (spec.name.contains('|'), &arg[1..]) {
             (true, _) => Err(OF_SUBCOMMAND),
             (_, []) => Err(SYNTAX),
             _ if !spec.subcommands.is_empty() => Err(UNKNOWN),
-            (_, word) => {
-                let allowed = (number_of(spec), one_word(word)?);
+            (_, arg) => {
+                let allowed = (number_of(spec), check_no_space(arg)?);
                 self.first_arguments.retain(|known| *known != allowed);
                 self.first_arguments.push(allowed);
                 Ok(())
@@ -229,7 +229,7 @@ fn names_sentinel(name: &[u8], subcommand: &[u8]) -> bool {
 }
 
 /// Refuses a pattern with whitespace or NUL, since rules are separated by spaces.
-fn one_word(text: &[u8]) -> Result<Vec<u8>, WrongRule> {
+fn check_no_space(text: &[u8]) -> Result<Vec<u8>, WrongRule> {
     match text.iter().any(|byte| matches!(byte, 0 | 9..=13 | b' ')) {
         true => Err(SYNTAX),
         false => Ok(text.to_vec()),

@@ -187,10 +187,10 @@ pub(crate) fn parse_request<'a>(
     keyspace: &Keyspace,
     mut args: impl Iterator<Item = &'a [u8]>,
 ) -> ScriptRequest<'a> {
-    let word = args.next().unwrap_or_default();
+    let arg = args.next().unwrap_or_default();
     let (permissions, text) = match keyspace.follows(Rule::Users) {
-        true => carried::split(word),
-        false => (None, word),
+        true => carried::split(arg),
+        false => (None, arg),
     };
     let count = args.next().and_then(parse_integer).unwrap_or(0);
     let names: Vec<&[u8]> = args

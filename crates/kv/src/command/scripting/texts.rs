@@ -19,11 +19,11 @@ pub fn texts_of_request(spec: &Spec, args: Args<'_>, each: Each<'_>) {
     match spec.keys {
         Keys::Wrapped { at } if args.len() > at => texts_of_inner(args.skip(at), each),
         Keys::Transaction => {
-            for words in Transaction::parse(args)
+            for argv in Transaction::parse(args)
                 .iter()
                 .flat_map(Transaction::commands)
             {
-                texts_of_inner(words, each);
+                texts_of_inner(argv, each);
             }
         }
         Keys::Burst if !std::ptr::eq(spec, &raw const burst::READS) => {
@@ -32,7 +32,7 @@ pub fn texts_of_request(spec: &Spec, args: Args<'_>, each: Each<'_>) {
                     texts_of_request(member.spec, member.args(), each);
                 }
             }
-            burst::scripts(args).for_each(|word| note(word, each));
+            burst::scripts(args).for_each(|arg| note(arg, each));
         }
         _ if burst::has_text(spec) && args.len() > 1 => note(args.get(1), each),
         _ => {}
@@ -40,9 +40,9 @@ pub fn texts_of_request(spec: &Spec, args: Args<'_>, each: Each<'_>) {
 }
 
 /// As [`texts_of_request`], for a not yet validated command inside a session or a transaction.
-fn texts_of_inner(words: Args<'_>, each: Each<'_>) {
-    if let Some(spec) = table::of_request(words).filter(|spec| burst::has_text(spec)) {
-        texts_of_request(spec, words, each);
+fn texts_of_inner(args: Args<'_>, each: Each<'_>) {
+    if let Some(spec) = table::of_request(args).filter(|spec| burst::has_text(spec)) {
+        texts_of_request(spec, args, each);
     }
 }
 
@@ -73,15 +73,15 @@ fn texts_of_decoded(spec: &Spec, args: Args<'_>, each: Each<'_>) {
         }
         Keys::Burst => {
             burst::logged_members(args).for_each(|member| texts_of_logged(member, each));
-            burst::scripts(args).for_each(|word| note(word, each));
+            burst::scripts(args).for_each(|arg| note(arg, each));
         }
         _ if burst::has_text(spec) => note(args.get(usize::from(spec.is_read())), each),
         _ => {}
     }
 }
 
-fn note(word: &[u8], each: Each<'_>) {
-    let text = without_permissions(word);
+fn note(arg: &[u8], each: Each<'_>) {
+    let text = without_permissions(arg);
     if text.len() >= TEXT_BYTES_MIN {
         each(text);
     }

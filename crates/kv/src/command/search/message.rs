@@ -53,7 +53,7 @@ impl<'a> Question<'a> {
 
     /// Returns the arguments of KVORUM.SEARCH before its slots.
     #[must_use]
-    pub fn words(&self) -> [Vec<u8>; 2] {
+    pub fn args(&self) -> [Vec<u8>; 2] {
         let mut out = Vec::new();
         put_varint(&mut out, self.version);
         out.extend(self.row_hash.to_le_bytes());

@@ -167,7 +167,7 @@ fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
         describe_part(spec.access, spec.access_notes, first, found, replies);
     }
     for hint in spec.hints {
-        let found = hint.behind.map(|(word, from)| (from, Found::Behind(word)));
+        let found = hint.behind.map(|(arg, from)| (from, Found::Behind(arg)));
         let (first, found) = found.unwrap_or((0, Found::Unknown));
         describe_part(hint.access, hint.notes, first, found, replies);
     }
@@ -191,7 +191,7 @@ fn describe_part(
     match found {
         Found::Unknown => describe_search("unknown", None, &[], replies),
         Found::Halved => describe_search("keyword", Some("STREAMS"), &start, replies),
-        Found::Behind(word) => describe_search("keyword", Some(word), &start, replies),
+        Found::Behind(arg) => describe_search("keyword", Some(arg), &start, replies),
         Found::Range { .. } | Found::Counted(_) => {
             describe_search("index", None, &[("index", first)], replies);
         }

@@ -233,7 +233,7 @@ fn info(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done
     facts.retain(|(option, ..)| {
         args.iter()
             .skip(2)
-            .all(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+            .all(|arg| arg.eq_ignore_ascii_case(option.as_bytes()))
     });
     facts.first().ok_or(BAD_FACT)?;
     replies.by_version(|version, replies| {

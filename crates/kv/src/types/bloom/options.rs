@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use kvorum_rdb::bloom::Header;
 use kvorum_resp::number::parse_integer;
-use kvorum_resp::{Args, Words};
+use kvorum_resp::{ArgCursor, Args};
 
 use super::NOT_FOUND;
 use super::filter::new_header;
@@ -38,12 +38,12 @@ impl Default for Options {
 impl Options {
     /// Parses the arguments of BF.RESERVE after the key.
     pub(super) fn of_reserve(args: Args<'_>) -> Done<Self> {
-        let (mut options, mut words) = (Self::default(), Words::new(args));
-        options.set(b"error", &mut words)?;
-        options.set(b"capacity", &mut words)?;
-        while let Some(option) = words.keyword() {
+        let (mut options, mut rest) = (Self::default(), ArgCursor::new(args));
+        options.set(b"error", &mut rest)?;
+        options.set(b"capacity", &mut rest)?;
+        while let Some(option) = rest.keyword() {
             match &*option {
-                b"expansion" | b"nonscaling" => options.set(&option, &mut words)?,
+                b"expansion" | b"nonscaling" => options.set(&option, &mut rest)?,
                 _ => return Err(SYNTAX),
             }
         }
@@ -55,20 +55,20 @@ impl Options {
 
     /// Parses the arguments of BF.INSERT after the key, and returns the items too.
     pub(super) fn of_insert(args: Args<'_>) -> Done<(Self, Args<'_>)> {
-        let (mut options, mut words) = (Self::default(), Words::new(args));
-        while !words.accept("items")
-            && let Some(option) = words.keyword()
+        let (mut options, mut rest) = (Self::default(), ArgCursor::new(args));
+        while !rest.accept("items")
+            && let Some(option) = rest.keyword()
         {
-            options.set(&option, &mut words)?;
+            options.set(&option, &mut rest)?;
         }
-        match words.has(1) {
-            true => Ok((options, words.rest())),
+        match rest.has(1) {
+            true => Ok((options, rest.rest())),
             false => Err(wrong_arity("bf.insert")),
         }
     }
 
-    fn set(&mut self, option: &[u8], words: &mut Words<'_>) -> Done {
-        let mut value = || words.value();
+    fn set(&mut self, option: &[u8], args: &mut ArgCursor<'_>) -> Done {
+        let mut value = || args.value();
         match option {
             b"capacity" => self.capacity = bounded("capacity", value()?, 1..=FILTER_CAPACITY_MAX)?,
             b"expansion" => {

@@ -88,11 +88,11 @@ fn parse_unit(text: &[u8]) -> Result<f64, Refusal> {
 /// Encodes GEOADD as a ZADD whose scores are the geohashes.
 fn resolve_geoadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let options = [("nx", how::NX), ("xx", how::XX), ("ch", how::CH)];
-    let (mut flags, mut words) = (0, args.words_from(2));
-    while let Some((_, flag)) = options.iter().find(|(name, _)| words.accept(name)) {
+    let (mut flags, mut rest) = (0, args.cursor_from(2));
+    while let Some((_, flag)) = options.iter().find(|(name, _)| rest.accept(name)) {
         flags |= flag;
     }
-    let places = words.rest();
+    let places = rest.rest();
     let is_both = flags & how::NX != 0 && flags & how::XX != 0;
     if places.is_empty() || !places.len().is_multiple_of(3) || is_both {
         return Err(SYNTAX);

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::{CollectionRef, Kind, Rank, WordBytes, put, score};
-use kvorum_resp::{Args, Replies, Words};
+use kvorum_resp::{ArgCursor, Args, Replies};
 
 use super::cells::{Coordinates, Shape, place_of};
 use super::{READ_ACCESS, find_place, parse_place, parse_unit, reply_coordinates, reply_distance};
@@ -135,11 +135,11 @@ pub(crate) const SPECS: &[Spec] = &[
     .complexity(IN_AREA),
 ];
 
-const fn behind(word: &'static str, from: i32) -> KeyHint {
+const fn behind(arg: &'static str, from: i32) -> KeyHint {
     KeyHint {
         access: UPDATES,
         notes: "",
-        behind: Some((word, from)),
+        behind: Some((arg, from)),
     }
 }
 
@@ -207,9 +207,9 @@ impl Request {
     /// Reads a request in Redis's order of errors.
     fn parse(asked: SearchArgs<'_, '_>) -> Result<Self, Refusal> {
         let mut request = Self::default();
-        let mut words = asked.args.words_from(request.parse_beginning(asked)?);
-        while let Some(option) = words.keyword() {
-            request.parse_option(asked, &option, &mut words)?;
+        let mut args = asked.args.cursor_from(request.parse_beginning(asked)?);
+        while let Some(option) = args.keyword() {
+            request.parse_option(asked, &option, &mut args)?;
         }
         request.check(asked)?;
         Ok(request)
@@ -263,12 +263,12 @@ impl Request {
         Ok(())
     }
 
-    /// Parses one option, given in lower case, and takes its values from `words`.
+    /// Parses one option, given in lower case, and takes its values from `args`.
     fn parse_option(
         &mut self,
         asked: SearchArgs<'_, '_>,
         option: &[u8],
-        words: &mut Words<'_>,
+        args: &mut ArgCursor<'_>,
     ) -> Result<(), Refusal> {
         let is_search = asked.way.form == Form::Search;
         let is_circle = matches!(self.shape, Some(Shape::Circle { .. }));
@@ -279,12 +279,12 @@ impl Request {
             b"withcoord" => self.with_place = true,
             b"any" => self.is_any = true,
             b"asc" | b"desc" => self.is_falling = Some(option == b"desc"),
-            b"count" => match words.integer()? {
+            b"count" => match args.integer()? {
                 ..=0 => return Err(COUNT_TOO_LOW),
                 count => self.count = count.unsigned_abs(),
             },
             b"store" | b"storedist" if !is_search && asked.way.may_store => {
-                words.value()?;
+                args.value()?;
                 self.stores = true;
                 self.stores_distance = option == b"storedist";
             }
@@ -292,16 +292,16 @@ impl Request {
             _ if !is_search => return Err(SYNTAX),
             b"storedist" if asked.way.may_store => self.stores_distance = true,
             b"frommember" if !self.has_place => {
-                self.middle = asked.place_of(words.value()?)?;
+                self.middle = asked.place_of(args.value()?)?;
                 self.has_member = true;
             }
             b"fromlonlat" if !self.has_member => {
-                self.middle = Some(parse_place(words.value()?, words.value()?)?);
+                self.middle = Some(parse_place(args.value()?, args.value()?)?);
                 self.has_place = true;
             }
-            b"byradius" if !is_box => self.parse_circle(words.value()?, words.value()?)?,
+            b"byradius" if !is_box => self.parse_circle(args.value()?, args.value()?)?,
             b"bybox" if !is_circle => {
-                self.parse_box(words.value()?, words.value()?, words.value()?)?;
+                self.parse_box(args.value()?, args.value()?, args.value()?)?;
             }
             _ => return Err(SYNTAX),
         }

@@ -7,7 +7,7 @@ use kvorum_rdb::Part;
 use kvorum_resp::Replies;
 
 use super::expiry;
-use crate::types::client::{Browsing, Copying, is_last_word};
+use crate::types::client::{Browsing, Copying, is_last_arg};
 use crate::types::collections::is_packed;
 use crate::types::rdb::{Place, Sink, Source, load_members, save_each};
 use crate::types::{CollectionType, ValueType};
@@ -42,11 +42,11 @@ pub(crate) static TYPE: ValueType = ValueType {
         width: 2,
         scan: Some("HSCAN"),
         look: "HMGET",
-        confirms: is_last_word,
+        confirms: is_last_arg,
         add: ("HSET", &[0, 1]),
         single: None,
         has_expiries: true,
-        part: |words, expiry| Some(Part::Field(words[0], words[1], expiry)),
+        part: |args, expiry| Some(Part::Field(args[0], args[1], expiry)),
     }),
 };
 

@@ -2,7 +2,7 @@
 //!
 //! Any request that Redis or Valkey accepts is accepted. Any other is refused with Redis's error text.
 
-use kvorum_resp::{Args, Words};
+use kvorum_resp::{ArgCursor, Args};
 
 use crate::encode::LoggedExpiry;
 use crate::refusal::{Refusal, fixed, shown, wrong_arity};
@@ -53,13 +53,13 @@ pub(super) struct Expire<'a> {
 impl<'a> Expire<'a> {
     pub(super) fn parse(args: Args<'a>, unit: Unit, name: &str) -> Result<Self, Refusal> {
         let expiry = time(args.get(0), unit, name)?;
-        let (mut conditions, mut fields, mut words) = (0, None, args.words_from(1));
-        while let Some(word) = words.keyword() {
-            match &*word {
+        let (mut conditions, mut fields, mut rest) = (0, None, args.cursor_from(1));
+        while let Some(arg) = rest.keyword() {
+            match &*arg {
                 b"fields" if fields.is_some() => return Err(FIELDS_TWICE),
-                b"fields" if !words.has(2) => return Err(FIELDS_ALONE),
-                b"fields" => fields = Some(counted(&mut words, 1, COUNT_OF_EXPIRE)?),
-                _ => conditions |= conditions::of(word.text).ok_or_else(|| unknown(word.text))?,
+                b"fields" if !rest.has(2) => return Err(FIELDS_ALONE),
+                b"fields" => fields = Some(counted(&mut rest, 1, COUNT_OF_EXPIRE)?),
+                _ => conditions |= conditions::of(arg.text).ok_or_else(|| unknown(arg.text))?,
             }
         }
         let fields = fields.ok_or(NO_FIELDS)?;
@@ -94,24 +94,24 @@ impl<'a> Change<'a> {
             false => ((b"persist", LoggedExpiry::Never), TWO_TIMES_OF_GET),
         };
         let (mut expiry, mut needs_fields, mut needs_key) = (None, None, None);
-        let (mut unit, mut fields, mut words) = (None, None, Words::new(args));
-        while let Some(word) = words.keyword() {
-            match &*word {
+        let (mut unit, mut fields, mut rest) = (None, None, ArgCursor::new(args));
+        while let Some(arg) = rest.keyword() {
+            match &*arg {
                 b"fields" if fields.is_some() => return Err(FIELDS_TWICE),
-                b"fields" if !words.has(1) => return Err(wrong_arity(name)),
-                b"fields" => fields = Some(counted(&mut words, width, COUNT_OF_OTHERS)?),
+                b"fields" if !rest.has(1) => return Err(wrong_arity(name)),
+                b"fields" => fields = Some(counted(&mut rest, width, COUNT_OF_OTHERS)?),
                 b"fxx" | b"fnx" if is_set => {
-                    choose(&mut needs_fields, *word == *b"fxx", &TWO_OF_FIELDS)?;
+                    choose(&mut needs_fields, *arg == *b"fxx", &TWO_OF_FIELDS)?;
                 }
-                b"xx" | b"nx" if is_set => choose(&mut needs_key, *word == *b"xx", &TWO_OF_KEY)?,
+                b"xx" | b"nx" if is_set => choose(&mut needs_key, *arg == *b"xx", &TWO_OF_KEY)?,
                 option if option == timeless.0 => {
                     choose(&mut unit, None, &two_times)?;
                     expiry = Some(timeless.1);
                 }
                 _ => {
-                    let given = Unit::of(word.text).ok_or_else(|| unknown(word.text))?;
+                    let given = Unit::of(arg.text).ok_or_else(|| unknown(arg.text))?;
                     choose(&mut unit, Some(given), &two_times)?;
-                    expiry = Some(time(words.next().ok_or(NO_TIME)?, given, name)?);
+                    expiry = Some(time(rest.next().ok_or(NO_TIME)?, given, name)?);
                 }
             }
         }
@@ -134,13 +134,13 @@ fn choose<T: Copy + Eq>(chosen: &mut Option<T>, one: T, refusal: &Refusal) -> Re
 
 /// Parses a count and that many fields, of `width` arguments each.
 fn counted<'a>(
-    words: &mut Words<'a>,
+    args: &mut ArgCursor<'a>,
     width: usize,
     no_count: Refusal,
 ) -> Result<Args<'a>, Refusal> {
-    let count = at_least(words.value()?, 1, no_count.clone())?;
+    let count = at_least(args.value()?, 1, no_count.clone())?;
     let count = i32::try_from(count).map_err(|_| no_count)? as usize;
-    words.values(count * width).ok_or(TOO_FEW)
+    args.values(count * width).ok_or(TOO_FEW)
 }
 
 fn time(text: &[u8], unit: Unit, name: &str) -> Result<LoggedExpiry, Refusal> {
@@ -150,6 +150,6 @@ fn time(text: &[u8], unit: Unit, name: &str) -> Result<LoggedExpiry, Refusal> {
     }
 }
 
-fn unknown(word: &[u8]) -> Refusal {
-    Refusal::new([b"ERR unknown argument: ", shown(word)].concat())
+fn unknown(arg: &[u8]) -> Refusal {
+    Refusal::new([b"ERR unknown argument: ", shown(arg)].concat())
 }

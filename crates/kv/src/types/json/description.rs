@@ -39,13 +39,11 @@ pub(crate) static TYPE: ValueType = ValueType {
         scan: None,
         look: "JSON.GET",
         // Servers format some numbers differently, so compare the canonical texts.
-        confirms: |reply, words| {
-            parse(words[0]).is_ok_and(|text| reply.text() == Some(text.bytes()))
-        },
+        confirms: |reply, args| parse(args[0]).is_ok_and(|text| reply.text() == Some(text.bytes())),
         add: ("JSON.SET", &[0]),
         single: Some(&["$"]),
         has_expiries: false,
-        part: |words, _| Some(Part::Text(words[0])),
+        part: |args, _| Some(Part::Text(args[0])),
     }),
 };
 

@@ -8,7 +8,7 @@ use kvorum_json::limits::OUTPUT_BYTES_MAX;
 use kvorum_json::{Document, Indentation, Step, Type, Value, put_string, unescape};
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::{KeyAccess, Limit};
-use kvorum_resp::{Args, Keyword, Replies, Version, Words};
+use kvorum_resp::{ArgCursor, Args, Keyword, Replies, Version};
 
 use super::access::{NO_KEY, Results, Target, inspect};
 use super::scalars::put_number;
@@ -69,15 +69,15 @@ pub(super) fn get(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_
 
 fn options_of_get(args: Args<'_>) -> Done<(Indentation<'_>, Vec<&[u8]>)> {
     let (mut indentation, mut paths) = (Indentation::default(), Vec::new());
-    let mut words = Words::new(args);
-    while let Some(word) = words.keyword() {
-        match &*word {
-            b"indent" => indentation.indent = words.value()?,
-            b"newline" => indentation.newline = words.value()?,
-            b"space" => indentation.space = words.value()?,
-            b"format" if *Keyword::of(words.value()?) != *b"string" => return Err(ONLY_STRINGS),
+    let mut rest = ArgCursor::new(args);
+    while let Some(arg) = rest.keyword() {
+        match &*arg {
+            b"indent" => indentation.indent = rest.value()?,
+            b"newline" => indentation.newline = rest.value()?,
+            b"space" => indentation.space = rest.value()?,
+            b"format" if *Keyword::of(rest.value()?) != *b"string" => return Err(ONLY_STRINGS),
             b"format" | b"noescape" => {}
-            _ => paths.push(word.text),
+            _ => paths.push(arg.text),
         }
     }
     Ok((indentation, paths))

@@ -26,13 +26,13 @@ enum Mode {
 
 pub(super) fn set(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (mut mode, mut precision) = (Mode::Always, None);
-    let mut words = args.words_from(3);
-    while let Some(option) = words.keyword() {
+    let mut rest = args.cursor_from(3);
+    while let Some(option) = rest.keyword() {
         match (&*option, mode) {
             (b"nx", Mode::Always) => mode = Mode::IfAbsent,
             (b"xx", Mode::Always) => mode = Mode::IfPresent,
             (b"fpha", _) => {
-                precision = match words.keyword().as_deref() {
+                precision = match rest.keyword().as_deref() {
                     Some(b"fp16") => Some(Precision::Float16),
                     Some(b"bf16") => Some(Precision::Bfloat16),
                     Some(b"fp32") => Some(Precision::Float32),

@@ -187,8 +187,8 @@ impl Edit<'_, '_> {
         })
     }
 
-    fn command(&mut self, verb: &str, words: &[&[u8]]) -> Flow {
-        self.steps.command(self.out, verb, words)
+    fn command(&mut self, verb: &str, args: &[&[u8]]) -> Flow {
+        self.steps.command(self.out, verb, args)
     }
 
     fn marker(&self, purpose: &str) -> Vec<u8> {

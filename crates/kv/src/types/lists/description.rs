@@ -8,7 +8,7 @@ use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
 
 use super::{blocking, moving};
-use crate::types::client::{Browsing, Copying, Page, Rows, is_last_word};
+use crate::types::client::{Browsing, Copying, Page, Rows, is_last_arg};
 use crate::types::rdb::{Place, Sink, Source, save_each};
 use crate::types::{CollectionType, ValueType};
 
@@ -44,11 +44,11 @@ pub(crate) static TYPE: ValueType = ValueType {
         width: 1,
         scan: None,
         look: "LRANGE",
-        confirms: is_last_word,
+        confirms: is_last_arg,
         add: ("RPUSH", &[0]),
         single: None,
         has_expiries: false,
-        part: |words, _| Some(Part::Text(words[0])),
+        part: |args, _| Some(Part::Text(args[0])),
     }),
 };
 

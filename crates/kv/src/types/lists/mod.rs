@@ -385,7 +385,7 @@ fn apply_lrem(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
 }
 
 fn resolve_linsert(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let is_side = |word: &[u8]| args.get(2).eq_ignore_ascii_case(word);
+    let is_side = |arg: &[u8]| args.get(2).eq_ignore_ascii_case(arg);
     if !is_side(b"before") && !is_side(b"after") {
         return Err(SYNTAX);
     }
@@ -464,15 +464,15 @@ impl Wanted {
             count: None,
             most: 0,
         };
-        let mut words = args.words_from(3);
-        while let Some(option) = words.keyword() {
+        let mut rest = args.cursor_from(3);
+        while let Some(option) = rest.keyword() {
             match &*option {
-                b"rank" => match signed(words.value()?)? {
+                b"rank" => match signed(rest.value()?)? {
                     0 => return Err(RANK_ZERO),
                     rank => wanted.rank = rank,
                 },
-                b"count" => wanted.count = Some(at_least(words.value()?, 0, COUNT_NEGATIVE)?),
-                b"maxlen" => wanted.most = at_least(words.value()?, 0, MAXLEN_NEGATIVE)?,
+                b"count" => wanted.count = Some(at_least(rest.value()?, 0, COUNT_NEGATIVE)?),
+                b"maxlen" => wanted.most = at_least(rest.value()?, 0, MAXLEN_NEGATIVE)?,
                 _ => return Err(SYNTAX),
             }
         }

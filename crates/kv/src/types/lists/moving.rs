@@ -50,8 +50,8 @@ pub(super) const SPECS: &[Spec] = &[
 ];
 
 /// Parses LEFT or RIGHT; `true` for the tail.
-pub(super) fn is_tail(word: &[u8]) -> Result<bool, Refusal> {
-    match &*Keyword::of(word) {
+pub(super) fn is_tail(arg: &[u8]) -> Result<bool, Refusal> {
+    match &*Keyword::of(arg) {
         b"right" => Ok(TAIL),
         b"left" => Ok(!TAIL),
         _ => Err(SYNTAX),
@@ -117,16 +117,16 @@ pub(crate) fn taken_of<'a>(
     args: Args<'a>,
     check: impl Fn(&[u8]) -> Result<bool, Refusal>,
 ) -> Result<(Args<'a>, &'a [u8], u64), Refusal> {
-    let mut words = args.words_from(1);
+    let mut rest = args.cursor_from(1);
     let keys = usize::try_from(at_least(args.get(0), 1, NUMKEYS)?).ok();
-    let keys = keys.and_then(|keys| words.values(keys)).ok_or(SYNTAX)?;
-    let end = words.value()?;
+    let keys = keys.and_then(|keys| rest.values(keys)).ok_or(SYNTAX)?;
+    let end = rest.value()?;
     check(end)?;
-    let count = match words.accept("count") {
-        true => at_least(words.value()?, 1, COUNT)?,
+    let count = match rest.accept("count") {
+        true => at_least(rest.value()?, 1, COUNT)?,
         false => 1,
     };
-    if words.has(1) {
+    if rest.has(1) {
         return Err(SYNTAX);
     }
     Ok((keys, end, count))
@@ -138,7 +138,7 @@ pub(super) fn resolve_lmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(),
 }
 
 pub(super) fn apply_lmpop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (keys, word, count) = taken_of(args, is_tail).expect("checked before it was logged");
+    let (keys, arg, count) = taken_of(args, is_tail).expect("checked before it was logged");
     for key in keys.iter() {
         let Some((_, len)) = settle(keyspace, key, Kind::List, replies) else {
             return;
@@ -148,7 +148,7 @@ pub(super) fn apply_lmpop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mu
         }
         replies.array(2);
         replies.bulk(key_of(key));
-        return match is_tail(word) {
+        return match is_tail(arg) {
             Ok(TAIL) => pop::<true>(keyspace, key, Some(count), replies),
             _ => pop::<false>(keyspace, key, Some(count), replies),
         };

@@ -44,7 +44,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         add: ("SADD", &[0]),
         single: None,
         has_expiries: false,
-        part: |words, _| Some(Part::Text(words[0])),
+        part: |args, _| Some(Part::Text(args[0])),
     }),
 };
 

@@ -427,13 +427,13 @@ fn sintercard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 /// Parses the keys and the LIMIT of SINTERCARD.
 fn keys_and_limit(args: Args<'_>) -> Result<(Args<'_>, usize), Refusal> {
     let count = usize::try_from(at_least(args.get(1), 1, NUMKEYS)?).ok();
-    let (mut limit, mut words) = (0, args.words_from(2));
-    let keys = count.and_then(|count| words.values(count));
+    let (mut limit, mut rest) = (0, args.cursor_from(2));
+    let keys = count.and_then(|count| rest.values(count));
     let keys = keys.ok_or(TOO_MANY_KEYS)?;
-    while words.accept("limit") {
-        limit = at_least(words.value()?, 0, LIMIT_NEGATIVE)?;
+    while rest.accept("limit") {
+        limit = at_least(rest.value()?, 0, LIMIT_NEGATIVE)?;
     }
-    if words.has(1) {
+    if rest.has(1) {
         return Err(SYNTAX);
     }
     Ok((keys, as_most(limit)))

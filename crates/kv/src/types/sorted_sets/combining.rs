@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put, score};
 use kvorum_keyspace::{KeyAccess, Locator, Rule, ValueRef};
-use kvorum_resp::{Args, Replies, Words};
+use kvorum_resp::{ArgCursor, Args, Replies};
 
 use super::{READ_ACCESS, parse_score, reply_pairs};
 use crate::encode::{Encoder, as_it_is};
@@ -80,7 +80,7 @@ const fn combine(operation: u16, name: &'static str, run: Read) -> Spec {
 /// Returns true if a feature level supports the options after the keys.
 fn are_options_known(level: u32, args: Args<'_>) -> bool {
     let options = keys_of(args, ZUNION).map_or(args.len(), |keys| 1 + keys.len());
-    let is = |at: usize, word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
+    let is = |at: usize, arg: &[u8]| args.get(at).eq_ignore_ascii_case(arg);
     Rule::CommandsOf88.holds_at(level)
         || !(options + 1..args.len()).any(|at| is(at - 1, b"aggregate") && is(at, b"count"))
 }
@@ -227,16 +227,16 @@ impl<'a> Request<'a> {
         let is_kept = matches!(operation, ZUNIONSTORE | ZINTERSTORE | ZDIFFSTORE);
         let is_counted = operation == ZINTERCARD;
         let is_weighed = !is_counted && !matches!(operation, ZDIFF | ZDIFFSTORE);
-        let mut words = Words::new(args);
-        while let Some(option) = words.keyword() {
+        let mut rest = ArgCursor::new(args);
+        while let Some(option) = rest.keyword() {
             match &*option {
-                b"weights" if is_weighed && words.has(self.sources.len()) => {
+                b"weights" if is_weighed && rest.has(self.sources.len()) => {
                     for source in &mut self.sources {
-                        source.weight = parse_score(words.value()?).ok_or(WEIGHT_NO_FLOAT)?;
+                        source.weight = parse_score(rest.value()?).ok_or(WEIGHT_NO_FLOAT)?;
                     }
                 }
                 b"aggregate" if is_weighed => {
-                    let (aggregate, ignores_scores) = match words.keyword().as_deref() {
+                    let (aggregate, ignores_scores) = match rest.keyword().as_deref() {
                         Some(b"sum") => (Aggregate::Sum, false),
                         Some(b"min") => (Aggregate::Least, false),
                         Some(b"max") => (Aggregate::Most, false),
@@ -249,7 +249,7 @@ impl<'a> Request<'a> {
                     }
                 }
                 b"withscores" if !is_kept && !is_counted => self.with_scores = true,
-                b"limit" if is_counted => self.limit = at_least(words.value()?, 0, LIMIT_NEGATIVE)?,
+                b"limit" if is_counted => self.limit = at_least(rest.value()?, 0, LIMIT_NEGATIVE)?,
                 _ => return Err(SYNTAX),
             }
         }

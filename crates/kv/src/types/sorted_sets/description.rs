@@ -46,11 +46,11 @@ pub(crate) static TYPE: ValueType = ValueType {
         width: 2,
         scan: Some("ZSCAN"),
         look: "ZMSCORE",
-        confirms: |reply, words| is_same_score(reply.text(), words[1]),
+        confirms: |reply, args| is_same_score(reply.text(), args[1]),
         add: ("ZADD", &[1, 0]),
         single: None,
         has_expiries: false,
-        part: |words, _| Some(Part::Scored(words[0], number(words[1])?)),
+        part: |args, _| Some(Part::Scored(args[0], number(args[1])?)),
     }),
 };
 

@@ -203,12 +203,12 @@ fn resolve_zincrby(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
 
 /// Parses ZADD, and encodes it for the log in the form that [`apply_zadd`] reads.
 fn encode_zadd(args: Args<'_>, mut flags: u8, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let mut words = args.words_from(2);
-    while let Some((_, flag)) = OPTIONS.iter().find(|(name, _)| words.accept(name)) {
+    let mut rest = args.cursor_from(2);
+    while let Some((_, flag)) = OPTIONS.iter().find(|(name, _)| rest.accept(name)) {
         flags |= flag;
     }
     let has = |flag: u8| flags & flag != 0;
-    let pairs = words.rest();
+    let pairs = rest.rest();
     if pairs.is_empty() || pairs.len() % 2 == 1 {
         return Err(SYNTAX);
     }
@@ -362,8 +362,8 @@ fn pop(
     Some(popped)
 }
 
-fn is_max(word: &[u8]) -> Result<bool, Refusal> {
-    match &*Keyword::of(word) {
+fn is_max(arg: &[u8]) -> Result<bool, Refusal> {
+    match &*Keyword::of(arg) {
         b"max" => Ok(MAX),
         b"min" => Ok(!MAX),
         _ => Err(SYNTAX),
@@ -376,7 +376,7 @@ fn resolve_zmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 fn apply_zmpop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (keys, word, count) = taken_of(args, is_max).expect("checked before it was logged");
+    let (keys, arg, count) = taken_of(args, is_max).expect("checked before it was logged");
     for key in keys.iter() {
         let Some((_, len)) = settle(keyspace, key, Kind::SortedSet, replies) else {
             return;
@@ -384,7 +384,7 @@ fn apply_zmpop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
         if len == 0 {
             continue;
         }
-        let is_max = is_max(word) == Ok(MAX);
+        let is_max = is_max(arg) == Ok(MAX);
         let Some(popped) = pop(keyspace, key, is_max, count, replies) else {
             return;
         };

@@ -244,11 +244,11 @@ impl<'a> Request<'a> {
     ) -> Result<Self, Refusal> {
         let is_open = by == ANY;
         let (mut offset, mut limit, mut with_scores) = (0, -1, false);
-        let mut words = args.words_from(2);
-        while let Some(option) = words.keyword() {
+        let mut rest = args.cursor_from(2);
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"withscores" if !is_kept => with_scores = true,
-                b"limit" if words.has(2) => (offset, limit) = (words.integer()?, words.integer()?),
+                b"limit" if rest.has(2) => (offset, limit) = (rest.integer()?, rest.integer()?),
                 b"rev" if is_open && !is_falling => is_falling = true,
                 b"bylex" if by == ANY => by = BYTES,
                 b"byscore" if by == ANY => by = SCORES,

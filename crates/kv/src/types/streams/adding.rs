@@ -2,7 +2,7 @@
 
 use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
 use kvorum_keyspace::{KeyAccess, Rule};
-use kvorum_resp::{Args, Words};
+use kvorum_resp::{ArgCursor, Args};
 
 use super::deleting::References;
 use super::ids::{number, parse_id};
@@ -109,25 +109,25 @@ impl<'a> Options<'a> {
             limit: LIMIT,
             len: 0,
         };
-        let (mut words, mut has_limit) = (Words::new(args), false);
+        let (mut rest, mut has_limit) = (ArgCursor::new(args), false);
         while options.id.is_none()
-            && let Some(word) = words.keyword()
+            && let Some(arg) = rest.keyword()
         {
-            let references = References::of(word.text).filter(|_| follows(Rule::NewerCommands));
-            match &*word {
-                b"maxlen" | b"minid" if words.has(1) => {
+            let references = References::of(arg.text).filter(|_| follows(Rule::NewerCommands));
+            match &*arg {
+                b"maxlen" | b"minid" if rest.has(1) => {
                     if options.kept.is_some() {
                         return Err(TWO_WAYS);
                     }
-                    let has_sign = words.has(2) && matches!(words.peek(), Some(b"~" | b"="));
-                    options.is_approximate = has_sign && words.value()? == b"~";
-                    options.kept = Some(match &*word {
-                        b"maxlen" => Kept::Last(not_negative(words.value()?, LENGTH_NEGATIVE)?),
-                        _ => Kept::From(parse_id(words.value()?)?),
+                    let has_sign = rest.has(2) && matches!(rest.peek(), Some(b"~" | b"="));
+                    options.is_approximate = has_sign && rest.value()? == b"~";
+                    options.kept = Some(match &*arg {
+                        b"maxlen" => Kept::Last(not_negative(rest.value()?, LENGTH_NEGATIVE)?),
+                        _ => Kept::From(parse_id(rest.value()?)?),
                     });
                 }
-                b"limit" if words.has(1) => {
-                    options.limit = not_negative(words.value()?, LIMIT_NEGATIVE)?;
+                b"limit" if rest.has(1) => {
+                    options.limit = not_negative(rest.value()?, LIMIT_NEGATIVE)?;
                     has_limit = true;
                 }
                 _ if references.is_some() && options.references.is_none() => {
@@ -137,18 +137,18 @@ impl<'a> Options<'a> {
                 option @ (b"idmp" | b"idmpauto")
                     if is_adding
                         && follows(Rule::CommandsOf88)
-                        && words.has(1 + usize::from(option == b"idmp")) =>
+                        && rest.has(1 + usize::from(option == b"idmp")) =>
                 {
                     if options.sender.is_some() {
                         return Err(TWO_SENDERS);
                     }
-                    options.sender = Some(Sender::parse(&mut words, option == b"idmp")?);
+                    options.sender = Some(Sender::parse(&mut rest, option == b"idmp")?);
                 }
-                _ if is_adding => options.id = Some(Wanted::parse(word.text)?),
+                _ if is_adding => options.id = Some(Wanted::parse(arg.text)?),
                 _ => return Err(SYNTAX),
             }
         }
-        options.len = args.len() - words.rest().len();
+        options.len = args.len() - rest.rest().len();
         let has_own_id = options.id.is_some_and(|id| id != Wanted::Next);
         match options.kept {
             _ if has_own_id && options.sender.is_some() => Err(SENDER_WITH_ID),

@@ -91,10 +91,8 @@ impl<'a> Edit<'a, '_> {
                 .fields()
                 .flat_map(|(name, value)| [name.bytes(), value.bytes()]);
             let fields = Vec::from_iter(fields);
-            let words = [&id[..]]
-                .into_iter()
-                .chain(fields.iter().map(|word| &**word));
-            out.command("XADD", &Vec::from_iter(words));
+            let args = [&id[..]].into_iter().chain(fields.iter().map(|arg| &**arg));
+            out.command("XADD", &Vec::from_iter(args));
         })
     }
 
@@ -237,7 +235,7 @@ impl<'a> Edit<'a, '_> {
                     Pair::Both(old, new) if old == new => {}
                     Pair::Added((id, pending)) | Pair::Both(_, (id, pending)) => {
                         let (id, count) = (text(id), digits(pending.times));
-                        let words = [
+                        let args = [
                             name,
                             b"FAIL",
                             b"IDS",
@@ -247,7 +245,7 @@ impl<'a> Edit<'a, '_> {
                             &count,
                             b"FORCE",
                         ];
-                        self.out.command("XNACK", &words);
+                        self.out.command("XNACK", &args);
                     }
                 }
                 Ok(())
@@ -363,7 +361,7 @@ impl<'a> Edit<'a, '_> {
         Ok(())
     }
 
-    fn command(&mut self, verb: &str, words: &[&[u8]]) -> Flow {
-        self.steps.command(self.out, verb, words)
+    fn command(&mut self, verb: &str, args: &[&[u8]]) -> Flow {
+        self.steps.command(self.out, verb, args)
     }
 }

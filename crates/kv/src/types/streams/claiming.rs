@@ -296,7 +296,7 @@ impl Claim {
             .skip(1)
             .map_while(|id| parse_id(id).ok())
             .collect();
-        let mut words = args.words_from(1 + ids.len());
+        let mut rest = args.cursor_from(1 + ids.len());
         let mut claim = Self {
             idle_ms,
             ids,
@@ -306,21 +306,21 @@ impl Claim {
         };
         // An impossible time becomes the current time: clients have clocks of their own.
         let possible = |ms: i64| u64::try_from(ms).map_or(now_ms, |ms| ms.min(now_ms));
-        while let Some(option) = words.keyword() {
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"force" => claim.is_forced = true,
                 b"justid" => claim.is_only_ids = true,
-                b"idle" if words.has(1) => {
-                    let idle_ms = words.integer().map_err(|_| NO_IDLE_GIVEN)?;
+                b"idle" if rest.has(1) => {
+                    let idle_ms = rest.integer().map_err(|_| NO_IDLE_GIVEN)?;
                     claim.delivered_ms = possible(now.saturating_sub(idle_ms));
                 }
-                b"time" if words.has(1) => {
-                    claim.delivered_ms = possible(words.integer().map_err(|_| NO_TIME)?);
+                b"time" if rest.has(1) => {
+                    claim.delivered_ms = possible(rest.integer().map_err(|_| NO_TIME)?);
                 }
-                b"retrycount" if words.has(1) => {
-                    claim.times = u64::try_from(words.integer().map_err(|_| NO_TIMES)?).ok();
+                b"retrycount" if rest.has(1) => {
+                    claim.times = u64::try_from(rest.integer().map_err(|_| NO_TIMES)?).ok();
                 }
-                b"lastid" if words.has(1) => claim.last = parse_id(words.value()?)?,
+                b"lastid" if rest.has(1) => claim.last = parse_id(rest.value()?)?,
                 _ => return Err(unknown_option(option.text)),
             }
         }
@@ -347,8 +347,8 @@ impl Claim {
     }
 }
 
-fn unknown_option(word: &[u8]) -> Refusal {
-    Refusal::new([b"ERR Unrecognized XCLAIM option '", shown(word), b"'"].concat())
+fn unknown_option(arg: &[u8]) -> Refusal {
+    Refusal::new([b"ERR Unrecognized XCLAIM option '", shown(arg), b"'"].concat())
 }
 
 fn apply_xclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
@@ -441,11 +441,11 @@ impl AutoClaim {
             from: parse_start(args.get(1))?,
             count: 100,
         };
-        let mut words = args.words_from(2);
-        while let Some(option) = words.keyword() {
+        let mut rest = args.cursor_from(2);
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"justid" => request.claim.is_only_ids = true,
-                b"count" => match integer(words.value()?) {
+                b"count" => match integer(rest.value()?) {
                     Ok(count @ 1..=COUNT_MAX) => {
                         request.count = count.unsigned_abs().min(STREAM_ENTRIES_AT_ONCE);
                     }

@@ -4,7 +4,7 @@
 
 use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::stream::{Group, Id, StreamEdit, StreamRef};
-use kvorum_resp::{Args, Keyword, Replies, Words};
+use kvorum_resp::{ArgCursor, Args, Keyword, Replies};
 
 use super::ids::parse_ids;
 use super::{edit, settle, stream_of};
@@ -66,8 +66,8 @@ pub(super) enum References {
 }
 
 impl References {
-    pub(super) fn of(word: &[u8]) -> Option<Self> {
-        match &*Keyword::of(word) {
+    pub(super) fn of(arg: &[u8]) -> Option<Self> {
+        match &*Keyword::of(arg) {
             b"keepref" => Some(Self::Kept),
             b"delref" => Some(Self::Deleted),
             b"acked" => Some(Self::Awaited),
@@ -133,13 +133,13 @@ impl References {
 
 /// Parses the arguments after the key and any group.
 fn parse(args: Args<'_>) -> Result<(References, Args<'_>), Refusal> {
-    let (mut references, mut ids, mut words) = (None, None, Words::new(args));
-    while let Some(word) = words.next() {
-        if word.eq_ignore_ascii_case(b"ids") {
-            let count = at_least(words.value()?, 1, NO_COUNT)?.min(args.len() as u64) as usize;
-            ids = Some(words.values(count).ok_or(OTHER_COUNT)?);
+    let (mut references, mut ids, mut rest) = (None, None, ArgCursor::new(args));
+    while let Some(arg) = rest.next() {
+        if arg.eq_ignore_ascii_case(b"ids") {
+            let count = at_least(rest.value()?, 1, NO_COUNT)?.min(args.len() as u64) as usize;
+            ids = Some(rest.values(count).ok_or(OTHER_COUNT)?);
         } else if references.is_none() {
-            references = Some(References::of(word).ok_or(SYNTAX)?);
+            references = Some(References::of(arg).ok_or(SYNTAX)?);
         } else {
             return Err(SYNTAX);
         }

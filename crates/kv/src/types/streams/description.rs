@@ -70,13 +70,13 @@ fn save(
     let stream = collection.as_stream();
     let len = stream.len();
     for entry in stream.entries(place.step.min(len)..len) {
-        let words = entry
+        let args = entry
             .fields()
             .flat_map(|(name, value)| [name.bytes(), value.bytes()]);
-        let words = Vec::from_iter(words);
+        let args = Vec::from_iter(args);
         each(Part::Entry(
             saved(entry.id),
-            &Vec::from_iter(words.iter().map(|word| &**word)),
+            &Vec::from_iter(args.iter().map(|arg| &**arg)),
         ))?;
         place.step += 1;
     }
@@ -180,7 +180,7 @@ fn load(_: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
     let mut stream = Assembly::default();
     source(&mut |part| {
         match part {
-            Part::Entry(id, words) => stream.entry(own(id), words)?,
+            Part::Entry(id, args) => stream.entry(own(id), args)?,
             Part::Counters(all) => stream.counters(own(all.last), own(all.deleted), all.added),
             Part::Group(name, last, read) => stream.group(name, own(last), read),
             Part::Consumer(name, seen_ms) => stream.consumer(name, time(seen_ms))?,

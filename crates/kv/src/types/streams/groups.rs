@@ -3,7 +3,7 @@
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::stream::Group;
 use kvorum_keyspace::{KeyAccess, Rule};
-use kvorum_resp::{Args, Replies, Words};
+use kvorum_resp::{ArgCursor, Args, Replies};
 
 use super::claiming::{XAUTOCLAIM, XCLAIM};
 use super::ids::{parse_any, parse_id};
@@ -88,11 +88,11 @@ impl Options {
     /// Parses the options. Returns `None` for an unknown one.
     fn parse(args: Args<'_>, is_create: bool) -> Result<Option<Self>, Refusal> {
         let mut options = Self::default();
-        let mut words = Words::new(args);
-        while let Some(option) = words.keyword() {
+        let mut rest = ArgCursor::new(args);
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"mkstream" if is_create => options.makes_stream = true,
-                b"entriesread" if words.has(1) => match words.integer()? {
+                b"entriesread" if rest.has(1) => match rest.integer()? {
                     -1 => options.read = None,
                     read => options.read = Some(u64::try_from(read).map_err(|_| READ_NEGATIVE)?),
                 },

@@ -86,7 +86,7 @@ fn id(title: &str, id: Id, replies: &mut Replies<'_>) {
 
 /// Parses XINFO STREAM. Returns `None` without FULL, else the COUNT of entries, where zero means all.
 fn parse_stream(args: Args<'_>) -> Result<Option<u64>, Refusal> {
-    let is = |at: usize, word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
+    let is = |at: usize, arg: &[u8]| args.get(at).eq_ignore_ascii_case(arg);
     match args.len() {
         3 => Ok(None),
         4 if is(3, b"full") => Ok(Some(COUNT)),

@@ -335,14 +335,13 @@ impl Marks {
             added: None,
             deleted: Id::MIN,
         };
-        let mut words = args.words_from(1);
-        while let Some(option) = words.keyword() {
+        let mut rest = args.cursor_from(1);
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"entriesadded" => {
-                    marks.added =
-                        Some(u64::try_from(words.integer()?).map_err(|_| ADDED_NEGATIVE)?);
+                    marks.added = Some(u64::try_from(rest.integer()?).map_err(|_| ADDED_NEGATIVE)?);
                 }
-                b"maxdeletedid" => match parse_id(words.value()?)? {
+                b"maxdeletedid" => match parse_id(rest.value()?)? {
                     deleted if marks.last < deleted => return Err(BELOW_GIVEN),
                     deleted => marks.deleted = deleted,
                 },

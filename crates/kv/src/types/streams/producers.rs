@@ -3,7 +3,7 @@
 use kvorum_keyspace::collection::stream::{Request, Retention};
 use kvorum_keyspace::limits::{RETAINED_REQUESTS_MAX, RETAINED_SECONDS_MAX};
 use kvorum_keyspace::{KeyAccess, Rule};
-use kvorum_resp::{Args, Replies, Words};
+use kvorum_resp::{ArgCursor, Args, Replies};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::ids::parse_id;
@@ -53,9 +53,9 @@ pub(super) struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     /// Parses the values of the option.
-    pub(super) fn parse(words: &mut Words<'a>, has_name: bool) -> Result<Self, Refusal> {
+    pub(super) fn parse(args: &mut ArgCursor<'a>, has_name: bool) -> Result<Self, Refusal> {
         let option = if has_name { "IDMP" } else { "IDMPAUTO" };
-        let mut next = |what: &str| match words.value()? {
+        let mut next = |what: &str| match args.value()? {
             [] => Err(Refusal::new(format!(
                 "ERR syntax error, {option} requires a non-empty {what} ID"
             ))),
@@ -91,10 +91,10 @@ fn apply_xcfgset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     let (at, 1..) = settle(keyspace, args.get(0))? else {
         return Err(NO_SUCH_KEY);
     };
-    let (mut seconds, mut requests, mut words) = (None, None, args.words_from(1));
-    while let Some(option) = words.keyword() {
+    let (mut seconds, mut requests, mut rest) = (None, None, args.cursor_from(1));
+    while let Some(option) = rest.keyword() {
         let (setting, name, most, unit) = match &*option {
-            _ if !words.has(1) => return Err(SYNTAX),
+            _ if !rest.has(1) => return Err(SYNTAX),
             b"idmp-duration" => (&mut seconds, "DURATION", RETAINED_SECONDS_MAX, "seconds"),
             b"idmp-maxsize" => (&mut requests, "MAXSIZE", RETAINED_REQUESTS_MAX, "entries"),
             _ => return Err(SYNTAX),
@@ -103,7 +103,7 @@ fn apply_xcfgset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
         if setting.is_some() {
             return Err(wrong("specified multiple times"));
         }
-        match u64::try_from(words.integer()?) {
+        match u64::try_from(rest.integer()?) {
             Ok(value) if (1..=most).contains(&value) => *setting = Some(value),
             _ => return Err(wrong(&format!("must be between 1 and {most} {unit}"))),
         }

@@ -42,9 +42,9 @@ pub(super) fn reply_id_and_fields(
     let Some(entry) = entry else {
         return replies.null_array();
     };
-    let words = 2 * entry.fields().count();
-    keyspace.meter().on_elements(words as u64);
-    replies.array(words);
+    let args = 2 * entry.fields().count();
+    keyspace.meter().on_elements(args as u64);
+    replies.array(args);
     for (name, value) in entry.fields() {
         replies.bulk(&name.bytes());
         replies.bulk(&value.bytes());
@@ -85,10 +85,10 @@ impl Request {
             to: parse_end(to)?,
             count: None,
         };
-        let mut words = args.words_from(2);
-        while let Some(option) = words.keyword() {
+        let mut rest = args.cursor_from(2);
+        while let Some(option) = rest.keyword() {
             match &*option {
-                b"count" => request.count = Some(words.integer()?.max(0).unsigned_abs()),
+                b"count" => request.count = Some(rest.integer()?.max(0).unsigned_abs()),
                 _ => return Err(SYNTAX),
             }
         }

@@ -9,7 +9,7 @@ use std::ops::Range;
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::stream::{Consumer, Group, Id, Pending, StreamEdit, StreamRef};
 use kvorum_keyspace::{KeyAccess, Rule};
-use kvorum_resp::{Args, Replies, Words};
+use kvorum_resp::{ArgCursor, Args, Replies};
 
 use super::claiming::delivered_again;
 use super::idle::find_claimed;
@@ -20,7 +20,7 @@ use super::waiting::{FOR_ENTRIES, FOR_NEW_ENTRIES};
 use super::{READ_ACCESS, Room, edit, look, no_group, settle, stream_of};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Done, Refusal, SYNTAX, fixed, refusing};
-use crate::spec::keys::{keys_at, words_of};
+use crate::spec::keys::{args_of, keys_at};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, Keys, Spec, Split};
 use crate::types::timeouts::whole_milliseconds;
 
@@ -94,7 +94,7 @@ pub(crate) fn is_well_formed(args: Args<'_>) -> bool {
     while at + 1 < keys.start {
         at += match args.keyword(at).as_deref() {
             Some(b"claim") => 2,
-            Some(option @ (b"group" | b"block" | b"count" | b"noack")) => words_of(option),
+            Some(option @ (b"group" | b"block" | b"count" | b"noack")) => args_of(option),
             _ => return false,
         };
     }
@@ -129,39 +129,39 @@ impl<'a> Request<'a> {
     fn parse_with(args: Args<'a>, is_group: bool, knows_claim: bool) -> Result<Self, Refusal> {
         let (mut reader, mut count, mut is_noack) = (None, u64::MAX, false);
         let (mut wait_ms, mut is_pinning, mut idle_ms) = (None, false, None);
-        let mut words = Words::new(args);
-        while !words.accept("streams") {
-            let option = words.keyword().ok_or(SYNTAX)?;
+        let mut rest = ArgCursor::new(args);
+        while !rest.accept("streams") {
+            let option = rest.keyword().ok_or(SYNTAX)?;
             match &*option {
                 b"kvorum.block" if is_group => return Err(SYNTAX),
                 b"block" | b"kvorum.block" => {
                     is_pinning = *option != *b"block";
-                    wait_ms = Some(whole_milliseconds(words.value()?).map_err(fixed)?);
+                    wait_ms = Some(whole_milliseconds(rest.value()?).map_err(fixed)?);
                 }
-                b"count" => match words.integer()? {
+                b"count" => match rest.integer()? {
                     ..=0 => count = u64::MAX,
                     given => count = given.unsigned_abs(),
                 },
-                b"claim" if knows_claim && words.has(1) => {
+                b"claim" if knows_claim && rest.has(1) => {
                     if !is_group {
                         return Err(CLAIM_OF_NONE);
                     }
-                    let ms = words.integer().map_err(|_| NO_IDLE)?;
+                    let ms = rest.integer().map_err(|_| NO_IDLE)?;
                     idle_ms = Some(u64::try_from(ms).map_err(|_| IDLE_NEGATIVE)?);
                 }
-                b"group" if is_group => reader = Some((words.value()?, words.value()?)),
-                b"group" if words.has(2) => return Err(GROUP_OF_NONE),
+                b"group" if is_group => reader = Some((rest.value()?, rest.value()?)),
+                b"group" if rest.has(2) => return Err(GROUP_OF_NONE),
                 b"noack" if is_group => is_noack = true,
                 b"noack" => return Err(NOACK_OF_NONE),
                 _ => return Err(SYNTAX),
             }
         }
-        let keys = match words.rest().len() {
+        let keys = match rest.rest().len() {
             0 => return Err(SYNTAX),
             left if left % 2 == 1 && is_group => return Err(UNBALANCED_GROUP),
             left if left % 2 == 1 => return Err(UNBALANCED),
             _ if is_group && reader.is_none() => return Err(NO_GROUP_GIVEN),
-            left => words.values(left / 2).ok_or(SYNTAX)?,
+            left => rest.values(left / 2).ok_or(SYNTAX)?,
         };
         Ok(Self {
             reader,
@@ -171,7 +171,7 @@ impl<'a> Request<'a> {
             is_noack,
             idle_ms,
             keys,
-            ids: words.rest(),
+            ids: rest.rest(),
         })
     }
 
@@ -503,10 +503,10 @@ mod tests {
             ("COUNT 1", &[]),
             ("COUNT", &[]),
         ] {
-            let words: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
-            let keys = keys_at(0, words.len(), &|at| words[at]);
+            let args: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
+            let keys = keys_at(0, args.len(), &|at| args[at]);
             let expected: Vec<&[u8]> = expected.iter().map(|key| key.as_bytes()).collect();
-            assert_eq!(words[keys], expected, "{text}");
+            assert_eq!(args[keys], expected, "{text}");
         }
     }
 }

@@ -55,18 +55,18 @@ impl Release {
             b"fatal" => Times::Set(DELIVERIES_MAX),
             _ => return Err(NO_MODE),
         };
-        let (mut ids, mut is_forced, mut words) = (None, false, args.words_from(1));
-        while let Some(option) = words.keyword() {
+        let (mut ids, mut is_forced, mut rest) = (None, false, args.cursor_from(1));
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"force" => is_forced = true,
-                b"ids" if words.has(1) => match integer(words.value()?).map(i32::try_from) {
+                b"ids" if rest.has(1) => match integer(rest.value()?).map(i32::try_from) {
                     Ok(Ok(count @ 1..)) => {
-                        ids = Some(words.values(count as usize).ok_or(OTHER_COUNT)?);
+                        ids = Some(rest.values(count as usize).ok_or(OTHER_COUNT)?);
                     }
                     _ => return Err(NO_COUNT),
                 },
-                b"retrycount" if words.has(1) => {
-                    let count = u64::try_from(words.integer()?);
+                b"retrycount" if rest.has(1) => {
+                    let count = u64::try_from(rest.integer()?);
                     times = Times::Set(count.map_err(|_| TIMES_NEGATIVE)?);
                 }
                 _ => {

@@ -166,8 +166,8 @@ pub fn go_on_waiting(args: Args<'_>, stored_reply: &[u8]) -> Option<ArgsBuf> {
     let ids = ids_at(args)?;
     let told = stored_reply.strip_prefix(b"+")?.strip_suffix(b"\r\n")?;
     let told = told.split(|byte| *byte == b' ');
-    let words = renamed(args, PINNING, BLOCK).take(ids);
-    Some(words.chain(told).collect())
+    let argv = renamed(args, PINNING, BLOCK).take(ids);
+    Some(argv.chain(told).collect())
 }
 
 /// Returns the position of the first id in a request of XREAD.
@@ -184,10 +184,10 @@ fn renamed<'a>(
 ) -> impl Iterator<Item = &'a [u8]> {
     // Only before STREAMS: after it come keys, which may have any name.
     let options = keys_at(1, args.len(), &|at| args.get(at)).start;
-    let words = args.iter().enumerate();
-    words.map(move |(at, word)| match at < options {
-        true if word.eq_ignore_ascii_case(option) => new,
-        _ => word,
+    let argv = args.iter().enumerate();
+    argv.map(move |(at, arg)| match at < options {
+        true if arg.eq_ignore_ascii_case(option) => new,
+        _ => arg,
     })
 }
 
@@ -195,21 +195,21 @@ fn renamed<'a>(
 mod tests {
     use super::*;
 
-    fn words(text: &str) -> ArgsBuf {
+    fn args_from(text: &str) -> ArgsBuf {
         text.split(' ').collect()
     }
 
     #[test]
     fn who_waits_behind_the_last_entry_stands_behind_that_one() {
-        let asked = words("XREAD COUNT 2 block 0 STREAMS block b $ 5");
-        let tried = words("XREAD COUNT 2 KVORUM.BLOCK 0 STREAMS block b $ 5");
+        let asked = args_from("XREAD COUNT 2 block 0 STREAMS block b $ 5");
+        let tried = args_from("XREAD COUNT 2 KVORUM.BLOCK 0 STREAMS block b $ 5");
         assert_eq!(begin_waiting(asked.as_args()), Some(tried.clone()));
-        let on = words("XREAD COUNT 2 BLOCK 0 STREAMS block b 7-1 5-0");
+        let on = args_from("XREAD COUNT 2 BLOCK 0 STREAMS block b 7-1 5-0");
         let told = go_on_waiting(tried.as_args(), b"+7-1 5-0\r\n");
         assert_eq!(told, Some(on.clone()));
         assert_eq!(begin_waiting(on.as_args()), None);
         assert_eq!(go_on_waiting(tried.as_args(), b"*-1\r\n"), None);
-        let popped = words("BLPOP a $");
+        let popped = args_from("BLPOP a $");
         assert_eq!(begin_waiting(popped.as_args()), None);
         assert_eq!(go_on_waiting(popped.as_args(), b"+OK\r\n"), None);
     }

@@ -18,7 +18,7 @@ use crate::limits::VALUE_BYTES_MAX;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
 use crate::types::strings::bits::{WRONG_OFFSET, parse_offset};
-use crate::types::strings::{has_word, string_bytes_max, text, text_or_reply};
+use crate::types::strings::{has_arg, string_bytes_max, text, text_or_reply};
 
 const BITFIELD: u16 = 25;
 const BITFIELD_RO: u16 = 26;
@@ -185,14 +185,14 @@ fn write(text: &mut [u8], offset: usize, width: u8, bits: u64) {
 
 /// Parses the operations of a BITFIELD request, with errors in Redis's order.
 fn parse(args: Args<'_>, has_long_strings: bool) -> Result<Vec<Step>, Refusal> {
-    let (mut steps, mut overflow, mut words) = (Vec::new(), Overflow::Wrap, args.words_from(2));
-    while let Some(word) = words.keyword() {
-        let verb = match &*word {
-            b"get" if words.has(2) => Verb::Get,
-            b"set" if words.has(3) => Verb::Set,
-            b"incrby" if words.has(3) => Verb::Add,
+    let (mut steps, mut overflow, mut rest) = (Vec::new(), Overflow::Wrap, args.cursor_from(2));
+    while let Some(arg) = rest.keyword() {
+        let verb = match &*arg {
+            b"get" if rest.has(2) => Verb::Get,
+            b"set" if rest.has(3) => Verb::Set,
+            b"incrby" if rest.has(3) => Verb::Add,
             b"overflow" => {
-                overflow = match &*Keyword::of(words.value()?) {
+                overflow = match &*Keyword::of(rest.value()?) {
                     b"wrap" => Overflow::Wrap,
                     b"sat" => Overflow::Saturate,
                     b"fail" => Overflow::Fail,
@@ -202,15 +202,15 @@ fn parse(args: Args<'_>, has_long_strings: bool) -> Result<Vec<Step>, Refusal> {
             }
             _ => return Err(SYNTAX),
         };
-        let (is_signed, width) = parse_type(words.value()?)?;
-        let offset = parse_offset(words.value()?, Some(width), has_long_strings)?;
+        let (is_signed, width) = parse_type(rest.value()?)?;
+        let offset = parse_offset(rest.value()?, Some(width), has_long_strings)?;
         let last_byte = (offset + u64::from(width) - 1) / 8;
         if verb != Verb::Get && last_byte >= string_bytes_max(has_long_strings) as u64 {
             return Err(Refusal::new(WRONG_OFFSET));
         }
         let operand = match verb {
             Verb::Get => 0,
-            _ => words.integer()?,
+            _ => rest.integer()?,
         };
         steps.push(Step {
             verb,
@@ -341,7 +341,7 @@ fn bitfield_ro(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) 
 }
 
 fn only_gets(request: Args<'_>) -> bool {
-    !has_word(request, 2, b"set") && !has_word(request, 2, b"incrby")
+    !has_arg(request, 2, b"set") && !has_arg(request, 2, b"incrby")
 }
 #[cfg(test)]
 mod tests {

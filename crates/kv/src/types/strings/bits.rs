@@ -145,7 +145,7 @@ impl Part {
     fn parse(args: Args<'_>, at: usize, unit_first: bool) -> Result<Self, Refusal> {
         let number = |at: usize| parse_integer(args.get(at)).ok_or(NOT_AN_INTEGER);
         let end = || (args.len() > at + 1).then(|| number(at + 1)).transpose();
-        let unit = || match args.words_from(at + 2).keyword().as_deref() {
+        let unit = || match args.cursor_from(at + 2).keyword().as_deref() {
             None | Some(b"byte") => Ok(false),
             Some(b"bit") => Ok(true),
             Some(_) => Err(SYNTAX),

@@ -4,7 +4,7 @@
 
 use kvorum_keyspace::{Fresh, KeyAccess, Lifetime, Rule, Text};
 use kvorum_resp::number::parse_integer;
-use kvorum_resp::{Args, Replies, Words};
+use kvorum_resp::{ArgCursor, Args, Replies};
 
 use super::{READ_WRITE, lifetime, text};
 use crate::decimal::Decimal;
@@ -176,25 +176,25 @@ impl<N: Number> Step<N> {
 fn parse(args: Args<'_>) -> Result<(Steps, Options), Refusal> {
     let (mut integer, mut float, mut lower, mut upper, mut time) = (None, None, None, None, None);
     let (mut saturates, mut keeps_expiry, mut persists) = (false, false, false);
-    let mut words = Words::new(args);
-    while let Some(option) = words.keyword() {
+    let mut rest = ArgCursor::new(args);
+    while let Some(option) = rest.keyword() {
         let lacks_increment = integer.is_none() && float.is_none();
         match (&*option, Unit::of(option.text)) {
             (b"byint", _) if lacks_increment => {
-                integer = Some(number_of("Increment", words.value()?)?);
+                integer = Some(number_of("Increment", rest.value()?)?);
             }
             (b"byfloat", _) if lacks_increment => {
-                match number_of::<Decimal>("Increment", words.value()?)? {
+                match number_of::<Decimal>("Increment", rest.value()?)? {
                     increment if increment.is_infinite() => return Err(INFINITE_INCREMENT),
                     increment => float = Some(increment),
                 }
             }
-            (b"lbound", _) if lower.is_none() => lower = Some(words.value()?),
-            (b"ubound", _) if upper.is_none() => upper = Some(words.value()?),
+            (b"lbound", _) if lower.is_none() => lower = Some(rest.value()?),
+            (b"ubound", _) if upper.is_none() => upper = Some(rest.value()?),
             (b"saturate", _) if !saturates => saturates = true,
             (b"enx", _) if !keeps_expiry && !persists => keeps_expiry = true,
             (b"persist", _) if time.is_none() && !persists && !keeps_expiry => persists = true,
-            (_, Some(unit)) if time.is_none() && !persists => time = Some((unit, words.value()?)),
+            (_, Some(unit)) if time.is_none() && !persists => time = Some((unit, rest.value()?)),
             _ => return Err(SYNTAX),
         }
     }

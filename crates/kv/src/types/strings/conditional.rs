@@ -84,7 +84,7 @@ pub(crate) enum Comparison {
 }
 
 impl Comparison {
-    pub(crate) fn of(word: &[u8]) -> Option<Self> {
+    pub(crate) fn of(arg: &[u8]) -> Option<Self> {
         let all = [
             Self::Equal,
             Self::Unequal,
@@ -92,7 +92,7 @@ impl Comparison {
             Self::UnequalDigest,
         ];
         all.into_iter()
-            .find(|one| word.eq_ignore_ascii_case(one.word()))
+            .find(|one| arg.eq_ignore_ascii_case(one.word()))
     }
 
     pub(crate) fn word(self) -> &'static [u8] {
@@ -192,9 +192,7 @@ fn parse_msetex(args: Args<'_>) -> Result<(Args<'_>, Option<bool>, LoggedExpiry)
 
 fn resolve_msetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let (pairs, ..) = parse_msetex(args.skip(1))?;
-    pairs
-        .iter()
-        .try_for_each(|word| check_len(word.len(), out))?;
+    pairs.iter().try_for_each(|arg| check_len(arg.len(), out))?;
     as_it_is::<MSETEX>(args, out)
 }
 

@@ -5,7 +5,7 @@ use kvorum_resp::answer::Elements;
 
 use super::{bitfield, bits, bounded, conditional, counters, lcs};
 use crate::types::ValueType;
-use crate::types::client::{Browsing, Copying, Page, Rows, is_last_word};
+use crate::types::client::{Browsing, Copying, Page, Rows, is_last_arg};
 
 pub(crate) static TYPE: ValueType = ValueType {
     name: "string",
@@ -34,11 +34,11 @@ pub(crate) static TYPE: ValueType = ValueType {
         width: 1,
         scan: None,
         look: "GET",
-        confirms: is_last_word,
+        confirms: is_last_arg,
         add: ("APPEND", &[0]),
         single: Some(&[]),
         has_expiries: false,
-        part: |words, _| Some(Part::Text(words[0])),
+        part: |args, _| Some(Part::Text(args[0])),
     }),
 };
 

@@ -39,13 +39,13 @@ struct Options {
 impl Options {
     fn parse(args: Args<'_>) -> Result<Self, Refusal> {
         let mut options = Self::default();
-        let mut words = args.words_from(3);
-        while let Some(option) = words.keyword() {
+        let mut rest = args.cursor_from(3);
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"idx" => options.places = true,
                 b"len" => options.length = true,
                 b"withmatchlen" => options.with_lengths = true,
-                b"minmatchlen" => options.length_min = words.integer()?,
+                b"minmatchlen" => options.length_min = rest.integer()?,
                 _ => return Err(SYNTAX),
             }
         }

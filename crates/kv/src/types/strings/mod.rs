@@ -66,7 +66,7 @@ const SPECS: &[Spec] = &[
         .reads_values(reads_old)
         .overwrites(|args| args.len() == 3 && args.get(2).is_empty())
         .options_known(|spec, level, args| args.len() == 3 || spec.resolves_at(level, args))
-        .less_access(|args| (!has_word(args, 3, b"get")).then_some(&["OW", "update"]))
+        .less_access(|args| (!has_arg(args, 3, b"get")).then_some(&["OW", "update"]))
         .docs(Group::String, "1.0.0")
         .summary("Sets a key to a string, replacing a value of any type."),
     alias("setnx", 3, resolve_setnx)
@@ -350,8 +350,8 @@ impl<'a> Options<'a> {
     pub(crate) fn parse(args: Args<'a>, from: usize, taker: Taker) -> Result<Self, Refusal> {
         let (mut options, is_set) = (Self::default(), taker != Taker::Getex);
         let mut rest = args.iter().skip(from);
-        while let Some(word) = rest.next() {
-            let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
+        while let Some(arg) = rest.next() {
+            let is = |name: &[u8]| arg.eq_ignore_ascii_case(name);
             let no_time = options.time.is_none();
             if is_set && is(b"nx") && options.flags & IF_PRESENT == 0 {
                 options.flags |= IF_ABSENT;
@@ -363,14 +363,14 @@ impl<'a> Options<'a> {
                 options.keep = true;
             } else if !is_set && is(b"persist") && no_time {
                 options.persist = true;
-            } else if let Some(unit) = Unit::of(word)
+            } else if let Some(unit) = Unit::of(arg)
                 && !options.keep
                 && !options.persist
                 && options.time.is_none_or(|(other, _)| other == unit)
                 && let Some(value) = rest.next()
             {
                 options.time = Some((unit, value));
-            } else if let Some(comparison) = Comparison::of(word)
+            } else if let Some(comparison) = Comparison::of(arg)
                 && taker == Taker::Set(true)
                 && options.flags & (IF_ABSENT | IF_PRESENT) == 0
                 && (options.comparison).is_none_or(|(other, _)| other == comparison)
@@ -458,9 +458,9 @@ fn has_expiry(args: Args<'_>) -> bool {
     args.get(2).len() > 1
 }
 
-fn has_word(request: Args<'_>, from: usize, word: &[u8]) -> bool {
+fn has_arg(request: Args<'_>, from: usize, arg: &[u8]) -> bool {
     let mut options = request.iter().skip(from);
-    options.any(|option| option.eq_ignore_ascii_case(word))
+    options.any(|option| option.eq_ignore_ascii_case(arg))
 }
 
 fn apply_set(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -20,7 +20,7 @@ fn master(sentinels: &[u16]) -> u16 {
         let mut client = Client::connect(*port).ok()?;
         client.query(&["AUTH", "PASSWORD"]).ok()?;
         match client.query(&WHERE).ok()? {
-            Reply::List(ref words) if let [_, Reply::Bulk(Some(port))] = &words[..] => {
+            Reply::List(ref args) if let [_, Reply::Bulk(Some(port))] = &args[..] => {
                 port.parse().ok()
             }
             _ => None,
@@ -83,7 +83,7 @@ fn a_master_that_freezes_dies_or_is_drained_is_replaced() {
     let up = Up::launch(&dir, port, 4, &["--sentinel", "--router-port", "0"]);
     let mut sentinels: Vec<_> = (port + 251..=port + 254).collect();
     assert!(up.said().contains(&format!("127.0.0.1:{}", sentinels[0])));
-    let said = |words: &[&str]| format!("{:?}", ask(port + 251, words).unwrap());
+    let said = |args: &[&str]| format!("{:?}", ask(port + 251, args).unwrap());
     assert!(said(&["SET", "a", "1"]).contains(&format!("connect to 127.0.0.1:{}", port + 151)));
     assert!(said(&["SENTINEL", "master", "other"]).contains("No such master"));
     assert!(said(&["SENTINEL"]).contains("ERR SENTINEL takes"));

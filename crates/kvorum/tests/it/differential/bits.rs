@@ -3,7 +3,7 @@
 use kvorum_resp::number::parse_integer;
 
 use super::permitted::Agree;
-use super::requests::{Args, Maker, words};
+use super::requests::{Args, Maker, args_from};
 
 const OFFSETS: &[&str] = &[
     "0",
@@ -164,7 +164,7 @@ impl Maker {
             5..=8 => {
                 let mut args = vec![name("COPY"), one, other];
                 for _ in 0..self.prng.below(3) {
-                    args.extend(words(self.one(&[
+                    args.extend(args_from(self.one(&[
                         "REPLACE", "replace", "REPLACE", "DB 0", "DB 1", "DB x", "DB", "FOO",
                     ])));
                 }
@@ -178,7 +178,7 @@ impl Maker {
             }
             13 => (vec![name("OBJECT"), name("FREQ"), one], Agree::Exact),
             14 => {
-                let args = words(self.one(&[
+                let args = args_from(self.one(&[
                     "OBJECT",
                     "OBJECT FOO x",
                     "OBJECT ENCODING",
@@ -215,7 +215,7 @@ impl Maker {
 
     pub(super) fn restore_options(&mut self, args: &mut Args) {
         for _ in 0..self.prng.below(3) {
-            args.extend(words(self.one(&[
+            args.extend(args_from(self.one(&[
                 "REPLACE",
                 "replace",
                 "REPLACE",

@@ -6,7 +6,7 @@
 //! nothing, since both servers must go on with the same.
 
 use super::permitted::Agree;
-use super::requests::{Args, Maker, words};
+use super::requests::{Args, Maker, args_from};
 
 /// Keys of each type.
 pub(super) const TYPED: [&str; 5] = ["{a}hash", "{a}list", "{a}set", "{a}sorted", "{a}stream"];
@@ -403,7 +403,7 @@ impl Maker {
             "ZLEXCOUNT",
             "ZREMRANGEBYLEX",
         ]);
-        let mut args = words(name);
+        let mut args = args_from(name);
         if name == "ZRANGESTORE" {
             args.push(self.typed(3));
         }

@@ -6,7 +6,7 @@
 //! What a counter holds is not read: Redis keeps its last estimate there.
 
 use super::permitted::Agree;
-use super::requests::{Args, Maker, words};
+use super::requests::{Args, Maker, args_from};
 
 /// A list, a set and a sorted set to be sorted.
 const SORTED: [&str; 3] = ["{a}numbers", "{a}members", "{a}scores"];
@@ -34,7 +34,7 @@ impl Maker {
 
     fn sorting(&mut self) -> (Args, Agree) {
         let at = self.prng.index(3);
-        let mut args = words(SORTED[at]);
+        let mut args = args_from(SORTED[at]);
         match self.prng.below(12) {
             0 => args.insert(0, b"DEL".to_vec()),
             1..=3 => {
@@ -57,14 +57,17 @@ impl Maker {
         if is_other {
             args = vec![self.typed(0)];
         }
-        args.insert(0, words(self.one(&["SORT", "SORT", "SORT_RO"])).concat());
+        args.insert(
+            0,
+            args_from(self.one(&["SORT", "SORT", "SORT_RO"])).concat(),
+        );
         let stores = self.prng.chance(1, 3);
         // The order of a set is each server's own.
         let is_weighed = self.for_router && self.prng.chance(1, 4);
         if is_weighed {
-            args.extend(words("BY {a}sum*"));
+            args.extend(args_from("BY {a}sum*"));
         } else if self.prng.chance(1, 4) && !is_other && (at != 1 || stores) {
-            args.extend(words("BY nosort"));
+            args.extend(args_from("BY nosort"));
         }
         for _ in 0..self.prng.below(4) {
             let option = self.one(&["ASC", "DESC", "ALPHA", "ALPHA", "LIMIT", "LIMIT", "FOO"]);
@@ -77,7 +80,7 @@ impl Maker {
             }
         }
         if self.for_router && self.prng.chance(1, 4) {
-            args.extend(words("GET # GET {a}hash*->m1 GET {a}*"));
+            args.extend(args_from("GET # GET {a}hash*->m1 GET {a}*"));
         }
         if stores {
             args.extend([b"STORE".to_vec(), self.typed(1)]);
@@ -150,7 +153,7 @@ impl Maker {
             "ZRANGE" => {
                 // Distances as scores have digits that an old Redis writes otherwise.
                 args[1] = b"{a}far".to_vec();
-                args.extend(words("0 -1"));
+                args.extend(args_from("0 -1"));
             }
             _ => self.search(name, &mut args),
         }
@@ -197,7 +200,9 @@ impl Maker {
             }
         }
         if is_old && self.prng.chance(1, 4) {
-            args.extend(words(self.one(&["STORE {a}earth1", "STOREDIST {a}far"])));
+            args.extend(args_from(
+                self.one(&["STORE {a}earth1", "STOREDIST {a}far"]),
+            ));
         } else if name == "GEOSEARCHSTORE" && self.prng.chance(1, 2) {
             args.push(b"STOREDIST".to_vec());
         }

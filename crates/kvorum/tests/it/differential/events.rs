@@ -174,13 +174,13 @@ impl Side {
                 panic!("nothing more is told of {request:?}");
             };
             let told = Value::of(&told);
-            let words: Vec<String> = told.elements().iter().map(Value::text).collect();
-            if words[0] == "message" {
+            let args: Vec<String> = told.elements().iter().map(Value::text).collect();
+            if args[0] == "message" {
                 assert!(matches!(self.asking.next(TIMEOUT), Came::Reply(_)));
                 return events;
             }
-            let event = words[2].trim_start_matches("__keyevent@0__:");
-            events.push(format!("{event} {}", words[3]));
+            let event = args[2].trim_start_matches("__keyevent@0__:");
+            events.push(format!("{event} {}", args[3]));
         }
     }
 }

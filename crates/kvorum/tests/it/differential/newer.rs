@@ -10,7 +10,7 @@
 //! - XREADGROUP with CLAIM and another id before `>`: Redis 8.8 forgets the option from there on.
 
 use super::permitted::Agree;
-use super::requests::{Args, Maker, Request, words};
+use super::requests::{Args, Maker, Request, args_from};
 use super::servers::{Link, REDIS_8, Servers};
 
 /// `a/b` is one of the words, and `_` none. `@` and a kind is a key. `?` is a digit below 4. `FIELDS`,
@@ -241,7 +241,7 @@ pub(super) fn exact_lines(lines: &str) -> Vec<Request> {
     let lines = lines.trim().lines();
     lines
         .map(|line| Request {
-            args: words(line),
+            args: args_from(line),
             agree: Agree::Exact,
         })
         .collect()
@@ -263,7 +263,7 @@ pub(super) fn slot_differences(servers: &Servers, server: &str) -> Vec<String> {
         .split("; ")
         .chain(wrong.split("; ").filter(|_| server == REDIS_8));
     let differs = |line: &&str| {
-        let request = words(&format!("CLUSTER SLOT-STATS {line}"));
+        let request = args_from(&format!("CLUSTER SLOT-STATS {line}"));
         let [theirs, ours] = links.each_mut().map(|link| link.query(&request));
         theirs != ours
     };
@@ -283,7 +283,7 @@ impl Maker {
     /// A program of the commands of Redis 8.8, in either version of the protocol.
     pub(super) fn of_88(&mut self) -> Vec<Request> {
         let mut program = vec![Request {
-            args: words(self.one(&["HELLO 2", "HELLO 3"])),
+            args: args_from(self.one(&["HELLO 2", "HELLO 3"])),
             agree: Agree::Kind,
         }];
         program.extend(exact_lines(BEFORE_88));
@@ -305,7 +305,7 @@ impl Maker {
             let form = forms[self.prng.index(forms.len())];
             let mut args: Args = form
                 .split(' ')
-                .flat_map(|word| self.newer_words(word))
+                .flat_map(|arg| self.newer_args(arg))
                 .collect();
             let agree = match &args[0][..] {
                 b"HGETALL" => Agree::AnyOrder(2),
@@ -322,7 +322,7 @@ impl Maker {
                 self.spoil(&mut args);
             } else if agree == Agree::Exact && !form.starts_with("XREAD") && self.prng.chance(1, 15)
             {
-                args = [words("EVAL return(redis.pcall(unpack(ARGV))) 0"), args].concat();
+                args = [args_from("EVAL return(redis.pcall(unpack(ARGV))) 0"), args].concat();
             }
             if agree == Agree::Exact || !is_transaction {
                 program.push(Request { args, agree });
@@ -341,13 +341,13 @@ impl Maker {
         }
     }
 
-    fn newer_words(&mut self, form: &str) -> Args {
-        let word = self.one(&form.split('/').collect::<Vec<_>>());
+    fn newer_args(&mut self, form: &str) -> Args {
+        let arg = self.one(&form.split('/').collect::<Vec<_>>());
         let (count, is_past) = (self.prng.range(1, 3) as usize, self.prng.chance(1, 8));
         // Two relative times are hardly ever so near that the moments of their requests decide which is
         // later.
         let seconds = self.prng.range(1_000_000, 900_000_000);
-        let text = match word {
+        let text = match arg {
             "_" => return Vec::new(),
             "FIELDS" => format!("FIELDS {count}{}", " f?".repeat(count)),
             "PAIRS" => format!("FIELDS {count}{}", " f? ?".repeat(count)),
@@ -361,18 +361,18 @@ impl Maker {
             "$ms" => format!("{seconds}000"),
             "$at" => "900000000?".to_owned(),
             "$pat" => "900000000?00?".to_owned(),
-            _ if word.starts_with('@') && self.prng.chance(1, 40) => {
+            _ if arg.starts_with('@') && self.prng.chance(1, 40) => {
                 self.one(&["hash?", "text?"]).to_owned()
             }
             "@stream" => self.one(&["stream0", "stream1"]).to_owned(),
-            _ => word
+            _ => arg
                 .strip_prefix('@')
-                .map_or(word.to_owned(), |kind| format!("{kind}?")),
+                .map_or(arg.to_owned(), |kind| format!("{kind}?")),
         };
         let letters = text.chars().map(|letter| match letter {
             '?' => char::from(b'0' + self.prng.below(4) as u8),
             _ => letter,
         });
-        words(&letters.collect::<String>())
+        args_from(&letters.collect::<String>())
     }
 }

@@ -2,7 +2,7 @@
 //! requests.
 
 use super::permitted::Agree;
-use super::requests::{Args, Maker, words};
+use super::requests::{Args, Maker, args_from};
 use super::servers::encoded;
 
 const CONNECTION: &[(&str, Agree)] = &[
@@ -278,7 +278,7 @@ const SILENT_ENDS: &[&[u8]] = &[
 ];
 
 /// Words that Redis would answer, or answer otherwise, if damage made commands of them.
-const OWN_WORDS: &[&[u8]] = &[
+const OWN_ARGS: &[&[u8]] = &[
     b"hello",
     b"time",
     b"info",
@@ -343,7 +343,7 @@ const LINES: &[&[u8]] = &[
 impl Maker {
     fn listed(&mut self, list: &[(&str, Agree)]) -> (Args, Agree) {
         let (text, agree) = list[self.prng.index(list.len())];
-        (words(text), agree)
+        (args_from(text), agree)
     }
 
     pub(super) fn connection(&mut self) -> (Args, Agree) {
@@ -365,13 +365,13 @@ impl Maker {
             self.string()
         };
         let name = self.one(&["GETKEYS", "GETKEYSANDFLAGS"]);
-        let args = [words("COMMAND"), words(name), inner].concat();
+        let args = [args_from("COMMAND"), args_from(name), inner].concat();
         (args, Agree::Exact)
     }
 
     pub(super) fn cluster(&mut self) -> (Args, Agree) {
         if self.prng.chance(1, 3) {
-            let args = [words("CLUSTER KEYSLOT"), vec![self.value()]].concat();
+            let args = [args_from("CLUSTER KEYSLOT"), vec![self.value()]].concat();
             return (args, Agree::Exact);
         }
         self.listed(CLUSTER)
@@ -429,7 +429,7 @@ impl Maker {
         loop {
             let args = self.exact().args;
             let mut request = encoded(&args);
-            let is_own = |arg: &Vec<u8>| OWN_WORDS.iter().any(|own| arg.eq_ignore_ascii_case(own));
+            let is_own = |arg: &Vec<u8>| OWN_ARGS.iter().any(|own| arg.eq_ignore_ascii_case(own));
             if request.contains(&0) || args.iter().any(is_own) {
                 continue;
             }

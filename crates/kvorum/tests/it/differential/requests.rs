@@ -163,10 +163,8 @@ pub(super) struct Maker {
 
 pub(super) type Args = Vec<Vec<u8>>;
 
-pub(super) fn words(text: &str) -> Args {
-    text.split(' ')
-        .map(|word| word.as_bytes().to_vec())
-        .collect()
+pub(super) fn args_from(text: &str) -> Args {
+    text.split(' ').map(|arg| arg.as_bytes().to_vec()).collect()
 }
 
 /// Whether a router means to answer as a Redis that stands alone does: see [`super::permitted`].
@@ -328,7 +326,7 @@ impl Maker {
             // (`errno` is still set). An id with a zero before it is read in a way that clears it.
             self.held = Some(request);
             return Request {
-                args: words("XRANGE {a}none 05 +"),
+                args: args_from("XRANGE {a}none 05 +"),
                 agree: Agree::Exact,
             };
         }
@@ -533,19 +531,19 @@ impl Maker {
         if self.prng.chance(1, 300) {
             let name = self.one(&["FLUSHALL", "FLUSHDB"]);
             let option = self.one(&["", " SYNC", " async", " foo", " sync async"]);
-            return (words(&format!("{name}{option}")), Agree::Exact);
+            return (args_from(&format!("{name}{option}")), Agree::Exact);
         }
         let name = self.one(&["DEL", "UNLINK", "EXISTS", "TOUCH", "TYPE", "SCAN"]);
         let args = match name {
             "TYPE" => vec![b"TYPE".to_vec(), self.key()],
             "SCAN" => self.wrong_scan(),
-            _ => [words(name), self.keys()].concat(),
+            _ => [args_from(name), self.keys()].concat(),
         };
         (args, Agree::Exact)
     }
 
     fn wrong_scan(&mut self) -> Args {
-        words(self.one(&[
+        args_from(self.one(&[
             "SCAN x",
             "SCAN 1x",
             "SCAN 99999999999999999999999",

@@ -35,9 +35,9 @@ impl Maker {
 
     /// The same request as a script's, if scripts may send it and its reply is the same each time.
     pub(super) fn by_script(&mut self, request: &Request) -> Option<Request> {
-        let words: ArgsBuf = request.args.iter().collect();
-        let spec = find(words.as_args()).ok()?;
-        let keys: Vec<Vec<u8>> = keys_of(spec, words.as_args()).map(<[u8]>::to_vec).collect();
+        let args: ArgsBuf = request.args.iter().collect();
+        let spec = find(args.as_args()).ok()?;
+        let keys: Vec<Vec<u8>> = keys_of(spec, args.as_args()).map(<[u8]>::to_vec).collect();
         let is_known = matches!(spec.run, Run::Read(_) | Run::Long(_) | Run::Write { .. });
         let is_plain = !spec.flags.has(Flags::NOSCRIPT) && spec.group != Group::Scripting;
         if !is_known || !is_plain || keys.is_empty() || request.agree != Agree::Exact {

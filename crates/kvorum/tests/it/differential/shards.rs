@@ -3,7 +3,7 @@
 //! A program ends with reads of single keys, which show what has arrived in the keys' own shards.
 
 use super::permitted::Agree;
-use super::requests::{Args, Maker, Request, words};
+use super::requests::{Args, Maker, Request, args_from};
 
 /// In the commands below, `@` and a kind stand for one of so many keys, and `?` for a number below it.
 const KEYS_EACH: u64 = 5;
@@ -130,7 +130,7 @@ impl Maker {
             }
         }
         for [_, _, read] in KINDS {
-            program.push(exact(words(&self.filled(read))));
+            program.push(exact(args_from(&self.filled(read))));
         }
         program
     }
@@ -139,46 +139,46 @@ impl Maker {
     fn untagged(&mut self) -> Vec<Request> {
         let mut program: Vec<Request> = (0..60).map(|_| self.request()).collect();
         program.retain(|request| !request.is_login());
-        for word in program.iter_mut().flat_map(|request| &mut request.args) {
-            if word.starts_with(b"{a}") {
-                word[0] = b'(';
+        for arg in program.iter_mut().flat_map(|request| &mut request.args) {
+            if arg.starts_with(b"{a}") {
+                arg[0] = b'(';
             }
         }
         // The second clears what makes the next SORT of Redis fail, see `request`.
-        program.extend(["RESET", "XRANGE none 05 +"].map(words).map(exact));
+        program.extend(["RESET", "XRANGE none 05 +"].map(args_from).map(exact));
         program
     }
 
     fn transaction_over_shards(&mut self, program: &mut Vec<Request>) {
         if self.prng.chance(1, 2) {
             for _ in 0..self.prng.range(1, 2) {
-                program.push(exact(words(&self.filled("WATCH @text @list @any"))));
+                program.push(exact(args_from(&self.filled("WATCH @text @list @any"))));
                 program.push(self.command_or_script());
             }
         }
-        program.push(exact(words("MULTI")));
+        program.push(exact(args_from("MULTI")));
         let mut agree = Agree::Exact;
         for at in 0..self.prng.index(7) {
             program.push(match self.prng.below(150) {
-                0 => exact(words("FLUSHDB")),
-                1 => exact(words("RENAME text0")),
+                0 => exact(args_from("FLUSHDB")),
+                1 => exact(args_from("RENAME text0")),
                 2 => exact(
                     [
-                        words("EVAL"),
+                        args_from("EVAL"),
                         vec![RUN_ALL.into()],
-                        words("0 FLUSHDB DBSIZE"),
+                        args_from("0 FLUSHDB DBSIZE"),
                     ]
                     .concat(),
                 ),
-                3..=9 => exact(words("DBSIZE")),
+                3..=9 => exact(args_from("DBSIZE")),
                 10..=19 if agree == Agree::Exact => {
                     agree = Agree::AnyOrderAt(at);
-                    exact(words(&format!("KEYS {}", self.one(PATTERNS))))
+                    exact(args_from(&format!("KEYS {}", self.one(PATTERNS))))
                 }
                 _ => self.command_or_script(),
             });
         }
-        let args = words(if self.prng.chance(1, 20) {
+        let args = args_from(if self.prng.chance(1, 20) {
             "DISCARD"
         } else {
             "EXEC"
@@ -193,15 +193,15 @@ impl Maker {
                 RUN_ALL.replace("call", self.one(&["call", "pcall"])),
                 (0..self.prng.range(1, 4)).map(|_| self.command()).collect(),
             ),
-            _ => return exact(words(&self.command())),
+            _ => return exact(args_from(&self.command())),
         };
         // It declares none of its keys, some, or all.
         let halves = self.prng.below(3);
-        let mut keys = words(&arguments.join(" "));
-        keys.retain(|word| {
+        let mut keys = args_from(&arguments.join(" "));
+        keys.retain(|arg| {
             KINDS
                 .iter()
-                .any(|[kind, ..]| word.starts_with(kind.as_bytes()))
+                .any(|[kind, ..]| arg.starts_with(kind.as_bytes()))
                 && self.prng.chance(halves, 2)
         });
         let mut args = vec!["EVAL".into(), script.into(), keys.len().to_string().into()];
@@ -220,12 +220,12 @@ impl Maker {
 
     /// Chooses keys and numbers. Now and then a key is of the wrong kind.
     fn filled(&mut self, form: &str) -> String {
-        let words = form.split(' ').map(|word| match word.strip_prefix('@') {
+        let args = form.split(' ').map(|arg| match arg.strip_prefix('@') {
             Some(kind) if kind != "any" && self.prng.chance(39, 40) => format!("{kind}?"),
             Some(_) => format!("{}?", KINDS[self.prng.index(KINDS.len() - 1)][0]),
-            None => word.to_owned(),
+            None => arg.to_owned(),
         });
-        let line = words.collect::<Vec<_>>().join(" ");
+        let line = args.collect::<Vec<_>>().join(" ");
         let letters = line.chars().map(|letter| match letter {
             '?' => char::from(b'0' + self.prng.below(KEYS_EACH) as u8),
             _ => letter,

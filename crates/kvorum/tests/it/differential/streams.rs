@@ -5,7 +5,7 @@
 //! need not be exact takes out all or nothing, since the nodes of the two trees differ.
 
 use super::permitted::Agree;
-use super::requests::{Args, Maker, words};
+use super::requests::{Args, Maker, args_from};
 
 const WRONG_IDS: &[&str] = &[
     "", "x", "-", "+", "5-", "5-x", "-5", "5-1-1", "0-0", "(5", " 5",
@@ -62,7 +62,7 @@ impl Maker {
                     "5-1 MAXDELETEDID 5-2",
                     "5-1 MAXDELETEDID",
                 ];
-                args.extend(words(self.one(&others)));
+                args.extend(args_from(self.one(&others)));
             }
             "XRANGE" | "XREVRANGE" => {
                 args.extend([self.end(), self.end()]);
@@ -153,7 +153,7 @@ impl Maker {
                 "MAXLEN x",
                 "FOO 5",
             ];
-            return args.extend(words(self.one(&rough)));
+            return args.extend(args_from(self.one(&rough)));
         }
         let sign = self.one(&["", "="]);
         let (way, value) = if self.prng.chance(1, 2) {
@@ -169,7 +169,7 @@ impl Maker {
     }
 
     fn reading(&mut self, name: &str) -> Args {
-        let mut args = words(name);
+        let mut args = args_from(name);
         let is_group = name == "XREADGROUP";
         if is_group {
             args.extend([
@@ -193,7 +193,7 @@ impl Maker {
                 "FOO",
                 "COUNT x",
             ];
-            args.extend(words(self.one(&others)));
+            args.extend(args_from(self.one(&others)));
         }
         args.push(self.text(&["STREAMS"]));
         let count = self.prng.range(1, 3);
@@ -249,7 +249,7 @@ impl Maker {
                     "IDLE",
                     "FOO",
                 ]);
-                args.extend(words(option));
+                args.extend(args_from(option));
             }
         }
         if self.prng.chance(1, 3) {
@@ -288,7 +288,7 @@ impl Maker {
                         "ENTRIESREAD x",
                         "FOO",
                     ];
-                    args.extend(words(self.one(&options)));
+                    args.extend(args_from(self.one(&options)));
                 }
             }
             "CREATECONSUMER" => args.push(self.plain(&[MADE])),

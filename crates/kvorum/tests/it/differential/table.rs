@@ -80,8 +80,8 @@ fn is_own(name: &str) -> bool {
 }
 
 fn is_newer(name: &str) -> bool {
-    let words: ArgsBuf = name.split('|').collect();
-    let spec = kvorum_kv::command::table::of_request(words.as_args());
+    let args: ArgsBuf = name.split('|').collect();
+    let spec = kvorum_kv::command::table::of_request(args.as_args());
     spec.is_some_and(|spec| matches!(spec.rule, Some(Rule::NewerCommands | Rule::CommandsOf88)))
 }
 

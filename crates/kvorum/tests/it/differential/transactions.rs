@@ -8,7 +8,7 @@
 //! - SELECT, which a Redis Cluster refuses;
 //! - a removal in the slot of a watched key that is not there: to kvorum it may have been that key's.
 
-use super::requests::{Args, KEYS, KEYS_OF_ONE_SLOT, Maker, is_for_cluster, words};
+use super::requests::{Args, KEYS, KEYS_OF_ONE_SLOT, Maker, args_from, is_for_cluster};
 
 /// About no key.
 const KEYLESS: &[&str] = &[
@@ -46,7 +46,7 @@ impl Maker {
         }
         let is_begun = is_watched || self.prng.chance(7, 8);
         if is_begun {
-            requests.push(words("MULTI"));
+            requests.push(args_from("MULTI"));
         }
         // Where a command is refused, Redis still looks at the slots of the others first.
         let others = match self.prng.below(3) {
@@ -56,7 +56,7 @@ impl Maker {
         };
         for _ in 0..self.prng.below(6) {
             let request = match self.prng.chance(1, 8) {
-                true => words(self.one(others)),
+                true => args_from(self.one(others)),
                 false => self.of_one_slot(true),
             };
             requests.push(request);
@@ -69,10 +69,10 @@ impl Maker {
         let end = self.one(&[
             "EXEC", "EXEC", "EXEC", "EXEC", "EXEC", "exec", "DISCARD", "RESET",
         ]);
-        requests.push(words(end));
-        if !is_begun || requests.contains(&words("EXEC x")) {
+        requests.push(args_from(end));
+        if !is_begun || requests.contains(&args_from("EXEC x")) {
             // Outside of a transaction, a watch among them would outlive them, and meet removals behind them.
-            requests.push(words("UNWATCH"));
+            requests.push(args_from("UNWATCH"));
         }
         requests
     }
@@ -92,7 +92,7 @@ impl Maker {
             requests.push(request);
         }
         if self.prng.chance(1, 8) {
-            requests.push(words("UNWATCH"));
+            requests.push(args_from("UNWATCH"));
         }
     }
 

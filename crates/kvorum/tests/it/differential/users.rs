@@ -44,12 +44,12 @@ impl Pair {
         }
     }
 
-    fn query(&mut self, words: &[&str]) -> Value {
-        let [theirs, ours] = self.links.each_mut().map(|link| link.query(words));
+    fn query(&mut self, args: &[&str]) -> Value {
+        let [theirs, ours] = self.links.each_mut().map(|link| link.query(args));
         if theirs != ours {
             let [theirs, ours] = [&theirs, &ours].map(|reply| reply.escape_ascii());
             self.differences
-                .push(format!("{words:?}\n  Redis:  {theirs}\n  kvorum: {ours}"));
+                .push(format!("{args:?}\n  Redis:  {theirs}\n  kvorum: {ours}"));
         }
         Value::of(&theirs)
     }
@@ -77,14 +77,14 @@ fn every_command(admin: &mut Pair, prng: &mut Prng) {
         if !prng.chance(1, 4) {
             continue;
         }
-        let mut words = vec!["ACL", "DRYRUN", "ann"];
-        words.extend(spec.name.split('|'));
+        let mut args = vec!["ACL", "DRYRUN", "ann"];
+        args.extend(spec.name.split('|'));
         let is_ranged = matches!(
             spec.keys,
             kvorum_kv::Keys::Range { .. } | kvorum_kv::Keys::None
         );
-        while words.len() - 3 < spec.arity.unsigned_abs() as usize {
-            words.push(if is_ranged {
+        while args.len() - 3 < spec.arity.unsigned_abs() as usize {
+            args.push(if is_ranged {
                 pick(prng, "a b c1", ' ')
             } else {
                 "1"
@@ -92,38 +92,32 @@ fn every_command(admin: &mut Pair, prng: &mut Prng) {
         }
         // Where Redis does not find all keys, it asks only for a pattern, whether for reading or writing.
         if !matches!(spec.keys, kvorum_kv::Keys::Streams { .. }) && spec.name != "pfmerge" {
-            admin.query(&words);
+            admin.query(&args);
         }
     }
 }
 
 fn use_permissions(ann: &mut Pair, prng: &mut Prng) {
     let request = pick(prng, REQUESTS, ';');
-    let words = filled(prng, request);
+    let args = filled(prng, request);
     match prng.below(4) {
-        0 => drop(ann.query(&words)),
+        0 => drop(ann.query(&args)),
         1 => drop(
-            ann.query(
-                &[
-                    &["EVAL", "return redis.call(unpack(ARGV))", "0"],
-                    &words[..],
-                ]
-                .concat(),
-            ),
+            ann.query(&[&["EVAL", "return redis.call(unpack(ARGV))", "0"], &args[..]].concat()),
         ),
-        2 if !words[0].starts_with("SORT") => {
+        2 if !args[0].starts_with("SORT") => {
             let script = "return redis.acl_check_cmd(unpack(ARGV))";
-            ann.query(&[&["EVAL", script, "0"], &words[..]].concat());
+            ann.query(&[&["EVAL", script, "0"], &args[..]].concat());
         }
         // Redis refuses the patterns of SORT only at EXEC, and kvorum queues no SELECT.
-        _ if words[0].starts_with("SORT") || words[0] == "SELECT" => {}
+        _ if args[0].starts_with("SORT") || args[0] == "SELECT" => {}
         _ => {
             ann.query(&["MULTI"]);
-            ann.query(&words);
+            ann.query(&args);
             ann.query(
                 &[
                     &["EVAL", "return redis.pcall(unpack(ARGV))", "0"],
-                    &words[..],
+                    &args[..],
                 ]
                 .concat(),
             );

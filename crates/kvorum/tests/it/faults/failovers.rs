@@ -95,12 +95,12 @@ impl Stage {
 fn count(port: u16, own: usize, rounds: &AtomicU64, is_over: &AtomicBool) -> Duration {
     let (mut client, mut longest) = (Client::connect(port).unwrap(), Duration::ZERO);
     let mut ask = |lines: &[String]| {
-        let (begin, words) = (
+        let (begin, args) = (
             Instant::now(),
             lines.iter().map(|line| line.split(' ').collect::<Vec<_>>()),
         );
         client
-            .send_bytes(&words.flat_map(|words| request(&words)).collect::<Vec<_>>())
+            .send_bytes(&args.flat_map(|args| request(&args)).collect::<Vec<_>>())
             .unwrap();
         let replies: Vec<_> = lines.iter().map(|_| client.reply().unwrap()).collect();
         longest = longest.max(begin.elapsed());

@@ -18,8 +18,8 @@ fn started(dir: &TempDir, nodes: u16) -> Vec<Node> {
 
 fn write(node: &Node, keys: std::ops::Range<usize>) {
     for key in keys {
-        let words = ["SET", &format!("key-{key}"), &"v".repeat(100)];
-        assert_eq!(eventually_idempotent(node.redis_port(), &words), ok());
+        let args = ["SET", &format!("key-{key}"), &"v".repeat(100)];
+        assert_eq!(eventually_idempotent(node.redis_port(), &args), ok());
     }
 }
 

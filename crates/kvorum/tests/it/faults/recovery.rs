@@ -80,9 +80,9 @@ fn wait_until_healed(node: &Node, without: &[u64]) {
     });
 }
 
-fn is_refused(nodes: &[Node], words: &[&str]) -> String {
-    let words = ctl(nodes, words);
-    refused(&words.iter().map(String::as_str).collect::<Vec<_>>())
+fn is_refused(nodes: &[Node], args: &[&str]) -> String {
+    let args = ctl(nodes, args);
+    refused(&args.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn those_who_were_let_go_come_back_and_do_no_harm() {
 #[ignore = "takes long"]
 fn shards_are_recovered_while_the_manager_works() {
     let dir = TempDir::new();
-    let own = |_| DEAD.iter().map(|&word| word.to_owned()).collect();
+    let own = |_| DEAD.iter().map(|&arg| arg.to_owned()).collect();
     // As many shards as nodes: no replica has to move to make all even.
     let mut nodes = cluster_of(&dir, 5, 5, own, &[]);
     write_all(&nodes[0], "kept");
@@ -299,7 +299,7 @@ fn shards_are_recovered_while_the_manager_works() {
                 .then_some(())
         });
         let (shard, node) = (shard.to_string(), node.to_string());
-        let words = [
+        let args = [
             "recover",
             "--shard",
             &shard,
@@ -307,7 +307,7 @@ fn shards_are_recovered_while_the_manager_works() {
             &node,
             "--i-accept-loss",
         ];
-        let said = orders(&left, &words);
+        let said = orders(&left, &args);
         assert!(
             said.contains(&format!("shard {shard} (shard-{shard}) continues on node")),
             "{said}"

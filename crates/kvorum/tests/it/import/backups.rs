@@ -48,9 +48,9 @@ pub(super) fn restore(nodes: &[Node], folder: &Path, more: &[&str]) -> String {
     )
 }
 
-pub(super) fn is_refused(nodes: &[Node], words: &[&str]) -> String {
-    let words = ctl(nodes, words);
-    refused(&words.iter().map(String::as_str).collect::<Vec<_>>())
+pub(super) fn is_refused(nodes: &[Node], args: &[&str]) -> String {
+    let args = ctl(nodes, args);
+    refused(&args.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 pub(super) fn name(backup: &Value) -> &str {
@@ -73,14 +73,14 @@ pub(super) fn fill_pages(client: &mut Connection) {
 pub(super) fn fill_collections(client: &mut Connection) {
     let (mut pipe, long) = (pipe(), "x".repeat(100));
     for part in 0..ELEMENTS / 500 {
-        let words: Vec<String> = (0..500)
+        let args: Vec<String> = (0..500)
             .map(|number| format!("{part}.{number}{long}"))
             .collect();
-        let pairs: Vec<(usize, &String)> = words.iter().enumerate().collect();
-        pipe.cmd("RPUSH").arg("long-list").arg(&words).ignore();
-        pipe.cmd("SADD").arg("long-set").arg(&words).ignore();
+        let pairs: Vec<(usize, &String)> = args.iter().enumerate().collect();
+        pipe.cmd("RPUSH").arg("long-list").arg(&args).ignore();
+        pipe.cmd("SADD").arg("long-set").arg(&args).ignore();
         pipe.cmd("ZADD").arg("long-sorted").arg(&pairs).ignore();
-        let pairs: Vec<_> = words.iter().zip(0..).collect();
+        let pairs: Vec<_> = args.iter().zip(0..).collect();
         pipe.cmd("HSET").arg("long-hash").arg(&pairs).ignore();
     }
     for number in 1..=ELEMENTS / 2 {

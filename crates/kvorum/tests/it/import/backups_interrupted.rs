@@ -21,9 +21,9 @@ use crate::transactions::{connect as plain, say};
 const BACKUP_KILLS: u32 = 12;
 const RESTORE_KILLS: u32 = 5;
 
-fn start(nodes: &[Node], words: &[&str]) -> Running {
-    let words = ctl(nodes, words);
-    let mut command = kvorum(&words.iter().map(String::as_str).collect::<Vec<_>>());
+fn start(nodes: &[Node], args: &[&str]) -> Running {
+    let args = ctl(nodes, args);
+    let mut command = kvorum(&args.iter().map(String::as_str).collect::<Vec<_>>());
     Running {
         child: command
             .stdout(Stdio::null())
@@ -58,8 +58,8 @@ fn a_kill_at_any_point_of_a_backup_or_a_restore_loses_nothing() {
     let client = &mut plain(port);
     for kill in 1..=BACKUP_KILLS {
         assert_eq!(say(client, "INCR kills"), kill.to_string());
-        let words = ["backup", "--keep", "1", "--to", text(folder), "--full"];
-        let running = start(&nodes, &words[..5 + kill as usize % 2]);
+        let args = ["backup", "--keep", "1", "--to", text(folder), "--full"];
+        let running = start(&nodes, &args[..5 + kill as usize % 2]);
         thread::sleep(whole * kill / BACKUP_KILLS);
         drop(running);
         verify(folder);
@@ -72,16 +72,16 @@ fn a_kill_at_any_point_of_a_backup_or_a_restore_loses_nothing() {
     assert!(wait_for("the backup", || running.child.try_wait().expect("a status")).success());
 
     let (wanted, other_port) = (everything(port), other[0].redis_port());
-    let (client, words) = (&mut plain(other_port), ["restore", "--from", text(folder)]);
+    let (client, args) = (&mut plain(other_port), ["restore", "--from", text(folder)]);
     let whole = time_of(|| restore(&other, folder, &[]));
     let keys = say(client, "DBSIZE");
     for kill in 1..=RESTORE_KILLS {
         say(client, "FLUSHALL");
-        let running = start(&other, &words);
+        let running = start(&other, &args);
         thread::sleep(whole * kill / (RESTORE_KILLS + 1));
         drop(running);
         // Clients see nothing or everything, and the same command goes on.
-        let mut again = start(&other, &words);
+        let mut again = start(&other, &args);
         wait_for("the restore", || {
             let seen = say(client, "DBSIZE");
             assert!(
@@ -96,8 +96,8 @@ fn a_kill_at_any_point_of_a_backup_or_a_restore_loses_nothing() {
 }
 
 /// Starts `ctl`, and kills it as soon as it is so.
-fn kill_when(nodes: &[Node], words: &[&str], mut is_so: impl FnMut() -> bool) {
-    let _running = start(nodes, words);
+fn kill_when(nodes: &[Node], args: &[&str], mut is_so: impl FnMut() -> bool) {
+    let _running = start(nodes, args);
     wait_for("the moment to kill", || is_so().then_some(()));
 }
 
@@ -122,16 +122,16 @@ fn a_killed_restore_keeps_clients_out_until_it_goes_on_or_is_given_up() {
         (say(client, "EXISTS brief") == "0").then_some(())
     });
 
-    let words = ["restore", "--from", text(folder)];
+    let args = ["restore", "--from", text(folder)];
     for goes_on in [false, true] {
         say(client, "FLUSHALL");
-        kill_when(&nodes, &words, || {
+        kill_when(&nodes, &args, || {
             say(client, "GET small:1").starts_with("LOADING ")
         });
         assert!(say(client, "INFO persistence").contains("\nloading:1"));
         assert!(say(client, "SET k 1").starts_with("LOADING "));
         assert!(
-            is_refused(&nodes, &[&words[..], &["--match", "*"]].concat()).contains("has not ended")
+            is_refused(&nodes, &[&args[..], &["--match", "*"]].concat()).contains("has not ended")
         );
         if goes_on {
             assert!(restore(&nodes, folder, &[]).contains("1 key had already expired"));

@@ -96,13 +96,13 @@ fn backups_go_to_s3_and_come_back() {
     server.put("bucket", b"");
     let (dir, other_dir, place) = (TempDir::new(), TempDir::new(), "s3://bucket/my backups");
     let (nodes, account) = (one_node(&dir, 3), server.account());
-    let run = |nodes: &[Node], words: &[&str]| {
-        let words = ctl(nodes, words);
-        let mut command = kvorum(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    let run = |nodes: &[Node], args: &[&str]| {
+        let args = ctl(nodes, args);
+        let mut command = kvorum(&args.iter().map(String::as_str).collect::<Vec<_>>());
         let output = command.envs(account.clone()).output().expect("the program");
         assert!(
             output.status.success(),
-            "{words:?}: {}",
+            "{args:?}: {}",
             String::from_utf8_lossy(&output.stderr)
         );
         String::from_utf8(output.stdout).expect("text")

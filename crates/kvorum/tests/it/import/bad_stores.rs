@@ -75,8 +75,8 @@ impl Stage {
     }
 
     /// A command of `ctl` for the cluster of a node, with the store behind an endpoint.
-    fn ctl(&self, node: &Node, endpoint: &str, words: &[&str]) -> Command {
-        let mut command = kvorum(&[&["ctl", "--cluster", &node.http()], words].concat());
+    fn ctl(&self, node: &Node, endpoint: &str, args: &[&str]) -> Command {
+        let mut command = kvorum(&[&["ctl", "--cluster", &node.http()], args].concat());
         command
             .env_clear()
             .envs(self.environment.clone())
@@ -89,8 +89,8 @@ impl Stage {
         &self,
         rule: impl Fn(&str) -> Option<u16> + Send + Sync + 'static,
     ) -> Result<Value, String> {
-        let words = ["backup", "--json", "--to", "s3://bucket/b"];
-        run(&mut self.ctl(&self.nodes[0], &self.proxy(rule), &words)).map(|said| json(&said))
+        let args = ["backup", "--json", "--to", "s3://bucket/b"];
+        run(&mut self.ctl(&self.nodes[0], &self.proxy(rule), &args)).map(|said| json(&said))
     }
 
     fn count(&self, is_meant: impl Fn(&str) -> bool) -> usize {

@@ -82,8 +82,8 @@ fn a_file_of_redis_gives_its_replies_and_shows_in_the_key_browser() {
     load(SAVED, &nodes);
     let cases = fs::read(Path::new(SAVED).with_extension("json")).unwrap();
     let client = &mut Client::connect(nodes[1].redis_port()).unwrap();
-    for (words, wanted) in serde_json::from_slice::<Vec<(Vec<&str>, Value)>>(&cases).unwrap() {
-        assert_eq!(as_json(client.query(&words).unwrap()), wanted, "{words:?}");
+    for (args, wanted) in serde_json::from_slice::<Vec<(Vec<&str>, Value)>>(&cases).unwrap() {
+        assert_eq!(as_json(client.query(&args).unwrap()), wanted, "{args:?}");
     }
     let several = say(client, "JSON.MGET order:1 scalar long $..paid");
     assert_eq!(as_json(several), json!(["[true]", "[]", "[]"]));

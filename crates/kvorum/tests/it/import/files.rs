@@ -16,11 +16,8 @@ use crate::support::resp::request;
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../rdb/tests/files");
 
 pub(super) fn ask<T: FromRedisValue>(connection: &mut Connection, line: &str) -> T {
-    let words: Vec<&str> = line.split(' ').collect();
-    cmd(words[0])
-        .arg(&words[1..])
-        .query(connection)
-        .expect(line)
+    let args: Vec<&str> = line.split(' ').collect();
+    cmd(args[0]).arg(&args[1..]).query(connection).expect(line)
 }
 
 pub(super) fn text(path: &Path) -> &str {
@@ -39,7 +36,7 @@ pub(super) fn everything(port: u16) -> Contents {
     }
     for database in 0..16 {
         ask::<()>(connection, &format!("SELECT {database}"));
-        for (key, (kind, end, mut words)) in contents(connection) {
+        for (key, (kind, end, mut args)) in contents(connection) {
             let key = key.escape_ascii().to_string();
             let more = match kind.as_str() {
                 "stream" => stream(connection, &key),
@@ -49,10 +46,10 @@ pub(super) fn everything(port: u16) -> Contents {
                 ),
                 _ => String::new(),
             };
-            words.push(vec![more.into_bytes()]);
+            args.push(vec![more.into_bytes()]);
             all.insert(
                 format!("{key} in {database}").into_bytes(),
-                (kind, end, words),
+                (kind, end, args),
             );
         }
     }

@@ -173,8 +173,8 @@ fn under_load<T: Send>(port: u16, work: impl FnOnce(&dyn Fn()) -> T + Send) -> T
                     .map(|letter| if letter == '#' { digit() } else { letter }),
             );
             for line in format!("SELECT {}; {lines}", number % 2).split("; ") {
-                let words = Vec::from_iter(line.split(' '));
-                pipe.cmd(words[0]).arg(&words[1..]);
+                let args = Vec::from_iter(line.split(' '));
+                pipe.cmd(args[0]).arg(&args[1..]);
             }
             // Some commands find no key or group.
             pipe.ignore_errors().exec(connection).expect("replies");

@@ -261,7 +261,7 @@ fn the_second_before_a_mistake_comes_back_and_damage_names_the_last_good_time() 
     drop(nodes);
 
     let (path, len) = batches(folder).into_iter().nth(sound.len()).unwrap();
-    let words = ["restore", "--from", text(folder), "--match", "*"];
+    let args = ["restore", "--from", text(folder), "--match", "*"];
     fs::File::options()
         .write(true)
         .open(&path)
@@ -269,7 +269,7 @@ fn the_second_before_a_mistake_comes_back_and_damage_names_the_last_good_time() 
         .set_len(len - 1)
         .unwrap();
     for cause in ["is damaged", "is missing"] {
-        let said = is_refused(&other, &words);
+        let said = is_refused(&other, &args);
         assert!(
             said.contains(&format!("{} {cause}. The last good time", text(&path))),
             "{said}"

@@ -215,17 +215,17 @@ fn value(connection: &mut Connection, key: &[u8]) -> (String, i64, Vec<Vec<Vec<u
     };
     let mut command = cmd(command);
     command.arg(key).arg(more);
-    let mut words: Vec<Vec<Vec<u8>>> = match kind.as_str() {
+    let mut args: Vec<Vec<Vec<u8>>> = match kind.as_str() {
         "string" => vec![vec![command.query(connection).expect("a value")]],
         _ => {
-            let words: Vec<Vec<u8>> = command.query(connection).expect("a value");
-            words.chunks(width).map(<[_]>::to_vec).collect()
+            let args: Vec<Vec<u8>> = command.query(connection).expect("a value");
+            args.chunks(width).map(<[_]>::to_vec).collect()
         }
     };
     if matches!(kind.as_str(), "hash" | "set") {
-        words.sort();
+        args.sort();
     }
-    (kind, end, words)
+    (kind, end, args)
 }
 
 fn assert_same(source: &Contents, target: &Contents) {
@@ -343,10 +343,10 @@ fn what_is_there_is_left_or_written_over_as_one_says() {
     ];
     for command in commands {
         let ask = |connection: &mut Connection| -> redis::Value {
-            let mut words = command.split(' ');
-            let mut command = cmd(words.next().expect("a name"));
+            let mut args = command.split(' ');
+            let mut command = cmd(args.next().expect("a name"));
             command
-                .arg(words.collect::<Vec<_>>())
+                .arg(args.collect::<Vec<_>>())
                 .query(connection)
                 .expect("a reply")
         };
@@ -372,10 +372,10 @@ fn what_is_there_is_left_or_written_over_as_one_says() {
 /// With their groups, and what is pending with whom.
 fn streams_come_over(stage: &Stage, redis: &mut Connection, target: &mut Connection) {
     let ask = |connection: &mut Connection, command: &str| -> redis::Value {
-        let mut words = command.split(' ');
-        let name = words.next().expect("a name");
-        let words: Vec<&str> = words.collect();
-        let reply = cmd(name).arg(&words).query(connection);
+        let mut args = command.split(' ');
+        let name = args.next().expect("a name");
+        let args: Vec<&str> = args.collect();
+        let reply = cmd(name).arg(&args).query(connection);
         reply.unwrap_or_else(|error| panic!("{command}: {error}"))
     };
     for number in 1..=1200 {

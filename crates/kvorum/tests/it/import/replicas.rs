@@ -20,10 +20,10 @@ use crate::transactions::{connect as plain, say};
 
 pub(super) fn serve(dir: &TempDir, nodes: &[Node], more: &[&str]) -> (Running, String) {
     let port = free_port(1).to_string();
-    let words = ctl(nodes, &[&["export", "--serve", &port], more].concat());
+    let args = ctl(nodes, &[&["export", "--serve", &port], more].concat());
     let log = File::create(dir.path().join("serve.log")).unwrap();
     let running = Running {
-        child: kvorum(&[]).args(words).stderr(log).spawn().unwrap(),
+        child: kvorum(&[]).args(args).stderr(log).spawn().unwrap(),
     };
     wait_until_said(dir, "waiting for REPLICAOF");
     (running, port)

@@ -280,10 +280,10 @@ fn a_standby_follows_a_bucket_and_outlives_it() {
     let flags = ["--backup-to", place, "--journal-every", "1s"].map(str::to_owned);
     let nodes = cluster_of(&dir, 1, 3, |_| flags.to_vec(), &environment);
     let standby = cluster_of(&other_dir, 1, 2, |_| Vec::new(), &environment);
-    let run = |nodes: &[Node], words: &[&str]| {
-        let words = ctl(nodes, &[words, &["--from", place]].concat());
-        let output = kvorum(&[]).args(&words).envs(environment).output().unwrap();
-        assert!(output.status.success(), "{words:?}: {output:?}");
+    let run = |nodes: &[Node], args: &[&str]| {
+        let args = ctl(nodes, &[args, &["--from", place]].concat());
+        let output = kvorum(&[]).args(&args).envs(environment).output().unwrap();
+        assert!(output.status.success(), "{args:?}: {output:?}");
     };
     let port = nodes[0].redis_port();
     wait_for_newest_level(&standby);

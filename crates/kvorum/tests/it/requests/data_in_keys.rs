@@ -13,8 +13,8 @@ const STORE: &str = "redis.call('SET', KEYS[2], KEYS[1]) return redis.call('STRL
 const LIBRARY: &str = "#!lua name=data\nredis.register_function{function_name='length', \
     callback=function(keys) return #keys[1] end, flags={'no-writes'}}";
 
-fn ask(client: &mut Client, words: &[&str]) -> String {
-    flat(&client.query(words).expect("a reply"))
+fn ask(client: &mut Client, args: &[&str]) -> String {
+    flat(&client.query(args).expect("a reply"))
 }
 
 /// Every kind of request takes more data than a key can have.
@@ -34,8 +34,8 @@ pub(super) fn takes_long_data(client: &mut Client) {
         ("FCALL_RO", "length"),
     ] {
         for keys in [&["1", data][..], &["4", data, "a", "b", "c"]] {
-            let words = [&[command, script], keys].concat();
-            assert_eq!(ask(client, &words), "70000", "{command}");
+            let args = [&[command, script], keys].concat();
+            assert_eq!(ask(client, &args), "70000", "{command}");
         }
     }
     let store = ["EVAL", STORE, "2", data, "b"];
@@ -79,9 +79,9 @@ fn keys_may_hold_any_data_and_overlong_data_costs_no_loan() {
     let eval = |script, data: &[&[String]]| {
         let count = (data.concat().len() + 1).to_string();
         let head = ["EVAL", script, &count, "a"].map(str::to_owned);
-        let words = [&head[..], &data.concat()].concat();
-        let words = Vec::from_iter(words.iter().map(String::as_str));
-        ask(&mut connect(ports[0]), &words)
+        let args = [&head[..], &data.concat()].concat();
+        let args = Vec::from_iter(args.iter().map(String::as_str));
+        ask(&mut connect(ports[0]), &args)
     };
     let count = "return redis.call('INCRBY', KEYS[1], #KEYS)";
     assert_eq!(eval(count, &[&overlong]), "11");
@@ -102,11 +102,11 @@ fn keys_may_hold_any_data_and_overlong_data_costs_no_loan() {
         takes_long_data(&mut client);
     }
     let data = &"d".repeat(70_000);
-    for words in [
+    for args in [
         &["EVAL", LENGTH, "1", data][..],
         &["EVAL", STORE, "2", data, "b"],
     ] {
-        let reply = resp::ask(nodes[0].port, words).expect("a reply");
+        let reply = resp::ask(nodes[0].port, args).expect("a reply");
         assert_eq!(reply, Reply::Integer(70_000), "at the cluster port");
     }
 

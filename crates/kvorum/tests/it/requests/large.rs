@@ -203,7 +203,7 @@ fn a_long_bitmap_moves_and_comes_back_from_a_backup() {
         nodes[0].http(),
         dir.path().join("backups").display().to_string(),
     );
-    let ctl = |words: &[&str]| succeeds(&[&["ctl", "--cluster", &http], words].concat());
+    let ctl = |args: &[&str]| succeeds(&[&["ctl", "--cluster", &http], args].concat());
     assert_eq!(
         pipeline(
             client,

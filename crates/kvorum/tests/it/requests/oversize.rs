@@ -13,9 +13,9 @@ fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
     let nodes = cluster(&dir, 1);
     let router = Router::start(&dir, &nodes, &[]);
     let mut operator = Client::connect_with_timeout(router.port, TIMEOUT).expect("connected");
-    let mut configure = |words: &[&str]| {
+    let mut configure = |args: &[&str]| {
         operator
-            .query(&[&["CONFIG"], words].concat())
+            .query(&[&["CONFIG"], args].concat())
             .expect("a reply")
     };
     assert_eq!(configure(&["SET", SETTING, "2mb"]), ok());
@@ -26,7 +26,7 @@ fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
     let value = "v".repeat((2 << 20) + 1);
     for port in [nodes[0].port, nodes[0].redis_port(), router.port] {
         let mut client = Client::connect_with_timeout(port, TIMEOUT).expect("connected");
-        let mut ask = |words: &[&str]| client.query(words).expect("a reply");
+        let mut ask = |args: &[&str]| client.query(args).expect("a reply");
         wait_for("the setting", || {
             (ask(&["CONFIG", "GET", SETTING]) == configure(&["GET", SETTING])).then_some(())
         });
@@ -49,7 +49,7 @@ fn a_transaction_with_a_message_over_its_own_limit_is_refused() {
     let nodes = cluster(&dir, 1);
     let mut client =
         Client::connect_with_timeout(nodes[0].redis_port(), TIMEOUT).expect("connected");
-    let mut ask = |words: &[&str]| client.query(words).expect("a reply");
+    let mut ask = |args: &[&str]| client.query(args).expect("a reply");
     assert_eq!(ask(&["CONFIG", "SET", SETTING, "64mb"]), ok());
     ask(&["MULTI"]);
     ask(&["SET", "k", "v"]);

@@ -78,12 +78,12 @@ fn data_in_keys_belongs_to_no_range() {
 }
 
 /// Asks until the request is not refused. It must bear being done twice.
-fn insist(client: &mut Client, words: &[&str]) -> Reply {
-    wait_for("a reply", || match client.query(words).expect("a reply") {
+fn insist(client: &mut Client, args: &[&str]) -> Reply {
+    wait_for("a reply", || match client.query(args).expect("a reply") {
         Reply::Error(text)
             if ["TRYAGAIN", "UNKNOWN", "CLUSTERDOWN"]
                 .iter()
-                .any(|word| text.starts_with(word)) =>
+                .any(|arg| text.starts_with(arg)) =>
         {
             None
         }
@@ -115,17 +115,17 @@ fn work(client: &mut Client, worker: u64, is_over: &AtomicBool) -> BTreeMap<Stri
                     .range(from.clone()..to.clone())
                     .map(|(key, _)| bulk(key))
                     .collect();
-                let mut words = vec!["KVORUM.RANGE", &from, &to, "LIMIT", "100000"];
+                let mut args = vec!["KVORUM.RANGE", &from, &to, "LIMIT", "100000"];
                 if prng.chance(1, 2) {
-                    words.push("REV");
+                    args.push("REV");
                     wanted.reverse();
                 }
-                let Reply::List(mut found) = insist(client, &words) else {
-                    panic!("no list for {words:?}");
+                let Reply::List(mut found) = insist(client, &args) else {
+                    panic!("no list for {args:?}");
                 };
                 let own = format!(":{worker}");
                 found.retain(|key| matches!(key, Reply::Bulk(Some(key)) if key.ends_with(&own)));
-                assert_eq!(found, wanted, "{words:?}");
+                assert_eq!(found, wanted, "{args:?}");
             }
         }
         thread::sleep(Duration::from_millis(10));

@@ -18,18 +18,18 @@ impl Session {
         Self(Client::connect(port).expect("connected"))
     }
 
-    fn query(&mut self, words: &[&str]) -> Reply {
-        self.0.query(words).expect("a reply")
+    fn query(&mut self, args: &[&str]) -> Reply {
+        self.0.query(args).expect("a reply")
     }
 
     fn next(&mut self) -> Reply {
         self.0.reply().expect("a reply")
     }
 
-    fn text(&mut self, words: &[&str]) -> String {
-        match self.query(words) {
+    fn text(&mut self, args: &[&str]) -> String {
+        match self.query(args) {
             Reply::Bulk(Some(text)) => text,
-            other => panic!("{words:?}: {other:?}"),
+            other => panic!("{args:?}: {other:?}"),
         }
     }
 
@@ -221,11 +221,10 @@ fn a_value_that_is_only_announced_takes_no_memory() {
         let path = format!("/proc/{}/status", observer.number("process_id"));
         let reserved_kib = || {
             let status = std::fs::read_to_string(&path).expect("a status");
-            let mut words = status
+            let mut args = status
                 .split_whitespace()
-                .skip_while(|word| *word != "VmSize:");
-            words
-                .nth(1)
+                .skip_while(|arg| *arg != "VmSize:");
+            args.nth(1)
                 .and_then(|kib| kib.parse::<u64>().ok())
                 .expect("a size")
         };

@@ -47,12 +47,12 @@ pub(crate) fn converse(clients: &mut [Client], script: &str) {
 fn fill(port: u16, numbers: std::ops::Range<u64>) -> redis::RedisResult<()> {
     let mut pipe = redis::pipe();
     for n in numbers {
-        let words = Vec::from_iter((0..12).map(|at| format!("w{n}x{at}"))).join(" ");
+        let args = Vec::from_iter((0..12).map(|at| format!("w{n}x{at}"))).join(" ");
         pipe.cmd("HSET")
             .arg(format!("item:{n}"))
             .arg(("n", n))
             .arg(("tag", n % 3))
-            .arg(("words", words));
+            .arg(("words", args));
     }
     pipe.exec(&mut connect(port))
 }

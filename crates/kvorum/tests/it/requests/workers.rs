@@ -136,9 +136,9 @@ fn three_hundred_workers_get_each_job_once() {
         let (mut client, done) = (site.client(number), done.clone());
         thread::spawn(move || {
             let line = format!("BRPOP {} 0", queues("q", number));
-            let words: Vec<&str> = line.split(' ').collect();
+            let args: Vec<&str> = line.split(' ').collect();
             while client
-                .query(&words)
+                .query(&args)
                 .is_ok_and(|reply| done.send(reply).is_ok())
             {}
         });

@@ -135,8 +135,8 @@ fn indexes_stop_growing_at_the_limit_and_searches_stay_right() {
         }
         let mut pipe = redis::pipe();
         for key in 0..200 {
-            let words = (0..5_000).map(|word| format!("w{key:03}x{word:04}"));
-            pipe.hset(key, "t", Vec::from_iter(words).join(" "));
+            let args = (0..5_000).map(|arg| format!("w{key:03}x{arg:04}"));
+            pipe.hset(key, "t", Vec::from_iter(args).join(" "));
         }
         // The last writes may find the memory full.
         let written = pipe.exec(&mut connect(nodes[0].redis_port()));

@@ -117,11 +117,11 @@ fn clients_that_never_read_take_little_and_nothing_from_others() {
     let before = resident_bytes(pid);
 
     let mut deaf = Vec::new();
-    for (words, times, _) in ASKED.into_iter().cycle().take(DEAF) {
+    for (args, times, _) in ASKED.into_iter().cycle().take(DEAF) {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("connected");
         // In one piece: all of it is read before anybody looks what it makes.
         stream
-            .write_all(&request(words).repeat(times))
+            .write_all(&request(args).repeat(times))
             .expect("sent");
         deaf.push(stream);
     }

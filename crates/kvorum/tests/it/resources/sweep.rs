@@ -105,22 +105,18 @@ fn fill_in(word: &str, count: usize, number: &str) -> String {
 
 /// The commands of a line. `number` stands for each `@` outside of brackets.
 fn commands_of(line: &str, count: usize, number: &str) -> Vec<Vec<String>> {
-    let (mut commands, mut words) = (vec![Vec::new()], line.split_whitespace());
-    while let Some(word) = words.next() {
+    let (mut commands, mut args) = (vec![Vec::new()], line.split_whitespace());
+    while let Some(arg) = args.next() {
         let command = commands.last_mut().unwrap();
-        match word {
+        match arg {
             ";" => commands.push(Vec::new()),
             "[" => {
-                let group = Vec::from_iter(words.by_ref().take_while(|word| *word != "]"));
+                let group = Vec::from_iter(args.by_ref().take_while(|arg| *arg != "]"));
                 for at in 0..count {
-                    command.extend(
-                        group
-                            .iter()
-                            .map(|word| fill_in(word, count, &at.to_string())),
-                    );
+                    command.extend(group.iter().map(|arg| fill_in(arg, count, &at.to_string())));
                 }
             }
-            _ => command.push(fill_in(word, count, number)),
+            _ => command.push(fill_in(arg, count, number)),
         }
     }
     commands
@@ -170,7 +166,7 @@ impl Drain {
         let mut replies = Vec::new();
         for chunk in commands.chunks(200) {
             let encode =
-                |words: &Vec<String>| request(&Vec::from_iter(words.iter().map(|word| &**word)));
+                |args: &Vec<String>| request(&Vec::from_iter(args.iter().map(|arg| &**arg)));
             (self.0.get_mut()).write_all(&Vec::from_iter(chunk.iter().map(encode)).concat())?;
             for _ in chunk {
                 replies.push(self.reply()?);
@@ -202,13 +198,13 @@ impl Drain {
             }
             Form::Script { writes } => {
                 let (times, writes) = (times.to_string(), writes.to_string());
-                let mut words =
+                let mut args =
                     Vec::from(["EVAL", REPEATS, "1", MARK, &times, &writes, "~"].map(String::from));
                 for command in commands_of(line, count, "~") {
-                    words.push(command.len().to_string());
-                    words.extend(command);
+                    args.push(command.len().to_string());
+                    args.extend(command);
                 }
-                Ok(self.run(&[words])?.remove(0))
+                Ok(self.run(&[args])?.remove(0))
             }
         }
     }
@@ -317,12 +313,12 @@ impl Limited {
 fn the_sweep_has_valid_requests_for_every_command_that_uses_keys() {
     let mut swept = BTreeSet::from(["watch", "evalsha", "evalsha_ro"]);
     swept.extend(["ssubscribe", "sunsubscribe"]);
-    for words in lines().flat_map(|line| commands_of(line, 2, "1")) {
-        let words: ArgsBuf = words.iter().collect();
-        let spec = kvorum_kv::find(words.as_args()).unwrap();
+    for args in lines().flat_map(|line| commands_of(line, 2, "1")) {
+        let args: ArgsBuf = args.iter().collect();
+        let spec = kvorum_kv::find(args.as_args()).unwrap();
         // RESTORE gets no valid payload: imports test those.
         if spec.is_write() && spec.name != "restore" {
-            kvorum_kv::resolve(spec, words.as_args(), &mut Vec::new()).expect(spec.name);
+            kvorum_kv::resolve(spec, args.as_args(), &mut Vec::new()).expect(spec.name);
         }
         swept.insert(spec.name.split('|').next().unwrap());
     }

@@ -85,9 +85,9 @@ fn copy_as_operator(binary: &Path) {
     for nodes in [&original, &standby, &restored] {
         configure(&nodes[0], "~* &* +@all");
     }
-    let order = |nodes: &[Node], words: &[&str]| {
+    let order = |nodes: &[Node], args: &[&str]| {
         let mut command = program(binary, &[]);
-        command.args(ctl(nodes, words));
+        command.args(ctl(nodes, args));
         run(command.envs([("KVORUM_USER", "operator"), ("KVORUM_PASSWORD", "pass")]))
             .expect("an order")
     };

@@ -61,8 +61,8 @@ fn without_tls_a_secret_reaches_another_machine_only_as_a_file() {
     let (old, new) = (nodes[0].secret_file(), dir.path().join("new"));
     let to = format!("--to={}", new.display());
     let change = ["secret", "change", &to, "--secret-file", &old];
-    let words = ctl(&nodes, &change);
-    let said = refused(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    let args = ctl(&nodes, &change);
+    let said = refused(&args.iter().map(String::as_str).collect::<Vec<_>>());
     assert!(
         said.contains("does not send a secret without TLS") && said.contains("secret.new"),
         "{said}"

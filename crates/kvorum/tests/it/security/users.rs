@@ -268,7 +268,7 @@ fn a_file_of_redis_gives_users_who_may_read_over_http() {
         }
         let hashes: Vec<_> = saved
             .split([' ', '\n'])
-            .filter_map(|word| word.strip_prefix('#'))
+            .filter_map(|arg| arg.strip_prefix('#'))
             .collect();
         assert_eq!(hashes.len(), 3, "{saved}");
         for page in ["status", "overview", "config", "cluster"] {
@@ -285,8 +285,8 @@ fn a_file_of_redis_gives_users_who_may_read_over_http() {
                 .then_some(())
         });
     }
-    let words = ctl(&nodes, &["shards", "list"]);
-    let list = || kvorum(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    let args = ctl(&nodes, &["shards", "list"]);
+    let list = || kvorum(&args.iter().map(String::as_str).collect::<Vec<_>>());
     let refusal = list().output().expect("it ran").stderr;
     assert!(String::from_utf8_lossy(&refusal).contains("KVORUM_PASSWORD"));
     let login = [("KVORUM_USER", "eye"), ("KVORUM_PASSWORD", "see")];

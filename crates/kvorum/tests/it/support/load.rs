@@ -357,9 +357,9 @@ impl Worker {
     }
 
     /// Asks, and follows what the answer says about where to ask next.
-    fn exchange(&mut self, words: &[&str]) -> Option<Reply> {
+    fn exchange(&mut self, args: &[&str]) -> Option<Reply> {
         let client = self.client.as_mut().expect("connected");
-        let Ok(reply) = client.query(words) else {
+        let Ok(reply) = client.query(args) else {
             self.complain(CLOSED);
             self.go_elsewhere();
             return None;

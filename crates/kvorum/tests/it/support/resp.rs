@@ -71,14 +71,14 @@ impl Client {
     }
 
     /// Sends a command and reads its reply.
-    pub(crate) fn query(&mut self, words: &[&str]) -> io::Result<Reply> {
-        self.send(words)?;
+    pub(crate) fn query(&mut self, args: &[&str]) -> io::Result<Reply> {
+        self.send(args)?;
         self.reply()
     }
 
     /// Sends a command.
-    pub(crate) fn send(&mut self, words: &[&str]) -> io::Result<()> {
-        self.send_bytes(&request(words))
+    pub(crate) fn send(&mut self, args: &[&str]) -> io::Result<()> {
+        self.send_bytes(&request(args))
     }
 
     /// Sends anything.
@@ -123,10 +123,10 @@ impl Client {
 }
 
 /// A command as bytes.
-pub(crate) fn request(words: &[&str]) -> Vec<u8> {
-    let mut request = format!("*{}\r\n", words.len());
-    for word in words {
-        request += &format!("${}\r\n{word}\r\n", word.len());
+pub(crate) fn request(args: &[&str]) -> Vec<u8> {
+    let mut request = format!("*{}\r\n", args.len());
+    for arg in args {
+        request += &format!("${}\r\n{arg}\r\n", arg.len());
     }
     request.into_bytes()
 }
@@ -138,14 +138,14 @@ pub(crate) fn moved_to(text: &str) -> Option<u16> {
 }
 
 /// Asks the node at this port, and the one that it redirects to.
-pub(crate) fn ask(port: u16, words: &[&str]) -> io::Result<Reply> {
-    let reply = Client::connect(port)?.query(words)?;
+pub(crate) fn ask(port: u16, args: &[&str]) -> io::Result<Reply> {
+    let reply = Client::connect(port)?.query(args)?;
     let moved = match &reply {
         Reply::Error(text) => moved_to(text),
         _ => None,
     };
     match moved {
-        Some(port) => Client::connect(port)?.query(words),
+        Some(port) => Client::connect(port)?.query(args),
         None => Ok(reply),
     }
 }

@@ -15,33 +15,31 @@ const IDEMPOTENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends a request to any node, and repeats it only while it certainly did not happen. Any other error fails
 /// the test, and so does an unknown outcome.
-pub(crate) fn eventually(port: u16, words: &[&str]) -> Reply {
-    wait_for(words[0], || {
-        attempt(port, words, TIMEOUT).unwrap_or_else(|why| panic!("{}: {why}", words[0]))
+pub(crate) fn eventually(port: u16, args: &[&str]) -> Reply {
+    wait_for(args[0], || {
+        attempt(port, args, TIMEOUT).unwrap_or_else(|why| panic!("{}: {why}", args[0]))
     })
 }
 
 /// Like [`eventually`], but also repeats after an unknown outcome. For a request that meets a fault.
-pub(crate) fn eventually_idempotent(port: u16, words: &[&str]) -> Reply {
-    let has_options = words[0] == "SET" && words.len() > 3;
-    assert!(IDEMPOTENT.contains(&words[0]) && !has_options, "{words:?}");
-    wait_for(words[0], || {
-        attempt(port, words, IDEMPOTENT_TIMEOUT).ok()?
-    })
+pub(crate) fn eventually_idempotent(port: u16, args: &[&str]) -> Reply {
+    let has_options = args[0] == "SET" && args.len() > 3;
+    assert!(IDEMPOTENT.contains(&args[0]) && !has_options, "{args:?}");
+    wait_for(args[0], || attempt(port, args, IDEMPOTENT_TIMEOUT).ok()?)
 }
 
 /// Sends a request, and follows one redirect. Returns `None` if it was refused or not sent, and `Err` if its
 /// outcome is unknown.
-fn attempt(mut port: u16, words: &[&str], timeout: Duration) -> Result<Option<Reply>, String> {
+fn attempt(mut port: u16, args: &[&str], timeout: Duration) -> Result<Option<Reply>, String> {
     for _ in 0..2 {
         let Ok(mut client) = Client::connect_with_timeout(port, timeout) else {
             break;
         };
-        match client.query(words).map_err(|error| error.to_string())? {
+        match client.query(args).map_err(|error| error.to_string())? {
             Reply::Error(text) if let Some(next) = moved_to(&text) => port = next,
             Reply::Error(text) if is_refusal(&text) => break,
             Reply::Error(text) if text.starts_with("UNKNOWN ") => return Err(text),
-            Reply::Error(text) => panic!("{}: {text}", words[0]),
+            Reply::Error(text) => panic!("{}: {text}", args[0]),
             reply => return Ok(Some(reply)),
         }
     }

@@ -13,11 +13,11 @@ const KEYS: [&str; 3] = ["a", "b", "c"];
 
 /// Writes at one node and reads at the others, so that links and replication are used in all directions.
 fn pass_around(nodes: &[Node], clients: &[&Tls], value: &str) {
-    let ask = |at: usize, words: &[&str]| {
+    let ask = |at: usize, args: &[&str]| {
         wait_for("an answer", || {
             let client = Client::connect_with(clients[at], nodes[at].redis_port(), TIMEOUT);
             // A node has just restarted, and both requests are idempotent.
-            match client.ok()?.query(words).ok()? {
+            match client.ok()?.query(args).ok()? {
                 Reply::Error(text) if is_refusal(&text) || text.starts_with("UNKNOWN ") => None,
                 reply => Some(reply),
             }

@@ -101,12 +101,12 @@ impl Stage {
     }
 }
 
-fn words(owned: &[String]) -> Vec<&str> {
+fn args_from(owned: &[String]) -> Vec<&str> {
     owned.iter().map(String::as_str).collect()
 }
 
-fn assert_says(text: &str, words: &[&str]) {
-    assert!(words.iter().all(|word| text.contains(word)), "{text}");
+fn assert_says(text: &str, args: &[&str]) {
+    assert!(args.iter().all(|arg| text.contains(arg)), "{text}");
 }
 
 /// The whole answer, with its head.
@@ -132,9 +132,9 @@ fn figure(tls: &Tls, port: u16, name: &str) -> u64 {
     row.expect(name).trim().parse().expect("a number")
 }
 
-fn ask(tls: &Tls, port: u16, words: &[&str]) -> Reply {
+fn ask(tls: &Tls, port: u16, args: &[&str]) -> Reply {
     let mut client = Client::connect_with(tls, port, TIMEOUT).expect("connected");
-    client.query(words).expect("a reply")
+    client.query(args).expect("a reply")
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn only_a_trusted_certificate_for_a_user_logs_in() {
     let more = ["--tls-mode=prefer", "--password=7f3a9c", "--max-clients=8"];
     let flags = [files.flags("server"), more.map(String::from).to_vec()].concat();
     let nodes = cluster_with(&dir, 1, |_| flags.clone(), &[]);
-    let router = Router::start(&dir, &nodes, &words(&flags));
+    let router = Router::start(&dir, &nodes, &args_from(&flags));
 
     for port in [nodes[0].port, router.port] {
         assert_eq!(
@@ -224,7 +224,7 @@ fn only_a_trusted_certificate_for_a_user_logs_in() {
             Tls::default(),
         ] {
             let mut client = Client::connect_with(&tls, port, TIMEOUT).expect("connected");
-            let mut ask = |words: &[&str]| client.query(words).expect("a reply");
+            let mut ask = |args: &[&str]| client.query(args).expect("a reply");
             assert_says(&format!("{:?}", ask(&["GET", "a"])), &["NOAUTH"]);
             assert_eq!(ask(&["AUTH", "7f3a9c"]), ok());
             assert_eq!(ask(&["GET", "a"]), bulk("1"));
@@ -263,7 +263,7 @@ fn only_a_trusted_certificate_for_a_user_logs_in() {
     assert_eq!(refusal, "ERR max number of clients reached");
 
     let flags = foreign.flags("server");
-    let distrusting = Router::launch(Path::new(BUILT), &dir, &nodes, &words(&flags));
+    let distrusting = Router::launch(Path::new(BUILT), &dir, &nodes, &args_from(&flags));
     wait_for("the router's reason", || {
         let answer = fetch(Tls::plain(), distrusting.port + 1, "/readyz").ok()?;
         answer.contains("foreign/ca.crt").then_some(())
@@ -279,7 +279,8 @@ fn a_process_does_not_start_with_files_that_cannot_work() {
     files.put("db1", authority.issue("db1", &["db1"]));
     let listen = format!("--listen=127.0.0.1:{}", free_port(1));
     let data = format!("--dir={}", files.path("node"));
-    let node = |flags: &[String]| refused(&[&["node", &listen, &data], &words(flags)[..]].concat());
+    let node =
+        |flags: &[String]| refused(&[&["node", &listen, &data], &args_from(flags)[..]].concat());
     assert_says(&node(&files.flags("old")), &["old.crt", "expired"]);
     assert_says(
         &node(&files.flags("db1")),
@@ -298,7 +299,7 @@ fn a_process_does_not_start_with_files_that_cannot_work() {
     ];
     assert_says(&node(&config), &["db1.key", "does not match", "server.crt"]);
     let router = ["router", &listen, "--cluster=127.0.0.1:1"];
-    let said = refused(&[&router[..], &words(&files.flags("old"))].concat());
+    let said = refused(&[&router[..], &args_from(&files.flags("old"))].concat());
     assert_says(&said, &["old.crt", "expired"]);
     assert!(!files.0.join("node").exists());
     assert_says(&succeeds(&["node", "--help"]), &["--tls-mode", "prefer"]);

@@ -53,7 +53,7 @@ fn imports(dir: &TempDir, stage: &Stage, target: &[&str]) {
         ["--tls-key-file".to_owned(), files.path("server.key")],
         ["--tls-ca-cert-file".to_owned(), files.path("ca.crt")],
     ];
-    let _redis = start_redis(dir, plain, &words(&arguments.concat()));
+    let _redis = start_redis(dir, plain, &args_from(&arguments.concat()));
     let mut redis = wait_for("Redis", || Client::connect(plain).ok());
     let value = "0123456789".repeat(100_000);
     for request in [
@@ -70,7 +70,7 @@ fn imports(dir: &TempDir, stage: &Stage, target: &[&str]) {
         .collect();
     let import = [&["ctl", "import", &from], target].concat();
     assert_says(&refused(&import), &["give --from-tls-ca"]);
-    succeeds(&[import, words(&flags)].concat());
+    succeeds(&[import, args_from(&flags)].concat());
     let copy = ask(
         &stage.files.client(None),
         stage.router,
@@ -81,7 +81,7 @@ fn imports(dir: &TempDir, stage: &Stage, target: &[&str]) {
     let address = format!("--address=127.0.0.1:{port}");
     let flags = files.flags("client");
     let bench = ["bench", "run", &address, "--seconds=1", "--clients=1"];
-    let bench = [&bench[..], &words(&flags), &["--password=pass"]].concat();
+    let bench = [&bench[..], &args_from(&flags), &["--password=pass"]].concat();
     assert_says(&refused(&bench), &["WRONGPASS"]);
     succeeds(&[&bench[..], &["--user=reader"]].concat());
 }
@@ -95,7 +95,7 @@ fn counts_words(dir: &TempDir, stage: &Stage, cluster: &str) {
     let flags = stage.files.flags("server");
     let site = [
         &[cluster, &secret, "--listen=localhost:0"],
-        &words(&flags)[..],
+        &args_from(&flags)[..],
     ]
     .concat();
     let _workers = ["first", "second"].map(|name| {
@@ -115,7 +115,7 @@ fn counts_words(dir: &TempDir, stage: &Stage, cluster: &str) {
     let tls = stage.files.client(None);
     let jobs = fetch(&tls, stage.port + 201, "/api/v1/jobs").expect("a page");
     assert_says(&jobs, &["200 OK", "succeeded"]);
-    let uncertified = [&["mr", "worker", cluster, &secret], &words(&flags)[..1]].concat();
+    let uncertified = [&["mr", "worker", cluster, &secret], &args_from(&flags)[..1]].concat();
     assert_says(&refused(&uncertified), &["give --tls-cert"]);
 
     assert_eq!(
@@ -123,6 +123,6 @@ fn counts_words(dir: &TempDir, stage: &Stage, cluster: &str) {
         ok()
     );
     let keys = format!("kv://127.0.0.1:{}/?match=book", stage.port + 1);
-    let counted = count(&keys, "of-keys", &words(&flags)[..1]);
+    let counted = count(&keys, "of-keys", &args_from(&flags)[..1]);
     assert_eq!(counted, "is\t1\nit\t1\nso\t2\n");
 }

@@ -75,8 +75,8 @@ fn append_until(stop: &AtomicBool, ports: &[u16], number: usize) -> u64 {
         count += 1;
         let (seq, chunk) = (count.to_string(), format!("{count} "));
         let key = key_of(number);
-        let words = ["KVORUM.ONCE", &token, &seq, "APPEND", &key, &chunk];
-        let reply = persistently(ports, number + count as usize, &words);
+        let args = ["KVORUM.ONCE", &token, &seq, "APPEND", &key, &chunk];
+        let reply = persistently(ports, number + count as usize, &args);
         assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
         std::thread::sleep(PAUSE);
     }
@@ -84,13 +84,13 @@ fn append_until(stop: &AtomicBool, ports: &[u16], number: usize) -> u64 {
 }
 
 /// Asks until there is an answer that is no error, whatever that takes: of what may be repeated.
-fn persistently(ports: &[u16], first: usize, words: &[&str]) -> Reply {
+fn persistently(ports: &[u16], first: usize, args: &[&str]) -> Reply {
     let mut at = first;
     let mut named = None;
     wait_for("an answer of a session", || {
         let port = named.take().unwrap_or(ports[at % ports.len()]);
         at += 1;
-        match Client::connect(port).and_then(|mut client| client.query(words)) {
+        match Client::connect(port).and_then(|mut client| client.query(args)) {
             Ok(Reply::Error(text)) => {
                 assert!(!text.starts_with("SESSIONEXPIRED"), "{text}");
                 assert!(!text.starts_with("ERR"), "{text}");
@@ -128,10 +128,10 @@ impl Churn {
     }
 
     /// Gives an order, which may be refused: much has changed since the layout that it is based on.
-    fn order(&mut self, what: &'static str, words: &[&str]) -> bool {
-        let words = ctl(&self.nodes, words);
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let output = kvorum(&words).output().expect("it runs");
+    fn order(&mut self, what: &'static str, args: &[&str]) -> bool {
+        let args = ctl(&self.nodes, args);
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        let output = kvorum(&args).output().expect("it runs");
         if output.status.success() {
             self.count(what);
         } else {

@@ -216,9 +216,9 @@ fn a_killed_primary_is_replaced_and_comes_back() {
             .find_map(|line| line.split_once("start it again with: "));
         line.map(|(_, command)| command.to_owned())
     });
-    let mut words = command.split(' ');
-    let again = Command::new(words.next().expect("a program"))
-        .args(words)
+    let mut args = command.split(' ');
+    let again = Command::new(args.next().expect("a program"))
+        .args(args)
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
@@ -320,7 +320,7 @@ fn a_restart_with_much_data_serves_first_and_loads_the_other_replicas_then() {
     up.interrupt();
 
     let up = launch();
-    let ask = |words: &[&str]| ask(redis_port, words).expect("a reply");
+    let ask = |args: &[&str]| ask(redis_port, args).expect("a reply");
     assert_eq!(ask(&["DBSIZE"]), Reply::Integer(KEYS));
     assert_eq!(ask(&["APPEND", "0", "w"]), Reply::Integer(250_001));
     wait_for("one state of each shard on all nodes", || {

@@ -21,20 +21,20 @@ pub(crate) fn layout(node: &Node) -> Option<ClusterLayout> {
 }
 
 /// `kvorum ctl`, asked of any of these nodes.
-pub(crate) fn ctl(nodes: &[Node], words: &[&str]) -> Vec<String> {
+pub(crate) fn ctl(nodes: &[Node], args: &[&str]) -> Vec<String> {
     let addresses: Vec<String> = nodes.iter().map(Node::http).collect();
-    let words = words.iter().map(|&word| word.to_owned());
+    let args = args.iter().map(|&arg| arg.to_owned());
     let cluster = [
         "ctl".to_owned(),
         "--cluster".to_owned(),
         addresses.join(","),
     ];
-    cluster.into_iter().chain(words).collect()
+    cluster.into_iter().chain(args).collect()
 }
 
-pub(crate) fn orders(nodes: &[Node], words: &[&str]) -> String {
-    let words = ctl(nodes, words);
-    succeeds(&words.iter().map(String::as_str).collect::<Vec<_>>())
+pub(crate) fn orders(nodes: &[Node], args: &[&str]) -> String {
+    let args = ctl(nodes, args);
+    succeeds(&args.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// Waits until every node knows that all slots are where they should be. It takes as long as it takes, if
@@ -78,11 +78,11 @@ fn nothing_acknowledged_is_lost_while_slots_move_and_processes_are_killed() {
             format!("{first}-{last}"),
             format!("shard-{}", prng.range(1, 3)),
         );
-        let words = ctl(&nodes, &["shards", "move", &slots, &shard]);
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let args = ctl(&nodes, &["shards", "move", &slots, &shard]);
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
         // The manager may be without a primary at this very moment: then it says so.
         wait_for("an order that is taken", || {
-            let output = kvorum(&words).output().expect("it runs");
+            let output = kvorum(&args).output().expect("it runs");
             output.status.success().then_some(())
         });
         load.wait_for_more(100);
@@ -122,7 +122,7 @@ fn slots_move_at_an_operators_word_and_every_client_finds_them() {
     wait_until_settled(&nodes);
     let held = |shard: usize| layout(&nodes[0]).expect("a layout").shards[shard].slots;
     assert_eq!((held(0), held(1), held(2)), (0, 10924, 5460));
-    let asked = |words: &[&str]| ask(router.port, words).expect("a reply");
+    let asked = |args: &[&str]| ask(router.port, args).expect("a reply");
     assert_eq!(asked(&["DBSIZE"]), Reply::Integer(300));
     for key in 0..300 {
         let key = key.to_string();
@@ -148,7 +148,7 @@ fn slots_move_at_an_operators_word_and_every_client_finds_them() {
 fn orders_that_cannot_be_are_refused_with_what_to_do() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 1, |_| Vec::new(), &[]);
-    for (words, says) in [
+    for (args, says) in [
         (&["shards", "move", "0-9", "nowhere"][..], "no such shard"),
         (&["shards", "move", "9-0", "shard-1"], "write slots as in"),
         (&["shards", "remove", "shard-1"], "last shard"),
@@ -158,8 +158,8 @@ fn orders_that_cannot_be_are_refused_with_what_to_do() {
         (&["primary", "transfer", "shard-1", "7"], "no replica"),
         (&["config", "query", "9"], "newest config"),
     ] {
-        let all = ctl(&nodes, words);
+        let all = ctl(&nodes, args);
         let said = refused(&all.iter().map(String::as_str).collect::<Vec<_>>());
-        assert!(said.contains(says), "{words:?}: {said}");
+        assert!(said.contains(says), "{args:?}: {said}");
     }
 }

@@ -6,8 +6,8 @@ use crate::support::process::{TempDir, free_port, kvorum, succeeds, wait_for};
 
 /// Whether `ctl` succeeds, and its standard error.
 fn remarks(nodes: &[Node], line: &str) -> (bool, String) {
-    let words = ctl(nodes, &Vec::from_iter(line.split(' ')));
-    let output = kvorum(&[]).args(words).output().expect("started");
+    let args = ctl(nodes, &Vec::from_iter(line.split(' ')));
+    let output = kvorum(&[]).args(args).output().expect("started");
     let said = String::from_utf8_lossy(&output.stderr);
     (output.status.success(), said.into_owned())
 }

@@ -97,7 +97,7 @@ pub(crate) fn connect(port: u16) -> Client {
     Client::connect_with_timeout(port, TIMEOUT).expect("connected")
 }
 
-fn words(line: &str) -> Vec<&str> {
+fn args_from(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn flat(reply: &Reply) -> String {
 }
 
 pub(crate) fn say(client: &mut Client, line: &str) -> String {
-    flat(&client.query(&words(line)).expect("a reply"))
+    flat(&client.query(&args_from(line)).expect("a reply"))
 }
 
 /// Who waits, what wakes it, its reply, and the keys that are left. `@` is each of the three keys in turn.
@@ -163,7 +163,7 @@ fn a_push_to_any_of_its_keys_wakes_who_waits_in_several_shards() {
             let [waiter, other] = &mut clients;
             let [wait, wake, reply, left] = case.map(|text| text.replace('@', key));
             println!("{wait}, {wake}");
-            waiter.send(&words(&wait)).expect("sent");
+            waiter.send(&args_from(&wait)).expect("sent");
             wait_for("a request that waits", || (waiters() > 0).then_some(()));
             if wait.contains('$') {
                 // Each shard reads its own `$`, after it has queued the waiter and before any later read.
@@ -361,7 +361,9 @@ fn once_up_is_ready_only_cluster_clients_get_crossslot() {
         "EVAL return 2 a b",
     ] {
         for offset in [4, 151, 152, 153] {
-            let reply = connect(port + offset).query(&words(line)).expect("a reply");
+            let reply = connect(port + offset)
+                .query(&args_from(line))
+                .expect("a reply");
             assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
         }
         for offset in 1..=3 {
@@ -369,7 +371,7 @@ fn once_up_is_ready_only_cluster_clients_get_crossslot() {
             assert!(reply.starts_with("CROSSSLOT"), "{line}: {reply}");
         }
     }
-    let undeclared = ask(port + 1, &words("EVAL redis.call('DEL','b') 1 a")).expect("a reply");
+    let undeclared = ask(port + 1, &args_from("EVAL redis.call('DEL','b') 1 a")).expect("a reply");
     assert!(
         flat(&undeclared).contains("non local key"),
         "{undeclared:?}"

@@ -48,13 +48,13 @@ fn boards(client: &mut Client, members: usize) -> Vec<String> {
 }
 
 fn eval(client: &mut Client, script: &str, keys: &[String], argument: &str) {
-    let words = ["EVAL", script, "10"]
+    let args = ["EVAL", script, "10"]
         .into_iter()
         .chain(keys.iter().map(String::as_str));
     assert_eq!(
         flat(
             &client
-                .query(&Vec::from_iter(words.chain([argument])))
+                .query(&Vec::from_iter(args.chain([argument])))
                 .unwrap()
         ),
         "1"

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use kvorum_base::Prng;
 
 use super::appends::{self, Append, Failure};
-use super::{connect, flat, say, words};
+use super::{args_from, connect, flat, say};
 use crate::support::process::{TIMEOUT, wait_for};
 use crate::support::resp::{Client, Reply};
 
@@ -167,7 +167,7 @@ impl Worker {
         let balances = numbers(&match way {
             0 => self.query(&["EVAL", READ_ALL, "0"])?,
             1..=3 => self.multi(&keys.map(|key| format!("GET account{key}")))?,
-            _ => self.query(&words(&format!("MGET {ACCOUNTS}")))?,
+            _ => self.query(&args_from(&format!("MGET {ACCOUNTS}")))?,
         });
         assert_eq!(
             (balances.len(), balances.iter().sum::<i64>()),
@@ -205,7 +205,7 @@ impl Worker {
         };
         let begin = Instant::now();
         let reply = match &uses.iter().map(line).collect::<Vec<_>>()[..] {
-            [alone] => self.query(&words(alone)),
+            [alone] => self.query(&args_from(alone)),
             lines => self.multi(lines),
         };
         let lengths = reply.clone().map(|reply| numbers(&reply));
@@ -235,24 +235,24 @@ impl Worker {
     fn multi(&mut self, lines: &[String]) -> Result<Reply, Failure> {
         self.query(&["MULTI"])?;
         for line in lines {
-            self.query(&words(line))?;
+            self.query(&args_from(line))?;
         }
         self.query(&["EXEC"])
     }
 
     /// A failure closes the connection, and so ends its transaction and its watch.
-    fn query(&mut self, words: &[&str]) -> Result<Reply, Failure> {
+    fn query(&mut self, args: &[&str]) -> Result<Reply, Failure> {
         let connect = || Client::connect_with_timeout(self.port, TIMEOUT).ok();
         let mut client = self
             .client
             .take()
             .or_else(connect)
             .ok_or(Failure::Refused)?;
-        match client.query(words).map_err(|_| Failure::Unknown)? {
+        match client.query(args).map_err(|_| Failure::Unknown)? {
             Reply::Error(text) if text != "ERR no such key" => match text.split(' ').next() {
                 Some("UNKNOWN") => Err(Failure::Unknown),
                 Some("TRYAGAIN" | "CLUSTERDOWN") => Err(Failure::Refused),
-                _ => panic!("{words:?}: {text}"),
+                _ => panic!("{args:?}: {text}"),
             },
             reply => {
                 self.client = Some(client);

@@ -279,7 +279,7 @@ impl Store {
         self.groups[at].loans.join_epoch(Burst {
             to: ReplyTo { slot, ..request.to },
             id: request.receipt,
-            words: request.operation.args.into(),
+            args: request.operation.args.into(),
             deadline_tick: request.deadline_tick.min(until_tick),
         });
         Admission::Taken

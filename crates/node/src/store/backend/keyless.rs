@@ -61,7 +61,7 @@ impl Store {
             return self.admit_to_group(request, order, at, first_slot(state.served()), false);
         }
         let groups = covered(&self.groups, request.mode);
-        let (slot, words) = match (
+        let (slot, argv) = match (
             kvorum_kv::swept_slots(spec, args),
             spec.spread(),
             &groups[..],
@@ -98,9 +98,9 @@ impl Store {
                 return Admission::Spread(Box::new(SlotSet::of_runs(runs)));
             }
         };
-        let changed = words
+        let changed = argv
             .as_ref()
-            .map(|words| Operation::plain(spec, words.as_args()));
+            .map(|argv| Operation::plain(spec, argv.as_args()));
         let operation = changed.as_ref().unwrap_or(request.operation);
         let request = &Request {
             operation,

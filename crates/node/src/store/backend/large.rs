@@ -69,10 +69,7 @@ impl CommandLimits<'_> {
                     human(limit)
                 );
                 // On `TooLarge` a front end splits an `MSET`, which helps only if every part then fits.
-                let may_split = operation
-                    .args
-                    .iter()
-                    .all(|word| word.len() <= self.bytes_max);
+                let may_split = operation.args.iter().all(|arg| arg.len() <= self.bytes_max);
                 let reason = if may_split {
                     Reason::TooLarge
                 } else {

@@ -180,9 +180,9 @@ pub(super) fn refuse_for_level(
     // An empty text encodes `CROSSSLOT`, the one refusal after which a front end splits the request.
     let text = (*refusal.reason() != Reason::CrossSlot).then(|| refusal.text());
     let level = group.summary().map_or(0, Summary::level).to_le_bytes();
-    let words: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();
+    let args: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();
     if !env.config.planted.has(bugs::LEVEL_REFUSAL_UNCONFIRMED) {
-        (group.requests.reads).push(to, &REFUSAL, words.as_args(), env.now_tick, env.now_tick);
+        (group.requests.reads).push(to, &REFUSAL, args.as_args(), env.now_tick, env.now_tick);
         return Admission::Taken;
     }
     Admission::Refused(refusal.clone())
@@ -240,7 +240,7 @@ fn hides_key(operation: &Operation<'_>) -> bool {
     let queued = (operation.transaction.iter()).flat_map(|transaction| transaction.commands());
     is_one(operation.spec)
         || queued
-            .filter_map(|words| kvorum_kv::find(words).ok())
+            .filter_map(|args| kvorum_kv::find(args).ok())
             .any(is_one)
 }
 

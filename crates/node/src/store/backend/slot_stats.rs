@@ -88,11 +88,11 @@ impl Asked {
 
     fn ordered(options: Args<'_>) -> Result<Self, &'static str> {
         const LIMITS: RangeInclusive<i64> = 1..=SLOT_COUNT as i64;
-        let (mut limit, mut is_rising, mut words) = (None, None, options.iter());
-        while let Some(word) = words.next().map(<[u8]>::to_ascii_lowercase) {
-            let is_repeated = match &word[..] {
-                b"asc" | b"desc" => is_rising.replace(word == b"asc").is_some(),
-                b"limit" if let Some(number) = words.next() => {
+        let (mut limit, mut is_rising, mut args) = (None, None, options.iter());
+        while let Some(arg) = args.next().map(<[u8]>::to_ascii_lowercase) {
+            let is_repeated = match &arg[..] {
+                b"asc" | b"desc" => is_rising.replace(arg == b"asc").is_some(),
+                b"limit" if let Some(number) = args.next() => {
                     let number = parse_integer(number).filter(|number| LIMITS.contains(number));
                     let number = number.ok_or(
                         "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).",

@@ -32,10 +32,10 @@ fn followers(bench: &Bench) -> Vec<NodeId> {
     Vec::from_iter(NODES.into_iter().filter(|id| *id != primary(bench)))
 }
 
-fn send(bench: &mut Bench, client: &str, words: &[&str]) {
-    let mut lines = vec![format!("*{}", words.len())];
-    for word in words {
-        lines.extend([format!("${}", word.len()), (*word).to_owned()]);
+fn send(bench: &mut Bench, client: &str, args: &[&str]) {
+    let mut lines = vec![format!("*{}", args.len())];
+    for arg in args {
+        lines.extend([format!("${}", arg.len()), (*arg).to_owned()]);
     }
     bench.send(client, primary(bench), &lines);
 }
@@ -44,9 +44,9 @@ fn value() -> String {
     (0..VALUE_BYTES / 8).map(|at| format!("{at:08}")).collect()
 }
 
-fn ask(bench: &mut Bench, words: &[&str]) -> String {
+fn ask(bench: &mut Bench, args: &[&str]) -> String {
     bench.trace.clear();
-    send(bench, "c", words);
+    send(bench, "c", args);
     bench.settle();
     bench.trace.trim_start_matches("c: ").trim_end().to_owned()
 }
@@ -148,12 +148,12 @@ fn a_snapshot_between_two_parts_has_the_earlier_ones() {
 
 #[test]
 fn a_large_write_is_refused_at_level_4_without_memory_or_with_short_arguments() {
-    let words = ["HSET", "h", "f", &value()];
+    let args = ["HSET", "h", "f", &value()];
     let old = &mut started(|bench| bench.program = 4);
-    assert!(ask(old, &words).ends_with("more than one entry can hold"));
+    assert!(ask(old, &args).ends_with("more than one entry can hold"));
 
     let small = &mut started(|bench| bench.memory = Some(1 << 20));
-    let refusal = ask(small, &words);
+    let refusal = ask(small, &args);
     assert!(
         refusal.contains("3 times as much memory, and 'maxmemory' of node"),
         "{refusal}"

@@ -8,13 +8,9 @@ fn a_large_read_over_shards_shows_no_half_of_a_write_and_borrows_nothing() {
     let mut bench = Bench::new();
     bench.program = kvorum_node::LEVEL_MAX;
     bench.make_two_shards();
-    let words = [vec!["MGET", "a", "b"], vec!["{a}none"; 9000]].concat();
-    let mut request = vec![format!("*{}", words.len())];
-    request.extend(
-        words
-            .iter()
-            .map(|word| format!("${}\r\n{word}", word.len())),
-    );
+    let args = [vec!["MGET", "a", "b"], vec!["{a}none"; 9000]].concat();
+    let mut request = vec![format!("*{}", args.len())];
+    request.extend(args.iter().map(|arg| format!("${}\r\n{arg}", arg.len())));
     let counts = |bench: &Bench| {
         let status = bench.status_of(NODES[0]);
         (status.front.counters.splits, status.counters.loans)

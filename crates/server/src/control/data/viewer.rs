@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use kvorum_front::Users;
 use kvorum_resp::answer::{Elements, Scanner};
-use kvorum_resp::request::put_words;
+use kvorum_resp::request::put_args;
 use tokio::sync::oneshot;
 
 use super::{Refusal, escaped, unavailable};
@@ -106,8 +106,8 @@ impl Viewer {
         let select = (database != 0).then(|| vec![b"SELECT", number.as_bytes()]);
         let setup = Vec::from_iter(login.into_iter().chain(select));
         let mut requests = Vec::new();
-        for words in setup.iter().chain(commands) {
-            put_words(&mut requests, words);
+        for args in setup.iter().chain(commands) {
+            put_args(&mut requests, args);
         }
         let (reply_to, replied) = oneshot::channel();
         let (address, is_trusted) = (self.from.to_string(), self.permissions.user.is_none());

@@ -32,18 +32,18 @@ pub(super) struct Step {
     pub(super) is_greeting: bool,
 }
 
-fn step(words: &[&str], reads: &[&str], writes: &[&str]) -> Step {
+fn step(args: &[&str], reads: &[&str], writes: &[&str]) -> Step {
     let owned = |keys: &[&str]| keys.iter().map(|key| (*key).to_owned()).collect();
     Step {
-        request: request(words),
+        request: request(args),
         reads: owned(reads),
         writes: owned(writes),
         ..Step::default()
     }
 }
 
-fn plain(words: &[&str]) -> Step {
-    step(words, &[], &[])
+fn plain(args: &[&str]) -> Step {
+    step(args, &[], &[])
 }
 
 fn draw_key(client: &Client) -> String {
@@ -76,13 +76,13 @@ impl Mode {
     }
 
     pub(super) fn command(self) -> Vec<&'static str> {
-        let mut words = vec!["CLIENT", "TRACKING", "ON"];
+        let mut args = vec!["CLIENT", "TRACKING", "ON"];
         if self.is_broadcast {
-            words.extend(["BCAST", "PREFIX", PREFIXES[0], "PREFIX", PREFIXES[1]]);
+            args.extend(["BCAST", "PREFIX", PREFIXES[0], "PREFIX", PREFIXES[1]]);
         }
-        words.extend(self.opts_in.then_some("OPTIN"));
-        words.extend(self.has_no_loop.then_some("NOLOOP"));
-        words
+        args.extend(self.opts_in.then_some("OPTIN"));
+        args.extend(self.has_no_loop.then_some("NOLOOP"));
+        args
     }
 
     pub(super) fn greeting(self, options: &Options) -> Vec<Step> {

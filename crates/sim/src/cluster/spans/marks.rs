@@ -59,21 +59,21 @@ impl Spanner {
     /// What the owner of the first of these slots covers, and its result.
     async fn query_shard(
         &self,
-        mut words: Vec<String>,
+        mut args: Vec<String>,
         slots: &SlotSet,
     ) -> Option<(SlotSet, Reply)> {
-        words.insert(0, "KVORUM.MARK".into());
-        words.extend(
+        args.insert(0, "KVORUM.MARK".into());
+        args.extend(
             slots
                 .runs()
                 .flat_map(<[u16; 2]>::from)
                 .map(|slot| slot.to_string()),
         );
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
         self.go_to_primary(slots);
-        let answer = self.direct.ask(&[request(&words)]).await.remove(0);
+        let answer = self.direct.ask(&[request(&args)]).await.remove(0);
         self.cluster
-            .trace(|| format!("mark: {:?} -> {answer:.200?}", &words[1..3]));
+            .trace(|| format!("mark: {:?} -> {answer:.200?}", &args[1..3]));
         let Answer::Done(reply) = answer else {
             return None;
         };
@@ -81,12 +81,12 @@ impl Spanner {
     }
 
     /// Whether all slots were covered. Each part is noted under the second word of its request.
-    async fn query_all(&self, words: impl Fn(usize) -> Vec<String>, parts: &mut Vec<View>) -> bool {
+    async fn query_all(&self, args: impl Fn(usize) -> Vec<String>, parts: &mut Vec<View>) -> bool {
         let mut left = SlotSet::all();
         while !left.is_empty() && parts.len() < VIEWS_MAX {
-            let words = words(parts.len());
-            let name = words.get(1).cloned().unwrap_or_default();
-            let Some((slots, _)) = self.query_shard(words, &left).await else {
+            let args = args(parts.len());
+            let name = args.get(1).cloned().unwrap_or_default();
+            let Some((slots, _)) = self.query_shard(args, &left).await else {
                 return false;
             };
             left.remove_all(&slots);
@@ -143,7 +143,7 @@ impl Spanner {
         let slot = slot_of(key.as_bytes());
         let (name, _) = views.iter().find(|(_, slots)| slots.contains(slot))?;
         let number = slot.to_string();
-        let words = [
+        let args = [
             "KVORUM.VIEW",
             "READ",
             name,
@@ -157,7 +157,7 @@ impl Spanner {
         ];
         let answer = self
             .direct_to(slot, PortMode::Primary)
-            .ask(&[request(&words)])
+            .ask(&[request(&args)])
             .await
             .remove(0);
         let Answer::Done(Reply::Array(page)) = answer else {

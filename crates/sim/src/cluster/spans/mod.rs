@@ -168,15 +168,15 @@ struct Step {
 }
 
 impl Step {
-    fn plain(words: &[&str]) -> Self {
+    fn plain(args: &[&str]) -> Self {
         Self {
             form: Form::Plain,
-            commands: vec![request(words)],
+            commands: vec![request(args)],
         }
     }
 
     fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
-        self.commands.iter().filter_map(|words| words.get(1))
+        self.commands.iter().filter_map(|args| args.get(1))
     }
 
     fn requests(&self) -> Vec<Request> {
@@ -199,7 +199,7 @@ impl Step {
         };
         let only_reads = commands
             .iter()
-            .all(|words| matches!(&words[0][..], b"GET" | b"LRANGE"));
+            .all(|args| matches!(&args[0][..], b"GET" | b"LRANGE"));
         let name = if only_reads && self.form == Form::Script {
             "EVAL_RO"
         } else {
@@ -208,13 +208,13 @@ impl Step {
         // Front ends remember which texts write.
         let delay = if self.form == Form::Long { DELAY } else { "" };
         let script = format!("{delay}{SCRIPT} --{only_reads}");
-        let mut words = request(&[name, &script, &named.len().to_string()]);
-        words.extend(named);
+        let mut args = request(&[name, &script, &named.len().to_string()]);
+        args.extend(named);
         for command in commands {
-            words.push(command.len().to_string().into_bytes());
-            words.extend(command);
+            args.push(command.len().to_string().into_bytes());
+            args.extend(command);
         }
-        vec![words]
+        vec![args]
     }
 }
 
@@ -368,7 +368,7 @@ impl Spanner {
 
     /// These commands as one step, in any form that suits them.
     fn step(&self, commands: Vec<Request>) -> Step {
-        let are_gets = commands.iter().all(|words| words[0] == b"GET");
+        let are_gets = commands.iter().all(|args| args[0] == b"GET");
         let form = match self.below(8) {
             0..3 if are_gets && self.is_promised() => Form::Mget,
             3..5 if self.is_promised() => Form::Undeclared,
@@ -427,8 +427,8 @@ impl Spanner {
     }
 
     /// The reply to one command, if it is known to have run.
-    async fn reply_to(&self, words: &[&str]) -> Option<Reply> {
-        match self.query_one(&Step::plain(words)).await {
+    async fn reply_to(&self, args: &[&str]) -> Option<Reply> {
+        match self.query_one(&Step::plain(args)).await {
             Fate::Run(mut replies) => replies.pop(),
             _ => None,
         }
@@ -452,13 +452,10 @@ impl Spanner {
         let fate = |(step, requests): (&Step, &Vec<Request>)| {
             let answer = answers.nth(requests.len() - 1).expect("each has an answer");
             let told = || {
-                let words = step.commands.iter().map(|words| words.join(&b' '));
-                let words = words.collect::<Vec<_>>().join(&b';');
-                let (words, answer) = (String::from_utf8_lossy(&words), format!("{answer:?}"));
-                format!(
-                    "{:?} {words:.300} -> {answer:.300} since {begun}",
-                    step.form
-                )
+                let args = step.commands.iter().map(|args| args.join(&b' '));
+                let args = args.collect::<Vec<_>>().join(&b';');
+                let (args, answer) = (String::from_utf8_lossy(&args), format!("{answer:?}"));
+                format!("{:?} {args:.300} -> {answer:.300} since {begun}", step.form)
             };
             self.cluster
                 .trace(|| format!("client {} at {place:?}: {}", client.number, told()));

@@ -225,10 +225,10 @@ impl Spanner {
             }
         };
         let (from, to, limit, is_reversed) = (end(), end(), 1 + self.below(60), self.below(2) == 0);
-        let limit_word = limit.to_string();
-        let mut words = vec!["KVORUM.RANGE", &from, &to, "LIMIT", &limit_word];
-        words.extend(is_reversed.then_some("REV"));
-        let Reply::Array(keys) = self.reply_to(&words).await? else {
+        let limit_arg = limit.to_string();
+        let mut args = vec!["KVORUM.RANGE", &from, &to, "LIMIT", &limit_arg];
+        args.extend(is_reversed.then_some("REV"));
+        let Reply::Array(keys) = self.reply_to(&args).await? else {
             return None;
         };
         let shown: Vec<String> = names(&keys).collect();
@@ -248,7 +248,7 @@ impl Spanner {
         let holds = shown.is_sorted_by(is_before)
             && shown.len() as u64 <= limit
             && self.own.allows(&shown, is_meant);
-        self.judge_own(holds, &format!("{words:?} shows {shown:?}"));
+        self.judge_own(holds, &format!("{args:?} shows {shown:?}"));
         Some(())
     }
 
@@ -286,18 +286,18 @@ impl Spanner {
 
     async fn count_own(&self) -> Option<()> {
         let (least, more) = (self.own.there.len() as i64, self.own.perhaps.len() as i64);
-        let words: &[&str] = if self.below(2) == 0 {
+        let args: &[&str] = if self.below(2) == 0 {
             &["DBSIZE"]
         } else {
             &["KEYS", "*"]
         };
-        let reply = self.reply_to(words).await?;
+        let reply = self.reply_to(args).await?;
         let holds = match &reply {
             Reply::Int(keys) => (least..=least + more).contains(keys),
             Reply::Array(keys) => self.own.allows(&names(keys).collect::<Vec<_>>(), |_| true),
             _ => false,
         };
-        self.judge_own(holds, &format!("{words:?} -> {reply:?}"));
+        self.judge_own(holds, &format!("{args:?} -> {reply:?}"));
         Some(())
     }
 
@@ -311,8 +311,8 @@ impl Spanner {
             &["DEL", &key],
             &["KVORUM.RANGES", "SPLIT", &database, &key],
         ];
-        for words in steps {
-            self.reply_to(words)
+        for args in steps {
+            self.reply_to(args)
                 .await
                 .filter(|_| client.is_connected())?;
         }

@@ -124,9 +124,9 @@ impl Spanner {
             PARCEL_PARTS.to_string(),
             PART_BYTES.to_string(),
         ];
-        let mut words = vec!["EVAL", FILL, "4"];
-        words.extend(keys.iter().chain(&sizes).map(String::as_str));
-        match self.reply_to(&words).await {
+        let mut args = vec!["EVAL", FILL, "4"];
+        args.extend(keys.iter().chain(&sizes).map(String::as_str));
+        match self.reply_to(&args).await {
             Some(Reply::Int(_)) => drop(self.cluster.spans.borrow_mut().chains.insert(self.phase)),
             Some(other) => self
                 .cluster
@@ -138,16 +138,16 @@ impl Spanner {
     async fn move_element(&self) {
         let queues = self.shuffled("queue", QUEUES);
         let (from, to) = (queues[0].as_str(), queues[1].as_str());
-        let words: &[&str] = match self.below(3) {
+        let args: &[&str] = match self.below(3) {
             0 => &["BLMOVE", from, to, "LEFT", "RIGHT", "0.1"],
             _ => &["LMOVE", from, to, "LEFT", "RIGHT"],
         };
-        match self.reply_to(words).await {
+        match self.reply_to(args).await {
             Some(Reply::Bulk(Some(_))) => self.hit_over(Mark::ElementsOverShards, [from, to]),
             Some(Reply::Bulk(None) | Reply::Array(_)) | None => {}
             Some(other) => self
                 .cluster
-                .fail("replies", format!("{words:?} -> {other:?}")),
+                .fail("replies", format!("{args:?} -> {other:?}")),
         }
     }
 

@@ -104,14 +104,14 @@ impl Spanner {
         self.reply_to(&["WATCH", watched])
             .await
             .filter(|_| client.is_connected())?;
-        let (words, is_changed): (&[&str], _) = match self.below(5) {
+        let (args, is_changed): (&[&str], _) = match self.below(5) {
             0 => (&["MSET", home, "1", watched, "1"], true),
             1 => (&["RENAME", home, watched], true),
             2 => (&["DEL", home, watched], true),
             3 => (&["MSETNX", home, "2", watched, "2"], false),
             _ => (&["BITOP", "OR", home, watched], false),
         };
-        self.reply_to(words)
+        self.reply_to(args)
             .await
             .filter(|_| client.is_connected())?;
         let step = Step {
@@ -124,7 +124,7 @@ impl Spanner {
             Fate::Refused | Fate::Unknown => return None,
         };
         if is_run == is_changed {
-            let text = format!("{watched} is watched, and after {words:?} run is {is_run}");
+            let text = format!("{watched} is watched, and after {args:?} run is {is_run}");
             self.cluster.fail("transactions", text);
         }
         Some(())

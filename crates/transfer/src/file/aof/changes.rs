@@ -14,7 +14,7 @@ use crate::logged::{is, sets_of};
 use crate::progress::Progress;
 use crate::report::name_of;
 use crate::store::parsed;
-use crate::streams::{Words, words};
+use crate::streams::{Argv, args_from};
 
 /// The advice for every command that cannot be replayed.
 pub(super) const ADVICE: &str = "import an RDB file of the same server (SAVE) instead";
@@ -24,25 +24,25 @@ pub(super) enum Change {
     /// Empties a database, or all.
     Flush(Option<u64>),
     /// The arguments of FUNCTION.
-    Libraries(Words),
+    Libraries(Argv),
     /// An unsupported object that is no key: its kind and its name.
     LeftOut(&'static str, String),
 }
 
 pub(super) struct Write {
     pub(super) database: u64,
-    pub(super) words: Words,
+    pub(super) args: Argv,
     /// The command's keys; at least one.
-    pub(super) keys: Words,
-    /// True if the command is too long, and `words` has only its first arguments.
+    pub(super) keys: Argv,
+    /// True if the command is too long, and `args` has only its first arguments.
     pub(super) is_cut: bool,
 }
 
 impl Write {
     /// Returns the patterns by which SORT reads other keys.
     pub(super) fn patterns(&self) -> impl Iterator<Item = Pattern> {
-        let options = if self.words[0] == b"SORT" {
-            &self.words[2..]
+        let options = if self.args[0] == b"SORT" {
+            &self.args[2..]
         } else {
             &[]
         };
@@ -145,14 +145,14 @@ impl Reading<'_> {
     }
 
     fn command(&mut self, command: &Command) -> Result<()> {
-        let all: Vec<&[u8]> = command.words.iter().map(Vec::as_slice).collect();
+        let all: Vec<&[u8]> = command.args.iter().map(Vec::as_slice).collect();
         let unusable = || {
             failed!(
                 "kvorum cannot replay the command {} in this file: {ADVICE}",
                 name_of(all[0])
             )
         };
-        let number = |word: &[u8]| parsed::<u16>(word).map(u64::from).ok_or_else(unusable);
+        let number = |arg: &[u8]| parsed::<u16>(arg).map(u64::from).ok_or_else(unusable);
         match all[..] {
             // There is no way to know which keys these commands change.
             [
@@ -176,7 +176,7 @@ impl Reading<'_> {
                 (self.take)(Change::Flush(Some(self.swaps.original(self.selected))))?;
             }
             [b"FUNCTION", ..] if command.is_cut => return Err(unusable()),
-            [b"FUNCTION", ref rest @ ..] => (self.take)(Change::Libraries(words(rest)))?,
+            [b"FUNCTION", ref rest @ ..] => (self.take)(Change::Libraries(args_from(rest)))?,
             [name, ..] if name.starts_with(b"FT.") || name.starts_with(b"_FT.") => {
                 (self.take)(Change::LeftOut(crate::indexes::IN_FILES, "search".into()))?;
             }
@@ -220,12 +220,12 @@ impl Reading<'_> {
             .map(|spec| kvorum_kv::keys_of(spec, args).map(<[u8]>::to_vec).collect());
         let keys = found
             .ok()
-            .filter(|keys: &Words| !keys.is_empty())
-            .unwrap_or_else(|| words(&all[1..2]));
+            .filter(|keys: &Argv| !keys.is_empty())
+            .unwrap_or_else(|| args_from(&all[1..2]));
         self.progress.add(1, args.payload_bytes() as u64);
         (self.take)(Change::Write(Write {
             database: self.swaps.original(self.selected),
-            words: words(all),
+            args: args_from(all),
             keys,
             is_cut,
         }))

@@ -28,7 +28,7 @@ use crate::report::Report;
 /// The approximate size of the data that one pass holds in memory.
 const PASS_BYTES: u64 = 256 << 20;
 /// The approximate memory overhead of one argument, besides its bytes.
-const WORD_BYTES: u64 = 24;
+const ARG_BYTES: u64 = 24;
 /// Bits of a [`KeySet`].
 const BITS: u64 = 1 << 27;
 
@@ -92,13 +92,13 @@ impl<'a> Log<'a> {
             match change {
                 Change::Flush(Some(database)) => drop(log.flushed.insert(database)),
                 Change::Flush(None) => log.is_all_flushed = true,
-                Change::Libraries(words) => libraries.replay(&words)?,
+                Change::Libraries(args) => libraries.replay(&args)?,
                 Change::LeftOut(what, name) => report.leave_out_once(what, name),
                 Change::Write(write) => {
                     log.bytes += write
-                        .words
+                        .args
                         .iter()
-                        .map(|word| word.len() as u64 + WORD_BYTES)
+                        .map(|arg| arg.len() as u64 + ARG_BYTES)
                         .sum::<u64>();
                     log.patterns.extend(write.patterns());
                     for digest in write.keys.iter().map(digest_of) {
@@ -156,7 +156,7 @@ impl<'a> Log<'a> {
                 {
                     let mut outline = Outline::new(key.encoding.kind(), i64::MIN);
                     reader.value(outline.visitor())?;
-                    bytes += outline.bytes + outline.parts * WORD_BYTES;
+                    bytes += outline.bytes + outline.parts * ARG_BYTES;
                 }
                 Ok(())
             })?;

@@ -25,7 +25,7 @@ use crate::logged;
 use crate::parts::Visit;
 use crate::report::{Report, name_in, name_of};
 use crate::store::{Store, each_page, number, parsed};
-use crate::streams::Words;
+use crate::streams::Argv;
 use crate::target::is_too_long;
 use crate::units::now_ms;
 
@@ -87,8 +87,8 @@ impl Replay {
     }
 
     pub(super) fn write(&mut self, write: &Write) {
-        let words: Vec<&[u8]> = write.words.iter().map(Vec::as_slice).collect();
-        let (name, place) = (words[0], |key: &Vec<u8>| (write.database, key.clone()));
+        let args: Vec<&[u8]> = write.args.iter().map(Vec::as_slice).collect();
+        let (name, place) = (args[0], |key: &Vec<u8>| (write.database, key.clone()));
         if matches!(name, b"DEL" | b"SET" | b"RESTORE") {
             self.lost.remove(&place(&write.keys[0]));
         }
@@ -99,12 +99,10 @@ impl Replay {
         });
         let done = match named.or(read.map(|(_, loss)| loss)) {
             Some(loss) => Err(loss.clone()),
-            None if write.is_cut || name != b"RESTORE" && is_too_long(&words) => {
+            None if write.is_cut || name != b"RESTORE" && is_too_long(&args) => {
                 Err(Loss::Refused(TOO_LONG.into()))
             }
-            None => self
-                .select(write.database)
-                .and_then(|()| self.apply(&words)),
+            None => self.select(write.database).and_then(|()| self.apply(&args)),
         };
         let Err(loss) = done else { return };
         // Keys that the command only reads are not harmed.
@@ -114,7 +112,7 @@ impl Replay {
             _ if name == b"BITOP" || name.ends_with(b"STORE") => &write.keys[..1],
             _ => &write.keys[..],
         };
-        let database = match words[..] {
+        let database = match args[..] {
             [b"COPY", .., database] => parsed(database).unwrap_or(write.database),
             _ => write.database,
         };
@@ -124,9 +122,9 @@ impl Replay {
     }
 
     /// Runs a command of a journal, which must succeed.
-    pub(crate) fn run_in(&mut self, database: u8, words: &[&[u8]]) -> Result<()> {
+    pub(crate) fn run_in(&mut self, database: u8, args: &[&[u8]]) -> Result<()> {
         self.database = database;
-        self.translate(words)
+        self.translate(args)
     }
 
     /// Selects a database for reading out. Returns true if it has keys.
@@ -174,14 +172,14 @@ impl Replay {
         self.lacking.insert((self.database, key.to_vec(), what));
     }
 
-    fn apply(&mut self, words: &[&[u8]]) -> Result<(), Loss> {
+    fn apply(&mut self, args: &[&[u8]]) -> Result<(), Loss> {
         if let [
             b"RESTORE" | b"RESTORE-ASKING",
             key,
             life,
             payload,
             ref options @ ..,
-        ] = *words
+        ] = *args
         {
             let (encoding, value) =
                 open_payload(payload).map_err(|error| failed!("RESTORE: {error}"))?;
@@ -192,11 +190,11 @@ impl Replay {
                 || value,
             );
         }
-        self.translate(words).map_err(|error| {
-            let name = name_of(words[0]);
+        self.translate(args).map_err(|error| {
+            let name = name_of(args[0]);
             match error.is_reply("ERR unknown command") {
                 // The key was created by a command that kvorum does not have.
-                true if self.reply(&[b"EXISTS", words[1]]) == b":0\r\n" => {
+                true if self.reply(&[b"EXISTS", args[1]]) == b":0\r\n" => {
                     Loss::Type(format!("\"made by {name}\""))
                 }
                 true => Loss::Refused(format!("kvorum cannot replay {name}: {ADVICE}")),
@@ -206,8 +204,8 @@ impl Replay {
     }
 
     /// Translates a logged command into kvorum's commands, and runs them.
-    fn translate(&mut self, words: &[&[u8]]) -> Result<()> {
-        let commands = logged::translate(words, DELAY_MS)?;
+    fn translate(&mut self, args: &[&[u8]]) -> Result<()> {
+        let commands = logged::translate(args, DELAY_MS)?;
         (commands.iter())
             .try_for_each(|command| self.run(&Vec::from_iter(command.as_args().iter())))
     }
@@ -225,7 +223,7 @@ impl Replay {
             return outline.loss.map_or(Ok(()), Err);
         };
         self.run(&[b"DEL", key])?;
-        let mut run = |words: Words| self.run(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let mut run = |args: Argv| self.run(&args.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let mut builder = Builder::new(key, kind, outline.pending, &mut run)?;
         read_value(value(), encoding, |part| match part {
             Part::Field(field, text, end) => {
@@ -240,8 +238,8 @@ impl Replay {
     }
 
     /// Runs a command of kvorum that must succeed.
-    fn run(&mut self, words: &[&[u8]]) -> Result<()> {
-        let reply = self.reply(words);
+    fn run(&mut self, args: &[&[u8]]) -> Result<()> {
+        let reply = self.reply(args);
         if reply.starts_with(b"-") {
             Err(Error::of_reply(&reply))
         } else {
@@ -249,8 +247,8 @@ impl Replay {
         }
     }
 
-    fn reply(&mut self, words: &[&[u8]]) -> Vec<u8> {
-        let (request, mut out): (ArgsBuf, _) = (words.iter().collect(), OutBuf::new());
+    fn reply(&mut self, args: &[&[u8]]) -> Vec<u8> {
+        let (request, mut out): (ArgsBuf, _) = (args.iter().collect(), OutBuf::new());
         let mut replies = Replies::client(&mut out, Version::Resp2);
         if let Err(refusal) = self.answer(request.as_args(), &mut replies) {
             refusal.reply(&mut replies);
@@ -287,7 +285,7 @@ impl Store for Replay {
         self.keyspace.advance_clock(UnixMillis(now_ms() as u64));
         Ok(requests
             .iter()
-            .map(|request| self.reply(&request.words()))
+            .map(|request| self.reply(&request.args()))
             .collect())
     }
 

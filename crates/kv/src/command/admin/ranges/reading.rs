@@ -68,13 +68,13 @@ impl<'a> Query<'a> {
         if query.from.len().max(query.to.len()) > KEY_BYTES_MAX + 1 {
             return Err(key_too_long());
         }
-        let mut words = args.words_from(2);
-        while let Some(option) = words.keyword() {
+        let mut rest = args.cursor_from(2);
+        while let Some(option) = rest.keyword() {
             match &*option {
                 b"rev" => query.is_reversed = true,
                 b"withvalues" => query.has_values = true,
                 b"limit" => {
-                    query.limit = u64::try_from(words.integer()?).map_err(|_| MUST_BE_POSITIVE)?;
+                    query.limit = u64::try_from(rest.integer()?).map_err(|_| MUST_BE_POSITIVE)?;
                 }
                 _ => return Err(SYNTAX),
             }
@@ -109,7 +109,7 @@ impl<'a> Query<'a> {
 
     /// Returns the request for the query's first part.
     #[must_use]
-    pub fn words(&self, database: u8) -> ArgsBuf {
+    pub fn args(&self, database: u8) -> ArgsBuf {
         let (database, limit) = (database.to_string(), self.limit.to_string());
         let head = [b"KVORUM.RANGES", &b"PART"[..], database.as_bytes()];
         let ends = [self.from, self.to, b"LIMIT", limit.as_bytes()];
@@ -119,7 +119,7 @@ impl<'a> Query<'a> {
         ];
         let options = options
             .into_iter()
-            .filter_map(|(is_on, word)| is_on.then_some(word));
+            .filter_map(|(is_on, arg)| is_on.then_some(arg));
         head.into_iter().chain(ends).chain(options).collect()
     }
 }
@@ -238,7 +238,7 @@ pub fn scan_of_ranges(args: Args<'_>) -> Option<(u8, ArgsBuf)> {
     let (cursor, count) = (request.from.cursor().to_string(), request.count.to_string());
     let pattern = name_of(request.database, request.pattern.unwrap_or(b"*"));
     let kind = (request.type_name).map_or(b"-".to_vec(), |name| [b"+", name].concat());
-    let words = [
+    let argv = [
         b"KVORUM.RANGES",
         &b"PAGE"[..],
         cursor.as_bytes(),
@@ -246,7 +246,7 @@ pub fn scan_of_ranges(args: Args<'_>) -> Option<(u8, ArgsBuf)> {
         &pattern,
         &kind,
     ];
-    Some((request.database, words.iter().collect()))
+    Some((request.database, argv.iter().collect()))
 }
 
 /// The matching keys with their cursors, and the next cursor or 0.

@@ -145,8 +145,8 @@ pub(super) fn apply(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repli
         match member {
             Logged::Answered(decoded) => replay(decoded.args().get(0), replies),
             Logged::Command(spec, decoded) if has_text(spec) => {
-                let words = with_text(args, decoded.args(), usize::from(spec.is_read()));
-                run(spec, keyspace, words.as_args(), replies);
+                let argv = with_text(args, decoded.args(), usize::from(spec.is_read()));
+                run(spec, keyspace, argv.as_args(), replies);
             }
             Logged::Command(spec, decoded) => run(spec, keyspace, decoded.args(), replies),
         }

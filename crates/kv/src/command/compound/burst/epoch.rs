@@ -108,19 +108,18 @@ pub fn put_fragment(part: &mut Vec<u8>, fragment: Fragment, spec: &Spec, args: A
 #[must_use]
 pub fn request(slot: Slot, parts: &[Vec<u8>], meetings: &[u8]) -> ArgsBuf {
     let head: [&[u8]; FIRST_PART] = [b"KVORUM.LINK", b"EPOCH", &slot.get().to_le_bytes()];
-    let words = (head.into_iter().chain(parts.iter().map(Vec::as_slice))).chain([meetings]);
-    let bytes = words.clone().map(<[u8]>::len).sum();
+    let args = (head.into_iter().chain(parts.iter().map(Vec::as_slice))).chain([meetings]);
+    let bytes = args.clone().map(<[u8]>::len).sum();
     let mut request = ArgsBuf::with_capacity(FIRST_PART + parts.len() + 1, bytes);
-    words.for_each(|word| request.push(word));
+    args.for_each(|arg| request.push(arg));
     request
 }
 
 /// Validates the slots and framing of an epoch request from a link. All other functions assume this check.
 #[must_use]
 pub fn is_well_formed(args: Args<'_>) -> bool {
-    let has_slot = |word: &[u8]| {
-        (word.first_chunk()).is_some_and(|slot| u16::from_le_bytes(*slot) < SLOT_COUNT)
-    };
+    let has_slot =
+        |arg: &[u8]| (arg.first_chunk()).is_some_and(|slot| u16::from_le_bytes(*slot) < SLOT_COUNT);
     let is_whole = |part: Part<'_>| {
         let lens = fragments_in(part.fragments).map(|(_, member)| 5 + member.len());
         lens.sum::<usize>() == part.fragments.len()
@@ -130,8 +129,8 @@ pub fn is_well_formed(args: Args<'_>) -> bool {
         && parts(args).all(is_whole)
 }
 
-fn slot_in(word: &[u8]) -> Slot {
-    Slot(u16::from_le_bytes([word[0], word[1]]) % SLOT_COUNT)
+fn slot_in(arg: &[u8]) -> Slot {
+    Slot(u16::from_le_bytes([arg[0], arg[1]]) % SLOT_COUNT)
 }
 
 /// Returns the slot that selects the request's home shard.
@@ -190,7 +189,7 @@ pub fn members(args: Args<'_>) -> impl Iterator<Item = Member<'_>> {
 #[inline]
 fn checked(member: &[u8]) -> Option<Member<'_>> {
     let decoded = Decoded::new(member).ok()?;
-    let spec = find(Some(decoded.args()).filter(|words| !words.is_empty())?).ok()?;
+    let spec = find(Some(decoded.args()).filter(|args| !args.is_empty())?).ok()?;
     Some(Member { spec, decoded })
 }
 

@@ -122,9 +122,9 @@ impl Role {
 
     fn of_transaction(transaction: &Transaction<'_>) -> Option<Self> {
         let (mut finds, mut is_large) = (false, transaction.parts.len() > COMMANDS_FEW);
-        for words in transaction.commands() {
-            let spec = find(words).ok().filter(|spec| spec.may_be_queued())?;
-            finds |= Self::of(spec, words)? == Self::Finding;
+        for args in transaction.commands() {
+            let spec = find(args).ok().filter(|spec| spec.may_be_queued())?;
+            finds |= Self::of(spec, args)? == Self::Finding;
             is_large |= !matches!(spec.group, Group::String | Group::Generic);
         }
         let splits = is_large && transaction.versions.is_empty();
@@ -139,7 +139,7 @@ impl Role {
 /// Builds the request for a burst of pipelined commands.
 #[derive(Clone, Debug)]
 pub struct Builder {
-    words: ArgsBuf,
+    args: ArgsBuf,
     scripts: Vec<u8>,
     /// For each script added so far: the offset of its block, and the byte range of its text.
     known: Vec<(u64, Range<usize>)>,
@@ -156,12 +156,12 @@ impl Builder {
             false if std::ptr::eq(spec, &raw const TRIED) => b"TRY",
             false => b"READS",
         };
-        let mut words = ArgsBuf::with_capacity(MEMBERS_FEW, MEMBERS_FEW * MEMBER_BYTES_FEW);
-        for word in [b"KVORUM.LINK", kind, home] {
-            words.push(word);
+        let mut args = ArgsBuf::with_capacity(MEMBERS_FEW, MEMBERS_FEW * MEMBER_BYTES_FEW);
+        for arg in [b"KVORUM.LINK", kind, home] {
+            args.push(arg);
         }
         Self {
-            words,
+            args,
             scripts: Vec::new(),
             known: Vec::new(),
             member: Vec::with_capacity(MEMBER_BYTES_FEW),
@@ -179,7 +179,7 @@ impl Builder {
             Some(offset) => encoder.argument(&offset.to_le_bytes()).arguments(args, 2),
             None => encoder.arguments(args, 1),
         }
-        self.words.push(&self.member);
+        self.args.push(&self.member);
         self.flags |= reads::flags_of(spec, args);
     }
 
@@ -198,15 +198,15 @@ impl Builder {
     /// Finishes a [`LOGGED`] or [`TRIED`] burst, and returns its arguments.
     #[must_use]
     pub fn into_logged(mut self) -> ArgsBuf {
-        self.words.push(&self.scripts);
-        self.words
+        self.args.push(&self.scripts);
+        self.args
     }
 
     /// Finishes a burst of reads, and returns its arguments.
     #[must_use]
     pub fn into_reads(mut self, wish: Wish) -> ArgsBuf {
-        self.words.push(&wish.encode(self.flags));
-        self.words
+        self.args.push(&wish.encode(self.flags));
+        self.args
     }
 
     /// Finishes a burst of reads whose reply is for [`speculation::Fetched`], and returns its arguments.
@@ -295,16 +295,16 @@ pub fn checked(args: Args<'_>) -> Option<&'static Spec> {
     };
     for member in encoded_members(args) {
         let decoded = Decoded::new(member).ok()?;
-        let words = Some(decoded.args()).filter(|words| !words.is_empty())?;
-        let spec = find(words).ok()?;
+        let argv = Some(decoded.args()).filter(|argv| !argv.is_empty())?;
+        let spec = find(argv).ok()?;
         let fits = match std::ptr::eq(burst, &raw const TRIED) {
-            true => speculation::is_candidate(spec, words) || speculation::is_plain_read(spec),
-            false => Role::of(spec, words)
+            true => speculation::is_candidate(spec, argv) || speculation::is_plain_read(spec),
+            false => Role::of(spec, argv)
                 .is_some_and(|role| burst.is_write() || role == Role::Read || only_removes(spec)),
         };
         fits.then_some(())?;
         if has_text(spec) {
-            text_at(args, words.get(1)).filter(|text| text.len() <= SCRIPT_TEXT_BYTES_MAX)?;
+            text_at(args, argv.get(1)).filter(|text| text.len() <= SCRIPT_TEXT_BYTES_MAX)?;
         }
         (decoded.operation == 0 || decoded.operation == spec.operation).then_some(())?;
     }
@@ -342,9 +342,8 @@ impl Member<'_> {
 /// Returns a member's arguments, with the script offset at index `position` replaced by the script's text.
 fn with_text(burst: Args<'_>, member: Args<'_>, position: usize) -> ArgsBuf {
     let text = text_at(burst, member.get(position)).expect("the text of a script");
-    let words = member.iter().enumerate();
-    words
-        .map(|(at, word)| if at == position { text } else { word })
+    let args = member.iter().enumerate();
+    args.map(|(at, arg)| if at == position { text } else { arg })
         .collect()
 }
 
@@ -376,7 +375,7 @@ pub fn specs(args: Args<'_>) -> impl Iterator<Item = &'static Spec> {
 fn spec_of(member: &[u8]) -> Option<&'static Spec> {
     table::by_operation(u16::from_le_bytes(*member.first_chunk()?)).or_else(|| {
         let decoded = Decoded::new(member).ok()?;
-        table::of_request(Some(decoded.args()).filter(|words| !words.is_empty())?)
+        table::of_request(Some(decoded.args()).filter(|args| !args.is_empty())?)
     })
 }
 

@@ -92,15 +92,15 @@ impl Parts {
         }
     }
 
-    /// Adds one command for each key; a key takes `words` arguments.
-    fn split(&mut self, spec: &Spec, args: Args<'_>, marker: Marker, words: usize) {
+    /// Adds one command for each key; a key takes `args_each` arguments.
+    fn split(&mut self, spec: &Spec, args: Args<'_>, marker: Marker, args_each: usize) {
         let head = usize::from(spec.is_read());
-        self.push(|out| marker.put((args.len() - head) / words, out));
-        for first in (head..args.len()).step_by(words) {
+        self.push(|out| marker.put((args.len() - head) / args_each, out));
+        for first in (head..args.len()).step_by(args_each) {
             self.push(|out| {
                 let mut encoder = Encoder::new(out);
-                encoder.begin(spec.operation, head + words);
-                for at in (0..head).chain(first..first + words) {
+                encoder.begin(spec.operation, head + args_each);
+                for at in (0..head).chain(first..first + args_each) {
                     encoder.argument(args.get(at));
                 }
             });

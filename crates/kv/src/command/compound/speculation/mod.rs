@@ -128,10 +128,10 @@ pub fn is_candidate(spec: &Spec, args: Args<'_>) -> bool {
 }
 
 fn may_only_read(transaction: &Transaction<'_>) -> bool {
-    let may_read = |words| {
-        Transaction::spec_of(words).is_ok_and(|spec| {
+    let may_read = |args| {
+        Transaction::spec_of(args).is_ok_and(|spec| {
             spec.is(NodeCommand::Select)
-                || spec.may_be_queued() && (spec.is_read() || is_candidate(spec, words))
+                || spec.may_be_queued() && (spec.is_read() || is_candidate(spec, args))
         })
     };
     transaction.commands().all(may_read)
@@ -295,8 +295,8 @@ impl Reader<'_> {
             match part {
                 Part::Answered(reply) => replay(reply, replies),
                 Part::Command(_) if self.blank().guard().is_stopped() => replies.null(),
-                Part::Command(words) => match Transaction::spec_of(*words) {
-                    Ok(spec) => self.answer(spec, *words, replies),
+                Part::Command(args) => match Transaction::spec_of(*args) {
+                    Ok(spec) => self.answer(spec, *args, replies),
                     Err(refusal) => refusal.reply(replies),
                 },
             }

@@ -63,10 +63,10 @@ pub(crate) struct Times {
 pub struct Fetch {
     /// The RESP version of the reply.
     pub version: Version,
-    /// The spec of the command in `words`.
+    /// The spec of the command in `args`.
     pub spec: &'static Spec,
     /// The command's arguments, with full names (database and key) in place of keys.
-    pub words: ArgsBuf,
+    pub args: ArgsBuf,
 }
 
 /// The replies of one round of requests to other nodes.
@@ -313,24 +313,20 @@ impl Fetch {
         Self {
             version,
             spec,
-            words: args.into(),
+            args: args.into(),
         }
     }
 
     /// Returns the names of the read's keys.
     pub fn names(&self) -> impl Iterator<Item = &[u8]> {
-        keys_of(self.spec, self.words.as_args())
+        keys_of(self.spec, self.args.as_args())
     }
 }
 
 impl Ord for Fetch {
     fn cmp(&self, other: &Self) -> Ordering {
-        let words = self
-            .words
-            .as_args()
-            .iter()
-            .cmp(other.words.as_args().iter());
-        words.then(self.version.cmp(&other.version))
+        let args = self.args.as_args().iter().cmp(other.args.as_args().iter());
+        args.then(self.version.cmp(&other.version))
     }
 }
 

@@ -24,7 +24,7 @@ use crate::state::Keyspace;
 use crate::types::streams;
 
 /// The memory overhead that is counted for each recorded key or fetched argument, beyond its bytes.
-const NOTED_WORD_BYTES: usize = 32;
+const NOTED_ARG_BYTES: usize = 32;
 
 /// The state of one speculative run: routes its commands to replicas, and records its read set.
 pub(crate) struct Reader<'a> {
@@ -236,12 +236,12 @@ impl<'a> Reader<'a> {
 
     /// Returns true if a poll's source key is missing, and records that as read. Counts no keyspace miss.
     fn lacks(&self, spec: &Spec, name: &[u8]) -> bool {
-        let words = [b"EXISTS", name];
+        let args = [b"EXISTS", name];
         // Prefer a fetched reply, as for a read.
-        let is_fetched = || !self.fetched.is_empty() && self.fetched.has(&fetch_of(&words));
+        let is_fetched = || !self.fetched.is_empty() && self.fetched.has(&fetch_of(&args));
         let here = self.replica_for(spec, name).filter(|_| !is_fetched());
         let Some((replica @ Replica { keyspace, .. }, slot)) = here else {
-            return self.query(&words) == b":0\r\n";
+            return self.query(&args) == b":0\r\n";
         };
         if !self.blank.has_planted(bugs::POLLED_KEY_UNNOTED) {
             self.note_keys(replica, slot, [name].into_iter());
@@ -288,9 +288,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Runs a read for the run's own use, not for the client, and returns its reply.
-    pub(super) fn query(&self, words: &[&[u8]]) -> Vec<u8> {
-        let own = fetch_of(words);
-        self.reply_to(own.spec, own.words.as_args(), own.version)
+    pub(super) fn query(&self, args: &[&[u8]]) -> Vec<u8> {
+        let own = fetch_of(args);
+        self.reply_to(own.spec, own.args.as_args(), own.version)
     }
 
     /// Returns the replica here that serves a slot, if the requests may use it.
@@ -370,8 +370,8 @@ impl<'a> Reader<'a> {
     }
 
     fn note_fetch(&self, fetch: Fetch) {
-        let words = fetch.words.as_args();
-        let bytes = words.payload_bytes() + words.len() * NOTED_WORD_BYTES;
+        let args = fetch.args.as_args();
+        let bytes = args.payload_bytes() + args.len() * NOTED_ARG_BYTES;
         let is_new = self.reads.borrow_mut().remote.insert(fetch);
         (self.fetched_bytes).update(|sum| sum + usize::from(is_new) * bytes);
         if self.fetched_bytes.get() > FETCHED_BYTES_MAX {
@@ -389,7 +389,7 @@ impl<'a> Reader<'a> {
             self.reads
                 .borrow_mut()
                 .note_key(replica, slot, name, self.blank);
-            (self.noted_bytes).update(|sum| sum + name.len() + NOTED_WORD_BYTES);
+            (self.noted_bytes).update(|sum| sum + name.len() + NOTED_ARG_BYTES);
         }
         if self.noted_bytes.get() > READ_SET_BYTES_MAX {
             self.stop(Stop::NeedsLog);
@@ -443,10 +443,10 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn fetch_of(words: &[&[u8]]) -> Fetch {
-    let words: ArgsBuf = words.iter().collect();
-    let spec = table::of_request(words.as_args()).expect("a command of the table");
-    Fetch::new(Version::Resp2, spec, words.as_args())
+fn fetch_of(args: &[&[u8]]) -> Fetch {
+    let args: ArgsBuf = args.iter().collect();
+    let spec = table::of_request(args.as_args()).expect("a command of the table");
+    Fetch::new(Version::Resp2, spec, args.as_args())
 }
 
 fn draws_members(spec: &Spec) -> bool {

@@ -21,8 +21,8 @@ impl Reader<'_> {
         replies: &mut Replies<'_>,
     ) {
         let parts = keys_of(spec, args).map(|name| {
-            let words: ArgsBuf = [args.get(0), name].iter().collect();
-            self.reply_to(spec, words.as_args(), version)
+            let argv: ArgsBuf = [args.get(0), name].iter().collect();
+            self.reply_to(spec, argv.as_args(), version)
         });
         if merge == Merge::Sum {
             return replies.integer(
@@ -118,9 +118,9 @@ impl Reader<'_> {
         let units = payload.len() as u64 * COPIED_BYTE_UNITS;
         self.blank().has_time_for(units).then_some(())?;
         self.blank().meter().add(units);
-        let words: ArgsBuf = [b"RESTORE", name, b"0", payload].iter().collect();
-        let spec = find(words.as_args()).ok()?;
-        let logged = resolve_at(copies.level(), spec, words.as_args()).ok()?;
+        let args: ArgsBuf = [b"RESTORE", name, b"0", payload].iter().collect();
+        let spec = find(args.as_args()).ok()?;
+        let logged = resolve_at(copies.level(), spec, args.as_args()).ok()?;
         apply(copies, &logged, &mut Replies::nobody());
         copies.is_stored(name).then_some(())
     }

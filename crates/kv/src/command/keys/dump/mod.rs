@@ -160,16 +160,16 @@ fn resolve_restore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
 /// use them.
 fn parse_options(args: Args<'_>) -> Result<(bool, bool), Refusal> {
     let (mut replaces, mut is_absolute) = (false, false);
-    let (mut has_idle_time, mut has_frequency, mut words) = (false, false, args.words_from(4));
-    while let Some(option) = words.keyword() {
+    let (mut has_idle_time, mut has_frequency, mut rest) = (false, false, args.cursor_from(4));
+    while let Some(option) = rest.keyword() {
         match &*option {
             b"replace" => replaces = true,
             b"absttl" => is_absolute = true,
-            b"idletime" if !has_frequency => match words.integer()? {
+            b"idletime" if !has_frequency => match rest.integer()? {
                 0.. => has_idle_time = true,
                 _ => return Err(fixed("ERR Invalid IDLETIME value, must be >= 0")),
             },
-            b"freq" if !has_idle_time => match words.integer()? {
+            b"freq" if !has_idle_time => match rest.integer()? {
                 0..=255 => has_frequency = true,
                 _ => return Err(fixed("ERR Invalid FREQ value, must be >= 0 and <= 255")),
             },

@@ -37,7 +37,7 @@ impl Size {
             | Part::Group(text, ..)
             | Part::Chunk(_, text) => (1, text.len()),
             Part::Field(field, value, _) => (1, field.len() + value.len()),
-            Part::Entry(_, words) => (1, words.iter().map(|word| word.len() + 1).sum()),
+            Part::Entry(_, args) => (1, args.iter().map(|arg| arg.len() + 1).sum()),
             // A stream stores each of these as two elements.
             Part::Consumer(name, _) => (2, name.len()),
             Part::Pending { consumer, .. } => (2, consumer.map_or(0, <[u8]>::len)),

@@ -331,11 +331,11 @@ fn stats(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
 
 /// Answers FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE].
 fn list(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (mut pattern, mut has_code, mut words) = (None, false, args.words_from(2));
-    while let Some(option) = words.keyword() {
+    let (mut pattern, mut has_code, mut rest) = (None, false, args.cursor_from(2));
+    while let Some(option) = rest.keyword() {
         match &*option {
             b"withcode" if !has_code => has_code = true,
-            b"libraryname" if pattern.is_none() => match words.next() {
+            b"libraryname" if pattern.is_none() => match rest.next() {
                 Some(given) => pattern = Some(given.to_ascii_lowercase()),
                 None => return replies.error("ERR library name argument was not given"),
             },
@@ -366,8 +366,8 @@ fn list(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     replies.array(listed.len());
     for (name, (text, functions)) in listed {
         replies.map(3 + usize::from(has_code));
-        for word in [b"library_name", name, b"engine", b"LUA", b"functions"] {
-            replies.bulk(word);
+        for arg in [b"library_name", name, b"engine", b"LUA", b"functions"] {
+            replies.bulk(arg);
         }
         replies.array(functions.len());
         functions

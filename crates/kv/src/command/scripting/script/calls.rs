@@ -271,34 +271,34 @@ impl<'a> Calls<'a> {
     /// Runs a command and returns its stored reply.
     fn run(&mut self, arguments: &[Value], heap: &mut Heap) -> Result<Vec<u8>, Vec<u8>> {
         let is_of_72 = self.keyspace().follows(Rule::ScriptsOf72);
-        let words = words_of(self.keyspace(), arguments, is_of_72)?;
-        heap.take(words.as_args().payload_bytes());
+        let args = args_of(self.keyspace(), arguments, is_of_72)?;
+        heap.take(args.as_args().payload_bytes());
         self.keyspace().meter().add(COMMAND_UNITS);
         self.keyspace()
             .meter()
-            .on_bytes(words.as_args().payload_bytes());
-        let spec = admitted(words.as_args(), self.keyspace())?;
-        self.check_permissions(spec, words.as_args())?;
+            .on_bytes(args.as_args().payload_bytes());
+        let spec = admitted(args.as_args(), self.keyspace())?;
+        self.check_permissions(spec, args.as_args())?;
         if self.only_reads && (spec.is_write() || spec.is_message()) {
             let text = b"ERR Write commands are not allowed from read-only scripts.";
             return Err(text.to_vec());
         }
-        let reply = self.run_admitted(spec, &words, heap);
+        let reply = self.run_admitted(spec, &args, heap);
         // Record it afterwards, since Redis's MONITOR shows SELECT with the database that it chose.
         self.keyspace()
             .effects()
-            .note_call(self.database, words.as_args());
+            .note_call(self.database, args.as_args());
         reply
     }
 
     /// Checks that the caller's ACL permissions allow a command.
-    fn check_permissions(&self, spec: &'static Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
+    fn check_permissions(&self, spec: &'static Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
         let Some(permissions) = &self.permissions else {
             return Ok(());
         };
-        let named = naming::named(spec, words, self.database)?;
-        let words = named.as_ref().map_or(words, ArgsBuf::as_args);
-        let (checked, steps) = permissions.check_counted(spec, words);
+        let named = naming::named(spec, args, self.database)?;
+        let args = named.as_ref().map_or(args, ArgsBuf::as_args);
+        let (checked, steps) = permissions.check_counted(spec, args);
         self.keyspace()
             .meter()
             .add(4 * steps + 50 * permissions.selectors.len() as u64);
@@ -306,23 +306,23 @@ impl<'a> Calls<'a> {
             let text = denial.text(&permissions.user, false);
             return Err([IN_SCRIPT, &text].concat());
         }
-        Ok(permissions.check_patterns(spec, words)?)
+        Ok(permissions.check_patterns(spec, args)?)
     }
 
     /// Implements `redis.acl_check_cmd`.
     fn would_allow(&self, arguments: &[Value], spent: &mut u64) -> Result<Value, Vec<u8>> {
-        let words = words_of(self.keyspace(), arguments, true)?;
-        let (words, level) = (words.as_args(), self.keyspace().level());
-        let spec = table::of_request(words).filter(|spec| spec.is_known_at(level));
+        let args = args_of(self.keyspace(), arguments, true)?;
+        let (args, level) = (args.as_args(), self.keyspace().level());
+        let spec = table::of_request(args).filter(|spec| spec.is_known_at(level));
         let spec = spec.ok_or("ERR Invalid command passed to redis.acl_check_cmd()")?;
-        if !spec.takes(words.len()) {
+        if !spec.takes(args.len()) {
             return Err("ERR Wrong number of args for redis.acl_check_cmd()".into());
         }
         // A script carries permissions only for the commands that scripts can call.
         let before = self.keyspace().meter().certain();
         let is_allowed = self.permissions.is_none()
-            || may_call(spec) && self.check_permissions(spec, words).is_ok();
-        *spent += self.keyspace().meter().certain() - before + words.payload_bytes() as u64;
+            || may_call(spec) && self.check_permissions(spec, args).is_ok();
+        *spent += self.keyspace().meter().certain() - before + args.payload_bytes() as u64;
         Ok(is_allowed.into())
     }
 
@@ -330,11 +330,11 @@ impl<'a> Calls<'a> {
     fn run_admitted(
         &mut self,
         spec: &'static Spec,
-        words: &ArgsBuf,
+        args: &ArgsBuf,
         heap: &mut Heap,
     ) -> Result<Vec<u8>, Vec<u8>> {
-        if wants_to_wait(spec, words.as_args()) {
-            let name = words.as_args().get(0);
+        if wants_to_wait(spec, args.as_args()) {
+            let name = args.as_args().get(0);
             let text = b" command is not allowed with BLOCK option from scripts";
             return Err([b"ERR ", name, text].concat());
         }
@@ -346,8 +346,8 @@ impl<'a> Calls<'a> {
                 .unwrap_or(SCRIPT_REPLY_BYTES_MAX),
         );
         match spec.run {
-            Run::Node(command) => self.answer(command, words, &mut replies)?,
-            _ => self.run_command(spec, words, &mut replies)?,
+            Run::Node(command) => self.answer(command, args, &mut replies)?,
+            _ => self.run_command(spec, args, &mut replies)?,
         }
         if replies.is_cut() {
             self.keyspace().lacks_reply_room(2);
@@ -382,23 +382,23 @@ impl<'a> Calls<'a> {
     fn run_command(
         &mut self,
         spec: &'static Spec,
-        words: &ArgsBuf,
+        args: &ArgsBuf,
         replies: &mut Replies<'_>,
     ) -> Result<(), Vec<u8>> {
         let level = self.keyspace().level();
-        let named = naming::named_at(level, spec, words.as_args(), self.database)?;
-        let words = named.as_ref().unwrap_or(words).as_args();
-        self.check_keys(spec, words)?;
+        let named = naming::named_at(level, spec, args.as_args(), self.database)?;
+        let args = named.as_ref().unwrap_or(args).as_args();
+        self.check_keys(spec, args)?;
         match (&mut self.access, spec.run) {
-            (_, Run::Pure(pure)) => pure(words, replies),
-            _ if let Some(reader) = self.reader => reader.read(spec, words, self.version, replies),
+            (_, Run::Pure(pure)) => pure(args, replies),
+            _ if let Some(reader) = self.reader => reader.read(spec, args, self.version, replies),
             (access, Run::Long(_)) if spec.all_keys == Some(AllKeys::List) => {
-                listing::keys_at_once(access.keyspace(), words, replies);
+                listing::keys_at_once(access.keyspace(), args, replies);
             }
-            (Access::Reads(keyspace), _) => command::read(spec, words, keyspace, replies),
+            (Access::Reads(keyspace), _) => command::read(spec, args, keyspace, replies),
             (Access::Everything(keyspace), Run::Write { .. }) => {
-                let encoded = command::resolve_at(keyspace.level(), spec, words)?;
-                let unnamed = keys_of(spec, words).filter(|key| !self.named.contains(key));
+                let encoded = command::resolve_at(keyspace.level(), spec, args)?;
+                let unnamed = keys_of(spec, args).filter(|key| !self.named.contains(key));
                 let unnamed: Vec<Name> = unnamed.map(Name::from).collect();
                 (unnamed.iter()).for_each(|key| keyspace.guard().keep(key.len()));
                 keyspace.effects_mut().side_effects.touched.extend(unnamed);
@@ -410,13 +410,13 @@ impl<'a> Calls<'a> {
                     keyspace.admit();
                 }
             }
-            (Access::Everything(keyspace), _) => command::run(spec, keyspace, words, replies),
+            (Access::Everything(keyspace), _) => command::run(spec, keyspace, args, replies),
         }
         Ok(())
     }
 
     /// Checks that the script may use a command's keys: a cluster client's script is limited to its shard.
-    fn check_keys(&self, spec: &Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
+    fn check_keys(&self, spec: &Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
         if self.reader.is_some() || self.keyspace().current_step().reach() == Some(Reach::Cluster) {
             return Ok(());
         }
@@ -428,7 +428,7 @@ impl<'a> Calls<'a> {
             );
             return Err(text.into_bytes());
         }
-        match keys_of(spec, words).all(|key| self.keyspace().serves(key)) {
+        match keys_of(spec, args).all(|key| self.keyspace().serves(key)) {
             true => Ok(()),
             false => {
                 let text = b"ERR Script attempted to access a non local key in a cluster node";
@@ -441,11 +441,11 @@ impl<'a> Calls<'a> {
     fn answer(
         &mut self,
         command: NodeCommand,
-        words: &ArgsBuf,
+        args: &ArgsBuf,
         replies: &mut Replies<'_>,
     ) -> Result<(), Vec<u8>> {
         match command {
-            NodeCommand::Ping => match words.as_args().iter().nth(1) {
+            NodeCommand::Ping => match args.as_args().iter().nth(1) {
                 Some(text) => replies.bulk(text),
                 None => replies.simple("PONG"),
             },
@@ -461,15 +461,15 @@ impl<'a> Calls<'a> {
                 replies.bulk((ms % 1000 * 1000 + us).to_string().as_bytes());
             }
             NodeCommand::Wait => {
-                wait_numbers(words.as_args())?;
+                wait_numbers(args.as_args())?;
                 // Reply 0, since each replica would count differently.
                 replies.integer(0);
             }
             NodeCommand::Select => {
-                self.database = parse_database(words.as_args().get(1))?;
+                self.database = parse_database(args.as_args().get(1))?;
                 replies.ok();
             }
-            _ if words.as_args().payload_bytes() > VALUE_BYTES_MAX + KEY_BYTES_MAX
+            _ if args.as_args().payload_bytes() > VALUE_BYTES_MAX + KEY_BYTES_MAX
                 && self.keyspace().follows(Rule::LargeValues) =>
             {
                 // A published message goes to every other node as one frame.
@@ -482,10 +482,10 @@ impl<'a> Calls<'a> {
                 }
                 if let Access::Everything(keyspace) = &mut self.access {
                     // The primary copies the message for its subscribers.
-                    let bytes = words.as_args().payload_bytes() + MESSAGE_OVERHEAD_BYTES;
+                    let bytes = args.as_args().payload_bytes() + MESSAGE_OVERHEAD_BYTES;
                     keyspace.guard().keep(2 * bytes);
                     let messages = &mut keyspace.effects_mut().side_effects.messages;
-                    messages.push(words.clone());
+                    messages.push(args.clone());
                 }
                 // Reply 0, since the subscribers are known only after the script has ended.
                 replies.integer(0);
@@ -496,7 +496,7 @@ impl<'a> Calls<'a> {
 }
 
 /// Converts the Lua arguments of `redis.call` to a command's arguments.
-fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
+fn args_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
     if arguments.is_empty() {
         return Err(b"ERR Please specify at least one argument for this redis lib call".to_vec());
     }
@@ -524,28 +524,28 @@ fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<
             return Err(OUT_OF_MEMORY.into());
         }
     }
-    let mut words = ArgsBuf::with_capacity(arguments.len(), bytes);
+    let mut args = ArgsBuf::with_capacity(arguments.len(), bytes);
     for argument in arguments {
         match argument {
-            Value::Text(text) => words.push(text),
+            Value::Text(text) => args.push(text),
             Value::Number(number) if is_of_72 => {
                 let mut digits = Vec::new();
                 // Adding 0.0 turns -0.0 into 0.0, which is written as 0.
                 put_double(&mut digits, number + 0.0);
-                words.push(&digits);
+                args.push(&digits);
             }
-            Value::Number(number) => words.push(number::general(*number, 17, false).as_bytes()),
+            Value::Number(number) => args.push(number::general(*number, 17, false).as_bytes()),
             _ => {
                 let text = b"ERR Lua redis lib command arguments must be strings or integers";
                 return Err(text.to_vec());
             }
         }
     }
-    Ok(words)
+    Ok(args)
 }
 
 /// Returns the command of a request, if scripts may run it.
-fn admitted(words: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8>> {
+fn admitted(args: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8>> {
     let level = keyspace.level();
     let refuse = |text: &str| Err(text.as_bytes().to_vec());
     let is_of_72 = Rule::ScriptsOf72.holds_at(level);
@@ -553,11 +553,11 @@ fn admitted(words: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u
     let is_known = |spec: &&Spec| {
         spec.is_known_at(level) || matches!(spec.name, "function|list" | "function|stats")
     };
-    let Some(spec) = table::of_request(words).filter(is_known) else {
+    let Some(spec) = table::of_request(args).filter(is_known) else {
         return refuse("ERR Unknown Redis command called from script");
     };
-    let wanted_more_in_70 = words.len() == 3 && spec.name.starts_with("command|getkeys");
-    if !spec.takes(words.len()) || !is_of_72 && wanted_more_in_70 {
+    let wanted_more_in_70 = args.len() == 3 && spec.name.starts_with("command|getkeys");
+    if !spec.takes(args.len()) || !is_of_72 && wanted_more_in_70 {
         return refuse("ERR Wrong number of args calling Redis command from script");
     }
     let is_too_new = !is_of_72 && BLOCKING.contains(&spec.name);
@@ -565,10 +565,10 @@ fn admitted(words: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u
         return refuse("ERR This Redis command is not allowed from script");
     }
     // The only possible error left is a key that is too long.
-    if words.payload_bytes() <= KEY_BYTES_MAX {
+    if args.payload_bytes() <= KEY_BYTES_MAX {
         return Ok(spec);
     }
-    command::find(words).map_err(|refusal| refusal.stopping(keyspace).into())
+    command::find(args).map_err(|refusal| refusal.stopping(keyspace).into())
 }
 
 /// Returns true if scripts may run a command.
@@ -590,17 +590,17 @@ pub(crate) fn may_call(spec: &Spec) -> bool {
 }
 
 /// Returns true if a stream read has BLOCK. An invalid earlier option is left for the command to report.
-fn wants_to_wait(spec: &Spec, words: Args<'_>) -> bool {
+fn wants_to_wait(spec: &Spec, args: Args<'_>) -> bool {
     if !matches!(spec.keys, Keys::Streams { .. }) {
         return false;
     }
     let is_group = spec.reads_as_group();
     let mut at = 1;
-    while at + 1 < words.len() {
-        let word = words.get(at).to_ascii_lowercase();
-        at += match &word[..] {
+    while at + 1 < args.len() {
+        let arg = args.get(at).to_ascii_lowercase();
+        at += match &arg[..] {
             b"block" => return true,
-            b"count" if parse_integer(words.get(at + 1)).is_some() => 2,
+            b"count" if parse_integer(args.get(at + 1)).is_some() => 2,
             b"group" if is_group => 3,
             b"noack" if is_group => 1,
             _ => return false,

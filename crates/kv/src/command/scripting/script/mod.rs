@@ -192,15 +192,15 @@ fn says_it_only_reads(text: &[u8]) -> Result<bool, String> {
         return Ok(false);
     };
     let line = String::from_utf8_lossy(line);
-    let mut words = line.split_ascii_whitespace();
-    let engine = words.next().unwrap_or_default();
+    let mut args = line.split_ascii_whitespace();
+    let engine = args.next().unwrap_or_default();
     if engine != "lua" {
         return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
     }
     let mut only_reads = false;
-    for word in words {
-        let Some(flags) = word.strip_prefix("flags=") else {
-            return Err(format!("ERR Unknown lua shebang option: {word}"));
+    for arg in args {
+        let Some(flags) = arg.strip_prefix("flags=") else {
+            return Err(format!("ERR Unknown lua shebang option: {arg}"));
         };
         for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
             match flag {

@@ -40,8 +40,8 @@ impl Regions {
     fn run(&mut self, line: &str, shown: &str) {
         let at = usize::from(line.contains(" 8000 ") || line.contains(":8201 "));
         let (line, variables) = (self.localized(line), self.account(at));
-        let (words, environment) = (Vec::from_iter(line.split(' ')), borrowed(&variables));
-        match (&words[..], &mut self.stores) {
+        let (args, environment) = (Vec::from_iter(line.split(' ')), borrowed(&variables));
+        match (&args[..], &mut self.stores) {
             (["kvorum", "up", "--dir", _, "--port", _, more @ .., "&"], _) => {
                 let up = Up::launch_in(&environment, &self.dirs[at], self.ports[at], 3, more);
                 self.clusters[at] = Some(up);
@@ -52,17 +52,9 @@ impl Regions {
             // The reader waits a moment. A test cannot know for how long.
             (["sleep", _], _) => self.wait_for_marks(),
             _ => {
-                let mut command = Command::new(if words[0] == "kvorum" {
-                    BUILT
-                } else {
-                    words[0]
-                });
-                command.args((words[0] == "redis-cli").then_some("--no-raw"));
-                let output = command
-                    .args(&words[1..])
-                    .envs(environment)
-                    .output()
-                    .unwrap();
+                let mut command = Command::new(if args[0] == "kvorum" { BUILT } else { args[0] });
+                command.args((args[0] == "redis-cli").then_some("--no-raw"));
+                let output = command.args(&args[1..]).envs(environment).output().unwrap();
                 let said =
                     String::from_utf8_lossy(&output.stdout).replace("-bucket/kvorum", "-bucket");
                 let is_shown = shown.split("...").all(|part| said.contains(part.trim()));

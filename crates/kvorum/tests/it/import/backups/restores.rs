@@ -53,8 +53,8 @@ fn warnings(nodes: &[Node], folder: &Path, more: &[&str]) -> String {
 }
 
 /// The name behind these words.
-fn name_after<'a>(said: &'a str, words: &str) -> &'a str {
-    &said.split_once(words).expect(said).1[..24]
+fn name_after<'a>(said: &'a str, args: &str) -> &'a str {
+    &said.split_once(args).expect(said).1[..24]
 }
 
 fn fill(nodes: &[Node], keys: std::ops::Range<u32>) {
@@ -87,9 +87,9 @@ fn after_a_flush_the_last_mark_is_advised_and_brings_the_indexes_back() {
         ["restore", "--from", text(folder), "--match", "*"],
     );
     let advised = |nodes: &[Node], keys: u32| {
-        let words =
+        let args =
             format!("The last mark before that sharp drop has {keys}: restore it with --at ");
-        name_after(&is_refused(nodes, &all), &words).to_owned()
+        name_after(&is_refused(nodes, &all), &args).to_owned()
     };
     let search = || say(&mut connect(port), "FT.SEARCH alias @n:[0,900] LIMIT 0 0");
 
@@ -173,8 +173,8 @@ fn a_time_in_an_outage_gets_a_warning_and_an_idle_time_gets_none() {
     let within = name_of_moment(now_ms() as u64);
     let at = |time| ["--match", "a", "--at", time];
     let overwrite = |folder: &Path| {
-        let words = ["restore", "--replace", "--from", text(folder)];
-        is_refused(&nodes, &[&words[..], &at(&within)].concat())
+        let args = ["restore", "--replace", "--from", text(folder)];
+        is_refused(&nodes, &[&args[..], &at(&within)].concat())
     };
     assert!(overwrite(&disk.join("backups")).contains("lies in an outage"));
     mount(&disk);

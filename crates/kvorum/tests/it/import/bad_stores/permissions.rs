@@ -35,8 +35,8 @@ fn a_journal_goes_on_in_a_bucket_that_forbids_overwrites() {
     assert!(nodes[0].said().contains("writes empty batches"));
     say(&mut connect(nodes[0].redis_port()), "SET late 1");
     next_mark(&nodes);
-    let words = ["restore", "--from", "s3://bucket/b", "--match", "late"];
-    run(&mut stage.ctl(&stage.nodes[0], &endpoint, &words)).expect("restored");
+    let args = ["restore", "--from", "s3://bucket/b", "--match", "late"];
+    run(&mut stage.ctl(&stage.nodes[0], &endpoint, &args)).expect("restored");
     assert_eq!(
         say(&mut connect(stage.nodes[0].redis_port()), "GET late"),
         "1"
@@ -50,7 +50,7 @@ fn a_running_restore_survives_retention_with_any_keys() {
     let (other, open) = (one_node(&dir, 1), stage.proxy(|_| None));
     let is_read = |head: &str| head.starts_with("get ") || head.starts_with("head ");
     let read_only = stage.proxy(move |head| (!is_read(head)).then_some(403));
-    let ctl = |words: &[&str]| run(&mut stage.ctl(&stage.nodes[0], &open, words)).expect("success");
+    let ctl = |args: &[&str]| run(&mut stage.ctl(&stage.nodes[0], &open, args)).expect("success");
     let prune = || ctl(&["backup", "--full", "--keep", "1", "--to", "s3://bucket/b"]);
     let backups = || {
         ctl(&["backup", "list", "--from", "s3://bucket/b"])

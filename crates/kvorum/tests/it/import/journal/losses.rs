@@ -87,7 +87,7 @@ fn backups_by_hand_postpone_no_base() {
     let base = last_base(&nodes[0]);
     wait_for("a scheduled base", || {
         // A backup by hand is refused while the node holds the folder's lock.
-        let words = [
+        let args = [
             "ctl",
             "--cluster",
             &nodes[0].http(),
@@ -95,7 +95,7 @@ fn backups_by_hand_postpone_no_base() {
             "--to",
             text(folder),
         ];
-        kvorum(&words).output().unwrap();
+        kvorum(&args).output().unwrap();
         sleep(Duration::from_secs(1));
         (last_base(&nodes[0]) > base).then_some(())
     });

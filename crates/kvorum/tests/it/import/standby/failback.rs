@@ -13,9 +13,9 @@ use crate::support::nodes::Node;
 use crate::support::process::{Running, TempDir, kvorum, wait_for};
 use crate::topology::moves::{ctl, orders};
 
-fn in_background(nodes: &[Node], words: &[&str]) -> Running {
+fn in_background(nodes: &[Node], args: &[&str]) -> Running {
     let mut command = kvorum(&[]);
-    let child = command.args(ctl(nodes, words)).stdout(Stdio::null());
+    let child = command.args(ctl(nodes, args)).stdout(Stdio::null());
     Running {
         child: child.spawn().unwrap(),
     }

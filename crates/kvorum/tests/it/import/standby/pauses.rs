@@ -46,8 +46,8 @@ fn a_standby_with_more_writes_than_its_recovered_source_stops_and_asks() {
         wait_for_log(&standby[0], "the source was recovered");
         assert_has(&orders(standby, &["status"]), "the standby is PAUSED");
         let follow = ["standby", "follow", "--from", text(folder)];
-        for words in [&["standby", "resume"][..], &follow] {
-            assert_has(&is_refused(standby, words), "resume --i-accept-loss");
+        for args in [&["standby", "resume"][..], &follow] {
+            assert_has(&is_refused(standby, args), "resume --i-accept-loss");
         }
     }
     orders(&keeping, &["standby", "promote"]);

@@ -48,7 +48,7 @@ use crate::turn::Outbox;
 pub(crate) struct Burst {
     pub(crate) to: ReplyTo,
     pub(crate) id: Option<ReceiptId>,
-    pub(crate) words: ArgsBuf,
+    pub(crate) args: ArgsBuf,
     pub(crate) deadline_tick: u64,
 }
 
@@ -98,7 +98,7 @@ impl Epochs {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        (self.unproposed().map(|burst| burst.words.memory_bytes())).sum()
+        (self.unproposed().map(|burst| burst.args.memory_bytes())).sum()
     }
 
     pub(super) fn add(&mut self, burst: Burst) {
@@ -250,7 +250,7 @@ impl Primary<'_> {
     /// no primary or two parts, or if a part's slot is moving.
     fn parts_of<'b>(&self, burst: &'b Burst) -> Option<Vec<(GroupId, usize, &'b [u8])>> {
         let (mut parts, mut groups) = (Vec::new(), BTreeSet::new());
-        for part in epoch::parts(burst.words.as_args()) {
+        for part in epoch::parts(burst.args.as_args()) {
             let group = match self.keyspace.served().contains(part.slot) {
                 true => self.group,
                 false => {

@@ -531,10 +531,10 @@ mod tests {
         let work_per_byte = |value_bytes: usize| {
             let mut keyspace = Keyspace::new([0; 16]);
             for key in 0..1000 {
-                let words = ["SET".to_owned(), key.to_string(), "x".repeat(value_bytes)];
-                let (words, mut logged) = (kvorum_resp::ArgsBuf::from_iter(words), Vec::new());
-                let spec = kvorum_kv::find(words.as_args()).unwrap();
-                kvorum_kv::resolve(spec, words.as_args(), &mut logged).unwrap();
+                let args = ["SET".to_owned(), key.to_string(), "x".repeat(value_bytes)];
+                let (args, mut logged) = (kvorum_resp::ArgsBuf::from_iter(args), Vec::new());
+                let spec = kvorum_kv::find(args.as_args()).unwrap();
+                kvorum_kv::resolve(spec, args.as_args(), &mut logged).unwrap();
                 kvorum_kv::apply(&mut keyspace, &logged, &mut kvorum_resp::Replies::nobody());
             }
             let out = Outgoing {

@@ -1,11 +1,11 @@
 //! The cursor with which commands parse their options.
 //!
 //! ```text
-//! let mut words = args.words_from(2);
-//! while let Some(option) = words.keyword() {
+//! let mut rest = args.cursor_from(2);
+//! while let Some(option) = rest.keyword() {
 //!     match &*option {
 //!         b"rev" => is_reversed = true,
-//!         b"count" => count = words.integer()?,
+//!         b"count" => count = rest.integer()?,
 //!         _ => return Err(SYNTAX),
 //!     }
 //! }
@@ -21,17 +21,17 @@ use crate::number::parse_integer;
 
 /// A cursor over the unread arguments of a command. As an iterator, it consumes them one by one.
 #[derive(Clone, Copy, Debug)]
-pub struct Words<'a, L = Args<'a>>(L, PhantomData<&'a [u8]>);
+pub struct ArgCursor<'a, L = Args<'a>>(L, PhantomData<&'a [u8]>);
 
-/// A list that [`Words`] can read: [`Args`], or a slice of byte strings.
-pub trait WordList<'a>: Copy {
+/// A list that [`ArgCursor`] can read: [`Args`], or a slice of byte strings.
+pub trait ArgList<'a>: Copy {
     /// Splits off the first argument.
     fn split_first(self) -> Option<(&'a [u8], Self)>;
     /// Splits off the first `count` arguments.
     fn split(self, count: usize) -> Option<(Self, Self)>;
 }
 
-impl<'a> WordList<'a> for Args<'a> {
+impl<'a> ArgList<'a> for Args<'a> {
     #[inline]
     fn split_first(self) -> Option<(&'a [u8], Self)> {
         Some((self.iter().next()?, self.skip(1)))
@@ -42,7 +42,7 @@ impl<'a> WordList<'a> for Args<'a> {
     }
 }
 
-impl<'a> WordList<'a> for &'a [&'a [u8]] {
+impl<'a> ArgList<'a> for &'a [&'a [u8]] {
     fn split_first(self) -> Option<(&'a [u8], Self)> {
         Some((self.first()?, &self[1..]))
     }
@@ -52,9 +52,9 @@ impl<'a> WordList<'a> for &'a [&'a [u8]] {
     }
 }
 
-impl<'a, L: WordList<'a>> Words<'a, L> {
-    pub fn new(words: L) -> Self {
-        Self(words, PhantomData)
+impl<'a, L: ArgList<'a>> ArgCursor<'a, L> {
+    pub fn new(args: L) -> Self {
+        Self(args, PhantomData)
     }
 
     /// Returns the arguments that are not read yet.
@@ -79,7 +79,7 @@ impl<'a, L: WordList<'a>> Words<'a, L> {
 
     /// Consumes the next argument if it is `keyword` in any case, and returns whether it was.
     pub fn accept(&mut self, keyword: &str) -> bool {
-        let is_keyword = |word: &[u8]| word.eq_ignore_ascii_case(keyword.as_bytes());
+        let is_keyword = |arg: &[u8]| arg.eq_ignore_ascii_case(keyword.as_bytes());
         self.peek().is_some_and(is_keyword) && self.next().is_some()
     }
 
@@ -101,14 +101,14 @@ impl<'a, L: WordList<'a>> Words<'a, L> {
     }
 }
 
-impl<'a, L: WordList<'a>> Iterator for Words<'a, L> {
+impl<'a, L: ArgList<'a>> Iterator for ArgCursor<'a, L> {
     type Item = &'a [u8];
 
     #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
-        let (word, rest) = self.0.split_first()?;
+        let (arg, rest) = self.0.split_first()?;
         self.0 = rest;
-        Some(word)
+        Some(arg)
     }
 }
 
@@ -174,19 +174,19 @@ mod tests {
     #[test]
     fn options_match_in_any_case_and_values_keep_theirs() {
         let request: ArgsBuf = "X Rev COUNT 3 Match aB limit x".split(' ').collect();
-        let mut words = request.as_args().words_from(1);
-        assert!(!words.accept("count"));
-        assert!(words.accept("rev"));
-        assert_eq!(words.keyword().as_deref(), Some(&b"count"[..]));
-        assert_eq!(words.integer(), Ok(3));
-        assert_eq!(words.keyword().unwrap().text, b"Match");
-        assert_eq!(words.value(), Ok(&b"aB"[..]));
-        assert!(words.has(2) && !words.has(3));
-        assert_eq!(words.values(3), None);
-        assert_eq!(words.values(1).unwrap().get(0), b"limit");
-        assert_eq!(words.integer(), Err(BadOption::NotAnInteger));
-        assert_eq!(words.integer(), Err(BadOption::Syntax));
-        assert_eq!(request.as_args().words_from(9).peek(), None);
+        let mut args = request.as_args().cursor_from(1);
+        assert!(!args.accept("count"));
+        assert!(args.accept("rev"));
+        assert_eq!(args.keyword().as_deref(), Some(&b"count"[..]));
+        assert_eq!(args.integer(), Ok(3));
+        assert_eq!(args.keyword().unwrap().text, b"Match");
+        assert_eq!(args.value(), Ok(&b"aB"[..]));
+        assert!(args.has(2) && !args.has(3));
+        assert_eq!(args.values(3), None);
+        assert_eq!(args.values(1).unwrap().get(0), b"limit");
+        assert_eq!(args.integer(), Err(BadOption::NotAnInteger));
+        assert_eq!(args.integer(), Err(BadOption::Syntax));
+        assert_eq!(request.as_args().cursor_from(9).peek(), None);
     }
 
     #[test]
