@@ -69,13 +69,13 @@ impl SlotSet {
     /// If the slot is out of range. So do the other methods.
     #[must_use]
     pub fn contains(&self, slot: Slot) -> bool {
-        let (word, bit) = place_of(slot);
+        let (word, bit) = index_of(slot);
         self.words[word] & bit != 0
     }
 
     /// Inserts a slot. Returns true if it was not in the set.
     pub fn insert(&mut self, slot: Slot) -> bool {
-        let (word, bit) = place_of(slot);
+        let (word, bit) = index_of(slot);
         let was_there = self.words[word] & bit != 0;
         self.words[word] |= bit;
         !was_there
@@ -83,7 +83,7 @@ impl SlotSet {
 
     /// Removes a slot. Returns true if it was in the set.
     pub fn remove(&mut self, slot: Slot) -> bool {
-        let (word, bit) = place_of(slot);
+        let (word, bit) = index_of(slot);
         let was_there = self.words[word] & bit != 0;
         self.words[word] &= !bit;
         was_there
@@ -200,7 +200,7 @@ fn next_from(words: &[u64; WORDS], from: u16, inverted: bool) -> Option<u16> {
     Some((at * WORD_BITS) as u16 + word.trailing_zeros() as u16)
 }
 
-fn place_of(slot: Slot) -> (usize, u64) {
+fn index_of(slot: Slot) -> (usize, u64) {
     let slot = usize::from(slot.get());
     (slot / WORD_BITS, 1 << (slot % WORD_BITS))
 }

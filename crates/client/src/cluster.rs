@@ -11,7 +11,7 @@ use kvorum_resp::answer::Elements;
 use kvorum_resp::request::put_args;
 
 use crate::link::REPLY_TIMEOUT;
-use crate::{Error, Link, Login, Places, Result, Retry, error_text, ports};
+use crate::{Error, Link, Login, Result, Retry, Routes, error_text, ports};
 
 /// The pause between two attempts of a request.
 const PAUSE: Duration = Duration::from_millis(30);
@@ -78,7 +78,7 @@ pub enum Purpose {
 pub struct Cluster {
     login: Login,
     pub(crate) purpose: Purpose,
-    places: Places,
+    routes: Routes,
     /// The open connections by address, each with the database that it has selected.
     links: BTreeMap<String, (Link, u8)>,
     /// The round-robin counter that picks a server for slots without a known owner. It advances on a failure.
@@ -109,7 +109,7 @@ impl Cluster {
         Self {
             login,
             purpose,
-            places: Places::new(seeds),
+            routes: Routes::new(seeds),
             links: BTreeMap::new(),
             turn: 0,
             name: None,
@@ -124,7 +124,7 @@ impl Cluster {
     pub fn sibling(&self, number: usize) -> Self {
         Self {
             login: self.login.clone(),
-            places: self.places.clone(),
+            routes: self.routes.clone(),
             links: BTreeMap::new(),
             turn: self.turn + number,
             ..*self
@@ -141,7 +141,7 @@ impl Cluster {
     pub async fn query(&mut self, requests: &[Request], timeout: Duration) -> Result<Vec<Vec<u8>>> {
         let owners = requests
             .iter()
-            .map(|request| self.places.owner(request.slot));
+            .map(|request| self.routes.owner(request.slot));
         let replies = self.repeat(requests, owners.collect(), timeout).await?;
         Ok(replies.into_iter().map(|(_, reply)| reply).collect())
     }
@@ -153,12 +153,12 @@ impl Cluster {
         args: &[&[u8]],
         timeout: Duration,
     ) -> Result<(String, Vec<u8>)> {
-        let first = vec![Some(self.places.number(address))];
+        let first = vec![Some(self.routes.number(address))];
         let replies = self
             .repeat(&[Request::new(b"", args)], first, timeout)
             .await;
         let (server, reply) = replies?.swap_remove(0);
-        Ok((self.places.address(server).to_owned(), reply))
+        Ok((self.routes.address(server).to_owned(), reply))
     }
 
     /// Sends one request to one server, once.
@@ -226,7 +226,7 @@ impl Cluster {
             let mut open: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
             for at in (0..requests.len()).filter(|at| attempt.replies[*at].is_none()) {
                 let server = attempt.servers[at].take();
-                let server = server.unwrap_or_else(|| self.places.anybody(self.turn));
+                let server = server.unwrap_or_else(|| self.routes.anybody(self.turn));
                 open.entry(server).or_default().push(at);
             }
             if open.is_empty() {
@@ -255,7 +255,7 @@ impl Cluster {
         indexes: &[usize],
         attempt: &mut Attempt,
     ) -> Result<()> {
-        let address = self.places.address(server).to_owned();
+        let address = self.routes.address(server).to_owned();
         let bytes: Vec<&[u8]> = indexes.iter().map(|at| &requests[*at].bytes[..]).collect();
         let (replies, error) = self
             .pipeline(&address, &bytes.concat(), indexes.len())
@@ -265,13 +265,13 @@ impl Cluster {
         if !has_failed && redirects.count() >= REDIRECTS_FOR_MAP {
             // Without the map, keys sorted by slot would all be sent twice. Redirects work without it.
             let map = self.query_at(&address, &[b"CLUSTER", b"SLOTS"]).await;
-            drop(map.and_then(|map| self.places.learn(&map)));
+            drop(map.and_then(|map| self.routes.learn(&map)));
         }
         for (&at, reply) in indexes.iter().zip(replies) {
             let text = error_text(&reply).unwrap_or_default();
             match (Retry::of(&text), self.purpose) {
                 (Some(Retry::Moved(slot, to)), _) => {
-                    attempt.servers[at] = Some(self.places.moved(slot, to));
+                    attempt.servers[at] = Some(self.routes.moved(slot, to));
                 }
                 // The node does not know yet that the database has become ordered.
                 (None, Purpose::Keys) if text.starts_with("ORDERED ") => {}
@@ -284,14 +284,14 @@ impl Cluster {
             attempt.trouble = text;
         }
         if has_failed {
-            self.places.lost(server);
+            self.routes.lost(server);
             // Try the next server after any failure: one that redirects to a dead node may be cut off itself.
             self.turn += 1;
         }
         if let Some(error) = error {
             // Another server may have a good certificate, or know the user already.
             attempt.denials += usize::from(error.is_denied());
-            if attempt.denials > self.places.seeds() {
+            if attempt.denials > self.routes.seeds() {
                 return Err(error);
             }
             attempt.trouble = error.to_string();

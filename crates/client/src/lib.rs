@@ -2,7 +2,7 @@
 //!
 //! - A [`Link`] is one connection that speaks the Redis protocol.
 //! - A [`Cluster`] has links to many nodes. It follows redirects, and retries requests through failovers.
-//!   [`Places`] is its map of slots, and [`Retry`] its classification of error replies.
+//!   [`Routes`] is its map of slots, and [`Retry`] its classification of error replies.
 //! - [`mark`] pins views of all shards at one moment, and [`pager`] fetches their pages.
 //! - [`http`] sends one HTTP request, and [`api`] calls a node's JSON API with it.
 //! - [`credentials`] has the secret and the login of this process, and [`ports`] finds a client port.
@@ -18,14 +18,14 @@ pub mod http;
 mod link;
 pub mod mark;
 pub mod pager;
-mod places;
 pub mod ports;
+mod routes;
 mod runtime;
 mod terminal;
 
 pub use cluster::{Cluster, Purpose, Request};
 pub use error::{Error, Result, Retry, error_text, reply_text};
 pub use link::{Link, Login};
-pub use places::Places;
+pub use routes::Routes;
 pub use runtime::Runtime;
 pub use terminal::printable;

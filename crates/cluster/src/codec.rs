@@ -345,13 +345,13 @@ impl Wire for SlotRuns {
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let mut set = Self::none();
         let mut end: u16 = 0;
-        for place in 0..read_count(reader)? {
+        for index in 0..read_count(reader)? {
             let gap = u16::read(reader)?;
             let len = u16::read(reader)?;
             let first = end.checked_add(gap);
             let last = first.and_then(|first| first.checked_add(len));
             // Refuse adjacent runs: the only valid encoding merges them.
-            let (Some(first), Some(last), true) = (first, last, place == 0 || gap > 1) else {
+            let (Some(first), Some(last), true) = (first, last, index == 0 || gap > 1) else {
                 return Err(reader.malformed("run of slots"));
             };
             set.push(first, last);

@@ -28,7 +28,7 @@ use crate::state::State;
 
 /// The number of node and group ids that a recovered shard manager skips, since lost entries may have used
 /// some. More than one command allocates, yet small enough to keep ids readable.
-const PLACES_SKIPPED: u64 = 10_000;
+const IDS_SKIPPED: u64 = 10_000;
 /// The number of order numbers and replica ids that a recovered shard manager skips.
 const NUMBERS_SKIPPED: u64 = 1_000_000;
 /// The number of session ids and of topology epochs that a recovered shard manager skips.
@@ -167,8 +167,8 @@ impl State {
     fn skip_what_may_be_taken(&mut self) {
         self.generation += 1;
         let next = &mut self.next;
-        next.node = NodeId(next.node.get() + PLACES_SKIPPED);
-        next.group = GroupId(next.group.get() + PLACES_SKIPPED);
+        next.node = NodeId(next.node.get() + IDS_SKIPPED);
+        next.group = GroupId(next.group.get() + IDS_SKIPPED);
         next.replica = ReplicaId(next.replica.get() + NUMBERS_SKIPPED);
         next.order = OrderNumber(next.order.get() + NUMBERS_SKIPPED);
         next.session += FAR;

@@ -18,7 +18,7 @@ use kvorum_base::cursor::{Reader, put_varint};
 use kvorum_base::name::{DATABASES, database_of};
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{GroupId, Malformed, Slot, UnixMillis};
-use kvorum_kv::ranges::{Bounds, ORDERED, Place, is_among};
+use kvorum_kv::ranges::{Bounds, KeyPosition, ORDERED, is_among};
 use kvorum_kv::{Spec, keys_of, ranges};
 use kvorum_resp::Args;
 
@@ -110,17 +110,17 @@ impl RangeTable {
     /// Returns the slot of the range that contains this position in the key order, if one is known.
     #[inline]
     #[must_use]
-    pub fn slot_at(&self, place: Place<'_>) -> Option<Slot> {
-        let last = match place.key {
-            key if !place.is_below => Bound::Included(key),
+    pub fn slot_at(&self, position: KeyPosition<'_>) -> Option<Slot> {
+        let last = match position.key {
+            key if !position.is_below => Bound::Included(key),
             [] => Bound::Unbounded,
             key => Bound::Excluded(key),
         };
-        let notes = &self.notes[usize::from(place.database)];
+        let notes = &self.notes[usize::from(position.database)];
         let (_, note) = notes
             .range::<[u8], _>((Bound::Unbounded, last))
             .next_back()?;
-        note.bounds.has(place).then_some(note.slot)
+        note.bounds.has(position).then_some(note.slot)
     }
 
     /// Returns the slot of a key: the slot of its range if it has one, or else its hash slot.
@@ -129,7 +129,7 @@ impl RangeTable {
     pub fn slot_of(&self, name: &[u8]) -> Slot {
         let in_range = self
             .is_ordered(name)
-            .then(|| self.slot_at(Place::of_name(name)));
+            .then(|| self.slot_at(KeyPosition::of_name(name)));
         in_range.flatten().unwrap_or_else(|| slot_of(name))
     }
 
@@ -139,8 +139,8 @@ impl RangeTable {
         if self.ordered == 0 {
             return None;
         }
-        let first = keys_of(spec, args).next().map(Place::of_name);
-        self.slot_at(first.or_else(|| ranges::place_of(spec, args))?)
+        let first = keys_of(spec, args).next().map(KeyPosition::of_name);
+        self.slot_at(first.or_else(|| ranges::position_of(spec, args))?)
     }
 
     /// Returns true if two keys stay in one shard however slots and ranges move.
@@ -244,8 +244,8 @@ mod tests {
         assert_eq!(slots(&table), [1, 2, 1, 1], "an old report");
         tell(&mut table, "g", "", 3, 12);
         assert_eq!(slots(&table), [1, 2, 3, 3]);
-        assert_eq!(table.slot_at(Place::below(0, b"g")), Some(Slot(2)));
-        assert_eq!(table.slot_at(Place::below(0, b"")), Some(Slot(3)));
+        assert_eq!(table.slot_at(KeyPosition::below(0, b"g")), Some(Slot(2)));
+        assert_eq!(table.slot_at(KeyPosition::below(0, b"")), Some(Slot(3)));
         tell(&mut table, "", "", 4, 12);
         assert_eq!(table.notes().count(), 1);
     }
@@ -256,6 +256,6 @@ mod tests {
         tell(&mut table, "a", "i", 1, 10);
         tell(&mut table, "a", "i", 1, 11);
         assert_eq!(table.changes, 1);
-        assert_eq!(table.slot_at(Place::at(0, b"i")), None);
+        assert_eq!(table.slot_at(KeyPosition::at(0, b"i")), None);
     }
 }

@@ -138,7 +138,7 @@ struct Search<'a, M: Model> {
     /// Link 0 is the head and the tail of the ring.
     links: Vec<Link>,
     /// For each operation, the indexes of its call and return links; `None` if its outcome is unknown.
-    places: Vec<Option<(usize, usize)>>,
+    indexes: Vec<Option<(usize, usize)>>,
     /// The operations with an unknown outcome, in order of their calls.
     unknown: Vec<usize>,
     /// For each operation with an unknown outcome, the previous one in `unknown` with the same input.
@@ -170,7 +170,7 @@ impl<'a, M: Model> Search<'a, M> {
         let mut search = Self {
             model,
             links: Vec::new(),
-            places: vec![None; operations.len()],
+            indexes: vec![None; operations.len()],
             unknown: Vec::new(),
             twins: vec![None; operations.len()],
             is_placed: vec![false; operations.len()],
@@ -206,9 +206,9 @@ impl<'a, M: Model> Search<'a, M> {
         moments.sort_unstable();
         let operations = &self.operations;
         self.unknown.sort_by_key(|at| operations[*at].called);
-        for (place, at) in self.unknown.iter().enumerate() {
+        for (index, at) in self.unknown.iter().enumerate() {
             let same = |other: &&usize| operations[**other].input == operations[*at].input;
-            self.twins[*at] = self.unknown[..place].iter().rev().find(same).copied();
+            self.twins[*at] = self.unknown[..index].iter().rev().find(same).copied();
         }
         let count = moments.len();
         let ring = |at: usize, operation, is_call| Link {
@@ -220,11 +220,11 @@ impl<'a, M: Model> Search<'a, M> {
         self.links.push(ring(HEAD, usize::MAX, false));
         for (at, (_, is_return, operation)) in moments.into_iter().enumerate() {
             self.links.push(ring(at + 1, operation, !is_return));
-            let place = self.places[operation].get_or_insert((0, 0));
+            let index = self.indexes[operation].get_or_insert((0, 0));
             if is_return {
-                place.1 = at + 1;
+                index.1 = at + 1;
             } else {
-                place.0 = at + 1;
+                index.0 = at + 1;
             }
         }
     }
@@ -248,7 +248,7 @@ impl<'a, M: Model> Search<'a, M> {
             if let Some((operation, after, mut nexts)) = self.choose(&state, cursor, may_chain) {
                 if let Some(top) = stack
                     .last()
-                    .filter(|top| self.places[top.operation].is_none())
+                    .filter(|top| self.indexes[top.operation].is_none())
                 {
                     self.drop_pointless(&top.before, operation, &mut nexts);
                 }
@@ -292,7 +292,7 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     fn is_unknown(&self, operation: usize) -> bool {
-        self.places[operation].is_none()
+        self.indexes[operation].is_none()
     }
 
     /// Picks the next candidate from `cursor` on. One with an unknown outcome is picked only if `may_chain`.
@@ -361,7 +361,7 @@ impl<'a, M: Model> Search<'a, M> {
     fn choose_unknown(&self, state: &M::State, tried: usize) -> Option<Choice<M::State>> {
         let mut nexts = Vec::new();
         let latest = self.first_return();
-        for (place, operation) in self.unknown.iter().copied().enumerate().skip(tried) {
+        for (index, operation) in self.unknown.iter().copied().enumerate().skip(tried) {
             if self.operations[operation].called > latest {
                 return None;
             }
@@ -371,7 +371,7 @@ impl<'a, M: Model> Search<'a, M> {
                 self.model
                     .step(state, self.operations[operation], &mut nexts);
                 if !nexts.is_empty() {
-                    return Some((operation, Cursor::Unknown(place + 1), nexts));
+                    return Some((operation, Cursor::Unknown(index + 1), nexts));
                 }
             }
         }
@@ -489,7 +489,7 @@ impl<'a, M: Model> Search<'a, M> {
     fn place(&mut self, operation: usize) {
         self.is_placed[operation] = true;
         self.placed_print ^= self.prints[operation];
-        if let Some((call, back)) = self.places[operation] {
+        if let Some((call, back)) = self.indexes[operation] {
             for at in [call, back] {
                 let Link { previous, next, .. } = self.links[at];
                 self.links[previous].next = next;
@@ -501,7 +501,7 @@ impl<'a, M: Model> Search<'a, M> {
     fn unplace(&mut self, operation: usize) {
         self.is_placed[operation] = false;
         self.placed_print ^= self.prints[operation];
-        if let Some((call, back)) = self.places[operation] {
+        if let Some((call, back)) = self.indexes[operation] {
             for at in [back, call] {
                 let Link { previous, next, .. } = self.links[at];
                 self.links[previous].next = at;

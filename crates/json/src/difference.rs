@@ -53,9 +53,9 @@ pub fn difference(old: &Document<'_>, new: &Document<'_>) -> Option<Vec<(Vec<u8>
 fn dirty_nodes(old: &Document<'_>, new: &Document<'_>) -> BTreeSet<Id> {
     let (mut dirty, mut removed, mut added) = (BTreeSet::new(), 0, 0);
     for splice in splices_within(old.row, new.row, usize::MAX) {
-        let old_place = splice.place + removed - added;
-        let gone = old.row.range(old_place, old_place + splice.removed);
-        for block in gone.chain(new.row.range(splice.place, splice.place + splice.added)) {
+        let old_index = splice.index + removed - added;
+        let gone = old.row.range(old_index, old_index + splice.removed);
+        for block in gone.chain(new.row.range(splice.index, splice.index + splice.added)) {
             let mut id = Id::of_block(block.name.text());
             while dirty.insert(id)
                 && let Some(node) = new.maybe_node(id)

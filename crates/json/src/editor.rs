@@ -173,7 +173,7 @@ impl Editor<'_, '_> {
             let node = document.node(id);
             ids.extend(node.runs(0).flat_map(|(_, run)| Id::all_in(run)));
             let (start, end) = (
-                node.place,
+                node.index,
                 document.row.lower_bound(Rank::None, &id.next().header()),
             );
             self.0.splice(start, end - start, &[]);
@@ -189,7 +189,7 @@ impl Editor<'_, '_> {
     ) -> Option<()> {
         let document = self.document();
         let node = document.node(id);
-        let (place, mut header) = (node.place, node.header);
+        let (position, mut header) = (node.index, node.header);
         if header.opening != b'[' || range.end > header.children {
             return None;
         }
@@ -216,14 +216,14 @@ impl Editor<'_, '_> {
         if runs.counts != node.tail[touched.clone()] {
             let counts = replaced(node.tail, &node.tail[touched.clone()], &runs.counts);
             self.0
-                .put_block(place, 1, &id.header(), &header.encode(&counts));
+                .put_block(position, 1, &id.header(), &header.encode(&counts));
         }
         let mut blocks = Vec::new();
         runs.bodies
             .iter()
             .for_each(|run| put(&mut blocks, &id.array_run(), run));
         self.0
-            .splice(place + 1 + first as u64, touched.len() as u64, &blocks);
+            .splice(position + 1 + first as u64, touched.len() as u64, &blocks);
         Some(())
     }
 
@@ -236,13 +236,13 @@ impl Editor<'_, '_> {
     ) -> Option<()> {
         let document = self.document();
         let node = Some(document.node(id)).filter(|node| node.header.opening == b'{')?;
-        let (place, old, mut header) = (node.place, node.header, node.header);
-        let (run_place, number, run) = if let Some(member) = node.member(name) {
+        let (index, old, mut header) = (node.index, node.header, node.header);
+        let (run_index, number, run) = if let Some(member) = node.member(name) {
             effect.drop_item(document.value(member.child.item));
             header.children -= u64::from(item.is_none());
-            (member.run_place, member.run_number, member.run)
+            (member.run_index, member.run_number, member.run)
         } else {
-            let (bytes, end) = (name.len() + item?.len(), place + 1 + header.runs);
+            let (bytes, end) = (name.len() + item?.len(), index + 1 + header.runs);
             let has_room = |run: &[u8]| {
                 run.len() + bytes < RUN_BYTES && children(run).count() < RUN_MEMBERS_MAX
             };
@@ -259,17 +259,17 @@ impl Editor<'_, '_> {
         let (removed, run) = (u64::from(!run.is_empty()), with_member(run, name, item));
         header.runs = header.runs + u64::from(!run.is_empty()) - removed;
         match run.is_empty() {
-            true => self.0.splice(run_place, removed, &[]),
+            true => self.0.splice(run_index, removed, &[]),
             false => self
                 .0
-                .put_block(run_place, removed, &id.object_run(number), &run),
+                .put_block(run_index, removed, &id.object_run(number), &run),
         }
         if header != old {
             effect.count_commas(old, header);
             effect.bytes += (name.len() as i64 + 1) * if item.is_some() { 1 } else { -1 };
             header.bucket_bits = header.bucket_bits.max(header.wanted_bucket_bits());
             self.0
-                .put_block(place, 1, &id.header(), &header.encode(&[]));
+                .put_block(index, 1, &id.header(), &header.encode(&[]));
             match header.bucket_bits == old.bucket_bits {
                 true => self.index_member(id, name, number, item.is_some()),
                 false => self.rebuild_index(id, 1 << old.bucket_bits),
@@ -282,7 +282,7 @@ impl Editor<'_, '_> {
         let document = self.document();
         let node = document.node(id);
         let (number, fingerprint) = node.header.hash(self.0.locator(), name);
-        let ((place, old), mut bucket) = (node.bucket(number), Vec::new());
+        let ((index, old), mut bucket) = (node.bucket(number), Vec::new());
         if is_added {
             bucket.extend_from_slice(old);
             put_bucket_entry(&mut bucket, fingerprint, run);
@@ -293,7 +293,7 @@ impl Editor<'_, '_> {
                 bucket_entries(old).filter(|entry| gone.take_if(|gone| gone == entry).is_none());
             kept.for_each(|(fingerprint, run)| put_bucket_entry(&mut bucket, fingerprint, run));
         }
-        self.0.put_block(place, 1, &id.bucket(number), &bucket);
+        self.0.put_block(index, 1, &id.bucket(number), &bucket);
     }
 
     fn rebuild_index(&mut self, id: Id, old_buckets: u64) {
@@ -301,8 +301,8 @@ impl Editor<'_, '_> {
         let node = document.node(id);
         let runs = node.runs(0).map(|(block, run)| (id.run_number(block), run));
         put_buckets(id, node.header, runs, self.0.locator(), &mut blocks);
-        let place = node.place + 1 + node.header.runs;
-        self.0.splice(place, old_buckets, &blocks);
+        let index = node.index + 1 + node.header.runs;
+        self.0.splice(index, old_buckets, &blocks);
     }
 }
 

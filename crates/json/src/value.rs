@@ -8,7 +8,7 @@ use std::cell::Cell;
 
 use kvorum_keyspace::Locator;
 use kvorum_keyspace::collection::{CollectionRef, Kind, Rank, Row};
-use kvorum_keyspace::limits::PLACE_UNITS;
+use kvorum_keyspace::limits::LOOKUP_UNITS;
 
 use crate::error::Error;
 use crate::layout::{Header, Id, REFERENCE, bucket_entries, read_root, run_with};
@@ -65,7 +65,7 @@ pub enum Step<N> {
 pub(crate) struct Node<'a> {
     pub(crate) id: Id,
     /// The index of the header in the collection.
-    pub(crate) place: u64,
+    pub(crate) index: u64,
     pub(crate) header: Header,
     pub(crate) tail: &'a [u8],
     document: &'a Document<'a>,
@@ -76,7 +76,7 @@ pub(crate) struct Member<'a> {
     pub(crate) child: Child<'a>,
     pub(crate) run: &'a [u8],
     pub(crate) run_number: u64,
-    pub(crate) run_place: u64,
+    pub(crate) run_index: u64,
 }
 
 impl Type {
@@ -209,17 +209,17 @@ impl<'a> Document<'a> {
 
     /// Looks up a block by name. Returns its index and its bytes.
     fn block(&self, name: &[u8]) -> Option<(u64, &'a [u8])> {
-        self.count(PLACE_UNITS);
-        let (place, block) = self.row.seek(Rank::None, name).ok()?;
-        Some((place, block.value.text()))
+        self.count(LOOKUP_UNITS);
+        let (index, block) = self.row.seek(Rank::None, name).ok()?;
+        Some((index, block.value.text()))
     }
 
     pub(crate) fn maybe_node(&self, id: Id) -> Option<Node<'_>> {
-        let (place, block) = self.block(&id.header())?;
+        let (index, block) = self.block(&id.header())?;
         let (header, tail) = Header::decode(block);
         Some(Node {
             id,
-            place,
+            index,
             header,
             tail,
             document: self,
@@ -234,17 +234,17 @@ impl<'a> Document<'a> {
 impl<'a> Node<'a> {
     /// Returns the names and bodies of the runs from an index on.
     pub(crate) fn runs(self, first: u64) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        let (row, start) = (self.document.row, self.place + 1);
+        let (row, start) = (self.document.row, self.index + 1);
         let runs = row.range(start + first, start + self.header.runs);
         runs.map(|run| (run.name.text(), run.value.text()))
     }
 
     /// Returns the index and the bytes of a bucket of the object's member index.
     pub(crate) fn bucket(self, number: u64) -> (u64, &'a [u8]) {
-        let place = self.place + 1 + self.header.runs + number;
-        let bucket = self.document.row.get(place);
+        let index = self.index + 1 + self.header.runs + number;
+        let bucket = self.document.row.get(index);
         (
-            place,
+            index,
             bucket.expect("an object has all its buckets").value.text(),
         )
     }
@@ -255,14 +255,14 @@ impl<'a> Node<'a> {
         self.document.count((name.len() + bucket.len()) as u64);
         let mut entries = bucket_entries(bucket).filter(|(fingerprint, _)| *fingerprint == wanted);
         entries.find_map(|(_, run_number)| {
-            let (run_place, run) = self.document.block(&self.id.object_run(run_number))?;
+            let (run_index, run) = self.document.block(&self.id.object_run(run_number))?;
             self.document.count(run.len() as u64);
             let child = children(run).find(|child| child.name == name)?;
             Some(Member {
                 child,
                 run,
                 run_number,
-                run_place,
+                run_index,
             })
         })
     }

@@ -10,7 +10,7 @@
 
 use std::cell::Cell;
 
-use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STRING_BYTES_PER_UNIT};
+use crate::limits::{ELEMENT_UNITS, LOOKUP_UNITS, STRING_BYTES_PER_UNIT};
 
 /// The work so far, in units of about a nanosecond.
 #[derive(Default, Debug)]
@@ -48,8 +48,8 @@ impl Meter {
 
     /// Counts the work of looking up `count` elements one by one, or of sorting them.
     #[inline]
-    pub fn on_places(&self, count: u64) {
-        self.add(count * PLACE_UNITS);
+    pub fn on_lookups(&self, count: u64) {
+        self.add(count * LOOKUP_UNITS);
     }
 
     /// Counts a copy-on-write of a string that a local view or a pending reply still references.

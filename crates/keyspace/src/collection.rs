@@ -311,9 +311,9 @@ impl<'a> CollectionRef<'a> {
     }
 
     /// Validates an untrusted splice: the elements `fresh` must be valid for this kind, and keep the order.
-    pub fn fits(self, locator: &Locator, place: u64, removed: u64, fresh: &[u8]) -> bool {
+    pub fn fits(self, locator: &Locator, index: u64, removed: u64, fresh: &[u8]) -> bool {
         let len = self.len();
-        let Some(end) = place.checked_add(removed).filter(|end| *end <= len) else {
+        let Some(end) = index.checked_add(removed).filter(|end| *end <= len) else {
             return false;
         };
         if !encoding::are_elements(fresh, self.kind == Kind::Hash) {
@@ -327,10 +327,10 @@ impl<'a> CollectionRef<'a> {
             return true;
         };
         if self.is_listed() {
-            return self.stays_sound(locator, place, end, fresh);
+            return self.stays_sound(locator, index, end, fresh);
         }
         let (row, mut before, mut behind) = (self.row(), Vec::new(), Vec::new());
-        row.encode(place.saturating_sub(1), place, locator, &mut before);
+        row.encode(index.saturating_sub(1), index, locator, &mut before);
         row.encode(end, end + 1, locator, &mut behind);
         let parts = [&before[..], fresh, &behind[..]].into_iter();
         (parts.flat_map(Records::new)).is_sorted_by(|one, next| in_order(*one, *next))
@@ -380,10 +380,10 @@ impl fmt::Debug for CollectionRef<'_> {
 fn removals_first(splices: &VecDeque<Splice>) -> VecDeque<Splice> {
     let mut passed = 0;
     let removals = splices.iter().map(|splice| {
-        let place = splice.place - passed;
+        let index = splice.index - passed;
         passed += splice.added;
         Splice {
-            place,
+            index,
             added: 0,
             ..*splice
         }

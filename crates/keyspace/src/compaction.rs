@@ -10,7 +10,7 @@
 //! journal always pins a view, and would otherwise prevent all compaction. The directory's nodes above the
 //! buckets are copied in any case, so the next diff visits every bucket once.
 
-use crate::limits::{COMPACTED_BYTES_MAX, COMPACTION_STEP_UNITS, PLACE_UNITS};
+use crate::limits::{COMPACTED_BYTES_MAX, COMPACTION_STEP_UNITS, LOOKUP_UNITS};
 use crate::position::Position;
 
 /// The progress of one defragmentation pass over a keyspace. Writes may happen between its steps.
@@ -70,7 +70,7 @@ impl Compaction {
     pub(crate) fn admit(&mut self, count: u64, bytes: usize) -> bool {
         let is_small = bytes <= COMPACTED_BYTES_MAX;
         self.reached += count;
-        self.step_units += 2 * PLACE_UNITS + if is_small { bytes as u64 / 2 } else { 0 };
+        self.step_units += 2 * LOOKUP_UNITS + if is_small { bytes as u64 / 2 } else { 0 };
         is_small
     }
 
@@ -78,6 +78,6 @@ impl Compaction {
     pub(crate) fn skip(&mut self, count: u64) {
         self.reached += count;
         self.skipped += count;
-        self.step_units += PLACE_UNITS;
+        self.step_units += LOOKUP_UNITS;
     }
 }

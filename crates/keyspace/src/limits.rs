@@ -141,7 +141,7 @@ pub const ELEMENT_UNITS: u64 = 20;
 pub const PASSED_UNITS: u64 = 3;
 
 /// The work to find or to sort an element, in units.
-pub const PLACE_UNITS: u64 = 200;
+pub const LOOKUP_UNITS: u64 = 200;
 
 /// The work of one change of a collection, and of each element in the second tree of a sorted set, in units.
 pub(crate) const SPLICE_UNITS: u64 = 400;

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, Index, Term};
 
-use crate::limits::{LENT_KEY_UNITS, PLACE_UNITS, REMOTE_UNITS_PER_BYTE};
+use crate::limits::{LENT_KEY_UNITS, LOOKUP_UNITS, REMOTE_UNITS_PER_BYTE};
 pub use crate::position::Name;
 pub use borrows::{Borrowed, Phase};
 pub(crate) use borrows::{Borrows, Overdraft, Overgrown};
@@ -135,7 +135,7 @@ impl<'a> Loans<'a> {
             let remote_bytes = u64::from(wants.has_remote_trial()) * wants.trial.len() as u64;
             wants.keys.len() as u64 * LENT_KEY_UNITS
                 + remote_bytes * REMOTE_UNITS_PER_BYTE
-                + wants.questions.len() as u64 * stored_keys * PLACE_UNITS
+                + wants.questions.len() as u64 * stored_keys * LOOKUP_UNITS
                 + lock.returning.units()
         });
         let borrowed = self.borrowed().get(&id);

@@ -40,7 +40,7 @@ use sorted::Sorted;
 
 pub(crate) use boundary::SlotPair;
 pub use boundary::Unchanged;
-pub use bounds::{Bounds, Place};
+pub use bounds::{Bounds, KeyPosition};
 pub use founding::NotOrdered;
 pub(crate) use founding::{Founding, RANGES_EACH};
 
@@ -228,17 +228,17 @@ impl Ranges {
         if self.is_hashed(name) {
             return slot_of(name);
         }
-        let found = self.at(Place::of_name(name));
+        let found = self.at(KeyPosition::of_name(name));
         found.map_or(self.served.stray, |(_, slot)| slot)
     }
 
-    /// Returns the bounds and slot of the served range that contains `place`.
+    /// Returns the bounds and slot of the served range that contains `position`.
     #[inline]
-    pub fn at(&self, place: Place<'_>) -> Option<(&Bounds, Slot)> {
+    pub fn at(&self, position: KeyPosition<'_>) -> Option<(&Bounds, Slot)> {
         let ranges = &self.served.in_order;
-        let behind = ranges.partition_point(|(bounds, _)| !bounds.begins_above(place));
+        let behind = ranges.partition_point(|(bounds, _)| !bounds.begins_above(position));
         let (bounds, slot) = ranges[..behind].last()?;
-        bounds.has(place).then_some((bounds, *slot))
+        bounds.has(position).then_some((bounds, *slot))
     }
 
     /// Returns the served ranges in order, with their slots.
@@ -276,7 +276,8 @@ impl Ranges {
     /// ordered may still be in its hash slot.
     pub(crate) fn may_lie_in(&self, slot: Slot, name: &[u8]) -> bool {
         let range = self.table.by_slot.get(&slot);
-        range.is_some_and(|range| range.bounds.has(Place::of_name(name))) || slot_of(name) == slot
+        range.is_some_and(|range| range.bounds.has(KeyPosition::of_name(name)))
+            || slot_of(name) == slot
     }
 
     /// Returns the version of the last removal in the key's hash partition, if the key is in a served range.
@@ -309,7 +310,7 @@ impl Ranges {
     /// Returns the slot of a key that arrives in a move of `slots`.
     pub(crate) fn slot_among(&self, slots: &SlotSet, name: &[u8]) -> Slot {
         let ranges = (!self.is_hashed(name)).then(|| self.table.of(slots));
-        let has_it = |(_, range): &(Slot, &Range)| range.bounds.has(Place::of_name(name));
+        let has_it = |(_, range): &(Slot, &Range)| range.bounds.has(KeyPosition::of_name(name));
         let found = ranges.into_iter().flatten().find(has_it);
         found.map_or_else(|| slot_of(name), |(slot, _)| slot)
     }

@@ -108,8 +108,8 @@ impl Stamps {
     pub(crate) fn stamp(&mut self, at: Position) {
         if let Some(cells) = self.table.get_mut() {
             cells.newest = self.current;
-            let (place, fingerprint) = cell_of(at);
-            let cell = &mut cells.stamps[place];
+            let (index, fingerprint) = cell_of(at);
+            let cell = &mut cells.stamps[index];
             if std::mem::replace(&mut cell.fingerprint, fingerprint) != fingerprint {
                 cell.others = cell.own;
             }
@@ -148,8 +148,8 @@ impl Since<'_> {
             Self::All => true,
             Self::None => false,
             Self::Above(stamps, point) => {
-                let (place, fingerprint) = cell_of(at);
-                match stamps[place] {
+                let (index, fingerprint) = cell_of(at);
+                match stamps[index] {
                     cell if cell.fingerprint == fingerprint => cell.own > point,
                     cell => cell.others > point,
                 }

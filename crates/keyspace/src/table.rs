@@ -199,7 +199,7 @@ impl Table {
 
     #[inline]
     pub(crate) fn find(&self, at: Located<'_>) -> Option<&Entry> {
-        let guess = self.prefetched_place(at.position);
+        let guess = self.prefetched_index(at.position);
         self.keys
             .find_guessed(at.position, guess, |entry| entry.compare(at.key))
     }

@@ -11,7 +11,7 @@ pub use kvorum_keyspace::limits::{
     TRAVEL_COPIES, UNITS_PER_MS, VALUE_BYTES_MAX, VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX,
 };
 pub(crate) use kvorum_keyspace::limits::{
-    ELEMENT_UNITS, KEYLESS_UNITS, LISTED_MEMBERS_MAX, PASSED_UNITS, PLACE_UNITS, REMOVED_AT_ONCE,
+    ELEMENT_UNITS, KEYLESS_UNITS, LISTED_MEMBERS_MAX, LOOKUP_UNITS, PASSED_UNITS, REMOVED_AT_ONCE,
 };
 
 /// The most bytes of a client's request, of a script's command, and of a payload of DUMP, whatever

@@ -78,7 +78,7 @@ pub(crate) struct Chain {
 
 impl Frame {
     /// Returns the stack index of a slot.
-    pub(crate) fn place(&self, slot: Slot) -> usize {
+    pub(crate) fn index(&self, slot: Slot) -> usize {
         self.base + slot as usize
     }
 
@@ -302,10 +302,10 @@ impl Run<'_> {
         }
         // Surplus arguments may stay in these slots: each variable is set when it is declared.
         self.resize(base + locals);
-        for place in 0..parameters {
-            if code.is_shared[place] {
-                let value = std::mem::take(&mut self.stack[base + place]);
-                self.stack[base + place] = self.heap.new_shared(value);
+        for index in 0..parameters {
+            if code.is_shared[index] {
+                let value = std::mem::take(&mut self.stack[base + index]);
+                self.stack[base + index] = self.heap.new_shared(value);
             }
         }
         base
@@ -326,8 +326,8 @@ impl Run<'_> {
     #[inline(always)]
     fn leave(&mut self, frame: &Frame, results: usize) {
         let count = self.stack.len() - results;
-        for place in 0..count {
-            self.stack.swap(frame.at + place, results + place);
+        for index in 0..count {
+            self.stack.swap(frame.at + index, results + index);
         }
         self.stack.truncate(frame.at + count);
         self.keep(frame.at, frame.wanted);

@@ -159,8 +159,8 @@ pub(crate) enum Kind {
 impl Code {
     /// Returns the description of an instruction's operand for error messages, such as `local 'x'`.
     pub(crate) fn name_of(&self, address: usize, operand: usize) -> Option<String> {
-        let place = |name: &Name| (name.address as usize, usize::from(name.operand));
-        let found = self.names.binary_search_by_key(&(address, operand), place);
+        let index = |name: &Name| (name.address as usize, usize::from(name.operand));
+        let found = self.names.binary_search_by_key(&(address, operand), index);
         let name = &self.names[found.ok()?];
         let kind = match name.kind {
             Kind::Local => "local",

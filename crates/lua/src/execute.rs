@@ -24,7 +24,7 @@ impl Run<'_> {
                 Action::Nothing => {}
                 Action::Check => self.begin_round()?,
                 Action::Move(from, to) => self.copy(frame, from, to),
-                Action::Resize(slots) => self.resize(frame.place(slots)),
+                Action::Resize(slots) => self.resize(frame.index(slots)),
                 Action::Share(local, value) => self.share(frame, local, value),
                 Action::Shared(binding) => self.shared(frame, binding),
                 Action::SetShared(binding, value) => self.set_shared(frame, binding, value),
@@ -35,7 +35,7 @@ impl Run<'_> {
                 Action::Closure(function) => self.closure(frame, function),
                 Action::NewTable => self.stack.push(Value::Table(self.heap.new_table())),
                 Action::Field(key, value) => self.field(frame, key, value)?,
-                Action::Fill(slot) => self.fill(frame.place(slot))?,
+                Action::Fill(slot) => self.fill(frame.index(slot))?,
                 Action::Get(of, key, to) => self.indexed(frame, of, key, to)?,
                 Action::Put(of, key, value) => self.put(frame, of, key, value)?,
                 Action::Method(of, name) => self.method(frame, of, name)?,
@@ -52,7 +52,7 @@ impl Run<'_> {
                     let is_so = self.compared(frame, how, left, right)?;
                     self.stack.push(Value::Boolean(is_so));
                 }
-                Action::Join(slot) => self.join_from(frame, frame.place(slot))?,
+                Action::Join(slot) => self.join_from(frame, frame.index(slot))?,
                 Action::Jump(to) => frame.jump_if(true, to),
                 Action::JumpUnless(value, to) => frame.jump_if(!self.truth(frame, value), to),
                 Action::JumpUnlessCompared(how, left, right, to) => {
@@ -70,11 +70,11 @@ impl Run<'_> {
                 }
                 Action::Call(slot, wanted, is_method) => {
                     (self.line, self.is_method) = (instruction.line, is_method);
-                    if let Some(exit) = self.invoke(frame, frame.place(slot), wanted)? {
+                    if let Some(exit) = self.invoke(frame, frame.index(slot), wanted)? {
                         return Ok(exit);
                     }
                 }
-                Action::Return(slot) => return Ok(Exit::Return(frame.place(slot))),
+                Action::Return(slot) => return Ok(Exit::Return(frame.index(slot))),
             }
         }
     }
@@ -84,7 +84,7 @@ impl Run<'_> {
     #[inline(always)]
     fn peek<'v>(&'v self, frame: &'v Frame, operand: Source) -> &'v Value {
         match operand {
-            Source::Kept(slot) | Source::Temporary(slot) => &self.stack[frame.place(slot)],
+            Source::Kept(slot) | Source::Temporary(slot) => &self.stack[frame.index(slot)],
             Source::Constant(constant) => frame.constant(constant),
         }
     }
@@ -135,7 +135,7 @@ impl Run<'_> {
     fn deliver(&mut self, frame: &Frame, target: Target, value: Value) {
         match target {
             Target::Top => self.stack.push(value),
-            Target::Local(local) => self.stack[frame.place(local.into())] = value,
+            Target::Local(local) => self.stack[frame.index(local.into())] = value,
         }
     }
 
@@ -150,10 +150,10 @@ impl Run<'_> {
     /// Declares a local variable. One that closures capture gets a new heap cell each time.
     #[inline(always)]
     fn declare(&mut self, frame: &Frame, local: u16, value: Value) {
-        let place = frame.place(local.into());
+        let index = frame.index(local.into());
         match frame.code.is_shared[usize::from(local)] {
-            true => self.stack[place] = self.heap.new_shared(value),
-            false => self.stack[place] = value,
+            true => self.stack[index] = self.heap.new_shared(value),
+            false => self.stack[index] = value,
         }
     }
 
@@ -166,7 +166,7 @@ impl Run<'_> {
     fn shared_id(&self, frame: &Frame, binding: Binding) -> SharedId {
         match binding {
             Binding::Shared(shared) => frame.shared[usize::from(shared)],
-            Binding::Local(local) => match self.stack[frame.place(local.into())] {
+            Binding::Local(local) => match self.stack[frame.index(local.into())] {
                 Value::Shared(id) => id,
                 _ => unreachable!("a variable that functions share begins as one"),
             },
@@ -225,8 +225,8 @@ impl Run<'_> {
 
     // Tables.
 
-    fn new_table_at(&self, place: usize) -> TableId {
-        match self.stack[place] {
+    fn new_table_at(&self, index: usize) -> TableId {
+        match self.stack[index] {
             Value::Table(id) => id,
             _ => unreachable!("a new table stands below its fields"),
         }
@@ -243,10 +243,10 @@ impl Run<'_> {
     }
 
     #[inline(never)]
-    fn fill(&mut self, place: usize) -> Outcome<()> {
-        let id = self.new_table_at(place);
-        self.take((self.stack.len() - place - 1) * size_of::<Value>())?;
-        self.heap.table_mut(id).fill(self.stack.drain(place + 1..));
+    fn fill(&mut self, index: usize) -> Outcome<()> {
+        let id = self.new_table_at(index);
+        self.take((self.stack.len() - index - 1) * size_of::<Value>())?;
+        self.heap.table_mut(id).fill(self.stack.drain(index + 1..));
         Ok(())
     }
 
@@ -329,8 +329,8 @@ impl Run<'_> {
     }
 
     #[inline(never)]
-    fn join_from(&mut self, frame: &Frame, place: usize) -> Outcome<()> {
-        let parts = self.stack.split_off(place);
+    fn join_from(&mut self, frame: &Frame, index: usize) -> Outcome<()> {
+        let parts = self.stack.split_off(index);
         let value = self.joined(frame, parts)?;
         self.stack.push(value);
         Ok(())
@@ -382,11 +382,11 @@ impl Run<'_> {
     fn each(&mut self, frame: &Frame, first: u16, count: u16) -> Outcome<bool> {
         self.maybe_collect();
         let control = self.pop();
-        let place = self.stack.len();
+        let index = self.stack.len();
         self.count_text(&control);
         self.spend(ROUND_UNITS)?;
         self.line = frame.line();
-        let (function, state) = (&self.stack[place - 2], &self.stack[place - 1]);
+        let (function, state) = (&self.stack[index - 2], &self.stack[index - 1]);
         match library::step(function, state, &control, self.heap) {
             // The usual iterators (of `pairs` and `ipairs`) need no call.
             Some((key, value, passed)) => {
@@ -397,18 +397,18 @@ impl Run<'_> {
                 self.check_callable(frame, function)?;
                 self.stack
                     .extend([function.clone(), state.clone(), control]);
-                self.call(place, Wanted::All)?;
+                self.call(index, Wanted::All)?;
             }
         }
-        self.resize(place + usize::from(count));
-        if let Value::Nil = self.stack[place] {
+        self.resize(index + usize::from(count));
+        if let Value::Nil = self.stack[index] {
             return Ok(false);
         }
         for local in (first + 1..first + count).rev() {
             let value = self.pop();
             self.declare(frame, local, value);
         }
-        self.declare(frame, first, self.stack[place].clone());
+        self.declare(frame, first, self.stack[index].clone());
         Ok(true)
     }
 }

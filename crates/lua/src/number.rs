@@ -66,8 +66,8 @@ pub fn general(number: f64, digits: usize, is_alternate: bool) -> String {
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let is_short = exponent >= -4 && exponent < digits as i32;
     let text = if is_short {
-        let places = (digits as i32 - 1 - exponent).max(0);
-        format!("{number:.*}", places as usize)
+        let decimals = (digits as i32 - 1 - exponent).max(0);
+        format!("{number:.*}", decimals as usize)
     } else {
         mantissa.to_owned()
     };
@@ -84,20 +84,20 @@ pub fn general(number: f64, digits: usize, is_alternate: bool) -> String {
 
 /// Formats as `%.*e`.
 #[must_use]
-pub fn scientific(number: f64, places: usize) -> String {
+pub fn scientific(number: f64, decimals: usize) -> String {
     if !number.is_finite() {
         return not_finite(number);
     }
-    let text = format!("{number:.places$e}");
+    let text = format!("{number:.decimals$e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     with_exponent(mantissa, exponent.parse().unwrap_or(0))
 }
 
 /// Formats as `%.*f`.
 #[must_use]
-pub fn fixed(number: f64, places: usize) -> String {
+pub fn fixed(number: f64, decimals: usize) -> String {
     match number.is_finite() {
-        true => format!("{number:.places$}"),
+        true => format!("{number:.decimals$}"),
         false => not_finite(number),
     }
 }

@@ -226,11 +226,11 @@ impl Run<'_> {
             } else if let Some(value) = self.call_binary("__concat", &left, &right, frame.line())? {
                 value
             } else {
-                let (culprit, place) = match is_text(&left) {
+                let (culprit, index) = match is_text(&left) {
                     true => (&right, values.len() + 1),
                     false => (&left, values.len()),
                 };
-                return Err(self.wrong_operand(frame, place, "concatenate", culprit));
+                return Err(self.wrong_operand(frame, index, "concatenate", culprit));
             };
         }
         Ok(right)

@@ -233,7 +233,7 @@ impl Parser<'_> {
 
     fn variable(&mut self, name: Text, line: u32) -> Expression {
         match self.find(self.functions.len() - 1, &name) {
-            Some(place) => Expression::Variable(place),
+            Some(index) => Expression::Variable(index),
             None => Expression::Global(name, line),
         }
     }

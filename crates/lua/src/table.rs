@@ -105,9 +105,9 @@ pub struct Table {
 }
 
 /// Converts a Lua number to a 0-based index of the list, if it is a positive integer.
-fn place(number: f64) -> Option<usize> {
-    let place = number as usize;
-    (place as f64 == number && place > 0).then(|| place - 1)
+fn index(number: f64) -> Option<usize> {
+    let index = number as usize;
+    (index as f64 == number && index > 0).then(|| index - 1)
 }
 
 impl Table {
@@ -157,8 +157,8 @@ impl Table {
     }
 
     fn get_number(&self, number: f64) -> Value {
-        if let Some(place) = place(number)
-            && let Some(value) = self.list.get(place)
+        if let Some(index) = index(number)
+            && let Some(value) = self.list.get(index)
         {
             return value.clone();
         }
@@ -172,14 +172,14 @@ impl Table {
     /// Sets the value of a key. Returns false for an invalid key (nil or NaN).
     pub fn set(&mut self, key: &Value, value: Value) -> bool {
         if let Value::Number(number) = key
-            && let Some(place) = place(*number)
+            && let Some(index) = index(*number)
         {
-            if let Some(there) = self.list.get_mut(place) {
+            if let Some(there) = self.list.get_mut(index) {
                 *there = value;
                 self.trim();
                 return true;
             }
-            if place == self.list.len() {
+            if index == self.list.len() {
                 if value != Value::Nil {
                     self.push(value);
                 }
@@ -266,7 +266,7 @@ impl Table {
     pub(crate) fn next(&self, key: &Value) -> Result<Option<(Value, Value, usize)>, ()> {
         let listed = match key {
             Value::Nil => Some(0),
-            Value::Number(number) => place(*number).map(|place| place + 1),
+            Value::Number(number) => index(*number).map(|index| index + 1),
             _ => None,
         };
         let (in_list, mut in_map) = match listed.filter(|behind| *behind <= self.list.len()) {
@@ -283,9 +283,9 @@ impl Table {
             }
         };
         let mut passed = 0;
-        for (place, value) in self.list.iter().enumerate().skip(in_list) {
+        for (index, value) in self.list.iter().enumerate().skip(in_list) {
             if *value != Value::Nil {
-                return Ok(Some(((place + 1).into(), value.clone(), passed)));
+                return Ok(Some(((index + 1).into(), value.clone(), passed)));
             }
             passed += 1;
         }
@@ -301,23 +301,23 @@ impl Table {
     /// Iterates over all keys with a non-nil value.
     pub fn pairs(&self) -> impl Iterator<Item = (Value, &Value)> {
         let listed = self.list.iter().enumerate();
-        let listed = listed.map(|(place, value)| ((place + 1).into(), value));
+        let listed = listed.map(|(index, value)| ((index + 1).into(), value));
         let mapped = self.map.iter().map(|(key, value)| (key.value(), value));
         listed
             .chain(mapped)
             .filter(|(_, value)| **value != Value::Nil)
     }
 
-    /// Inserts a value into the list at index `place`, shifting later values up.
-    pub(crate) fn insert(&mut self, place: usize, value: Value) {
-        self.list.insert(place, value);
+    /// Inserts a value into the list at index `index`, shifting later values up.
+    pub(crate) fn insert(&mut self, index: usize, value: Value) {
+        self.list.insert(index, value);
         self.trim();
         self.adopt();
     }
 
-    /// Removes the value at index `place` of the list, shifting later values down.
-    pub(crate) fn remove(&mut self, place: usize) -> Value {
-        let value = self.list.remove(place);
+    /// Removes the value at index `index` of the list, shifting later values down.
+    pub(crate) fn remove(&mut self, index: usize) -> Value {
+        let value = self.list.remove(index);
         self.trim();
         value
     }
@@ -346,8 +346,8 @@ impl Table {
 
     /// Sets the keys 1, 2, 3 and so on to `values`, overwriting existing values.
     pub(crate) fn fill(&mut self, values: impl IntoIterator<Item = Value>) {
-        for (place, value) in values.into_iter().enumerate() {
-            match self.list.get_mut(place) {
+        for (index, value) in values.into_iter().enumerate() {
+            match self.list.get_mut(index) {
                 Some(there) => *there = value,
                 None => {
                     self.list.push(value);

@@ -54,10 +54,10 @@ impl Error {
 
     /// Adds the position of a record or a key to the error. A bad record can then no longer be skipped. A
     /// command's failure gets no position, since a command reads ahead.
-    pub(crate) fn at(self, place: impl fmt::Display) -> Self {
+    pub(crate) fn at(self, location: impl fmt::Display) -> Self {
         match self {
-            Self::BadRecord(message) => Self::Lasting(format!("{message}, at {place}")),
-            Self::Function(message) => Self::Function(format!("{message}, at {place}")),
+            Self::BadRecord(message) => Self::Lasting(format!("{message}, at {location}")),
+            Self::Function(message) => Self::Function(format!("{message}, at {location}")),
             other => other,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_base::{GroupId, NodeId, Term, UnixMillis};
 use kvorum_cluster::Request;
-use kvorum_shard::precautions::Place;
+use kvorum_shard::precautions::LogPosition;
 
 pub use crate::background::CpuTime;
 use crate::format::chunk::Loaded;
@@ -122,9 +122,9 @@ pub enum Control {
     Snapshot { group: GroupId },
     /// Pause apply before this command, unless its entry has begun. Older binaries must not open the
     /// directory again.
-    Pause(Place),
+    Pause(LogPosition),
     /// End the pause before this command, and run it.
-    Resume(Place),
+    Resume(LogPosition),
     /// End the pause before this command, and skip the command.
-    Skip(Place),
+    Skip(LogPosition),
 }

@@ -7,7 +7,7 @@ use kvorum_cluster::{Command, OrderNumber, Outcome};
 use kvorum_kv::Keyspace;
 use kvorum_raft::Raft;
 use kvorum_shard::moves::Moves;
-use kvorum_shard::precautions::Place;
+use kvorum_shard::precautions::LogPosition;
 use kvorum_shard::{Summary, Taken};
 
 use crate::node::Node;
@@ -55,25 +55,25 @@ impl Node {
         kvorum_front::Groups::show_keys(&mut self.store)
     }
 
-    /// Returns whether the local replica has paused apply before the command at `place`.
+    /// Returns whether the local replica has paused apply before the command at `position`.
     #[must_use]
-    pub fn is_paused_before(&self, place: Place) -> bool {
-        (self.store.groups.by_id(place.group))
-            .is_some_and(|group| group.executor.pauses.contains(&place))
+    pub fn is_paused_before(&self, position: LogPosition) -> bool {
+        (self.store.groups.by_id(position.group))
+            .is_some_and(|group| group.executor.pauses.contains(&position))
     }
 
-    /// Returns whether the local replica has begun the entry at `place`, or applied it before a restart.
+    /// Returns whether the local replica has begun the entry at `position`, or applied it before a restart.
     #[must_use]
-    pub fn has_reached(&self, place: Place) -> bool {
-        (self.store.groups.by_id(place.group))
-            .is_some_and(|group| group.has_reached(place, self.wal()))
+    pub fn has_reached(&self, position: LogPosition) -> bool {
+        (self.store.groups.by_id(position.group))
+            .is_some_and(|group| group.has_reached(position, self.wal()))
     }
 
-    /// Returns whether the local log has a step of a loan or a slot move at or after `place`.
+    /// Returns whether the local log has a step of a loan or a slot move at or after `position`.
     #[must_use]
-    pub fn deals_with_others_from(&self, place: Place) -> bool {
-        (self.store.groups.by_id(place.group))
-            .is_some_and(|group| group.deals_with_others_from(place))
+    pub fn deals_with_others_from(&self, position: LogPosition) -> bool {
+        (self.store.groups.by_id(position.group))
+            .is_some_and(|group| group.deals_with_others_from(position))
     }
 
     /// Returns the groups that have a replica on this node, sorted by id.

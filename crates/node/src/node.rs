@@ -293,7 +293,7 @@ impl Node {
     fn end_turns_of_groups(&mut self, first: usize, effects: &mut Vec<Effect>) {
         let (groups, shared) = (&mut self.store.groups, &mut self.store.shared);
         let count = groups.len();
-        for at in (first..first + count).map(|place| place % count) {
+        for at in (first..first + count).map(|position| position % count) {
             let had_time = shared.budget.has_time();
             groups[at].end_of_turn(&mut self.clients, effects, &self.store.env, shared);
             if had_time && !shared.budget.has_time() {

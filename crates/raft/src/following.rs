@@ -57,11 +57,17 @@ impl Raft {
         let committed = prev_index <= self.log.commit();
         if !committed && !self.log.matches(prev_index, prev_term) {
             let upto = prev_index.min(self.log.last_index());
-            let place = self.log.last_not_newer(upto, prev_term);
-            let place = place.unwrap_or(self.log.commit()).max(self.log.commit());
-            assert!(place <= prev_index, "hint {place} is beyond {prev_index}");
-            let term = self.log.term_at(place).unwrap_or(Term::ZERO);
-            let outcome = AppendOutcome::Conflict { index: place, term };
+            let position = self.log.last_not_newer(upto, prev_term);
+            let position = position.unwrap_or(self.log.commit()).max(self.log.commit());
+            assert!(
+                position <= prev_index,
+                "hint {position} is beyond {prev_index}"
+            );
+            let term = self.log.term_at(position).unwrap_or(Term::ZERO);
+            let outcome = AppendOutcome::Conflict {
+                index: position,
+                term,
+            };
             self.send_in_term(
                 from,
                 Body::AppendReply {

@@ -396,8 +396,8 @@ mod tests {
     fn places_where_logs_may_agree() {
         let log = log(&[1, 1, 3, 3, 5]);
         for (index, term, expected) in [(5, 4, 4), (5, 2, 2), (3, 3, 3), (5, 9, 5), (2, 0, 0)] {
-            let place = log.last_not_newer(Index(index), Term(term));
-            assert_eq!(place, Some(Index(expected)), "{index} {term}");
+            let position = log.last_not_newer(Index(index), Term(term));
+            assert_eq!(position, Some(Index(expected)), "{index} {term}");
         }
         assert_eq!(
             Log::new(Index(4), Term(3), Vec::new(), Index::ZERO).last_not_newer(Index(9), Term(2)),

@@ -78,9 +78,9 @@ impl Outbox {
             return;
         }
         // Search from the back: a message nearly always waits for the newest write.
-        let place = self.held.iter().rposition(|held| held.seq <= seq);
+        let index = self.held.iter().rposition(|held| held.seq <= seq);
         self.held.insert(
-            place.map_or(0, |before| before + 1),
+            index.map_or(0, |before| before + 1),
             WaitingMessage { seq, to, message },
         );
     }

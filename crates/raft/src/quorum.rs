@@ -103,8 +103,8 @@ mod tests {
             .filter(|bits| bits.count_ones() as usize * 2 > voters.len())
             .map(|bits| {
                 (0..voters.len())
-                    .filter(|place| bits >> place & 1 == 1)
-                    .map(|place| voters[place])
+                    .filter(|index| bits >> index & 1 == 1)
+                    .map(|index| voters[index])
                     .collect()
             })
             .collect()

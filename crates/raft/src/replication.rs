@@ -257,13 +257,13 @@ impl Raft {
         if !fresh || prev_index <= peer.matched {
             return;
         }
-        let place = index.min(prev_index.prev());
-        let next = match self.log.last_not_newer(place, term) {
+        let position = index.min(prev_index.prev());
+        let next = match self.log.last_not_newer(position, term) {
             Some(agreed) => agreed.next(),
             // No entry in memory can match, so the caller must supply older entries or a snapshot.
             None => {
                 peer.backlog.refused_with(term);
-                place.next().min(self.log.base_index())
+                position.next().min(self.log.base_index())
             }
         };
         peer.next = next.max(peer.matched.next());
@@ -301,8 +301,11 @@ impl Raft {
         let Some(peer) = leader.peers.get_mut(&to) else {
             return;
         };
-        let place = peer.next.prev();
-        let term = self.log.term_at(place).or(peer.backlog.term_at(place));
+        let position = peer.next.prev();
+        let term = self
+            .log
+            .term_at(position)
+            .or(peer.backlog.term_at(position));
         if !matches!(peer.flow, Flow::Snapshot) && term.is_none() {
             // The entry that the probe would name as `prev_index` is no longer in memory.
             peer.probe();
@@ -310,11 +313,11 @@ impl Raft {
         match &mut peer.flow {
             Flow::Probe { sent_at: Some(at) } if now - *at >= probe_timeout => {
                 *at = now;
-                self.send_append(to, place, Vec::new());
+                self.send_append(to, position, Vec::new());
             }
             Flow::Replicate(window) => {
                 if window.should_probe(now, 2 * probe_timeout) {
-                    self.send_append(to, place, Vec::new());
+                    self.send_append(to, position, Vec::new());
                 } else {
                     self.send_appends(to);
                 }

@@ -117,8 +117,8 @@ impl Connection {
                 .next_place(limits, self.authenticated, data, scratch)
             {
                 Ok(Some(RequestBytes::Dropped)) => self.refuse_oversize(limits),
-                Ok(place) => {
-                    let args = place?.args(scratch)?;
+                Ok(index) => {
+                    let args = index?.args(scratch)?;
                     let seq = self.number();
                     return Some(Request { seq, args });
                 }
@@ -492,18 +492,18 @@ impl Connection {
         if self.ends_before(seq) {
             return write_reply(&mut Replies::nobody(), seq, write);
         }
-        let place = seq.wrapping_sub(self.next_reply) as usize;
-        if self.parked.len() <= place {
-            self.parked.resize(place + 1, Slot::Awaited);
+        let index = seq.wrapping_sub(self.next_reply) as usize;
+        if self.parked.len() <= index {
+            self.parked.resize(index + 1, Slot::Awaited);
         }
         assert!(
-            matches!(self.parked[place], Slot::Awaited),
+            matches!(self.parked[index], Slot::Awaited),
             "a second reply to request {seq}"
         );
         let mut out = OutBuf::new();
         let outcome = write_in_mode(&mut out, mode, seq, write);
         self.parked_bytes += out.len();
-        self.parked[place] = Slot::Parked(out);
+        self.parked[index] = Slot::Parked(out);
         outcome
     }
 

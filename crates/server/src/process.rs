@@ -107,13 +107,13 @@ fn die_of_panics() {
             std::process::abort();
         }
         // Keep only the location: the message may quote data, and the status needs no login.
-        let place = panic
+        let location = panic
             .location()
             .map(ToString::to_string)
             .unwrap_or_default();
         let message = panic.payload_as_str().unwrap_or_default();
-        tracing::error!("a bug has failed one request, index or backup: {message} ({place})");
-        FIRST_CONTAINED_PANIC.get_or_init(|| place);
+        tracing::error!("a bug has failed one request, index or backup: {message} ({location})");
+        FIRST_CONTAINED_PANIC.get_or_init(|| location);
     }));
     containment::enable();
 }

@@ -230,17 +230,17 @@ fn refuse_plain(request: &Request) -> Response {
 /// A request in progress. It holds a permit until its response is sent.
 struct Work {
     waiting: Waiting,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Work {
     /// Takes a permit for a request. Returns `None` if the request limit is reached.
     fn begin(visitor: Visitor) -> Option<Self> {
-        let place = visitor.requests.try_acquire_owned().ok()?;
+        let permit = visitor.requests.try_acquire_owned().ok()?;
         *lock(&visitor.waiting) = None;
         Some(Self {
             waiting: visitor.waiting,
-            _place: place,
+            _permit: permit,
         })
     }
 }

@@ -24,7 +24,7 @@ use crate::steps::step_of;
 
 /// The position of one command in a group's log. Within a group, positions sort in the order of apply.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Place {
+pub struct LogPosition {
     pub group: GroupId,
     pub index: Index,
     pub term: Term,
@@ -37,7 +37,7 @@ pub struct Place {
 pub trait Recorder: Debug + Send + Sync {
     /// Records that work at this log position begins. `logged` is the command; empty for the entry's own
     /// work.
-    fn begin(&self, place: Place, logged: &[u8]);
+    fn begin(&self, position: LogPosition, logged: &[u8]);
 
     /// Records that the group's work has returned without a crash.
     fn end(&self, group: GroupId);
@@ -51,14 +51,14 @@ pub struct Precautions {
     /// The recorder for the commands of the watched entries.
     pub recorder: Option<Arc<dyn Recorder>>,
     /// The log positions of suspect commands, before which replicas pause after startup.
-    pub paused: BTreeSet<Place>,
+    pub paused: BTreeSet<LogPosition>,
     /// The log positions of the commands that an operator has skipped. No replica runs them.
-    pub skipped: BTreeSet<Place>,
+    pub skipped: BTreeSet<LogPosition>,
 }
 
 /// An entry whose commands run one at a time, to be recorded or skipped. Dropping it ends the recording.
 pub(crate) struct CarefulEntry<'a> {
-    start: Place,
+    start: LogPosition,
     precautions: &'a Precautions,
 }
 
@@ -77,11 +77,11 @@ pub struct Description {
 impl Precautions {
     /// Returns one group's positions in [`Self::paused`].
     #[must_use]
-    pub fn paused_in(&self, group: GroupId) -> BTreeSet<Place> {
+    pub fn paused_in(&self, group: GroupId) -> BTreeSet<LogPosition> {
         self.paused
             .iter()
             .copied()
-            .filter(|place| place.group == group)
+            .filter(|position| position.group == group)
             .collect()
     }
 
@@ -89,9 +89,9 @@ impl Precautions {
     /// recovery, which raises the term, has cut it from the log.
     #[must_use]
     pub fn skips_after(&self, group: GroupId, index: Index, term: Term) -> bool {
-        self.skipped
-            .iter()
-            .any(|place| place.group == group && place.index > index && place.term >= term)
+        self.skipped.iter().any(|position| {
+            position.group == group && position.index > index && position.term >= term
+        })
     }
 
     /// Returns a handle for careful apply if the entry is watched or has a skipped command, and else `None`.
@@ -105,9 +105,9 @@ impl Precautions {
             || self
                 .skipped
                 .iter()
-                .any(|place| (place.group, place.index) == (group, index));
+                .any(|position| (position.group, position.index) == (group, index));
         is_careful.then(|| CarefulEntry {
-            start: Place {
+            start: LogPosition {
                 group,
                 index,
                 term,
@@ -121,16 +121,16 @@ impl Precautions {
 impl CarefulEntry<'_> {
     pub(crate) fn begin(&self, offset: usize, logged: &[u8]) {
         if let Some(recorder) = &self.precautions.recorder {
-            recorder.begin(self.place(offset), logged);
+            recorder.begin(self.position(offset), logged);
         }
     }
 
     pub(crate) fn skips(&self, offset: usize) -> bool {
-        self.precautions.skipped.contains(&self.place(offset))
+        self.precautions.skipped.contains(&self.position(offset))
     }
 
-    fn place(&self, offset: usize) -> Place {
-        Place {
+    fn position(&self, offset: usize) -> LogPosition {
+        LogPosition {
             offset: offset.try_into().unwrap_or(u32::MAX),
             ..self.start
         }
@@ -207,13 +207,13 @@ pub fn may_borrow(entry: &Entry) -> bool {
 /// Returns whether applying an entry, from the position `from` on, gives keys or results to another shard. A
 /// cross-shard command does that only if its shard `has_borrowed` keys.
 #[must_use]
-pub fn concerns_other_shards(entry: &Entry, from: Place, has_borrowed: bool) -> bool {
+pub fn concerns_other_shards(entry: &Entry, from: LogPosition, has_borrowed: bool) -> bool {
     match entry::content(&outline(entry)) {
         Content::Move(step) => !matches!(step, MoveEntry::Stage(_)),
         Content::Part(part) => part.has_steps,
         Content::Commands(mut commands) => {
             while entry.index == from.index
-                && commands.place() < from.offset as usize
+                && commands.offset() < from.offset as usize
                 && commands.next().is_some()
             {}
             let mut steps = commands

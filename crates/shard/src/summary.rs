@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kvorum_base::name::DATABASES;
 use kvorum_base::{Bug, GroupId, Index, Prng, Slot, SlotSet, UnixMillis};
 use kvorum_kv::loans::{LoanId, Phase, Wants};
-use kvorum_kv::ranges::{Bounds, Place, Range};
+use kvorum_kv::ranges::{Bounds, KeyPosition, Range};
 use kvorum_kv::{Catalog, Frozen, Keyspace, Point, Resident, Rule, Spec};
 use kvorum_resp::{Args, Replies};
 
@@ -62,7 +62,7 @@ impl Summary {
         fn ordered() -> u16 = ranges.ordered;
         fn is_ordered(database: u8) -> bool = ranges.is_ordered;
         fn ranges() -> impl Iterator<Item = (Slot, &Range)> = ranges.in_order;
-        fn range_at(place: Place<'_>) -> Option<(&Bounds, Slot)> = ranges.at;
+        fn range_at(position: KeyPosition<'_>) -> Option<(&Bounds, Slot)> = ranges.at;
         fn len() -> u64 = len;
         fn is_empty() -> bool = is_empty;
         fn stored_len() -> u64 = table.stored_len;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use kvorum_base::SlotSet;
 use kvorum_base::slot::slot_of_key;
-use kvorum_client::{Link, Places, reply_text};
+use kvorum_client::{Link, Routes, reply_text};
 use kvorum_kv::limits::WRITE_BYTES_MAX;
 use kvorum_resp::answer::Elements;
 use kvorum_resp::request::put_args;
@@ -138,12 +138,12 @@ impl Source {
         if !String::from_utf8_lossy(&info).contains("cluster_enabled:1") {
             return Ok(None);
         }
-        let mut places = Places::new(&[]);
-        places
+        let mut routes = Routes::new(&[]);
+        routes
             .learn(&self.query(&[b"CLUSTER", b"SLOTS"]).await?)
             .map_err(Error::Source)?;
         let host = self.server.rsplit_once(':').map_or("", |(host, _)| host);
-        let primaries = places.shares().into_iter().map(|(server, slots)| {
+        let primaries = routes.shares().into_iter().map(|(server, slots)| {
             // A node that has never met another does not know its own host.
             let unknown = if server.starts_with(':') { host } else { "" };
             (format!("{unknown}{server}"), slots)

@@ -62,8 +62,8 @@ fn more_shards(
         }
     };
     (count > members).then_some(())?;
-    let places = place(state, count - members, wanted.into()).into_iter();
-    let shards = places
+    let placements = place(state, count - members, wanted.into()).into_iter();
+    let shards = placements
         .zip(state.free_names())
         .map(|(nodes, name)| NewShard {
             name,

@@ -42,8 +42,8 @@ pub(super) fn new_shards(model: &Model<'_>, busy: NodeId) -> Option<Action> {
     (!leaders.is_empty()).then_some(())?;
 
     let dealt = deal(model, busy, &leaders);
-    let places = place(model, dealt.keys().copied(), wanted.into());
-    let shards = places.into_iter().zip(model.state.free_names());
+    let placements = place(model, dealt.keys().copied(), wanted.into());
+    let shards = placements.into_iter().zip(model.state.free_names());
     let shards = shards
         .zip(dealt.into_values())
         .map(|((nodes, name), slots)| {

@@ -174,10 +174,10 @@ fn no_choice_of_primaries_is_more_even() {
         let mut planned = plan(100, nodes, 0, 1);
         let mut able = Vec::new();
         for group in 1..=prng.range(1, 6) {
-            let mut places: Vec<u64> = (0..nodes).collect();
-            prng.shuffle(&mut places);
-            places.truncate(prng.range(1, 3).min(nodes) as usize);
-            let replicas: BTreeMap<ReplicaId, NodeId> = places
+            let mut placements: Vec<u64> = (0..nodes).collect();
+            prng.shuffle(&mut placements);
+            placements.truncate(prng.range(1, 3).min(nodes) as usize);
+            let replicas: BTreeMap<ReplicaId, NodeId> = placements
                 .iter()
                 .map(|place| (ReplicaId(10 * group + place), NodeId(place + 1)))
                 .collect();
@@ -193,7 +193,7 @@ fn no_choice_of_primaries_is_more_even() {
                 replicas,
             };
             planned.shards.insert(GroupId(group), shard);
-            able.push(places.into_iter().map(|place| place as usize).collect());
+            able.push(placements.into_iter().map(|place| place as usize).collect());
         }
         let state = State::initial(&planned).expect("a plan");
         let chosen = preferred_primaries(&state, &ReportedState::default());

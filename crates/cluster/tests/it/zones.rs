@@ -6,16 +6,16 @@ use kvorum_cluster::{Command, place};
 use crate::support::{World, addresses, plan, spread};
 
 /// Six shards on nodes with these zones and hosts, placed without regard to them.
-fn world(places: &[(Option<&str>, &str)]) -> World {
-    let mut plan = plan(64, places.len() as u64, 6, 3);
-    for (node, (zone, host)) in plan.nodes.values_mut().zip(places) {
+fn world(placements: &[(Option<&str>, &str)]) -> World {
+    let mut plan = plan(64, placements.len() as u64, 6, 3);
+    for (node, (zone, host)) in plan.nodes.values_mut().zip(placements) {
         node.addresses = addresses(host).in_zone(*zone);
     }
     World::new(&plan)
 }
 
 fn three_zones() -> World {
-    let places = [
+    let placements = [
         ("a", "1"),
         ("a", "2"),
         ("b", "3"),
@@ -23,7 +23,7 @@ fn three_zones() -> World {
         ("c", "5"),
         ("c", "6"),
     ];
-    world(&places.map(|(zone, host)| (Some(zone), host)))
+    world(&placements.map(|(zone, host)| (Some(zone), host)))
 }
 
 #[test]

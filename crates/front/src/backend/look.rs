@@ -4,7 +4,7 @@
 //! [kind, [place ...], [place id ...]]
 //! ```
 //!
-//! A `place` is the index of a key among the keys of the probe.
+//! A `index` is the index of a key among the keys of the probe.
 
 use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
@@ -41,50 +41,50 @@ impl Look {
     }
 
     pub(crate) fn write_reply(&self, replies: &mut Replies<'_>) {
-        let (kind, places): (i64, &[usize]) = match &self.finding {
+        let (kind, indexes): (i64, &[usize]) = match &self.finding {
             Finding::Nothing => (0, &[]),
             Finding::MustRun => (1, &[]),
-            Finding::Taken(place) => (2, &[*place]),
-            Finding::Offer(place) => (3, &[*place]),
-            Finding::Fails(place) => (4, &[*place]),
-            Finding::Elsewhere(places) => (5, places),
+            Finding::Taken(index) => (2, &[*index]),
+            Finding::Offer(index) => (3, &[*index]),
+            Finding::Fails(index) => (4, &[*index]),
+            Finding::Elsewhere(indexes) => (5, indexes),
         };
         replies.array(3);
         replies.integer(kind);
-        replies.array(places.len());
-        for place in places {
-            replies.integer(*place as i64);
+        replies.array(indexes.len());
+        for index in indexes {
+            replies.integer(*index as i64);
         }
         replies.array(2 * self.pins.len());
-        for (place, id) in &self.pins {
-            replies.integer(*place as i64);
+        for (index, id) in &self.pins {
+            replies.integer(*index as i64);
             replies.bulk(id.as_bytes());
         }
     }
 
     /// Parses the answer to a probe of `key_count` keys; `None` if the reply is no such answer.
     pub(crate) fn parse(reply: &[u8], key_count: usize) -> Option<Self> {
-        let place = |elements: &mut Elements<'_>| {
-            let place = usize::try_from(elements.integer()?).ok()?;
-            (place < key_count).then_some(place)
+        let index = |elements: &mut Elements<'_>| {
+            let index = usize::try_from(elements.integer()?).ok()?;
+            (index < key_count).then_some(index)
         };
         let mut elements = Elements::new(reply);
         elements.array()?;
         let kind = elements.integer()?;
-        let places = (0..elements.array()?).map(|_| place(&mut elements));
-        let places: Vec<usize> = places.collect::<Option<_>>()?;
-        let finding = match (kind, &places[..]) {
+        let indexes = (0..elements.array()?).map(|_| index(&mut elements));
+        let indexes: Vec<usize> = indexes.collect::<Option<_>>()?;
+        let finding = match (kind, &indexes[..]) {
             (0, []) => Finding::Nothing,
             (1, []) => Finding::MustRun,
-            (2, [place]) => Finding::Taken(*place),
-            (3, [place]) => Finding::Offer(*place),
-            (4, [place]) => Finding::Fails(*place),
-            (5, [first, ..]) if *first > 0 && places.is_sorted() => Finding::Elsewhere(places),
+            (2, [index]) => Finding::Taken(*index),
+            (3, [index]) => Finding::Offer(*index),
+            (4, [index]) => Finding::Fails(*index),
+            (5, [first, ..]) if *first > 0 && indexes.is_sorted() => Finding::Elsewhere(indexes),
             _ => return None,
         };
         let pins = (0..elements.array()? / 2).map(|_| {
-            let place = place(&mut elements)?;
-            Some((place, str::from_utf8(elements.text()?).ok()?.to_owned()))
+            let index = index(&mut elements)?;
+            Some((index, str::from_utf8(elements.text()?).ok()?.to_owned()))
         });
         let pins = pins.collect::<Option<_>>()?;
         Some(Self { finding, pins })

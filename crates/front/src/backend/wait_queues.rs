@@ -159,10 +159,10 @@ impl WaitQueues {
             has_looked,
             claim: None,
         };
-        for (place, (key, demand)) in entry.wants().enumerate() {
+        for (index, (key, demand)) in entry.wants().enumerate() {
             let queues = self.queues.entry(key.to_vec()).or_default();
             let queue = queues.entry(demand.clone()).or_default();
-            queue.waiters.entry(rank).or_insert((waiter, place));
+            queue.waiters.entry(rank).or_insert((waiter, index));
         }
         self.entries.insert(waiter, entry);
     }
@@ -188,14 +188,14 @@ impl WaitQueues {
         self.ready_keys.extend(keys.map(<[u8]>::to_vec));
     }
 
-    /// Marks a waiter as woken, and claims elements for it in the key at index `place`.
-    fn mark_woken(&mut self, waiter: Waiter, place: Option<usize>, now_tick: u64) {
+    /// Marks a waiter as woken, and claims elements for it in the key at index `index`.
+    fn mark_woken(&mut self, waiter: Waiter, index: Option<usize>, now_tick: u64) {
         let entry = self.entries.get_mut(&waiter).expect("a queued waiter");
-        if let Some(place) = place {
-            let (key, demand) = entry.wants().nth(place).expect("a place of its command");
+        if let Some(index) = index {
+            let (key, demand) = entry.wants().nth(index).expect("a place of its command");
             let size = entry.claim_size();
             queue_of(&mut self.queues, key, demand).claimed += size;
-            entry.claim = Some((place, size));
+            entry.claim = Some((index, size));
         }
         let ticks = if entry.has_looked {
             OFFER_TICKS
@@ -208,9 +208,9 @@ impl WaitQueues {
     /// Releases the elements that a waiter has claimed, so that the next waiter can be woken for them.
     fn release(&mut self, waiter: Waiter) {
         if let Some(entry) = self.entries.get_mut(&waiter)
-            && let Some((place, size)) = entry.claim.take()
+            && let Some((index, size)) = entry.claim.take()
         {
-            let (key, demand) = entry.wants().nth(place).expect("a place of its command");
+            let (key, demand) = entry.wants().nth(index).expect("a place of its command");
             queue_of(&mut self.queues, key, demand).claimed -= size;
             if !self.planted.has(bugs::WAKE_NOT_PASSED_ON) {
                 self.ready_keys.insert(key.to_vec());
@@ -238,7 +238,7 @@ impl WaitQueues {
             .keys()
             .enumerate()
             .filter(|(_, key)| !keyspace.serves(key));
-        let foreign: Vec<usize> = foreign.map(|(place, _)| place).collect();
+        let foreign: Vec<usize> = foreign.map(|(index, _)| index).collect();
         if let Some(first) = foreign.first() {
             self.leave(waiter);
             return (*first > 0).then(|| Look::of(Finding::Elsewhere(foreign)));
@@ -251,7 +251,7 @@ impl WaitQueues {
             self.enqueue(waiter, spec, args.as_args());
         }
         match finding {
-            Finding::Offer(place) => self.mark_woken(waiter, Some(place), now_tick),
+            Finding::Offer(index) => self.mark_woken(waiter, Some(index), now_tick),
             Finding::Fails(_) => self.leave(waiter),
             _ => {}
         }
@@ -269,8 +269,8 @@ impl WaitQueues {
             (Some(fails), Some(offer)) if offer < fails && !entry.blocked().reads_all_keys() => {
                 Finding::Offer(offer)
             }
-            (Some(place), _) => Finding::Fails(place),
-            (None, Some(place)) => Finding::Offer(place),
+            (Some(index), _) => Finding::Fails(index),
+            (None, Some(index)) => Finding::Offer(index),
             (None, None) if preview.must_run => Finding::MustRun,
             (None, None) => supplies()
                 .position(|supply| *supply > Some(0))
@@ -420,10 +420,10 @@ impl WaitQueues {
                     None => chosen.extend(self.to_send_away(queue, &key, env)),
                 }
             }
-            for (waiter, place) in chosen {
-                self.mark_woken(waiter, place, env.now_tick);
+            for (waiter, index) in chosen {
+                self.mark_woken(waiter, index, env.now_tick);
                 let entry = &self.entries[&waiter];
-                woken.insert(entry.rank, (waiter, place.filter(|_| entry.has_looked)));
+                woken.insert(entry.rank, (waiter, index.filter(|_| entry.has_looked)));
             }
         }
         woken.into_values().collect()
@@ -441,10 +441,10 @@ impl WaitQueues {
         let mut chosen = Vec::new();
         let mut waiters = queue.waiters.values();
         while left > 0
-            && let Some((waiter, place)) =
+            && let Some((waiter, index)) =
                 waiters.find(|(waiter, _)| self.is(*waiter, State::Waiting))
         {
-            chosen.push((*waiter, Some(*place)));
+            chosen.push((*waiter, Some(*index)));
             if !self.planted.has(bugs::PUSH_WAKES_ALL) {
                 left = left.saturating_sub(self.entries[waiter].claim_size());
             }
@@ -474,7 +474,7 @@ impl WaitQueues {
             if self.is(waiter, State::Woken(tick)) {
                 let entry = &self.entries[&waiter];
                 if let Some((key, demand)) =
-                    entry.claim.and_then(|(place, _)| entry.wants().nth(place))
+                    entry.claim.and_then(|(index, _)| entry.wants().nth(index))
                 {
                     queue_of(&mut self.queues, key, demand).spare += SPARE_WAKES_PER_LAPSE;
                 }

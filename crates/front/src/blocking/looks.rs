@@ -46,7 +46,7 @@ enum Stage {
 #[derive(Debug)]
 pub(super) struct Part {
     /// The indexes of the keys in the command, ascending; never empty.
-    pub(super) places: Vec<usize>,
+    pub(super) indexes: Vec<usize>,
     /// The back end in whose wait queues this part is.
     pub(super) at: Option<Via>,
     stage: Stage,
@@ -61,17 +61,17 @@ impl Wait {
     fn first_finding(&self) -> Option<(usize, bool)> {
         let reads_all = self.blocked().reads_all_keys();
         let findings = self.parts.values().filter_map(|part| match part.stage {
-            Stage::Ready(place) => Some((place, false)),
-            Stage::Fails(place) => Some((place, true)),
+            Stage::Ready(index) => Some((index, false)),
+            Stage::Fails(index) => Some((index, true)),
             _ => None,
         });
         // A reader of streams checks all keys before it reads any.
-        let (first, fails) = findings.min_by_key(|(place, fails)| (reads_all && !fails, *place))?;
+        let (first, fails) = findings.min_by_key(|(index, fails)| (reads_all && !fails, *index))?;
         let mut open = self
             .parts
             .values()
             .filter(|part| part.stage == Stage::Looking);
-        open.all(|part| !reads_all && part.places[0] > first)
+        open.all(|part| !reads_all && part.indexes[0] > first)
             .then_some((first, fails))
     }
 
@@ -79,8 +79,8 @@ impl Wait {
         let keys: Vec<&[u8]> = self.blocked().keys().collect();
         let due = self.parts.iter().filter(|(_, part)| part.is_due());
         for (number, part) in due {
-            let args = self.blocked().narrowed(&part.places);
-            let slot = slot_of(keys[part.places[0]]);
+            let args = self.blocked().narrowed(&part.indexes);
+            let slot = slot_of(keys[part.indexes[0]]);
             let call = self.call(cx.env.deadline_tick());
             cx.send_args(&call, args, slot, Owner::Look(*number));
         }
@@ -95,7 +95,7 @@ impl Wait {
         for (number, part) in &mut self.parts {
             match part.stage {
                 Stage::Looking => continue,
-                Stage::Ready(place) if reads_all || place == offered => {}
+                Stage::Ready(index) if reads_all || index == offered => {}
                 _ => cx
                     .router
                     .leave_queue(&cx.env, part.at.take(), self.request_id.conn, *number),
@@ -109,22 +109,22 @@ impl Blocking {
     /// Divides a client's keys by their shards, as far as known. The primaries correct a wrong guess.
     pub(super) fn divide(&mut self, cx: &Context, conn: ConnId) {
         let mut by_shard = BTreeMap::<_, Vec<usize>>::new();
-        for (place, key) in self.clients[&conn].blocked().keys().enumerate() {
+        for (index, key) in self.clients[&conn].blocked().keys().enumerate() {
             let shard = cx.router.remote.group_of(cx.env.ranges.slot_of(key));
-            by_shard.entry(shard).or_default().push(place);
+            by_shard.entry(shard).or_default().push(index);
         }
-        for places in by_shard.into_values() {
-            self.add_part(conn, places);
+        for indexes in by_shard.into_values() {
+            self.add_part(conn, indexes);
         }
     }
 
-    fn add_part(&mut self, conn: ConnId, places: Vec<usize>) {
+    fn add_part(&mut self, conn: ConnId, indexes: Vec<usize>) {
         self.last_number += 1;
         self.numbers.insert(self.last_number, conn);
         let (at, stage) = (None, Stage::Due);
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         wait.parts
-            .insert(self.last_number, Part { places, at, stage });
+            .insert(self.last_number, Part { indexes, at, stage });
     }
 
     /// Takes the next step for an idle blocked client: a probe, an attempt, or the end of its wait.
@@ -144,7 +144,7 @@ impl Blocking {
             return;
         };
         let reads_all = wait.blocked().reads_all_keys();
-        wait.tried_places = if fails && reads_all {
+        wait.tried_indexes = if fails && reads_all {
             first..first + 1
         } else if reads_all || end.is_some() && wait.has_run {
             // Other clients may win every race, and only an attempt on all keys can end the wait then.
@@ -153,11 +153,11 @@ impl Blocking {
             0..first + 1
         };
         if cx.env.config.planted.has(bugs::POP_SKIPS_QUEUES) && !reads_all {
-            wait.tried_places = first..first + 1;
+            wait.tried_indexes = first..first + 1;
         }
         wait.leave_other_queues(cx, first);
         wait.is_tried = true;
-        let is_tried = |part: &&Part| wait.tried_places.contains(&part.places[0]);
+        let is_tried = |part: &&Part| wait.tried_indexes.contains(&part.indexes[0]);
         let shards = wait.parts.values().filter(is_tried).count();
         if shards > 1 && wait.refusals < SHARED_TRIES_REFUSED_MAX {
             self.shared.join(cx, wait, first);
@@ -188,7 +188,7 @@ impl Blocking {
         part.stage = Stage::Due;
         match outcome {
             _ if wait.is_tried => cx.router.leave_queue(&cx.env, part.at.take(), conn, number),
-            Outcome::Done(reply) => match Look::parse(reply, part.places.len()) {
+            Outcome::Done(reply) => match Look::parse(reply, part.indexes.len()) {
                 Some(look) => self.take_look(cx, conn, number, look),
                 None => self.stop_looking(cx, conn),
             },
@@ -203,22 +203,22 @@ impl Blocking {
         // An offer to another client may expire. A client that cannot wait that long competes for it.
         let is_hurried =
             wait.nothing_tick.is_none() && wait.end_at(cx.env.now_tick + OFFER_TICKS).is_some();
-        let Part { places, stage, .. } = wait.parts.get_mut(&number).expect("a part that looks");
+        let Part { indexes, stage, .. } = wait.parts.get_mut(&number).expect("a part that looks");
         *stage = match look.finding {
-            Finding::Offer(place) => Stage::Ready(places[place]),
-            Finding::Taken(place) if is_hurried => Stage::Ready(places[place]),
-            Finding::MustRun if !wait.has_run => Stage::Ready(places[0]),
+            Finding::Offer(index) => Stage::Ready(indexes[index]),
+            Finding::Taken(index) if is_hurried => Stage::Ready(indexes[index]),
+            Finding::MustRun if !wait.has_run => Stage::Ready(indexes[0]),
             Finding::Nothing | Finding::Taken(_) | Finding::MustRun => Stage::Queued,
-            Finding::Fails(place) => Stage::Fails(places[place]),
+            Finding::Fails(index) => Stage::Fails(indexes[index]),
             Finding::Elsewhere(foreign) => {
-                let foreign: Vec<usize> = foreign.iter().map(|place| places[*place]).collect();
-                places.retain(|place| foreign.binary_search(place).is_err());
+                let foreign: Vec<usize> = foreign.iter().map(|index| indexes[*index]).collect();
+                indexes.retain(|index| foreign.binary_search(index).is_err());
                 return self.add_part(conn, foreign);
             }
         };
         if !look.pins.is_empty() {
-            for (place, _) in &mut look.pins {
-                *place = places[*place];
+            for (index, _) in &mut look.pins {
+                *index = indexes[*index];
             }
             wait.args = wait.blocked().pinned(&look.pins);
         }
@@ -243,8 +243,8 @@ impl Part {
     /// Handles a wake-up. `offer` indexes this part's key with an element; without it, a new probe is due.
     pub(super) fn wake(&mut self, via: Via, offer: Option<usize>) {
         if self.stage == Stage::Queued && self.at == Some(via) {
-            let place = offer.and_then(|place| self.places.get(place));
-            self.stage = place.map_or(Stage::Due, |place| Stage::Ready(*place));
+            let index = offer.and_then(|index| self.indexes.get(index));
+            self.stage = index.map_or(Stage::Due, |index| Stage::Ready(*index));
         }
     }
 

@@ -141,7 +141,7 @@ impl Blocking {
             spec: call.spec,
             args: call.args.into(),
             parts: Parts::new(),
-            tried_places: 0..0,
+            tried_indexes: 0..0,
             has_run: false,
             refusals: 0,
             until_tick: cx.env.now_tick.saturating_add(ticks),
@@ -427,10 +427,10 @@ impl Blocking {
                 _ if !clients.is_link(conn) => self.woken(cx, Via::Groups, number, offer),
                 None => clients
                     .push_on_link(conn, wire::READY, |replies| replies.integer(number as i64)),
-                Some(place) => clients.push_on_link(conn, wire::OFFER, |replies| {
+                Some(index) => clients.push_on_link(conn, wire::OFFER, |replies| {
                     replies.array(2);
                     replies.integer(number as i64);
-                    replies.integer(place as i64);
+                    replies.integer(index as i64);
                 }),
             }
         }

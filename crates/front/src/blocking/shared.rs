@@ -74,7 +74,7 @@ impl Default for SharedTries {
 
 impl SharedTries {
     pub(super) fn join(&mut self, cx: &Context, wait: &Wait, offered: usize) {
-        let keys = wait.blocked().keys().take(wait.tried_places.end);
+        let keys = wait.blocked().keys().take(wait.tried_indexes.end);
         let slots: Vec<Slot> = keys.map(|key| cx.env.ranges.slot_of(key)).collect();
         let home = cx.router.remote.group_of(slots[offered]);
         let version = cx.clients[wait.request_id.conn]
@@ -171,7 +171,7 @@ impl Blocking {
             let of_parts = wait
                 .parts
                 .values()
-                .map(|part| wait.blocked().narrowed(&part.places));
+                .map(|part| wait.blocked().narrowed(&part.indexes));
             let members = match wait.blocked().reads_all_keys() {
                 true => of_parts.collect(),
                 false => vec![wait.tried_args()],
@@ -262,7 +262,7 @@ impl Wait {
         }
         let keys: Vec<&[u8]> = self.blocked().keys().map(key_of).collect();
         for (part, reply) in self.parts.values().zip(replies) {
-            let (mut elements, mut places) = (Elements::new(reply), part.places.iter());
+            let (mut elements, mut indexes) = (Elements::new(reply), part.indexes.iter());
             elements.element();
             rows.extend(std::iter::from_fn(|| {
                 // RESP2 has a list of pairs, and RESP3 a map.
@@ -271,7 +271,7 @@ impl Wait {
                 }
                 let row = [elements.raw()?, elements.raw()?];
                 let key = Elements::new(row[0]).text()?;
-                Some((*places.find(|place| keys[**place] == key)?, row))
+                Some((*indexes.find(|index| keys[**index] == key)?, row))
             }));
         }
         rows

@@ -27,7 +27,7 @@ pub(super) struct Wait {
     /// The keys grouped by shard; empty unless the client [probes](super::looks) before each attempt.
     pub(super) parts: Parts,
     /// The indexes of the keys that the attempt after a probe includes.
-    pub(super) tried_places: Range<usize>,
+    pub(super) tried_indexes: Range<usize>,
     /// True if an attempt has run and found nothing.
     pub(super) has_run: bool,
     /// The number of consecutive refused bursts that contained this client's attempt.
@@ -108,7 +108,7 @@ impl Wait {
         match self.looks() {
             true => self
                 .blocked()
-                .narrowed(&self.tried_places.clone().collect::<Vec<_>>()),
+                .narrowed(&self.tried_indexes.clone().collect::<Vec<_>>()),
             false => self.args.clone(),
         }
     }
@@ -131,7 +131,7 @@ impl Wait {
     /// Records that an attempt found nothing. Only an attempt on all keys proves that they are all empty.
     pub(super) fn found_nothing(&mut self, now_tick: u64) {
         (self.has_run, self.refusals) = (true, 0);
-        if !self.looks() || self.tried_places.len() == self.blocked().keys().count() {
+        if !self.looks() || self.tried_indexes.len() == self.blocked().keys().count() {
             self.nothing_tick = Some(now_tick);
         }
     }
@@ -155,6 +155,6 @@ impl Wait {
             return vec![registration.map_or(self.first_key(), |one| one.key())];
         };
         let keys: Vec<&[u8]> = self.blocked().keys().collect();
-        part.places.iter().map(|place| keys[*place]).collect()
+        part.indexes.iter().map(|index| keys[*index]).collect()
     }
 }

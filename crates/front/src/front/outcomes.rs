@@ -66,8 +66,8 @@ impl Front {
         if let Some((ticket, _)) = self.cx.router.take_attempt(to.seq) {
             let request = self.cx.router.finish(ticket);
             self.cx.release(&request);
-            if let Owner::Speculation(number, place) = request.owner {
-                (self.pipelines).confirm_speculations(&mut self.cx, (number, place), replica);
+            if let Owner::Speculation(number, index) = request.owner {
+                (self.pipelines).confirm_speculations(&mut self.cx, (number, index), replica);
             }
             self.settle();
         }
@@ -254,8 +254,8 @@ impl Front {
             Owner::Reads(number, part) => {
                 self.pipelines.reads_answered(cx, number, part, outcome);
             }
-            Owner::Speculation(number, place) => {
-                (self.pipelines).speculation_answered(cx, (number, place), request.spec, outcome);
+            Owner::Speculation(number, index) => {
+                (self.pipelines).speculation_answered(cx, (number, index), request.spec, outcome);
             }
             Owner::Watch => cx
                 .clients

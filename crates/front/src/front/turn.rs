@@ -198,9 +198,9 @@ impl Front {
                 self.blocking
                     .woken(&mut self.cx, Via::Link(link), number, None);
             }
-            Received::Offer(number, place) => {
+            Received::Offer(number, index) => {
                 self.blocking
-                    .woken(&mut self.cx, Via::Link(link), number, Some(place));
+                    .woken(&mut self.cx, Via::Link(link), number, Some(index));
             }
             Received::Catalog(encoded) => self.receive_catalog(encoded),
             Received::Changed(batch) => self.feeds.receive(&mut self.cx, batch),

@@ -50,7 +50,7 @@ pub(super) struct Queues {
     bytes: usize,
 }
 
-fn place_of(conn: ConnId) -> usize {
+fn index_of(conn: ConnId) -> usize {
     conn.index as usize
 }
 
@@ -73,10 +73,10 @@ impl Queues {
     pub(super) fn push(&mut self, scope: Scope, member: Member, version: Version) {
         let id = (member.request_id.conn, scope);
         self.bytes += member.args.memory_bytes();
-        if self.places.len() <= place_of(id.0) {
-            self.places.resize_with(place_of(id.0) + 1, BTreeMap::new);
+        if self.places.len() <= index_of(id.0) {
+            self.places.resize_with(index_of(id.0) + 1, BTreeMap::new);
         }
-        let queue = self.places[place_of(id.0)].entry(id).or_insert_with(|| {
+        let queue = self.places[index_of(id.0)].entry(id).or_insert_with(|| {
             self.due.push_back(id);
             Box::new(Queue::new(version))
         });
@@ -89,11 +89,11 @@ impl Queues {
     }
 
     pub(super) fn get(&self, id: QueueId) -> Option<&Queue> {
-        self.places.get(place_of(id.0))?.get(&id).map(Box::as_ref)
+        self.places.get(index_of(id.0))?.get(&id).map(Box::as_ref)
     }
 
     fn get_mut(&mut self, id: QueueId) -> Option<&mut Queue> {
-        let place = self.places.get_mut(place_of(id.0))?;
+        let place = self.places.get_mut(index_of(id.0))?;
         place.get_mut(&id).map(Box::as_mut)
     }
 
@@ -102,7 +102,7 @@ impl Queues {
     }
 
     pub(super) fn ids_of(&self, conn: ConnId) -> impl Iterator<Item = QueueId> {
-        let place = self.places.get(place_of(conn)).into_iter();
+        let place = self.places.get(index_of(conn)).into_iter();
         let from_first = place.flat_map(move |place| place.range((conn, Scope::Main)..));
         (from_first.map(|(id, _)| *id)).take_while(move |id| id.0 == conn)
     }
@@ -175,7 +175,7 @@ impl Queues {
     }
 
     fn remove(&mut self, id @ (conn, scope): QueueId) {
-        self.places[place_of(conn)].remove(&id);
+        self.places[index_of(conn)].remove(&id);
         if scope != Scope::Main && self.ids_of(conn).next().is_none() {
             self.by_key.remove(&conn);
         }

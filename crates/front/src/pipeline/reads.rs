@@ -98,7 +98,7 @@ enum Halt {
 
 impl Reading {
     fn add(&mut self, id: QueueId, pipelines: &Pipelines, cx: &Context, groups: &dyn Groups) {
-        let (start, place, mut parts) = (self.split.len(), self.readers.len(), 0);
+        let (start, index, mut parts) = (self.split.len(), self.readers.len(), 0);
         for member in pipelines.queues[id].burst() {
             self.split.add(member, cx, groups, |at, _, _, args| {
                 if at == self.parts.len() {
@@ -109,8 +109,8 @@ impl Reading {
                     });
                 }
                 let part = &mut self.parts[at];
-                if part.readers.last() != Some(&place) {
-                    part.readers.push(place);
+                if part.readers.last() != Some(&index) {
+                    part.readers.push(index);
                     parts += 1;
                 }
                 (part.request.iter_mut()).for_each(|request| request.push(member.spec, args));
@@ -339,10 +339,10 @@ impl Pipelines {
             None => part.request = None,
         }
         if reading.parts[at].request.is_none() {
-            for place in std::mem::take(&mut reading.parts[at].readers) {
-                reading.readers[place].awaited -= 1;
-                if reading.readers[place].awaited == 0 {
-                    self.end_reads(cx, &reading, &reading.readers[place]);
+            for index in std::mem::take(&mut reading.parts[at].readers) {
+                reading.readers[index].awaited -= 1;
+                if reading.readers[index].awaited == 0 {
+                    self.end_reads(cx, &reading, &reading.readers[index]);
                 }
             }
         }

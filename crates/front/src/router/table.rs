@@ -252,7 +252,7 @@ struct OpenNumbers {
 /// All unfinished sub-requests. Invariant: each is ready to send, backing off (parked), or at a back end.
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    places: Vec<Option<SubRequest>>,
+    entries: Vec<Option<SubRequest>>,
     free: Vec<Id>,
     due: VecDeque<Id>,
     parked: BTreeSet<(u64, Id)>,
@@ -265,11 +265,11 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn push(&mut self, request: SubRequest) -> Id {
         let id = self.free.pop().unwrap_or_else(|| {
-            self.places.push(None);
-            self.places.len() as Id - 1
+            self.entries.push(None);
+            self.entries.len() as Id - 1
         });
         self.bytes += request.args.memory_bytes();
-        self.places[id as usize] = Some(request);
+        self.entries[id as usize] = Some(request);
         self.due.push_back(id);
         id
     }
@@ -280,7 +280,7 @@ impl Table {
 
     pub(super) fn next_due(&mut self) -> Option<Id> {
         let is_due =
-            |id: &Id| matches!(&self.places[*id as usize], Some(one) if one.stage == Stage::Due);
+            |id: &Id| matches!(&self.entries[*id as usize], Some(one) if one.stage == Stage::Due);
         std::iter::from_fn(|| self.due.pop_front()).find(is_due)
     }
 
@@ -325,7 +325,7 @@ impl Table {
 
     /// Returns the sub-request of a ticket, unless it has ended or that attempt was abandoned.
     pub(super) fn holder(&mut self, ticket: Ticket) -> Option<&mut SubRequest> {
-        let request = self.places[ticket.id as usize].as_mut();
+        let request = self.entries[ticket.id as usize].as_mut();
         request.filter(|request| request.attempt == ticket.attempt && request.via().is_some())
     }
 
@@ -354,7 +354,7 @@ impl Table {
 
     pub(super) fn remove(&mut self, id: Id) -> SubRequest {
         self.close_receipt(id);
-        let request = self.places[id as usize].take().expect("a sub-request");
+        let request = self.entries[id as usize].take().expect("a sub-request");
         self.free.push(id);
         self.bytes -= request.args.memory_bytes();
         if let Stage::Parked(until_tick) = request.stage {
@@ -365,15 +365,15 @@ impl Table {
 
     pub(super) fn select(&self, is_meant: impl Fn(&SubRequest) -> bool) -> Vec<Id> {
         let used = (0..)
-            .zip(&self.places)
-            .filter_map(|(id, place)| Some((id, place.as_ref()?)));
+            .zip(&self.entries)
+            .filter_map(|(id, index)| Some((id, index.as_ref()?)));
         used.take(self.len())
             .filter_map(|(id, request)| is_meant(request).then_some(id))
             .collect()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.entries.len() - self.free.len()
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -395,12 +395,12 @@ impl Index<Id> for Table {
     type Output = SubRequest;
 
     fn index(&self, id: Id) -> &SubRequest {
-        self.places[id as usize].as_ref().expect("a sub-request")
+        self.entries[id as usize].as_ref().expect("a sub-request")
     }
 }
 
 impl IndexMut<Id> for Table {
     fn index_mut(&mut self, id: Id) -> &mut SubRequest {
-        self.places[id as usize].as_mut().expect("a sub-request")
+        self.entries[id as usize].as_mut().expect("a sub-request")
     }
 }

@@ -57,13 +57,13 @@ fn histogram(statistics: &Statistics, args: Args<'_>, replies: &mut Replies<'_>)
 
 /// Writes a cumulative histogram: each bound with the count of values up to it. Empty buckets are omitted.
 fn cumulated(powers: &Powers, replies: &mut Replies<'_>) {
-    let places = powers.counts.into_iter().enumerate();
-    let filled: Vec<_> = places.filter(|(_, count)| *count > 0).collect();
+    let buckets = powers.counts.into_iter().enumerate();
+    let filled: Vec<_> = buckets.filter(|(_, count)| *count > 0).collect();
     replies.map(filled.len());
     let mut below = 0;
-    for (place, count) in filled {
+    for (bucket, count) in filled {
         below += count;
-        replies.integer(1 << place);
+        replies.integer(1 << bucket);
         replies.integer(below as i64);
     }
 }

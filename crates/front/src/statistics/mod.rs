@@ -49,19 +49,19 @@ pub struct Stamp {
 pub struct Powers {
     /// Bucket `i` counts the values of at most `2^i` and more than half of that. The last bucket also counts
     /// all larger values.
-    pub counts: [u64; Self::PLACES],
+    pub counts: [u64; Self::BUCKETS],
     /// The sum of all recorded values.
     pub sum: u64,
 }
 
 impl Powers {
     /// The number of buckets. They reach 16 million, which is 16 seconds in microseconds.
-    pub const PLACES: usize = 25;
+    pub const BUCKETS: usize = 25;
 
     /// Records `times` occurrences of a value.
     pub fn note(&mut self, number: u64, times: u64) {
-        let place = (u64::BITS - number.saturating_sub(1).leading_zeros()) as usize;
-        self.counts[place.min(Self::PLACES - 1)] += times;
+        let bucket = (u64::BITS - number.saturating_sub(1).leading_zeros()) as usize;
+        self.counts[bucket.min(Self::BUCKETS - 1)] += times;
         self.sum += number * times;
     }
 
@@ -84,11 +84,11 @@ impl Powers {
     pub fn quantile(&self, per_mille: u64) -> u64 {
         let wanted = (self.count() * per_mille).div_ceil(1000).max(1);
         let mut below = 0;
-        let place = self.counts.iter().position(|count| {
+        let bucket = self.counts.iter().position(|count| {
             below += count;
             below >= wanted
         });
-        place.map_or(0, |place| 1 << place)
+        bucket.map_or(0, |bucket| 1 << bucket)
     }
 }
 
@@ -453,7 +453,7 @@ mod tests {
     #[test]
     fn places_are_powers_of_two_and_quantiles_their_ends() {
         let mut powers = Powers::default();
-        for (number, place) in [
+        for (number, bucket) in [
             (0, 0),
             (1, 0),
             (2, 1),
@@ -462,9 +462,9 @@ mod tests {
             (5, 3),
             (u32::MAX, 24),
         ] {
-            let before = powers.counts[place];
+            let before = powers.counts[bucket];
             powers.note(u64::from(number), 1);
-            assert_eq!(powers.counts[place], before + 1, "{number}");
+            assert_eq!(powers.counts[bucket], before + 1, "{number}");
         }
         let mut powers = Powers::default();
         powers.note(100, 990);

@@ -71,7 +71,7 @@ impl<'a> Comparison<'a> {
         done: &mut (u64, u64),
         mut each: impl FnMut(Pair<Element<'a>>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let places = |done: &(u64, u64)| {
+        let indexes = |done: &(u64, u64)| {
             let old_at = old.start.saturating_add(done.0).min(old.end);
             (old_at, new.start.saturating_add(done.1).min(new.end))
         };
@@ -81,7 +81,7 @@ impl<'a> Comparison<'a> {
                 self.new.range(new_at, new.end),
             )
         };
-        let ((mut olds, mut news), mut heads) = (rests(places(done)), (None, None));
+        let ((mut olds, mut news), mut heads) = (rests(indexes(done)), (None, None));
         let mut begin_leaves = (true, true);
         loop {
             if heads.0.is_none() {
@@ -90,14 +90,14 @@ impl<'a> Comparison<'a> {
             if heads.1.is_none() {
                 (begin_leaves.1, heads.1) = (news.is_between_leaves(), news.next());
             }
-            let (old_at, new_at) = places(done);
+            let (old_at, new_at) = indexes(done);
             if self.skips_shared
                 && begin_leaves == (true, true)
                 && let left @ 1.. = (old.end - old_at).min(new.end - new_at)
                 && let len @ 1.. = shared_len(self.old, old_at, self.new, new_at).min(left)
             {
                 *done = (done.0 + len, done.1 + len);
-                ((olds, news), heads) = (rests(places(done)), (None, None));
+                ((olds, news), heads) = (rests(indexes(done)), (None, None));
                 continue;
             }
             let pair = match heads {

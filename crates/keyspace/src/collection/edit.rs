@@ -12,7 +12,7 @@ use super::stream::packing;
 use super::tree::{Elements, Form, Node, Tools};
 use super::{Collection, CollectionRef, Element, Finder, HASH_BYTES, Kind, Rank, Word};
 use super::{SMALL_ELEMENTS_MAX, fields, members, score};
-use crate::limits::{LISTED_BYTES_MAX, PASSED_UNITS, PLACE_UNITS, SPLICE_UNITS};
+use crate::limits::{LISTED_BYTES_MAX, LOOKUP_UNITS, PASSED_UNITS, SPLICE_UNITS};
 use crate::position::Locator;
 
 /// The number of new elements that are unpacked at a time: one splice may insert millions.
@@ -97,8 +97,8 @@ impl<'a> Edit<'a> {
     }
 
     /// Counts the work of searching for `count` elements.
-    pub(crate) fn count_places(&mut self, count: u64) {
-        self.spent += count * PLACE_UNITS;
+    pub(crate) fn count_lookups(&mut self, count: u64) {
+        self.spent += count * LOOKUP_UNITS;
     }
 
     /// Ends the edit. Returns the collection, the tree nodes to be freed, and whether anything changed.
@@ -117,56 +117,56 @@ impl<'a> Edit<'a> {
         self.is_changed = true;
     }
 
-    /// Replaces `removed` elements at index `place` with [encoded](super::encoding) ones. In an ordered
+    /// Replaces `removed` elements at index `index` with [encoded](super::encoding) ones. In an ordered
     /// collection the caller must keep the order.
-    pub fn splice(&mut self, place: u64, removed: u64, fresh: &[u8]) {
+    pub fn splice(&mut self, index: u64, removed: u64, fresh: &[u8]) {
         let (form, bytes) = (self.collection.elements.form(), fresh.len() as u64);
         if fresh.is_empty() {
-            self.splice_elements(place, removed, &[], 0);
+            self.splice_elements(index, removed, &[], 0);
         } else if form == Form::Stream {
             let packed = packing::packed(fresh);
-            self.splice_many(place, removed, Elements::new(form, &packed), bytes);
+            self.splice_many(index, removed, Elements::new(form, &packed), bytes);
         } else {
             let elements = Records::new(fresh).map(|record| form.decode(record));
-            self.splice_many(place, removed, elements, bytes);
+            self.splice_many(index, removed, elements, bytes);
         }
     }
 
     /// Replaces `removed` blocks of a JSON document or a Bloom filter with one new block.
-    pub fn put_block(&mut self, place: u64, removed: u64, name: &[u8], bytes: &[u8]) {
+    pub fn put_block(&mut self, index: u64, removed: u64, name: &[u8], bytes: &[u8]) {
         let block = Element::new(Rank::None, Word::Text(name), Word::Text(bytes));
         let encoded_bytes = encoded_len(name.len(), bytes.len());
-        self.splice_elements(place, removed, &[block], encoded_bytes);
+        self.splice_elements(index, removed, &[block], encoded_bytes);
     }
 
     /// As [`Self::splice`], with elements whose encoded size is known.
     pub(super) fn splice_elements(
         &mut self,
-        place: u64,
+        index: u64,
         removed: u64,
         fresh: &[Element<'_>],
         bytes: u64,
     ) {
         if removed > 0 || !fresh.is_empty() {
             let (len, is_index_new) = self.begin(removed);
-            self.apply(place, removed, fresh);
+            self.apply(index, removed, fresh);
             self.end(len, is_index_new, removed, bytes);
         }
     }
 
     fn splice_many<'e>(
         &mut self,
-        place: u64,
+        index: u64,
         removed: u64,
         mut fresh: impl Iterator<Item = Element<'e>>,
         bytes: u64,
     ) {
         let (len, is_index_new) = self.begin(removed);
-        let (mut some, mut at) = (Vec::with_capacity(SMALL_ELEMENTS_MAX as usize), place);
+        let (mut some, mut at) = (Vec::with_capacity(SMALL_ELEMENTS_MAX as usize), index);
         loop {
             some.clear();
             some.extend(fresh.by_ref().take(ELEMENTS_AT_ONCE));
-            self.apply(at, if at == place { removed } else { 0 }, &some);
+            self.apply(at, if at == index { removed } else { 0 }, &some);
             at += some.len() as u64;
             if some.len() < ELEMENTS_AT_ONCE {
                 return self.end(len, is_index_new, removed, bytes);
@@ -192,19 +192,19 @@ impl<'a> Edit<'a> {
         (len, was_small || is_much)
     }
 
-    fn apply(&mut self, place: u64, removed: u64, fresh: &[Element<'_>]) {
+    fn apply(&mut self, position: u64, removed: u64, fresh: &[Element<'_>]) {
         let Collection {
             kind,
             elements,
             index,
         } = &mut self.collection;
-        let gone = elements.row().range(place, place + removed);
+        let gone = elements.row().range(position, position + removed);
         if *kind == Kind::Hash {
             self.spent += fields::follow(index, gone, fresh, &mut self.tools) * SPLICE_UNITS;
         } else if let Some(index) = index {
             members::follow(index, gone, fresh, &mut self.tools);
         }
-        elements.splice(place, removed, fresh, &mut self.tools);
+        elements.splice(position, removed, fresh, &mut self.tools);
         if matches!(kind, Kind::Hash | Kind::Set) {
             self.maybe_repack();
         }
@@ -243,16 +243,16 @@ impl<'a> Edit<'a> {
     }
 
     /// Removes the elements at these descending indexes. Adjacent elements share one splice.
-    pub fn take_places(&mut self, falling: impl Iterator<Item = u64>) {
+    pub fn take_indexes(&mut self, falling: impl Iterator<Item = u64>) {
         let (mut first, mut count) = (0, 0);
-        for place in falling {
-            if count > 0 && place + 1 == first {
+        for index in falling {
+            if count > 0 && index + 1 == first {
                 count += 1;
             } else {
                 self.splice(first, count, &[]);
                 count = 1;
             }
-            first = place;
+            first = index;
         }
         self.splice(first, count, &[]);
     }
@@ -268,14 +268,14 @@ impl<'a> Edit<'a> {
         let old = (self.view().has_expiries()).then(|| self.settled(member, hash));
         let expiry = lifetime.expiry(old.flatten());
         let is_listed = self.keeps_order && self.view().is_listed();
-        let place = match is_listed {
+        let index = match is_listed {
             true => {
-                let place = self.seek(member, hash).map(|(place, _)| place);
-                place.ok_or_else(|| self.view().place_for(name))
+                let index = self.seek(member, hash).map(|(index, _)| index);
+                index.ok_or_else(|| self.view().index_for(name))
             }
             false => (self.view()).search_by_hash(self.tools.locator, hash, member),
         };
-        if place.is_ok() && self.collection.kind == Kind::Set {
+        if index.is_ok() && self.collection.kind == Kind::Set {
             return false;
         }
         let fresh = [Element {
@@ -284,35 +284,35 @@ impl<'a> Edit<'a> {
         }];
         let bytes = encoded_len(HASH_BYTES + member.len(), value.len())
             + expiry.map_or(0, |_| EXPIRY_BYTES as u64);
-        match place {
-            Ok(place) => {
+        match index {
+            Ok(index) => {
                 // No member changes its index, so the finder's cache stays valid.
                 let finder = std::mem::take(&mut self.finder);
-                self.splice_elements(place, 1, &fresh, bytes);
+                self.splice_elements(index, 1, &fresh, bytes);
                 self.finder = finder;
             }
-            Err(place) => self.splice_elements(place, 0, &fresh, bytes),
+            Err(index) => self.splice_elements(index, 0, &fresh, bytes),
         }
         if is_listed && !self.view().is_listed() {
             self.sort();
         }
-        place.is_err()
+        index.is_err()
     }
 
     /// Removes a set member or hash field. Returns whether it existed.
     pub fn take_out(&mut self, member: &[u8]) -> bool {
         let (hash, clock) = (self.tools.locator.member_hash(member), self.clock);
         let found = self.seek(member, hash);
-        let Some((place, _)) = found.filter(|(_, field)| !field.has_expired(clock)) else {
+        let Some((index, _)) = found.filter(|(_, field)| !field.has_expired(clock)) else {
             return false;
         };
-        self.splice(place, 1, &[]);
+        self.splice(index, 1, &[]);
         true
     }
 
     /// Looks up a hash field. Returns `None` if it is absent or expired.
     pub fn field(&mut self, field: &[u8]) -> Option<Element<'_>> {
-        self.count_places(1);
+        self.count_lookups(1);
         let (hash, clock) = (self.tools.locator.member_hash(field), self.clock);
         let (_, found) = self.seek(field, hash)?;
         (!found.has_expired(clock)).then_some(found)
@@ -337,8 +337,8 @@ impl<'a> Edit<'a> {
         let expired = self.view().fields(self.clock).expired().take(limit);
         let expired = Vec::from_iter(expired.map(|(hash, field)| (hash, field.to_vec())));
         for (hash, field) in &expired {
-            let (place, _) = self.seek(field, *hash).expect("a field of the index");
-            self.splice(place, 1, &[]);
+            let (index, _) = self.seek(field, *hash).expect("a field of the index");
+            self.splice(index, 1, &[]);
         }
         expired.len()
     }
@@ -347,11 +347,11 @@ impl<'a> Edit<'a> {
     /// that the write creates it anew regardless of the progress of background removal.
     fn settled(&mut self, field: &[u8], hash: u32) -> Option<UnixMillis> {
         let clock = self.clock;
-        let (place, found) = self.seek(field, hash)?;
+        let (index, found) = self.seek(field, hash)?;
         if !found.has_expired(clock) {
             return found.expiry;
         }
-        self.splice(place, 1, &[]);
+        self.splice(index, 1, &[]);
         None
     }
 
@@ -370,28 +370,28 @@ impl<'a> Edit<'a> {
             all.sort_unstable_by_key(|element| (element.rank, element.member()));
             self.splice_elements(0, row.len(), &all, row.bytes());
         }
-        self.count_places(row.len());
+        self.count_lookups(row.len());
     }
 
-    /// Inserts list elements at `place`, in the given order.
-    pub fn insert<'e>(&mut self, place: u64, values: impl IntoIterator<Item = &'e [u8]>) {
+    /// Inserts list elements at `index`, in the given order.
+    pub fn insert<'e>(&mut self, index: u64, values: impl IntoIterator<Item = &'e [u8]>) {
         let mut values = values.into_iter().peekable();
         let Some(first) = values.next() else {
             return;
         };
         let bytes = encoded_len(0, first.len());
         if values.peek().is_none() {
-            return self.splice_elements(place, 0, &[item(first)], bytes);
+            return self.splice_elements(index, 0, &[item(first)], bytes);
         }
         let mut more = 0;
         let values = values.inspect(|value| more += encoded_len(0, value.len()));
-        self.splice_many(place, 0, [first].into_iter().chain(values).map(item), bytes);
+        self.splice_many(index, 0, [first].into_iter().chain(values).map(item), bytes);
         self.spent += more;
     }
 
-    /// Replaces the list element at `place`.
-    pub fn replace(&mut self, place: u64, value: &[u8]) {
-        self.splice_elements(place, 1, &[item(value)], encoded_len(0, value.len()));
+    /// Replaces the list element at `index`.
+    pub fn replace(&mut self, index: u64, value: &[u8]) {
+        self.splice_elements(index, 1, &[item(value)], encoded_len(0, value.len()));
     }
 
     /// Returns the score of a member of a sorted set.
@@ -403,7 +403,7 @@ impl<'a> Edit<'a> {
     pub fn take_scored(&mut self, member: &[u8]) -> bool {
         let score = self.score_of(member);
         if let Some(score) = score {
-            self.splice(self.place_of_scored(score, member), 1, &[]);
+            self.splice(self.index_of_scored(score, member), 1, &[]);
         }
         score.is_some()
     }
@@ -413,31 +413,31 @@ impl<'a> Edit<'a> {
         let rank = Rank::Score(score::rank(new));
         let fresh = [Element::new(rank, Word::of(member), Word::EMPTY)];
         let bytes = encoded_len(score::SCORE_BYTES + member.len(), 0);
-        let old_place = old.map(|old| self.place_of_scored(old, member));
+        let old_index = old.map(|old| self.index_of_scored(old, member));
         let Collection {
             elements, index, ..
         } = &mut self.collection;
-        if let (Some(place), Some(index)) = (old_place, index)
+        if let (Some(position), Some(index)) = (old_index, index)
             && elements.row().len() > SMALL_ELEMENTS_MAX + 1
         {
             // The member keeps its place in the index. The work counts as a removal and an insertion.
             members::put(index, &fresh[0], &mut self.tools);
-            elements.splice(place, 1, &[], &mut self.tools);
-            let place = elements.row().lower_bound(rank, member);
-            elements.splice(place, 0, &fresh, &mut self.tools);
+            elements.splice(position, 1, &[], &mut self.tools);
+            let position = elements.row().lower_bound(rank, member);
+            elements.splice(position, 0, &fresh, &mut self.tools);
             self.spent += 4 * SPLICE_UNITS + bytes;
             return self.touch();
         }
-        if let Some(place) = old_place {
-            self.splice(place, 1, &[]);
+        if let Some(position) = old_index {
+            self.splice(position, 1, &[]);
         }
-        let place = self.view().row().lower_bound(rank, member);
-        self.splice_elements(place, 0, &fresh, bytes);
+        let position = self.view().row().lower_bound(rank, member);
+        self.splice_elements(position, 0, &fresh, bytes);
     }
 
-    fn place_of_scored(&self, score: f64, member: &[u8]) -> u64 {
-        let place = (self.view().row()).search(Rank::Score(score::rank(score)), member);
-        place.expect("a member has an element of its score")
+    fn index_of_scored(&self, score: f64, member: &[u8]) -> u64 {
+        let index = (self.view().row()).search(Rank::Score(score::rank(score)), member);
+        index.expect("a member has an element of its score")
     }
 }
 

@@ -10,7 +10,7 @@ use kvorum_base::UnixMillis;
 
 use super::tree::{Form, Range, Row, Tools, Tree};
 use super::{CollectionRef, Element, Finder, Kind, Rank, Word};
-use crate::limits::{ELEMENT_UNITS, PLACE_UNITS};
+use crate::limits::{ELEMENT_UNITS, LOOKUP_UNITS};
 use crate::position::Locator;
 
 const EXPIRY_BYTES: usize = 8;
@@ -95,7 +95,7 @@ impl<'a> Fields<'a> {
 
     /// Returns the live fields at the indexes `numbers`, which count live fields only.
     pub fn numbered(self, numbers: &[u64]) -> impl Iterator<Item = Element<'a>> {
-        let (row, expired) = (self.hash.row(), self.expired_places());
+        let (row, expired) = (self.hash.row(), self.expired_indexes());
         // The number of live fields before each expired one.
         let before: Vec<u64> = expired
             .iter()
@@ -109,7 +109,7 @@ impl<'a> Fields<'a> {
 
     /// Returns the work that [`Fields::numbered`] needs to skip expired fields.
     pub fn numbering_units(self) -> u64 {
-        (self.expired_len() * PLACE_UNITS).min(self.hash.len() * ELEMENT_UNITS)
+        (self.expired_len() * LOOKUP_UNITS).min(self.hash.len() * ELEMENT_UNITS)
     }
 
     /// Returns the hashes and names of the expired fields, the earliest first.
@@ -121,18 +121,18 @@ impl<'a> Fields<'a> {
         })
     }
 
-    fn expired_places(self) -> Vec<u64> {
-        if self.expired_len() * PLACE_UNITS > self.hash.len() * ELEMENT_UNITS {
+    fn expired_indexes(self) -> Vec<u64> {
+        if self.expired_len() * LOOKUP_UNITS > self.hash.len() * ELEMENT_UNITS {
             let all = self.hash.row().iter().zip(0..);
             let expired = all.filter(|(field, _)| field.has_expired(self.clock));
-            return expired.map(|(_, place)| place).collect();
+            return expired.map(|(_, index)| index).collect();
         }
         let finder = Finder::default();
         let found =
             (self.expired()).filter_map(|(hash, name)| finder.seek(self.hash, name, || hash));
-        let mut places: Vec<u64> = found.map(|(place, _)| place).collect();
-        places.sort_unstable();
-        places
+        let mut indexes: Vec<u64> = found.map(|(index, _)| index).collect();
+        indexes.sort_unstable();
+        indexes
     }
 }
 
@@ -164,15 +164,15 @@ pub(super) fn follow(
     let mut tree = index.take().unwrap_or_else(|| Tree::new(Form::Keys));
     let mut changes = new.len() as u64;
     for key in gone.filter_map(|one| indexed(&one, locator)) {
-        let place = tree.row().search(Rank::None, &key);
-        tree.splice(place.expect("a deadline of the index"), 1, &[], tools);
+        let position = tree.row().search(Rank::None, &key);
+        tree.splice(position.expect("a deadline of the index"), 1, &[], tools);
         changes += 1;
     }
     new.sort_unstable();
     for key in &new {
-        let place = tree.row().lower_bound(Rank::None, key);
+        let position = tree.row().lower_bound(Rank::None, key);
         let element = Element::new(Rank::None, Word::Text(key), Word::EMPTY);
-        tree.splice(place, 0, &[element], tools);
+        tree.splice(position, 0, &[element], tools);
     }
     *index = (!tree.row().is_empty()).then_some(tree);
     changes

@@ -52,8 +52,8 @@ pub(super) fn follow(
 ) {
     for scored in gone {
         let hash = Rank::Hash(scored.hash(tools.locator));
-        if let Ok(place) = index.row().search(hash, &scored.member()) {
-            index.splice(place, 1, &[], tools);
+        if let Ok(position) = index.row().search(hash, &scored.member()) {
+            index.splice(position, 1, &[], tools);
         }
     }
     fresh.iter().for_each(|scored| put(index, scored, tools));
@@ -64,7 +64,7 @@ pub(super) fn put(index: &mut Tree, scored: &Element<'_>, tools: &mut Tools<'_>)
     let (hash, buffer) = (Rank::Hash(scored.hash(tools.locator)), &mut [0; 8]);
     let score = score::word(rank_of(scored), buffer);
     let found = index.row().search(hash, &scored.member());
-    let (Ok(place) | Err(place)) = found;
+    let (Ok(position) | Err(position)) = found;
     let fresh = [Element::new(hash, scored.name, score)];
-    index.splice(place, found.is_ok().into(), &fresh, tools);
+    index.splice(position, found.is_ok().into(), &fresh, tools);
 }

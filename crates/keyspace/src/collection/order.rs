@@ -58,16 +58,16 @@ impl CollectionRef<'_> {
     }
 
     /// Returns where to insert a member of a listed collection: by value among sorted integers, else last.
-    pub(super) fn place_for(self, member: Word<'_>) -> u64 {
+    pub(super) fn index_for(self, member: Word<'_>) -> u64 {
         let among_integers = || {
             let new = member.integer().filter(|_| self.kind == Kind::Set)?;
-            let (mut last, mut place) = (None, 0);
+            let (mut last, mut index) = (None, 0);
             for element in self.row().iter() {
                 let value = (element.name.integer()).filter(|value| last < Some(*value))?;
-                place += u64::from(value < new);
+                index += u64::from(value < new);
                 last = Some(value);
             }
-            Some(place)
+            Some(index)
         };
         among_integers().unwrap_or_else(|| self.len())
     }
@@ -92,9 +92,9 @@ impl CollectionRef<'_> {
 
     /// Validates an untrusted splice of a listed collection: the result must have no duplicate member, and
     /// must be sorted if it has outgrown the listed form.
-    pub(super) fn stays_sound(self, locator: &Locator, place: u64, end: u64, fresh: &[u8]) -> bool {
+    pub(super) fn stays_sound(self, locator: &Locator, index: u64, end: u64, fresh: &[u8]) -> bool {
         let (mut before, mut behind) = (Vec::new(), Vec::new());
-        self.row().encode(0, place, locator, &mut before);
+        self.row().encode(0, index, locator, &mut before);
         self.row().encode(end, u64::MAX, locator, &mut behind);
         let parts = [&before[..], fresh, &behind[..]];
         let mut all: Vec<Record<'_>> = parts.into_iter().flat_map(Records::new).collect();
@@ -110,7 +110,7 @@ impl CollectionRef<'_> {
 #[derive(Default, Debug)]
 pub struct Finder {
     searches: Cell<u32>,
-    places: OnceCell<BTreeMap<Box<[u8]>, u64>>,
+    indexes: OnceCell<BTreeMap<Box<[u8]>, u64>>,
 }
 
 impl Finder {
@@ -153,7 +153,7 @@ impl Finder {
             return row.find_name(member);
         }
         let names = || row.iter().map(|element| (*element.member()).into());
-        let place = *(self.places.get_or_init(|| names().zip(0..).collect())).get(member)?;
-        Some((place, row.get(place)?))
+        let index = *(self.indexes.get_or_init(|| names().zip(0..).collect())).get(member)?;
+        Some((index, row.get(index)?))
     }
 }

@@ -194,7 +194,7 @@ impl Group {
 }
 
 impl Consumer {
-    /// Decodes an element from [`StreamRef::consumer_places`] into the consumer's name and state.
+    /// Decodes an element from [`StreamRef::consumer_indexes`] into the consumer's name and state.
     pub fn of(element: Element<'_>) -> (&[u8], Self) {
         let Record { key, value, .. } = record_of(element);
         let consumer = within_group(key).zip(Self::read(value));
@@ -217,14 +217,14 @@ impl Consumer {
 }
 
 impl Pending {
-    /// Decodes an element from [`StreamRef::pending_places`] into the entry's id and delivery state.
+    /// Decodes an element from [`StreamRef::pending_indexes`] into the entry's id and delivery state.
     pub fn of(element: Element<'_>) -> (Id, Self) {
         let Record { key, value, .. } = record_of(element);
         let id = within_group(key).and_then(numbers).map(Id::of);
         (id.zip(Self::read(value))).expect("the element of a pending entry")
     }
 
-    /// Decodes an element from [`StreamRef::released_places`] into the entry's id and delivery state.
+    /// Decodes an element from [`StreamRef::released_indexes`] into the entry's id and delivery state.
     pub fn of_released(element: Element<'_>) -> (Id, Self) {
         let released = numbers(record_of(element).value);
         let [ms, sequence, times] = released.expect("the element of a released entry");
@@ -342,23 +342,23 @@ fn record_of(element: Element<'_>) -> Record<'_> {
 }
 
 /// Returns the index of a metadata key, or its insertion point.
-fn place_of(row: Row<'_>, key: &[u8]) -> u64 {
+fn index_of(row: Row<'_>, key: &[u8]) -> u64 {
     row.lower_bound(Rank::None, key)
 }
 
 /// Returns the indexes of all elements whose keys have `prefix`.
-fn places_of(row: Row<'_>, prefix: Vec<u8>) -> Range<u64> {
-    place_of(row, &prefix)..place_of(row, &end_of_prefix(prefix))
+fn indexes_of(row: Row<'_>, prefix: Vec<u8>) -> Range<u64> {
+    index_of(row, &prefix)..index_of(row, &end_of_prefix(prefix))
 }
 
 /// Returns the indexes of the keys made of `prefix` and an id in `from..=to`.
-fn places_between(row: Row<'_>, prefix: &[u8], from: Id, to: Id) -> Range<u64> {
+fn indexes_between(row: Row<'_>, prefix: &[u8], from: Id, to: Id) -> Range<u64> {
     let search = |id| match prefix {
         [ENTRY] => row.search(Rank::Id(id), &[]),
         _ => row.search(Rank::None, &with_id(prefix.to_vec(), id)),
     };
-    let start = search(from).unwrap_or_else(|place| place);
-    let end = search(to).map_or_else(|place| place, |place| place + 1);
+    let start = search(from).unwrap_or_else(|index| index);
+    let end = search(to).map_or_else(|index| index, |index| index + 1);
     start..end.max(start)
 }
 
@@ -426,7 +426,7 @@ impl<'a> StreamRef<'a> {
     pub const EMPTY: StreamRef<'static> = StreamRef { row: Row::EMPTY };
 
     pub fn len(self) -> u64 {
-        place_of(self.row, &[HEAD])
+        index_of(self.row, &[HEAD])
     }
 
     /// Returns true if the stream has no entries; it may still have groups.
@@ -446,31 +446,31 @@ impl<'a> StreamRef<'a> {
     }
 
     /// Returns the indexes of the entries with ids in `from..=to`.
-    pub fn places(self, from: Id, to: Id) -> Range<u64> {
-        places_between(self.row, &[ENTRY], from, to)
+    pub fn indexes(self, from: Id, to: Id) -> Range<u64> {
+        indexes_between(self.row, &[ENTRY], from, to)
     }
 
     /// Returns the indexes of the entries after `id`.
-    pub fn places_behind(self, id: Id) -> Range<u64> {
+    pub fn indexes_behind(self, id: Id) -> Range<u64> {
         match id.next() {
-            Some(next) => self.places(next, Id::MAX),
+            Some(next) => self.indexes(next, Id::MAX),
             None => self.len()..self.len(),
         }
     }
 
     /// Returns the index of the entry with this id.
-    pub fn place(self, id: Id) -> Option<u64> {
+    pub fn index(self, id: Id) -> Option<u64> {
         self.row.search(Rank::Id(id), &[]).ok()
     }
 
-    /// Returns the entry at index `place`; the oldest is at 0.
-    pub fn entry(self, place: u64) -> Option<Entry<'a>> {
-        self.row.get(place).and_then(Entry::read)
+    /// Returns the entry at index `index`; the oldest is at 0.
+    pub fn entry(self, index: u64) -> Option<Entry<'a>> {
+        self.row.get(index).and_then(Entry::read)
     }
 
     /// Iterates over the entries in a range of indexes, oldest first.
-    pub fn entries(self, places: Range<u64>) -> impl Iterator<Item = Entry<'a>> {
-        let elements = self.row.range(places.start, places.end);
+    pub fn entries(self, indexes: Range<u64>) -> impl Iterator<Item = Entry<'a>> {
+        let elements = self.row.range(indexes.start, indexes.end);
         elements.filter_map(Entry::read)
     }
 
@@ -482,17 +482,17 @@ impl<'a> StreamRef<'a> {
     /// Returns the id of the last entry, or 0-0 if the stream is empty.
     pub fn last_id(self) -> Id {
         let last = self.len().checked_sub(1);
-        last.and_then(|place| self.entry(place))
+        last.and_then(|index| self.entry(index))
             .map_or(Id::MIN, |entry| entry.id)
     }
 
     pub fn groups_len(self) -> u64 {
-        len_of(&places_of(self.row, vec![GROUP]))
+        len_of(&indexes_of(self.row, vec![GROUP]))
     }
 
     /// Iterates over the consumer groups, sorted by name.
     pub fn groups(self) -> impl Iterator<Item = (&'a [u8], Group)> {
-        self.elements(places_of(self.row, vec![GROUP]))
+        self.elements(indexes_of(self.row, vec![GROUP]))
             .filter_map(|element| Some((&element.key[1..], Group::read(element.value)?)))
     }
 
@@ -501,17 +501,17 @@ impl<'a> StreamRef<'a> {
         Group::read(found.value)
     }
 
-    pub fn consumer_places(self, group: u64) -> Range<u64> {
-        places_of(self.row, of_group(group, CONSUMER))
+    pub fn consumer_indexes(self, group: u64) -> Range<u64> {
+        indexes_of(self.row, of_group(group, CONSUMER))
     }
 
     pub fn consumers_len(self, group: u64) -> u64 {
-        len_of(&self.consumer_places(group))
+        len_of(&self.consumer_indexes(group))
     }
 
     /// Returns the consumers of a group in the order of their names.
     pub fn consumers(self, group: u64) -> impl Iterator<Item = (&'a [u8], Consumer)> {
-        let Range { start, end } = self.consumer_places(group);
+        let Range { start, end } = self.consumer_indexes(group);
         self.row.range(start, end).map(Consumer::of)
     }
 
@@ -525,23 +525,23 @@ impl<'a> StreamRef<'a> {
         found.map_or(&[], |element| element.value)
     }
 
-    pub fn pending_places(self, group: u64) -> Range<u64> {
-        places_of(self.row, of_group(group, PENDING))
+    pub fn pending_indexes(self, group: u64) -> Range<u64> {
+        indexes_of(self.row, of_group(group, PENDING))
     }
 
     pub fn pending_len(self, group: u64) -> u64 {
-        len_of(&self.pending_places(group))
+        len_of(&self.pending_indexes(group))
     }
 
     /// Returns the pending entries of a group between two ids, both included.
     pub fn pending(self, group: u64, from: Id, to: Id) -> impl Iterator<Item = (Id, Pending)> {
-        let Range { start, end } = places_between(self.row, &of_group(group, PENDING), from, to);
+        let Range { start, end } = indexes_between(self.row, &of_group(group, PENDING), from, to);
         self.row.range(start, end).map(Pending::of)
     }
 
     pub fn last_pending(self, group: u64) -> Option<Id> {
         let prefix = of_group(group, PENDING);
-        let Range { start, end } = places_of(self.row, prefix.clone());
+        let Range { start, end } = indexes_of(self.row, prefix.clone());
         let last = record_of(self.row.get(end.checked_sub(1)?.max(start))?);
         Some(Id::of(numbers(last.key.strip_prefix(&prefix[..])?)?))
     }
@@ -555,27 +555,27 @@ impl<'a> StreamRef<'a> {
     /// Returns the number of a consumer's pending entries.
     pub fn held_len(self, group: u64, consumer: u64) -> u64 {
         // The first element is the consumer's name.
-        len_of(&places_of(self.row, of_consumer(group, consumer))).saturating_sub(1)
+        len_of(&indexes_of(self.row, of_consumer(group, consumer))).saturating_sub(1)
     }
 
     /// Iterates over the ids of a consumer's pending entries in `from..=to`.
     pub fn held(self, group: u64, consumer: u64, from: Id, to: Id) -> impl Iterator<Item = Id> {
         let prefix = of_consumer(group, consumer);
-        self.elements(places_between(self.row, &prefix, from, to))
+        self.elements(indexes_between(self.row, &prefix, from, to))
             .filter_map(move |element| Some(Id::of(numbers(&element.key[prefix.len()..])?)))
     }
 
-    pub fn released_places(self, group: u64) -> Range<u64> {
-        places_of(self.row, of_group(group, RELEASED))
+    pub fn released_indexes(self, group: u64) -> Range<u64> {
+        indexes_of(self.row, of_group(group, RELEASED))
     }
 
     pub fn released_len(self, group: u64) -> u64 {
-        len_of(&self.released_places(group))
+        len_of(&self.released_indexes(group))
     }
 
     /// Returns the released entries of a group in the order of their release, without the first `skipped`.
     pub fn released(self, group: u64, skipped: u64) -> impl Iterator<Item = (Id, Pending)> {
-        let Range { start, end } = self.released_places(group);
+        let Range { start, end } = self.released_indexes(group);
         let start = start.saturating_add(skipped).min(end);
         self.row.range(start, end).map(Pending::of_released)
     }
@@ -593,8 +593,8 @@ impl<'a> StreamRef<'a> {
         self.row.find(Rank::None, key).map(record_of)
     }
 
-    fn elements(self, places: Range<u64>) -> impl Iterator<Item = Record<'a>> {
-        self.row.range(places.start, places.end).map(record_of)
+    fn elements(self, indexes: Range<u64>) -> impl Iterator<Item = Record<'a>> {
+        self.row.range(indexes.start, indexes.end).map(record_of)
     }
 
     /// Panics unless the stream is consistent; O(n log n), for tests.
@@ -627,7 +627,7 @@ impl<'a> StreamRef<'a> {
     fn count_of_group(self, group: u64) -> Option<u64> {
         let prefix = of_group(group, HELD);
         let (mut names, mut held) = (Vec::new(), Vec::new());
-        for element in self.elements(places_of(self.row, prefix.clone())) {
+        for element in self.elements(indexes_of(self.row, prefix.clone())) {
             let ([consumer], id) = first_numbers::<1>(element.key.get(prefix.len()..)?)?;
             match numbers(id) {
                 Some(id) => held.push((consumer, Id::of(id))),
@@ -658,7 +658,7 @@ impl<'a> StreamRef<'a> {
             self.find(key).is_some_and(|found| found.value == value)
         };
         let mut count = 0;
-        for element in self.elements(self.released_places(group)) {
+        for element in self.elements(self.released_indexes(group)) {
             let [release] = numbers(within_group(element.key)?)?;
             let [ms, sequence, times] = numbers(element.value)?;
             let elements = released_elements(group, release, Id { ms, sequence }, times);
@@ -669,8 +669,8 @@ impl<'a> StreamRef<'a> {
     }
 }
 
-fn len_of(places: &Range<u64>) -> u64 {
-    places.end - places.start
+fn len_of(indexes: &Range<u64>) -> u64 {
+    indexes.end - indexes.start
 }
 
 #[cfg(test)]

@@ -297,19 +297,19 @@ fn sums_of(children: &[Child]) -> Sums {
     sums.fold(Sums::NONE, Sums::then)
 }
 
-/// Finds the child that contains element `place`. Returns its index and the number of elements before it.
+/// Finds the child that contains element `index`. Returns its index and the number of elements before it.
 /// `len` is the children's total, which lets the search start from the nearer end.
 #[inline]
-fn child_at(children: &[Child], len: u64, place: u64) -> (usize, u64) {
-    if place < len / 2 {
+fn child_at(children: &[Child], len: u64, index: u64) -> (usize, u64) {
+    if index < len / 2 {
         let (mut at, mut before) = (0, 0);
-        while before + children[at].sums.count <= place {
+        while before + children[at].sums.count <= index {
             (at, before) = (at + 1, before + children[at].sums.count);
         }
         return (at, before);
     }
     let (mut at, mut before) = (children.len(), len);
-    while before > place {
+    while before > index {
         (at, before) = (at - 1, before - children[at - 1].sums.count);
     }
     (at, before)

@@ -67,10 +67,10 @@ impl Moments {
         let Some((&bound, run)) = self.0.range_mut(moment..).next() else {
             return false;
         };
-        let Ok(place) = run.binary_search(&moment) else {
+        let Ok(index) = run.binary_search(&moment) else {
             return false;
         };
-        run.remove(place);
+        run.remove(index);
         let len = run.len();
         if len == 0 {
             self.0.remove(&bound);
@@ -122,13 +122,13 @@ mod tests {
             // One moment is so frequent that it fills runs by itself.
             let spread = if prng.chance(1, 10) { 1 } else { 60 };
             let moment = (UnixMillis(prng.below(spread)), Position(prng.below(spread)));
-            let place = twin.partition_point(|one| *one < moment);
-            assert_eq!(moments.first_from(moment), twin.get(place).copied());
+            let index = twin.partition_point(|one| *one < moment);
+            assert_eq!(moments.first_from(moment), twin.get(index).copied());
             if prng.below(10) < [8, 1][step / 10_000 % 2] {
                 moments.insert(moment);
-                twin.insert(place, moment);
-            } else if twin.get(place) == Some(&moment) {
-                assert!(moments.remove(twin.remove(place)));
+                twin.insert(index, moment);
+            } else if twin.get(index) == Some(&moment) {
+                assert!(moments.remove(twin.remove(index)));
             } else {
                 assert!(!moments.remove(moment));
             }

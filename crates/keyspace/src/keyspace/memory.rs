@@ -127,7 +127,7 @@ impl<D> Keyspace<D> {
     /// Removes a key if it is served, unlocked and at this version. Returns whether it did. Only in apply.
     pub fn evict(&mut self, name: &[u8], version: u64) -> bool {
         let at = self.locate(name);
-        self.meter().on_places(1);
+        self.meter().on_lookups(1);
         let is_victim = self.served().contains(at.slot())
             && self.loans().lock_on(name).is_none()
             && self

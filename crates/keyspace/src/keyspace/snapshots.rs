@@ -83,7 +83,7 @@ impl<D: Default> Keyspace<D> {
             slot.get() < SLOT_COUNT && slots.contains(slot) && !served.contains(slot)
         };
         let takes = |slot| awaits(slot, table.served());
-        let place = |name| {
+        let index = |name| {
             let slot = table.ranges().slot_among(slots, name);
             takes(slot).then(|| table.locator().locate(slot, name))
         };
@@ -99,7 +99,7 @@ impl<D: Default> Keyspace<D> {
                 removed.is_some()
             }
             Change::Key(item) => {
-                let at = place(item.key).filter(|at| {
+                let at = index(item.key).filter(|at| {
                     item.is_holdable() && item.version <= table.slot_version(at.slot())
                 });
                 at.map(|at| table.stage_key(at, item.to_entry())).is_some()
@@ -108,17 +108,17 @@ impl<D: Default> Keyspace<D> {
                 key,
                 expiry,
                 version,
-            } => place(key).is_some_and(|at| table.stage_kept(at, expiry, version)),
+            } => index(key).is_some_and(|at| table.stage_kept(at, expiry, version)),
             Change::Splice {
                 key,
-                place: first,
+                index: first,
                 removed,
                 elements,
-            } => place(key).is_some_and(|at| table.splice_as_is(at, first, removed, elements)),
+            } => index(key).is_some_and(|at| table.splice_as_is(at, first, removed, elements)),
             Change::Chunk { key, offset, bytes } => {
-                place(key).is_some_and(|at| table.put_chunk(at, offset, bytes))
+                index(key).is_some_and(|at| table.put_chunk(at, offset, bytes))
             }
-            Change::KeyGone { key } => place(key).map(|at| table.take_out(at)).is_some(),
+            Change::KeyGone { key } => index(key).map(|at| table.take_out(at)).is_some(),
             Change::Fence { end, name, number } => {
                 self.fences.stage(end, name, number, self.logged_clock())
             }

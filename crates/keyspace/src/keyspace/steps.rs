@@ -202,7 +202,7 @@ impl<D> Keyspace<D> {
         is_wanted: impl Fn(Located<'_>) -> bool,
     ) -> Vec<(Located<'_>, &'static str)> {
         let names = self.access.borrows.names().keys();
-        self.meter().on_places(names.len() as u64);
+        self.meter().on_lookups(names.len() as u64);
         let mut found: Vec<_> = names
             .filter(|name| database_of(name) == database)
             .map(|name| self.locate(name))

@@ -85,8 +85,8 @@ impl Borrows {
     }
 
     pub(crate) fn key(&self, name: &[u8]) -> Option<&LentKey> {
-        let (id, place) = self.by_name.get(name)?;
-        Some(&self.by_id[id].parcel.keys[*place])
+        let (id, index) = self.by_name.get(name)?;
+        Some(&self.by_id[id].parcel.keys[*index])
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -154,8 +154,8 @@ impl Borrows {
         overdraft: Overdraft,
         garbage: &mut Garbage,
     ) -> Result<(), Overgrown> {
-        for ((id, place), entry, _) in &changes {
-            let before = self.by_id[id].parcel.keys[*place].bytes();
+        for ((id, index), entry, _) in &changes {
+            let before = self.by_id[id].parcel.keys[*index].bytes();
             let after = entry.as_ref().map_or(0, |entry| entry.weight().bytes);
             *growths.entry(*id).or_default() += after.wrapping_sub(before) as i64;
         }
@@ -164,8 +164,8 @@ impl Borrows {
             let parcel = self.parcel_mut(id);
             parcel.growth = parcel.growth.saturating_add_signed(growth);
         }
-        for ((id, place), entry, version) in changes {
-            let key = &mut self.parcel_mut(id).keys[place];
+        for ((id, index), entry, version) in changes {
+            let key = &mut self.parcel_mut(id).keys[index];
             match std::mem::replace(&mut key.entry, entry) {
                 // A placeholder (hollow) value is unknown to the lender, so it cannot be a diff's base.
                 Some(before) if !key.is_changed && !key.is_hollow => key.as_lent = Some(before),
@@ -276,7 +276,7 @@ fn index_keys(index: &mut ByName<KeyIndex>, id: LoanId, parcel: &Parcel) -> bool
     let are_new = !parcel.keys.keys().any(|name| index.contains_key(name));
     if are_new {
         let names = parcel.keys.keys().enumerate();
-        index.extend(names.map(|(place, name)| (name.clone(), (id, place))));
+        index.extend(names.map(|(position, name)| (name.clone(), (id, position))));
     }
     are_new
 }

@@ -224,12 +224,12 @@ pub(super) fn put_key(
             let mut count = 0;
             put_record(out, SPLICE, |out| {
                 put_block(out, name);
-                put_varint(out, splice.place);
+                put_varint(out, splice.index);
                 put_varint(out, splice.removed);
-                count = (collection.row()).encode_piece(splice.place, splice.added, locator, out);
+                count = (collection.row()).encode_piece(splice.index, splice.added, locator, out);
             });
-            (splice.place, splice.removed, splice.added) =
-                (splice.place + count, 0, splice.added - count);
+            (splice.index, splice.removed, splice.added) =
+                (splice.index + count, 0, splice.added - count);
         }
     }
 }
@@ -333,18 +333,18 @@ impl Parcel {
                 let name = reader.block("key")?;
                 self.keys
                     .insert(name.into(), read_key(name, reader, as_lent)?);
-                tools.meter.on_places(1);
+                tools.meter.on_lookups(1);
             }
             SPLICE => {
                 let key = self.keys.get_mut::<[u8]>(reader.block("key")?);
                 let entry = key.and_then(|key| key.entry.as_mut());
-                let (place, removed) = (reader.varint("place")?, reader.varint("removed")?);
+                let (index, removed) = (reader.varint("place")?, reader.varint("removed")?);
                 let fits = |entry: &&mut Entry| {
                     (entry.collection())
-                        .is_some_and(|held| held.fits(tools.locator, place, removed, reader.rest()))
+                        .is_some_and(|held| held.fits(tools.locator, index, removed, reader.rest()))
                 };
                 let entry = entry.filter(fits).ok_or(reader.malformed("splice"))?;
-                let (_, units) = entry.splice(tools.locator, place, removed, reader.rest());
+                let (_, units) = entry.splice(tools.locator, index, removed, reader.rest());
                 tools.meter.add(units);
             }
             _ => return Err(reader.malformed("kind of record")),

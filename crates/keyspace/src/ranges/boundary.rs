@@ -23,7 +23,7 @@ use bytes::Bytes;
 use kvorum_base::Planted;
 use kvorum_base::{Slot, SlotSet};
 
-use super::{Bounds, Place, Range, Ranges, ServedRanges};
+use super::{Bounds, KeyPosition, Range, Ranges, ServedRanges};
 use crate::bugs;
 use crate::garbage::Garbage;
 use crate::storage::{Directory, Entry};
@@ -69,7 +69,7 @@ impl Ranges {
     /// move.
     pub(crate) fn split(
         &mut self,
-        at: Place<'_>,
+        at: KeyPosition<'_>,
         is_fixed: bool,
         all_locked: bool,
         keys: &Directory<Entry>,
@@ -94,12 +94,16 @@ impl Ranges {
     }
 
     /// Begins to join the two ranges that meet at a key.
-    pub(crate) fn join(&mut self, at: Place<'_>, all_locked: bool) -> Result<SlotPair, Unchanged> {
+    pub(crate) fn join(
+        &mut self,
+        at: KeyPosition<'_>,
+        all_locked: bool,
+    ) -> Result<SlotPair, Unchanged> {
         let (bounds, upper) = self.at(at).ok_or(Unchanged::NotHere)?;
         if *bounds.from != *at.key || at.key.is_empty() {
             return Err(Unchanged::NoBoundary);
         }
-        let below = self.at(Place::below(at.database, at.key));
+        let below = self.at(KeyPosition::below(at.database, at.key));
         let (_, lower) = below.ok_or(Unchanged::Apart)?;
         if self.is_busy(lower, all_locked) || self.is_busy(upper, all_locked) {
             return Err(Unchanged::Busy);
@@ -114,7 +118,7 @@ impl Ranges {
     pub(crate) fn resume(&mut self, lower: Slot, all_locked: bool) -> Option<SlotPair> {
         let walks = |range: &&Range| range.goal.is_some() && self.is_still(lower, all_locked);
         let bounds = &self.table.by_slot.get(&lower).filter(walks)?.bounds;
-        let above = self.at(Place::at(bounds.database, &bounds.to));
+        let above = self.at(KeyPosition::at(bounds.database, &bounds.to));
         let Some((_, upper)) = above.filter(|(above, _)| bounds.adjoins(above)) else {
             self.range_mut(lower).goal = None;
             return None;

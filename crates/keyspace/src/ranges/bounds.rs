@@ -21,13 +21,13 @@ pub struct Bounds {
 
 /// A position in key order: at a key, or just below it. Below the empty key means at the very end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place<'a> {
+pub struct KeyPosition<'a> {
     pub database: u8,
     pub key: &'a [u8],
     pub is_below: bool,
 }
 
-impl<'a> Place<'a> {
+impl<'a> KeyPosition<'a> {
     #[inline]
     #[must_use]
     pub fn at(database: u8, key: &'a [u8]) -> Self {
@@ -74,14 +74,14 @@ impl Bounds {
         }
     }
 
-    /// Returns true if the whole interval sorts after `place`.
+    /// Returns true if the whole interval sorts after `position`.
     #[inline]
     #[must_use]
-    pub(super) fn begins_above(&self, place: Place<'_>) -> bool {
-        match place.is_below {
-            _ if self.database != place.database => self.database > place.database,
-            true => !place.key.is_empty() && *self.from >= *place.key,
-            false => *self.from > *place.key,
+    pub(super) fn begins_above(&self, position: KeyPosition<'_>) -> bool {
+        match position.is_below {
+            _ if self.database != position.database => self.database > position.database,
+            true => !position.key.is_empty() && *self.from >= *position.key,
+            false => *self.from > *position.key,
         }
     }
 
@@ -93,12 +93,12 @@ impl Bounds {
 
     #[inline]
     #[must_use]
-    pub fn has(&self, place: Place<'_>) -> bool {
-        let reaches = match place.is_below {
-            true => self.to.is_empty() || !place.key.is_empty() && *self.to >= *place.key,
-            false => self.ends_above(place.key),
+    pub fn has(&self, position: KeyPosition<'_>) -> bool {
+        let reaches = match position.is_below {
+            true => self.to.is_empty() || !position.key.is_empty() && *self.to >= *position.key,
+            false => self.ends_above(position.key),
         };
-        self.database == place.database && !self.begins_above(place) && reaches
+        self.database == position.database && !self.begins_above(position) && reaches
     }
 
     /// Returns true if the two intervals overlap.
@@ -136,13 +136,15 @@ mod tests {
     #[test]
     fn a_beginning_is_included_and_an_end_is_not() {
         let bounds = Bounds::new(1, b"i", b"q").expect("keys");
-        let has = |key: &[u8]| [Place::at(1, key), Place::below(1, key)].map(|at| bounds.has(at));
+        let has = |key: &[u8]| {
+            [KeyPosition::at(1, key), KeyPosition::below(1, key)].map(|at| bounds.has(at))
+        };
         assert_eq!(has(b"i"), [true, false]);
         assert_eq!(has(b"pz"), [true, true]);
         assert_eq!(has(b"q"), [false, true]);
         assert_eq!(has(b""), [false, false]);
-        assert!(!bounds.has(Place::at(0, b"k")));
-        assert!(Bounds::new(1, b"q", b"").is_some_and(|last| last.has(Place::below(1, b""))));
+        assert!(!bounds.has(KeyPosition::at(0, b"k")));
+        assert!(Bounds::new(1, b"q", b"").is_some_and(|last| last.has(KeyPosition::below(1, b""))));
         assert_eq!(Bounds::new(1, b"q", b"q"), None);
     }
 

@@ -89,9 +89,9 @@ impl SessionRow {
     }
 
     pub(crate) fn judge(&self, sequence: u64, command_hash: u64) -> Result<(), NotRun> {
-        match self.place(sequence) {
-            Ok(place) if self.replies[place].command_hash == command_hash => {
-                Err(NotRun::Answered(self.replies[place].reply.clone()))
+        match self.index(sequence) {
+            Ok(index) if self.replies[index].command_hash == command_hash => {
+                Err(NotRun::Answered(self.replies[index].reply.clone()))
             }
             Ok(_) => Err(NotRun::OtherCommand),
             Err(_) if sequence <= self.edge() => Err(NotRun::Forgotten),
@@ -101,11 +101,11 @@ impl SessionRow {
 
     /// Records a new reply. Returns the replies that have left the window.
     pub(crate) fn record(&mut self, recorded: Recorded) -> Vec<Recorded> {
-        let Err(place) = self.place(recorded.sequence) else {
+        let Err(index) = self.index(recorded.sequence) else {
             panic!("sequence number {} is answered twice", recorded.sequence);
         };
         self.last_sequence = self.last_sequence.max(recorded.sequence);
-        self.replies.insert(place, recorded);
+        self.replies.insert(index, recorded);
         let edge = self.edge();
         let kept_from = self
             .replies
@@ -118,7 +118,7 @@ impl SessionRow {
         let mut merged: Option<Self> = None;
         for reply in other.replies.iter().filter(|_| other.end == self.end) {
             let row = merged.as_ref().unwrap_or(self);
-            if row.place(reply.sequence).is_err() && reply.sequence > row.edge() {
+            if row.index(reply.sequence).is_err() && reply.sequence > row.edge() {
                 merged
                     .get_or_insert_with(|| self.clone())
                     .record(reply.clone());
@@ -179,7 +179,7 @@ impl SessionRow {
         self.is_valid() && self.replies.iter().all(is_reply)
     }
 
-    fn place(&self, sequence: u64) -> Result<usize, usize> {
+    fn index(&self, sequence: u64) -> Result<usize, usize> {
         self.replies
             .binary_search_by_key(&sequence, |recorded| recorded.sequence)
     }

@@ -57,10 +57,10 @@ pub enum Change<'a> {
         expiry: Option<UnixMillis>,
         version: u64,
     },
-    /// Replaces `removed` elements of a collection at index `place` with others, encoded as a leaf.
+    /// Replaces `removed` elements of a collection at index `index` with others, encoded as a leaf.
     Splice {
         key: &'a [u8],
-        place: u64,
+        index: u64,
         removed: u64,
         elements: &'a [u8],
     },
@@ -269,20 +269,20 @@ impl Delta {
         let entry = &self.passages.front()?.keys.item(Side::New).value;
         let (key, row) = (entry.key(), entry.collection()?.row());
         let splice = self.splices.front_mut()?;
-        let place = splice.place;
+        let index = splice.index;
         let removed = splice.removed.min(SPLICE_REMOVED_MAX);
         splice.removed -= removed;
         let most = if splice.removed > 0 { 0 } else { splice.added };
         self.encoded.clear();
-        let count = row.encode_piece(place, most, &self.new.locator, &mut self.encoded);
-        splice.place += count;
+        let count = row.encode_piece(index, most, &self.new.locator, &mut self.encoded);
+        splice.index += count;
         splice.added -= count;
         if (splice.removed, splice.added) == (0, 0) {
             self.splices.pop_front();
         }
         Some(Change::Splice {
             key,
-            place,
+            index,
             removed,
             elements: &self.encoded,
         })

@@ -187,8 +187,8 @@ impl<T: Compared> Passage<T> {
     }
 
     fn current(&self) -> Option<&T> {
-        let place = self.next.checked_sub(1)?;
-        Some(&self.bucket.as_ref()?.get(place)?.value)
+        let index = self.next.checked_sub(1)?;
+        Some(&self.bucket.as_ref()?.get(index)?.value)
     }
 }
 
@@ -237,12 +237,12 @@ impl View {
             return Some(Item::Session(self.rows.advance()));
         }
         if !self.elements.is_empty() {
-            let place = self.elements.start;
+            let index = self.elements.start;
             let collection = self.keys.current().and_then(Entry::collection);
             let collection = collection.expect("the last key has elements");
             self.encoded.clear();
             self.elements.start +=
-                (collection.row()).encode_piece(place, u64::MAX, &self.locator, &mut self.encoded);
+                (collection.row()).encode_piece(index, u64::MAX, &self.locator, &mut self.encoded);
             return Some(Item::Elements(&self.encoded));
         }
         if let Some(offset) = self.chunks.next() {

@@ -45,7 +45,7 @@ use crate::storage::cow;
 
 /// The number of position bits that one trie node consumes.
 const NODE_BITS: u32 = 8;
-const NODE_PLACES: usize = 1 << NODE_BITS;
+const NODE_WIDTH: usize = 1 << NODE_BITS;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Item<T> {
@@ -64,7 +64,7 @@ enum Child<T> {
 /// one child form an aligned run whose length is a power of two; children are in the order of their runs.
 #[derive(Clone, Debug)]
 struct Node<T> {
-    index: [u8; NODE_PLACES],
+    index: [u8; NODE_WIDTH],
     children: Vec<Child<T>>,
 }
 
@@ -80,7 +80,7 @@ impl<T: Clone> Default for Directory<T> {
         let bucket = Arc::new(Bucket::of(Vec::new()));
         Self {
             root: Arc::new(Node {
-                index: [0; NODE_PLACES],
+                index: [0; NODE_WIDTH],
                 children: vec![Child::Bucket(0, bucket)],
             }),
             len: 0,
@@ -189,8 +189,8 @@ impl<T: Clone> Directory<T> {
         order: impl Fn(&T) -> Ordering,
     ) -> Option<&T> {
         let (bucket, depth) = self.bucket(at);
-        let place = bucket.place_of(depth, at, guess, order)?;
-        Some(&bucket.item(place).value)
+        let index = bucket.index_of(depth, at, guess, order)?;
+        Some(&bucket.item(index).value)
     }
 
     /// Looks up an item for writing. This copies a shared bucket, so try [`Self::find`] first if unsure.
@@ -216,8 +216,8 @@ impl<T: Clone> Directory<T> {
                 Child::Node(next) => node = cow::own(next),
                 Child::Bucket(depth, bucket) => {
                     let bucket = own(bucket, &mut self.copies);
-                    let place = bucket.place_of(*depth, at, guess, order)?;
-                    return Some(bucket.value_mut(place));
+                    let index = bucket.index_of(*depth, at, guess, order)?;
+                    return Some(bucket.value_mut(index));
                 }
             }
             shift -= NODE_BITS;

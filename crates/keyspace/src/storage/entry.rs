@@ -136,9 +136,9 @@ impl Entry {
         if collection.as_inline(self.key()).is_none()
             && let Self::Large(large) = &mut *self
             && let Some(large) = Arc::get_mut(large)
-            && let Value::Collection(place) = &mut large.value
+            && let Value::Collection(index) = &mut large.value
         {
-            **place = collection;
+            **index = collection;
             return self.set_version(version);
         }
         *self = Self::of_collection(self.key(), collection, self.expiry(), version);
@@ -156,12 +156,12 @@ impl Entry {
     pub(crate) fn splice(
         &mut self,
         locator: &Locator,
-        place: u64,
+        index: u64,
         removed: u64,
         fresh: &[u8],
     ) -> (Vec<Node>, u64) {
         let mut edit = Edit::new(self.take_collection(), locator);
-        edit.splice(place, removed, fresh);
+        edit.splice(index, removed, fresh);
         let (units, (collection, garbage, _)) = (edit.spent(), edit.finish());
         self.put_collection(collection, self.version());
         (garbage, units)

@@ -95,9 +95,9 @@ impl Page {
     fn touched(&self) -> impl Iterator<Item = (usize, &SlotState)> {
         let mut left = self.touched;
         std::iter::from_fn(move || {
-            let place = left.trailing_zeros() as usize;
+            let index = left.trailing_zeros() as usize;
             left &= left.checked_sub(1)?;
-            Some((place, &self.states[place]))
+            Some((index, &self.states[index]))
         })
     }
 }
@@ -116,18 +116,18 @@ impl Slots {
     }
 
     pub(crate) fn get(&self, slot: Slot) -> &SlotState {
-        let (page, place) = place_of(slot);
+        let (page, index) = index_of(slot);
         match &self.pages[page] {
-            Some(page) => &page.states[place],
+            Some(page) => &page.states[index],
             None => &UNTOUCHED,
         }
     }
 
     /// Prefetches a slot's counters and its page's reference count. The result has no meaning.
     pub(crate) fn look(&self, slot: Slot) -> u64 {
-        let (page, place) = place_of(slot);
+        let (page, index) = index_of(slot);
         let look = |page: &Page| {
-            let state = &page.states[place];
+            let state = &page.states[index];
             Arc::strong_count(&page.states) as u64 ^ state.version ^ state.saved_bytes
         };
         self.pages[page].as_ref().map_or(0, look)
@@ -135,10 +135,10 @@ impl Slots {
 
     #[inline]
     pub(crate) fn get_mut(&mut self, slot: Slot) -> &mut SlotState {
-        let (page, place) = place_of(slot);
+        let (page, index) = index_of(slot);
         let page = own(&mut self.pages)[page].get_or_insert_with(Page::new);
-        page.touched |= 1 << place;
-        &mut own(&mut page.states)[place]
+        page.touched |= 1 << index;
+        &mut own(&mut page.states)[index]
     }
 
     /// Counts a change of a slot, and returns its version.
@@ -178,14 +178,14 @@ impl Slots {
             .filter_map(|(number, page)| page.as_ref().map(|page| (number, page)))
             .flat_map(|(number, page)| {
                 page.touched()
-                    .map(move |(place, state)| ((number * PAGE_SLOTS + place) as u16, state))
+                    .map(move |(index, state)| ((number * PAGE_SLOTS + index) as u16, state))
             })
             .filter(move |(slot, state)| *slot >= from && **state != UNTOUCHED)
             .map(|(slot, state)| (Slot(slot), state))
     }
 }
 
-fn place_of(slot: Slot) -> (usize, usize) {
+fn index_of(slot: Slot) -> (usize, usize) {
     let slot = usize::from(slot.get());
     (slot / PAGE_SLOTS, slot % PAGE_SLOTS)
 }

@@ -74,7 +74,7 @@ impl KeyBucket {
     pub fn with_prefix(&self, prefix: &[u8]) -> Vec<usize> {
         match prefix {
             [] => (0..self.0.len()).collect(),
-            _ => self.0.places_with(prefix),
+            _ => self.0.indexes_with(prefix),
         }
     }
 

@@ -144,7 +144,7 @@ impl Table {
 
     /// Returns the names of a slot's keys in one database, or in all.
     pub(crate) fn names_in(&self, slot: Slot, database: Option<u8>) -> Vec<Vec<u8>> {
-        self.meter.on_places(self.slots.get(slot).keys);
+        self.meter.on_lookups(self.slots.get(slot).keys);
         (self.keys.in_slot(slot))
             .map(|item| item.value.key())
             .filter(|name| database.is_none_or(|database| database_of(name) == database))

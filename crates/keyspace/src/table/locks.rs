@@ -51,7 +51,7 @@ impl Table {
                 }
             });
         }
-        self.meter.on_places(lock.wants.keys.len() as u64);
+        self.meter.on_lookups(lock.wants.keys.len() as u64);
         self.locks.insert(id, lock);
     }
 

@@ -28,7 +28,7 @@ pub(super) struct Prefetched {
     keys: Vec<Option<Range<usize>>>,
     positions: Vec<Position>,
     /// Each key's index in its bucket: only a guess after the first write.
-    places: [usize; WARM_KEYS_MAX],
+    indexes: [usize; WARM_KEYS_MAX],
     /// The index of the key that is likely to be looked up next.
     next: usize,
 }
@@ -96,7 +96,7 @@ impl Table {
             let position = self.locator.within(self.ranges.slot_of(key), key);
             warmed.push(is_remembered.then_some(key), position);
         }
-        let entries = self.keys.find_all(&warmed.positions, &mut warmed.places);
+        let entries = self.keys.find_all(&warmed.positions, &mut warmed.indexes);
         fetch(&entries[..keys.len()], |entry| entry.look_at_ends());
         fetch(&entries[..keys.len()], |entry| entry.look());
     }
@@ -113,10 +113,10 @@ impl Table {
 
     /// Returns a guess of the index in its bucket of the key that was located last.
     #[inline]
-    pub(super) fn prefetched_place(&self, at: Position) -> Option<usize> {
+    pub(super) fn prefetched_index(&self, at: Position) -> Option<usize> {
         let warmed = self.prefetched.borrow();
         let last = warmed.next.checked_sub(1)?;
-        (warmed.positions[last] == at).then_some(warmed.places[last])
+        (warmed.positions[last] == at).then_some(warmed.indexes[last])
     }
 
     /// Returns the position of a key, if it was prefetched and is among the next expected keys.

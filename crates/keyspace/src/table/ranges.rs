@@ -8,7 +8,7 @@ use kvorum_base::{Slot, SlotSet, UnixMillis};
 use super::Table;
 use crate::bugs;
 use crate::indexing::find_stored;
-use crate::ranges::{Founding, Place, RANGES_EACH, Ranges, SlotPair, Unchanged};
+use crate::ranges::{Founding, KeyPosition, RANGES_EACH, Ranges, SlotPair, Unchanged};
 use crate::storage::StoredKey;
 
 impl Table {
@@ -36,7 +36,7 @@ impl Table {
     /// Begins a split at a key, with a step of up to `most` keys. Only in apply.
     pub fn split_range(
         &mut self,
-        at: Place<'_>,
+        at: KeyPosition<'_>,
         is_fixed: bool,
         most: usize,
     ) -> Result<(), Unchanged> {
@@ -56,7 +56,7 @@ impl Table {
     }
 
     /// Begins to join the ranges that meet at a key, with a step of up to `most` keys. Only in apply.
-    pub fn join_ranges(&mut self, at: Place<'_>, most: usize) -> Result<(), Unchanged> {
+    pub fn join_ranges(&mut self, at: KeyPosition<'_>, most: usize) -> Result<(), Unchanged> {
         let slots = self.ranges.join(at, self.locks.covers_all_keys())?;
         self.step_down(slots, most);
         Ok(())
@@ -80,12 +80,12 @@ impl Table {
         self.slots.get_mut(upper).version = version + 1;
         self.ranges.carry_removals(slots, self.planted);
         if !self.planted.has(bugs::WALK_LEAVES_REPLIES) {
-            self.meter.on_places(self.slots.get(lower).rows);
+            self.meter.on_lookups(self.slots.get(lower).rows);
             self.sessions
                 .copy_replies(lower, upper, &mut self.slots, &self.served);
         }
         let database = self.ranges.database_in(lower);
-        self.meter.on_places(4 * taken.len() as u64);
+        self.meter.on_lookups(4 * taken.len() as u64);
         for key in taken {
             let name = name_of(database, &key);
             let entry = self.take_entry(self.locator.locate(lower, &name));

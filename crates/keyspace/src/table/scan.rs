@@ -102,8 +102,8 @@ impl Table {
             if bucket.lacks_index() {
                 self.want_index();
             }
-            let places = bucket.places_with(prefix).into_iter();
-            places.map(|place| bucket.item(place))
+            let indexes = bucket.indexes_with(prefix).into_iter();
+            indexes.map(|index| bucket.item(index))
         });
         found
             .filter(move |item| range.contains(&item.position))
@@ -151,10 +151,10 @@ impl Table {
     ) -> Option<&[u8]> {
         let held = self.held_of(database, slots);
         let total: u64 = held.iter().map(|(_, keys)| keys).sum();
-        let mut place = chance.checked_rem(total)?;
+        let mut index = chance.checked_rem(total)?;
         let drawn = held.iter().position(|(_, keys)| {
-            let is_here = place < *keys;
-            place = place.wrapping_sub(if is_here { 0 } else { *keys });
+            let is_here = index < *keys;
+            index = index.wrapping_sub(if is_here { 0 } else { *keys });
             is_here
         })?;
         let (first, last) = Position::range_of(held[drawn].0);
@@ -224,7 +224,7 @@ impl Table {
             next.extend(walk.peek().map(|(at, _)| Reverse((*at, walks.len()))));
             walks.push(walk);
         }
-        self.meter.on_places(walks.len() as u64);
+        self.meter.on_lookups(walks.len() as u64);
         std::iter::from_fn(move || {
             let Reverse((_, of)) = next.pop()?;
             let found = walks[of].next();

@@ -105,13 +105,13 @@ impl Table {
     pub(crate) fn splice_as_is(
         &mut self,
         at: Located<'_>,
-        place: u64,
+        index: u64,
         removed: u64,
         fresh: &[u8],
     ) -> bool {
         let held = self.keys.get(at).and_then(Entry::collection);
-        let fits = held.is_some_and(|held| held.fits(&self.locator, place, removed, fresh));
-        let splice = |entry: &mut Entry, locator: &_| entry.splice(locator, place, removed, fresh);
+        let fits = held.is_some_and(|held| held.fits(&self.locator, index, removed, fresh));
+        let splice = |entry: &mut Entry, locator: &_| entry.splice(locator, index, removed, fresh);
         if fits && let Some((nodes, _)) = self.change_as_is(at, splice) {
             self.garbage.add_nodes(nodes);
         }

@@ -32,7 +32,7 @@ impl Table {
     pub(crate) fn put(&mut self, at: Located<'_>, fresh: Fresh<'_>, lifetime: Lifetime) {
         self.meter.on_bytes(fresh.string_len());
         self.stamps.stamp(at.position);
-        let guess = self.prefetched_place(at.position);
+        let guess = self.prefetched_index(at.position);
         let slot = self.slots.get_mut(at.slot());
         slot.version += 1;
         let (version, order) = (slot.version, |entry: &Entry| entry.compare(at.key));

@@ -45,7 +45,7 @@ const OTHER_FAMILIES: &[&[Spec]] = &[
 ];
 
 /// The size of the name index: a power of two, at least four times the number of commands.
-const NAME_PLACES: usize = 2048;
+const NAME_INDEX_LEN: usize = 2048;
 
 /// The largest operation number, plus one.
 pub(crate) const OPERATIONS: usize = 512;
@@ -54,7 +54,7 @@ pub(crate) const OPERATIONS: usize = 512;
 const NAME_BYTES_MAX: usize = 24;
 
 static ALL: &[&Spec] = &list_all();
-static NAMES: [Option<&'static Spec>; NAME_PLACES] = index_names();
+static NAMES: [Option<&'static Spec>; NAME_INDEX_LEN] = index_names();
 static BY_OPERATION: [Option<&'static Spec>; OPERATIONS] = index_operations();
 
 const COUNT: usize = {
@@ -66,7 +66,7 @@ const COUNT: usize = {
     count
 };
 
-const _: () = assert!(COUNT * 4 <= NAME_PLACES, "the name index is too small");
+const _: () = assert!(COUNT * 4 <= NAME_INDEX_LEN, "the name index is too small");
 
 /// Returns the command family at index `number`: first those of the value types, then the others.
 const fn family(mut number: usize) -> Option<&'static [Spec]> {
@@ -109,19 +109,19 @@ pub const fn count() -> usize {
 /// Looks up a command by name, ignoring case.
 #[must_use]
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
-    NAMES[place_of(name)?]
+    NAMES[index_of(name)?]
 }
 
-fn place_of(name: &[u8]) -> Option<usize> {
+fn index_of(name: &[u8]) -> Option<usize> {
     if name.len() > NAME_BYTES_MAX {
         return None;
     }
-    let mut place = hash_name(name) % NAME_PLACES;
-    while let Some(spec) = NAMES[place] {
+    let mut index = hash_name(name) % NAME_INDEX_LEN;
+    while let Some(spec) = NAMES[index] {
         if spec.is_named(name) {
-            return Some(place);
+            return Some(index);
         }
-        place = (place + 1) % NAME_PLACES;
+        index = (index + 1) % NAME_INDEX_LEN;
     }
     None
 }
@@ -129,7 +129,7 @@ fn place_of(name: &[u8]) -> Option<usize> {
 /// The exclusive upper bound of the results of [`number`].
 pub const NUMBERS: usize = FIRST_SUBCOMMAND + 256;
 
-const FIRST_SUBCOMMAND: usize = OPERATIONS + NAME_PLACES;
+const FIRST_SUBCOMMAND: usize = OPERATIONS + NAME_INDEX_LEN;
 
 fn subcommands() -> impl Iterator<Item = &'static Spec> {
     all().flat_map(|spec| spec.subcommands)
@@ -143,7 +143,7 @@ pub fn number(spec: &Spec) -> u16 {
     }
     let of_subcommand =
         || Some(FIRST_SUBCOMMAND + subcommands().position(|one| one.name == spec.name)?);
-    let of_command = place_of(spec.name.as_bytes()).map(|place| OPERATIONS + place);
+    let of_command = index_of(spec.name.as_bytes()).map(|index| OPERATIONS + index);
     of_command.or_else(of_subcommand).unwrap_or(0) as u16
 }
 
@@ -151,8 +151,8 @@ pub fn number(spec: &Spec) -> u16 {
 #[must_use]
 pub fn numbered(number: u16) -> Option<&'static Spec> {
     match usize::from(number).checked_sub(OPERATIONS) {
-        Some(place @ ..NAME_PLACES) => NAMES[place],
-        Some(place) => subcommands().nth(place - NAME_PLACES),
+        Some(index @ ..NAME_INDEX_LEN) => NAMES[index],
+        Some(index) => subcommands().nth(index - NAME_INDEX_LEN),
         None => by_operation(number),
     }
 }
@@ -206,44 +206,44 @@ const fn list_all() -> [&'static Spec; COUNT] {
     all
 }
 
-const fn index_names() -> [Option<&'static Spec>; NAME_PLACES] {
-    let (mut places, mut specs) = ([None; NAME_PLACES], ALL);
+const fn index_names() -> [Option<&'static Spec>; NAME_INDEX_LEN] {
+    let (mut indexes, mut specs) = ([None; NAME_INDEX_LEN], ALL);
     while let [spec, rest @ ..] = specs {
         assert!(spec.name.len() <= NAME_BYTES_MAX, "a name is too long");
-        let mut place = hash_name(spec.name.as_bytes()) % NAME_PLACES;
-        while places[place].is_some() {
-            place = (place + 1) % NAME_PLACES;
+        let mut index = hash_name(spec.name.as_bytes()) % NAME_INDEX_LEN;
+        while indexes[index].is_some() {
+            index = (index + 1) % NAME_INDEX_LEN;
         }
-        places[place] = Some(*spec);
+        indexes[index] = Some(*spec);
         specs = rest;
     }
-    places
+    indexes
 }
 
 const fn index_operations() -> [Option<&'static Spec>; OPERATIONS] {
-    let (mut places, mut specs) = ([None; OPERATIONS], ALL);
-    add_operations(&mut places, &burst::LOGGED);
+    let (mut indexes, mut specs) = ([None; OPERATIONS], ALL);
+    add_operations(&mut indexes, &burst::LOGGED);
     while let [spec, rest @ ..] = specs {
-        add_operations(&mut places, spec);
+        add_operations(&mut indexes, spec);
         specs = rest;
     }
-    places
+    indexes
 }
 
-const fn add_operations(places: &mut [Option<&'static Spec>], spec: &'static Spec) {
+const fn add_operations(indexes: &mut [Option<&'static Spec>], spec: &'static Spec) {
     // The message is the name of a command that must state its `clock`, `all_keys` or `script`.
     assert!(!spec.is_incomplete(), "{}", spec.name);
     let operation = spec.operation as usize;
     if operation != 0 {
         assert!(
-            places[operation].is_none(),
+            indexes[operation].is_none(),
             "an operation number is used twice"
         );
-        places[operation] = Some(spec);
+        indexes[operation] = Some(spec);
     }
     let mut subcommands = spec.subcommands;
     while let [subcommand, rest @ ..] = subcommands {
-        add_operations(places, subcommand);
+        add_operations(indexes, subcommand);
         subcommands = rest;
     }
 }

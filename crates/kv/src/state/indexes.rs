@@ -25,7 +25,7 @@ use super::prefixes::Prefixes;
 use super::{Keyspace, rows};
 use crate::bugs;
 use crate::limits::{
-    DIRTY_KEYS_FEW, DIRTY_KEYS_MAX, DIRTY_UNITS_AT_ONCE, PLACE_UNITS, PURGE_DELAY_TURNS,
+    DIRTY_KEYS_FEW, DIRTY_KEYS_MAX, DIRTY_UNITS_AT_ONCE, LOOKUP_UNITS, PURGE_DELAY_TURNS,
     UNLINKED_VECTORS_FEW,
 };
 
@@ -446,7 +446,7 @@ impl Maintained {
                     let old = self.index.keys_in(slot).next().map(<[u8]>::to_vec);
                     spent += old
                         .as_ref()
-                        .map_or(PLACE_UNITS, |key| self.index.remove(key));
+                        .map_or(LOOKUP_UNITS, |key| self.index.remove(key));
                     let filling = keyspace
                         .served()
                         .contains(slot)
@@ -500,7 +500,7 @@ pub(crate) fn visit_slot<'a>(
     mut visit: impl FnMut(StoredKey<'a>) -> u64,
 ) -> Option<Position> {
     let mut last = None;
-    *spent += PLACE_UNITS;
+    *spent += LOOKUP_UNITS;
     for key in keys.take_while(|key| key.position().slot() == slot) {
         // Keys with the same position are visited together, or some would be visited twice.
         if last
@@ -510,7 +510,7 @@ pub(crate) fn visit_slot<'a>(
         {
             return last;
         }
-        *spent += PLACE_UNITS / 2 + visit(key);
+        *spent += LOOKUP_UNITS / 2 + visit(key);
     }
     None
 }

@@ -112,11 +112,11 @@ impl<'a> Blocked<'a> {
         }
     }
 
-    /// Returns the command's arguments, restricted to the keys at the indexes `places`.
+    /// Returns the command's arguments, restricted to the keys at the indexes `indexes`.
     #[must_use]
-    pub fn narrowed(self, places: &[usize]) -> ArgsBuf {
+    pub fn narrowed(self, indexes: &[usize]) -> ArgsBuf {
         let args = self.args;
-        let from = |first: usize| places.iter().map(move |place| args.get(first + place));
+        let from = |first: usize| indexes.iter().map(move |index| args.get(first + index));
         let head = |len| args.iter().take(len);
         match self.spec.keys {
             _ if self.has_destination() => args.into(),
@@ -129,7 +129,7 @@ impl<'a> Blocked<'a> {
             }
             Keys::Counted { .. } => {
                 let mut argv: ArgsBuf = head(2).collect();
-                argv.push(places.len().to_string().as_bytes());
+                argv.push(indexes.len().to_string().as_bytes());
                 let options = args.iter().skip(3 + self.keys().count());
                 from(3).chain(options).for_each(|arg| argv.push(arg));
                 argv
@@ -146,8 +146,8 @@ impl<'a> Blocked<'a> {
     pub fn pinned(self, pins: &[(usize, String)]) -> ArgsBuf {
         let mut args: Vec<&[u8]> = self.args.iter().collect();
         let first_id = args.len() - self.keys().count();
-        for (place, id) in pins {
-            args[first_id + place] = id.as_bytes();
+        for (index, id) in pins {
+            args[first_id + index] = id.as_bytes();
         }
         args.into_iter().collect()
     }

@@ -14,7 +14,7 @@ use kvorum_keyspace::{Locator, PinnedItem, StoredKey, ValueRef};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::request::put_args;
 
-use super::rdb::Place;
+use super::rdb::PartPosition;
 use super::{CollectionType, strings};
 use crate::limits::{PAGE_BYTES, PAGE_KEYS};
 
@@ -53,7 +53,7 @@ pub(crate) enum Before<'a> {
 
 /// The progress of the diff within one key, so that the next page can resume it.
 pub(crate) struct Steps {
-    place: Place,
+    position: PartPosition,
     /// The number of the next call of [`Self::run`].
     next: u64,
 }
@@ -84,9 +84,9 @@ impl Steps {
     /// numbers, which begin at zero.
     pub(crate) fn run(&mut self, step: impl FnOnce(&mut (u64, u64)) -> Flow) -> Flow {
         self.next += 1;
-        if self.place.step < self.next {
-            step(&mut self.place.within)?;
-            (self.place.step, self.place.within) = (self.next, (0, 0));
+        if self.position.step < self.next {
+            step(&mut self.position.within)?;
+            (self.position.step, self.position.within) = (self.next, (0, 0));
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ impl<'a> Changes<'a> {
     }
 
     /// Counts a key, or fails if the page is full.
-    pub(crate) fn begin_key(&mut self) -> Result<(), Option<Place>> {
+    pub(crate) fn begin_key(&mut self) -> Result<(), Option<PartPosition>> {
         self.count(ELEMENTS_PER_KEY);
         self.look().map_err(|_| None)
     }
@@ -143,8 +143,8 @@ impl<'a> Changes<'a> {
         &mut self,
         before: Before<'_>,
         key: StoredKey<'_>,
-        begun: Option<Place>,
-    ) -> Result<(), Option<Place>> {
+        begun: Option<PartPosition>,
+    ) -> Result<(), Option<PartPosition>> {
         let is_alive = !key.is_expired_at(self.view.taken);
         let old = match before {
             Before::Known(old) if is_alive && !old.is_expired_at(self.old_clock) => {
@@ -162,18 +162,18 @@ impl<'a> Changes<'a> {
             return Ok(());
         }
         key.name().clone_into(&mut self.name);
-        let mut place = begun.unwrap_or_default();
+        let mut position = begun.unwrap_or_default();
         loop {
-            let next = place.step & REWRITING;
-            let mut steps = Steps { place, next };
+            let next = position.step & REWRITING;
+            let mut steps = Steps { position, next };
             let flow = self.put_value(old.filter(|_| next == 0), key, &mut steps);
             self.close_command();
             match flow {
-                Err(Stop::Full) => return Err(Some(steps.place)),
+                Err(Stop::Full) => return Err(Some(steps.position)),
                 Err(Stop::Rewrite) if next == 0 => self.command("DEL", &[]),
                 _ => return Ok(()),
             }
-            (place.step, place.within) = (REWRITING, (0, 0));
+            (position.step, position.within) = (REWRITING, (0, 0));
         }
     }
 

@@ -18,8 +18,8 @@ use kvorum_resp::{ArgCursor, Args, Replies};
 use crate::encode::{Encoder, as_it_is};
 use crate::glob;
 use crate::limits::{
-    COMBINED_ELEMENTS_MAX, DRAW_BYTES, ELEMENT_UNITS, LISTED_ELEMENT_BYTES, PASSED_UNITS,
-    PLACE_UNITS, RANDOM_MEMBERS_MAX, SCAN_COUNT_MAX, SORTED_BYTES_MAX,
+    COMBINED_ELEMENTS_MAX, DRAW_BYTES, ELEMENT_UNITS, LISTED_ELEMENT_BYTES, LOOKUP_UNITS,
+    PASSED_UNITS, RANDOM_MEMBERS_MAX, SCAN_COUNT_MAX, SORTED_BYTES_MAX,
 };
 use crate::refusal::{
     INVALID_CURSOR, MUST_BE_POSITIVE, NOT_A_LONG, NOT_AN_INTEGER, OUT_OF_RANGE, Refusal,
@@ -179,7 +179,7 @@ pub(super) fn take_out(
 /// Whether one step may remove `taken` of `len` elements. Removing all is exempt from the element limit.
 pub(super) fn may_take_out(keyspace: &KeyAccess, taken: u64, len: u64) -> bool {
     keyspace.permits(taken <= COMBINED_ELEMENTS_MAX || taken == len, 0)
-        && keyspace.has_time_for(taken * PLACE_UNITS)
+        && keyspace.has_time_for(taken * LOOKUP_UNITS)
 }
 
 /// How collections are combined, which decides how many of their members are listed in memory.
@@ -213,11 +213,11 @@ pub(super) fn check_work<'a>(
     let units = if is_alone {
         elements * ELEMENT_UNITS
     } else {
-        elements * PLACE_UNITS + bytes
+        elements * LOOKUP_UNITS + bytes
     };
     let is_small = elements <= COMBINED_ELEMENTS_MAX && bytes <= SORTED_BYTES_MAX as u64;
     let listed = listed.unwrap_or(elements);
-    if !keyspace.permits(is_small, units.max(elements * PLACE_UNITS))
+    if !keyspace.permits(is_small, units.max(elements * LOOKUP_UNITS))
         || !keyspace.has_room_for(listed * LISTED_ELEMENT_BYTES)
     {
         return Err(TOO_MUCH_AT_ONCE);
@@ -299,7 +299,7 @@ impl Draws {
 
     /// Draws random indexes. An absent key gives none, whatever the count. Otherwise an excessive count gets
     /// an error reply, and gives `None`.
-    fn places(
+    fn indexes(
         self,
         keyspace: &KeyAccess,
         len: u64,
@@ -309,13 +309,13 @@ impl Draws {
         Some(match self {
             _ if len == 0 => Vec::new(),
             Self::One => vec![prng.below(len)],
-            Self::Distinct(count) if !keyspace.has_time_for(count.min(len) * PLACE_UNITS) => {
+            Self::Distinct(count) if !keyspace.has_time_for(count.min(len) * LOOKUP_UNITS) => {
                 Vec::new()
             }
             Self::Any(count)
                 if !keyspace.permits(
                     count <= RANDOM_MEMBERS_MAX,
-                    count.saturating_mul(PLACE_UNITS),
+                    count.saturating_mul(LOOKUP_UNITS),
                 ) || !keyspace.has_room_for(count.saturating_mul(DRAW_BYTES)) =>
             {
                 TOO_MANY_DRAWS.reply(replies);
@@ -367,18 +367,18 @@ pub(super) fn reply_random(
     let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
     // Only hash fields expire, so for a set `live` has all members.
     let live = collection.fields(keyspace.expiry_clock());
-    let Some(places) = draws.places(keyspace, live.len(), &mut chance, replies) else {
+    let Some(indexes) = draws.indexes(keyspace, live.len(), &mut chance, replies) else {
         return;
     };
-    keyspace.meter().on_places(places.len() as u64);
+    keyspace.meter().on_lookups(indexes.len() as u64);
     keyspace.meter().add(live.numbering_units());
     match draws {
-        Draws::One if places.is_empty() => replies.null(),
+        Draws::One if indexes.is_empty() => replies.null(),
         Draws::One => {}
-        _ if with_values => replies.pairs(places.len()),
-        _ => replies.array(places.len()),
+        _ if with_values => replies.pairs(indexes.len()),
+        _ => replies.array(indexes.len()),
     }
-    for element in live.numbered(&places) {
+    for element in live.numbered(&indexes) {
         if with_values {
             replies.pair();
         }
@@ -495,7 +495,7 @@ fn walk(
     let from = match u32::try_from(cursor) {
         _ if is_whole => 0,
         Ok(hash) => {
-            (collection.search_by_hash(keyspace.locator(), hash, &[])).unwrap_or_else(|place| place)
+            (collection.search_by_hash(keyspace.locator(), hash, &[])).unwrap_or_else(|index| index)
         }
         Err(_) => row.len(),
     };
@@ -592,8 +592,8 @@ mod tests {
             let drawn = distinct(10, 3, &mut prng);
             assert_eq!(drawn.len(), 3);
             assert!(drawn.is_sorted_by(|one, next| one < next));
-            for place in drawn {
-                times[place as usize] += 1;
+            for index in drawn {
+                times[index as usize] += 1;
             }
         }
         // 3000 each is expected; 250 is more than five standard deviations.

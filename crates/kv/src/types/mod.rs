@@ -32,7 +32,7 @@ use kvorum_resp::Replies;
 
 use crate::spec::Spec;
 use changes::{Changes, Flow, Steps, Versions};
-use rdb::{Place, Sink, Source};
+use rdb::{PartPosition, Sink, Source};
 
 pub use client::{Browsing, Copying, Page};
 
@@ -79,7 +79,7 @@ pub(crate) struct CollectionType {
     /// Writes the whole value as KVORUM.VIEW READ shows it, at the view's clock.
     pub(crate) reply: fn(&KeyAccess, CollectionRef<'_>, UnixMillis, &mut Replies<'_>),
     /// Emits the RDB parts of a value: see [`rdb::save`].
-    pub(crate) save: fn(CollectionRef<'_>, UnixMillis, &mut Place, Sink<'_>) -> Option<()>,
+    pub(crate) save: fn(CollectionRef<'_>, UnixMillis, &mut PartPosition, Sink<'_>) -> Option<()>,
     /// Makes encoded elements from RDB parts; `None` if they are not a valid value.
     pub(crate) load: fn(&KeyAccess, Source<'_>) -> Option<Vec<u8>>,
     /// Writes the commands that turn the old version into the new one: see [`changes`].

@@ -10,7 +10,7 @@ use super::CollectionType;
 
 /// The position of an RDB part within its value, at which saving can resume. All zero for the first part.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Place {
+pub(crate) struct PartPosition {
     /// The number of an element. In a stream the entries are followed by one number for the counters, and by
     /// three for each group: itself, its consumers, its pending entries. A stream with an extension has a
     /// fourth for the released entries, and two after the groups for its retention and its requests.
@@ -38,28 +38,28 @@ pub(crate) fn is_extended(value: ValueRef<'_>, clock: UnixMillis) -> bool {
         if all.kind() == Kind::Stream && all.as_stream().needs_extension(clock.get()))
 }
 
-/// Emits the parts of a value from `place` on. If the sink stops, `place` is that of the refused part.
+/// Emits the parts of a value from `position` on. If the sink stops, `position` is that of the refused part.
 pub(crate) fn save(
     value: ValueRef<'_>,
     clock: UnixMillis,
-    place: &mut Place,
+    position: &mut PartPosition,
     sink: Sink<'_>,
 ) -> Option<()> {
     match value {
         ValueRef::String(text) => sink(Part::Text(&text.whole())),
-        ValueRef::Collection(all) => (CollectionType::of(all).save)(all, clock, place, sink),
+        ValueRef::Collection(all) => (CollectionType::of(all).save)(all, clock, position, sink),
     }
 }
 
-/// Saves a collection with one part per element, resuming at `place`.
+/// Saves a collection with one part per element, resuming at `position`.
 pub(super) fn save_each(
     collection: CollectionRef<'_>,
-    place: &mut Place,
+    position: &mut PartPosition,
     mut save: impl FnMut(Element<'_>) -> Option<()>,
 ) -> Option<()> {
-    for element in collection.row().range(place.step, u64::MAX) {
+    for element in collection.row().range(position.step, u64::MAX) {
         save(element)?;
-        place.step += 1;
+        position.step += 1;
     }
     Some(())
 }

@@ -34,8 +34,8 @@ pub(super) fn whole_milliseconds(text: &[u8]) -> Result<u64, &'static str> {
 /// Splits a blocking request into one short request per key, each waiting for the same data in that key.
 #[must_use]
 pub fn waits_by_key(blocked: Blocked<'_>) -> Vec<ArgsBuf> {
-    let of_key = |(place, key)| match blocked.spec.group {
-        Group::Stream => blocked.narrowed(&[place]),
+    let of_key = |(index, key)| match blocked.spec.group {
+        Group::Stream => blocked.narrowed(&[index]),
         Group::List => [&b"BLPOP"[..], key, b"0"].iter().collect(),
         _ => [&b"BZPOPMIN"[..], key, b"0"].iter().collect(),
     };

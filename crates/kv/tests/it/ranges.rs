@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{Prng, Slot, SlotSet, UnixMillis};
-use kvorum_kv::ranges::{Place, Step};
+use kvorum_kv::ranges::{KeyPosition, Step};
 use kvorum_kv::{Delta, Keyspace, Reach, apply};
 use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
@@ -18,7 +18,7 @@ fn ordered() -> Keyspace {
 
 fn step(keyspace: &mut Keyspace, step: Step, key: &str) {
     let mut command = Vec::new();
-    step.encode(Place::at(0, key.as_bytes()), &mut command);
+    step.encode(KeyPosition::at(0, key.as_bytes()), &mut command);
     apply(keyspace, &command, &mut Replies::nobody());
 }
 

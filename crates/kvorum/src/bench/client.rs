@@ -79,7 +79,7 @@ impl Client {
 
     /// Connects to the first server, so that all clients are connected when the measurement begins.
     pub(crate) async fn connect(&mut self) -> Result<(), String> {
-        let server = self.shared.places.borrow().seed(self.seed);
+        let server = self.shared.routes.borrow().seed(self.seed);
         self.link(server).await.map(|_| ())
     }
 
@@ -191,7 +191,7 @@ impl Client {
         let shared = self.shared.clone();
         let mut key = shared.keys.draw(&mut self.prng);
         if shared.options.keeps_to_one {
-            let own = shared.places.borrow().seed(self.seed);
+            let own = shared.routes.borrow().seed(self.seed);
             // A node that lost its slots meanwhile gets requests for others, and redirects them.
             for _ in 0..DRAWS_MAX {
                 if self.server_of(key) == own {
@@ -204,7 +204,7 @@ impl Client {
     }
 
     fn server_of(&self, key: u64) -> u16 {
-        let places = self.shared.places.borrow();
+        let places = self.shared.routes.borrow();
         let owner = self
             .shared
             .options
@@ -262,7 +262,7 @@ impl Client {
     /// Drops the connection to a server that does not answer, and switches to the next seed server.
     fn leave(&mut self, server: u16) {
         self.links.remove(&server);
-        self.shared.places.borrow_mut().lost(server);
+        self.shared.routes.borrow_mut().lost(server);
         self.seed += 1;
     }
 
@@ -304,7 +304,7 @@ impl Client {
 
     async fn link(&mut self, server: u16) -> Result<&mut Link, String> {
         if !self.links.contains_key(&server) {
-            let address = self.shared.places.borrow().address(server).to_owned();
+            let address = self.shared.routes.borrow().address(server).to_owned();
             let link = Link::connect(&address, &self.shared.options.login.login()).await?;
             self.links.insert(server, link);
         }
@@ -376,7 +376,7 @@ fn settle(shared: &Shared, job: Job, reply: &[u8]) -> Settled {
     if let Some(text) = &kvorum_client::error_text(reply) {
         match Retry::of(text).filter(|_| shared.options.cluster) {
             Some(Retry::Moved(slot, to)) => {
-                shared.places.borrow_mut().moved(slot, to);
+                shared.routes.borrow_mut().moved(slot, to);
                 tally.redirected();
                 return Settled::Again { is_refused: false };
             }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
-use kvorum_client::Places;
+use kvorum_client::Routes;
 use kvorum_server::process::raise_descriptors;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::sleep;
@@ -35,7 +35,7 @@ pub(crate) struct Shared {
     pub(crate) value: Vec<u8>,
     /// The hash by which the servers know the script; empty for other loads.
     pub(crate) script_sha: Vec<u8>,
-    pub(crate) places: RefCell<Places>,
+    pub(crate) routes: RefCell<Routes>,
     pub(crate) tally: RefCell<Tally>,
     pub(crate) end: Cell<Instant>,
     troubles: RefCell<BTreeSet<String>>,
@@ -77,7 +77,7 @@ pub(super) fn measure(options: &RunOptions) -> Result<Totals, String> {
     let shared = Rc::new(Shared {
         script_sha,
         value: vec![b'x'; options.value_size as usize],
-        places: RefCell::new(Places::new(&options.address)),
+        routes: RefCell::new(Routes::new(&options.address)),
         tally: RefCell::new(Tally::new(now)),
         end: Cell::new(now),
         troubles: RefCell::new(BTreeSet::new()),
@@ -116,9 +116,9 @@ async fn learn(shared: &Shared) -> Result<(), String> {
         let reply = query_once(address, &shared.options.login, &[b"CLUSTER", b"SLOTS"]).await;
         let advise =
             |error| format!("{error}. If the server is not a cluster, leave out --cluster");
-        match reply.and_then(|reply| shared.places.borrow_mut().learn(&reply).map_err(advise)) {
+        match reply.and_then(|reply| shared.routes.borrow_mut().learn(&reply).map_err(advise)) {
             Ok(()) => {
-                for (address, slots) in shared.places.borrow().shares() {
+                for (address, slots) in shared.routes.borrow().shares() {
                     let slots = slots.len();
                     eprintln!("  {address} serves {slots} slots");
                 }

@@ -153,11 +153,11 @@ fn decide(nodes: &[String], states: &[InitState], shape: Shape) -> Result<Decisi
 /// Returns the id of the plan's only node with this node's addresses. Ignores zone and host, which a restart
 /// may have changed.
 fn node_of(plan: &Plan, state: &InitState) -> Result<u64, String> {
-    let mut places = plan
+    let mut placements = plan
         .members
         .iter()
         .filter(|member| member.addresses.all() == state.addresses.all());
-    match (places.next(), places.next()) {
+    match (placements.next(), placements.next()) {
         (Some(member), None) if state.node.is_none_or(|node| node == member.node) => {
             Ok(member.node)
         }

@@ -152,7 +152,7 @@ impl<'a> Nodes<'a> {
     fn paused_at(&self, shard: u64) -> Result<Crash, String> {
         let crashes = self.pauses(shard).map(|(_, record)| &record.crash);
         let furthest = crashes
-            .max_by_key(|crash| (crash.place(), !crash.panicked))
+            .max_by_key(|crash| (crash.position(), !crash.panicked))
             .cloned();
         furthest.ok_or_else(|| format!("no replica of shard {shard} is paused"))
     }
@@ -166,9 +166,9 @@ impl<'a> Nodes<'a> {
             ));
         }
         let mut records = Vec::from_iter(self.records());
-        records.sort_by_key(|(_, record)| record.crash.place());
+        records.sort_by_key(|(_, record)| record.crash.position());
         for same in
-            records.chunk_by(|(_, one), (_, other)| one.crash.place() == other.crash.place())
+            records.chunk_by(|(_, one), (_, other)| one.crash.position() == other.crash.position())
         {
             println!("{}", same[0].1.crash);
             for (node, record) in same {

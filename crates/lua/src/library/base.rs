@@ -388,6 +388,6 @@ fn unpack(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failu
     }
     run.take(count * size_of::<Value>())?;
     let table = run.heap.table(id);
-    let values = (begin..=end).map(|place| table.get(&Value::Number(place as f64)));
+    let values = (begin..=end).map(|index| table.get(&Value::Number(index as f64)));
     Ok(Results::Many(values.collect()))
 }

@@ -143,7 +143,7 @@ fn pack(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure
     let format = arguments.text(0)?;
     run.spend(10 * format.len())?;
     let mut format = Format::new(&format);
-    let (mut out, mut place) = (Vec::new(), 1);
+    let (mut out, mut index) = (Vec::new(), 1);
     while let Some((field, left_out)) = format.next(arguments, out.len())? {
         out.resize(out.len() + left_out, 0);
         let mut add = |bytes: &mut [u8]| {
@@ -154,7 +154,7 @@ fn pack(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure
         };
         match field {
             Field::Integer { len, .. } => {
-                let number = arguments.number(place)?;
+                let number = arguments.number(index)?;
                 let number = if number < 0.0 {
                     (number as i64).cast_unsigned()
                 } else {
@@ -166,11 +166,11 @@ fn pack(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure
                 add(&mut bytes[..len]);
             }
             Field::Float => {
-                let number = number::settled(arguments.number(place)?);
+                let number = number::settled(arguments.number(index)?);
                 add(&mut (number as f32).to_le_bytes());
             }
             Field::Double => {
-                let number = number::settled(arguments.number(place)?);
+                let number = number::settled(arguments.number(index)?);
                 add(&mut number.to_le_bytes());
             }
             Field::Pad => {
@@ -178,22 +178,22 @@ fn pack(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure
                 continue;
             }
             Field::Characters(len) => {
-                let text = arguments.text(place)?;
+                let text = arguments.text(index)?;
                 let len = if len == 0 { text.len() } else { len };
                 let part = text
                     .get(..len)
-                    .ok_or_else(|| arguments.wrong(place, "string too short"))?;
+                    .ok_or_else(|| arguments.wrong(index, "string too short"))?;
                 run.take(part.len())?;
                 out.extend_from_slice(part);
             }
             Field::Text => {
-                let text = arguments.text(place)?;
+                let text = arguments.text(index)?;
                 run.take(text.len())?;
                 out.extend_from_slice(&text);
                 out.push(0);
             }
         }
-        place += 1;
+        index += 1;
         run.spend(40)?;
     }
     run.take(out.len())?;

@@ -35,8 +35,8 @@ pub(super) const FUNCTIONS: &[(&str, Body)] = &[
 ];
 
 /// Rounds an argument to an integer, and returns its lowest 32 bits.
-fn bits(arguments: &Arguments<'_>, place: usize) -> Result<u32, Failure> {
-    let number = arguments.number(place)?.round_ties_even();
+fn bits(arguments: &Arguments<'_>, index: usize) -> Result<u32, Failure> {
+    let number = arguments.number(index)?.round_ties_even();
     let range = f64::from(u32::MAX) + 1.0;
     Ok((number - (number / range).floor() * range) as u32)
 }
@@ -47,8 +47,8 @@ fn result(bits: u32) -> Result<Results, Failure> {
 
 fn all(arguments: &Arguments<'_>, join: fn(u32, u32) -> u32) -> Result<Results, Failure> {
     let mut joined = bits(arguments, 0)?;
-    for place in 1..arguments.values.len() {
-        joined = join(joined, bits(arguments, place)?);
+    for index in 1..arguments.values.len() {
+        joined = join(joined, bits(arguments, index)?);
     }
     result(joined)
 }

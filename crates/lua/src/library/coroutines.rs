@@ -16,7 +16,7 @@ use crate::value::{ClosureId, CoroutineId, Value};
 const COROUTINE_BYTES: usize = 512;
 
 /// The memory that stays counted for a dead coroutine.
-const PLACE_BYTES: usize = 16;
+const DEAD_BYTES: usize = 16;
 
 /// The work of resuming a coroutine and returning from it, in units.
 const RESUME_UNITS: usize = 60;
@@ -88,7 +88,7 @@ impl Coroutines {
 
     /// Returns the memory of all coroutines, apart from their values.
     pub(crate) fn bytes(&self) -> usize {
-        self.len() * PLACE_BYTES + self.suspended().count() * COROUTINE_BYTES
+        self.len() * DEAD_BYTES + self.suspended().count() * COROUTINE_BYTES
     }
 
     fn status(&self, id: CoroutineId) -> &'static str {

@@ -102,7 +102,7 @@ pub(super) fn format(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Res
     run.spend(format.len())?;
     let mut rest = &format[..];
     let mut out = Vec::new();
-    let mut place = 0;
+    let mut index = 0;
     while let Some((byte, behind)) = rest.split_first() {
         if *byte != b'%' {
             out.push(*byte);
@@ -114,13 +114,13 @@ pub(super) fn format(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Res
             rest = behind;
             continue;
         }
-        place += 1;
-        if place >= arguments.values.len() {
-            return Err(arguments.wrong(place, "no value"));
+        index += 1;
+        if index >= arguments.values.len() {
+            return Err(arguments.wrong(index, "no value"));
         }
         let (shape, behind) = Shape::read(behind)?;
         let kind = behind.first().copied();
-        write(arguments, place, &shape, kind, &mut out)?;
+        write(arguments, index, &shape, kind, &mut out)?;
         run.take(out.len() / 8)?;
         rest = behind.get(1..).unwrap_or_default();
     }
@@ -130,21 +130,21 @@ pub(super) fn format(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Res
 
 fn write(
     arguments: &Arguments<'_>,
-    place: usize,
+    index: usize,
     shape: &Shape,
     kind: Option<u8>,
     out: &mut Vec<u8>,
 ) -> Result<(), Failure> {
     match kind {
-        Some(b'c') => shape.pad(&[arguments.integer(place)? as u8], false, out),
+        Some(b'c') => shape.pad(&[arguments.integer(index)? as u8], false, out),
         Some(b'd' | b'i') => {
-            let number = arguments.number(place)? as i64;
+            let number = arguments.number(index)? as i64;
             let digits = shape.whole(number.unsigned_abs().to_string());
             let text = shape.signed(number < 0, &digits);
             shape.pad(text.as_bytes(), shape.precision.is_none(), out);
         }
         Some(kind @ (b'u' | b'o' | b'x' | b'X')) => {
-            let number = unsigned(arguments.number(place)?);
+            let number = unsigned(arguments.number(index)?);
             let prefix = match kind {
                 b'x' if shape.is_alternate && number > 0 => "0x",
                 b'X' if shape.is_alternate && number > 0 => "0X",
@@ -161,7 +161,7 @@ fn write(
             shape.pad(text.as_bytes(), shape.precision.is_none(), out);
         }
         Some(kind @ (b'e' | b'E' | b'f' | b'g' | b'G')) => {
-            let number = arguments.number(place)?;
+            let number = arguments.number(index)?;
             if number.is_nan() {
                 shape.pad(number::fixed(number, 0).as_bytes(), false, out);
                 return Ok(());
@@ -178,9 +178,9 @@ fn write(
             }
             shape.pad(text.as_bytes(), number.is_finite(), out);
         }
-        Some(b'q') => quote(&arguments.text(place)?, out),
+        Some(b'q') => quote(&arguments.text(index)?, out),
         Some(b's') => {
-            let text = arguments.text(place)?;
+            let text = arguments.text(index)?;
             let len = shape
                 .precision
                 .map_or(text.len(), |most| most.min(text.len()));

@@ -183,9 +183,9 @@ fn write_table(
     }
     run.spend(10 * run.heap.table(id).size())?;
     if let Some(len @ 1..) = places(run, id)? {
-        for place in 1..=len {
-            out.push(if place == 1 { b'[' } else { b',' });
-            let value = run.heap.table(id).get(&place.into());
+        for index in 1..=len {
+            out.push(if index == 1 { b'[' } else { b',' });
+            let value = run.heap.table(id).get(&index.into());
             write(run, &value, depth, out)?;
         }
         out.push(b']');
@@ -193,8 +193,8 @@ fn write_table(
     }
     out.push(b'{');
     let pairs = run.pairs_of(id)?;
-    for (place, (key, value)) in pairs.iter().enumerate() {
-        if place > 0 {
+    for (index, (key, value)) in pairs.iter().enumerate() {
+        if index > 0 {
             out.push(b',');
         }
         match key {
@@ -259,8 +259,8 @@ fn expected(what: &str, found: &Token, mut at: usize) -> Failure {
         Token::Constant(Value::Null) => "T_NULL",
         Token::Constant(_) => "T_BOOLEAN",
         Token::End => "T_END",
-        Token::Wrong(what, place) => {
-            at = *place;
+        Token::Wrong(what, index) => {
+            at = *index;
             what
         }
     };

@@ -73,8 +73,8 @@ fn two(arguments: &Arguments<'_>, function: fn(f64, f64) -> f64) -> Result<Resul
 
 fn most(arguments: &Arguments<'_>, is_more: fn(f64, f64) -> bool) -> Result<Results, Failure> {
     let mut most = arguments.number(0)?;
-    for place in 1..arguments.values.len() {
-        let number = arguments.number(place)?;
+    for index in 1..arguments.values.len() {
+        let number = arguments.number(index)?;
         if is_more(number, most) {
             most = number;
         }

@@ -90,63 +90,63 @@ pub(crate) struct Arguments<'a> {
 }
 
 impl Arguments<'_> {
-    fn get(&self, place: usize) -> &Value {
-        self.values.get(place).unwrap_or(&Value::Nil)
+    fn get(&self, index: usize) -> &Value {
+        self.values.get(index).unwrap_or(&Value::Nil)
     }
 
-    fn wrong(&self, place: usize, what: &str) -> Failure {
-        match place + usize::from(!self.is_method) {
+    fn wrong(&self, index: usize, what: &str) -> Failure {
+        match index + usize::from(!self.is_method) {
             0 => format!("calling '{}' on bad self ({what})", self.name).into(),
-            place => format!("bad argument #{place} to '{}' ({what})", self.name).into(),
+            index => format!("bad argument #{index} to '{}' ({what})", self.name).into(),
         }
     }
 
-    fn wrong_type(&self, place: usize, expected: &str) -> Failure {
-        let got = self.values.get(place).map_or("no value", Value::type_name);
-        self.wrong(place, &format!("{expected} expected, got {got}"))
+    fn wrong_type(&self, index: usize, expected: &str) -> Failure {
+        let got = self.values.get(index).map_or("no value", Value::type_name);
+        self.wrong(index, &format!("{expected} expected, got {got}"))
     }
 
-    /// Returns the argument at index `place`, which may be nil but must be present.
-    fn any(&self, place: usize) -> Result<&Value, Failure> {
-        let value = self.values.get(place);
-        value.ok_or_else(|| self.wrong(place, "value expected"))
+    /// Returns the argument at index `index`, which may be nil but must be present.
+    fn any(&self, index: usize) -> Result<&Value, Failure> {
+        let value = self.values.get(index);
+        value.ok_or_else(|| self.wrong(index, "value expected"))
     }
 
-    fn number(&self, place: usize) -> Result<f64, Failure> {
-        let number = self.get(place).to_number();
-        number.ok_or_else(|| self.wrong_type(place, "number"))
+    fn number(&self, index: usize) -> Result<f64, Failure> {
+        let number = self.get(index).to_number();
+        number.ok_or_else(|| self.wrong_type(index, "number"))
     }
 
     /// Returns an argument truncated to an integer, such as an index or a count. Huge values are clamped, so
     /// that the sum and the difference of two still fit.
-    fn integer(&self, place: usize) -> Result<i64, Failure> {
+    fn integer(&self, index: usize) -> Result<i64, Failure> {
         const FAR: f64 = 4e18;
-        Ok(self.number(place)?.clamp(-FAR, FAR) as i64)
+        Ok(self.number(index)?.clamp(-FAR, FAR) as i64)
     }
 
-    fn integer_or(&self, place: usize, default: i64) -> Result<i64, Failure> {
-        match self.get(place) {
+    fn integer_or(&self, index: usize, default: i64) -> Result<i64, Failure> {
+        match self.get(index) {
             Value::Nil => Ok(default),
-            _ => self.integer(place),
+            _ => self.integer(index),
         }
     }
 
-    fn text(&self, place: usize) -> Result<Text, Failure> {
-        let text = self.get(place).to_text();
-        text.ok_or_else(|| self.wrong_type(place, "string"))
+    fn text(&self, index: usize) -> Result<Text, Failure> {
+        let text = self.get(index).to_text();
+        text.ok_or_else(|| self.wrong_type(index, "string"))
     }
 
-    fn table(&self, place: usize) -> Result<TableId, Failure> {
-        match self.get(place) {
+    fn table(&self, index: usize) -> Result<TableId, Failure> {
+        match self.get(index) {
             Value::Table(id) => Ok(*id),
-            _ => Err(self.wrong_type(place, "table")),
+            _ => Err(self.wrong_type(index, "table")),
         }
     }
 
-    fn function(&self, place: usize) -> Result<&Value, Failure> {
-        match self.get(place) {
+    fn function(&self, index: usize) -> Result<&Value, Failure> {
+        match self.get(index) {
             function @ (Value::Closure(_) | Value::Native(_)) => Ok(function),
-            _ => Err(self.wrong_type(place, "function")),
+            _ => Err(self.wrong_type(index, "function")),
         }
     }
 }
@@ -196,8 +196,8 @@ pub(crate) fn install(heap: &mut Heap, dialect: Dialect, host: &[(&str, &str, Va
             "_G" => globals,
             _ => heap.new_table(),
         };
-        for (place, (name, _)) in functions.iter().enumerate() {
-            let native = Native::Standard(at as u8, place as u8);
+        for (index, (name, _)) in functions.iter().enumerate() {
+            let native = Native::Standard(at as u8, index as u8);
             heap.set(id, &(*name).into(), Value::Native(native));
         }
         heap.set(globals, &(*library).into(), Value::Table(id));

@@ -253,9 +253,9 @@ fn read_list(
     depth: usize,
 ) -> Result<Value, Failure> {
     let id = run.heap.new_table();
-    for place in 1..=len {
+    for index in 1..=len {
         let value = read(run, rest, depth + 1)?;
-        run.heap.set(id, &(place as usize).into(), value);
+        run.heap.set(id, &(index as usize).into(), value);
     }
     Ok(Value::Table(id))
 }

@@ -171,12 +171,12 @@ impl<'a> Matcher<'a> {
             return None;
         }
         let mut depth = 1;
-        for (place, byte) in self.text.iter().enumerate().skip(at + 1) {
+        for (index, byte) in self.text.iter().enumerate().skip(at + 1) {
             self.steps += 1;
             if *byte == close {
                 depth -= 1;
                 if depth == 0 {
-                    return Some(place + 1);
+                    return Some(index + 1);
                 }
             } else if *byte == open {
                 depth += 1;
@@ -187,7 +187,7 @@ impl<'a> Matcher<'a> {
 
     fn same_again(&mut self, at: usize, digit: u8) -> Found<usize> {
         let capture = usize::from(digit).checked_sub(usize::from(b'1'));
-        let capture = capture.and_then(|place| self.captures.get(place));
+        let capture = capture.and_then(|index| self.captures.get(index));
         let Some(Capture::Text(range)) = capture else {
             return Err("invalid capture index");
         };

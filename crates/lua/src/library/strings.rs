@@ -55,11 +55,11 @@ fn changed(
 
 /// Converts inclusive 1-based string positions to a range. Negative positions count from the end.
 fn range(begin: i64, end: i64, len: usize) -> Range<usize> {
-    let from_end = |place: i64| {
-        if place < 0 {
-            place.saturating_add(len as i64 + 1)
+    let from_end = |index: i64| {
+        if index < 0 {
+            index.saturating_add(len as i64 + 1)
         } else {
-            place
+            index
         }
     };
     let begin = from_end(begin).max(1) as usize;
@@ -80,9 +80,9 @@ fn byte(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure
 }
 
 fn char(_: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure> {
-    let bytes = (0..arguments.values.len()).map(|place| {
-        let byte = u8::try_from(arguments.integer(place)?);
-        byte.map_err(|_| arguments.wrong(place, "invalid value"))
+    let bytes = (0..arguments.values.len()).map(|index| {
+        let byte = u8::try_from(arguments.integer(index)?);
+        byte.map_err(|_| arguments.wrong(index, "invalid value"))
     });
     let text: Result<Vec<u8>, Failure> = bytes.collect();
     Ok(Value::Text(text?.into()).into())
@@ -178,7 +178,7 @@ fn matches(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Fail
 /// Advances a `gmatch` iterator, whose state is the text, the pattern and the next offset.
 pub(super) fn next_match(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure> {
     let state = arguments.table(0)?;
-    let part = |place: usize| run.heap.table(state).get(&place.into());
+    let part = |index: usize| run.heap.table(state).get(&index.into());
     let (text, pattern) = (
         part(1).to_text().unwrap_or_default(),
         part(2).to_text().unwrap_or_default(),

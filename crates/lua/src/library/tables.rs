@@ -48,21 +48,21 @@ fn concat(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failu
     let begin = arguments.integer_or(2, 1)?;
     let end = arguments.integer_or(3, run.heap.table(id).len() as i64)?;
     let mut text = Vec::new();
-    let mut place = begin;
-    while place <= end {
-        let value = run.heap.table(id).get(&Value::Number(place as f64));
+    let mut index = begin;
+    while index <= end {
+        let value = run.heap.table(id).get(&Value::Number(index as f64));
         let Some(part) = value.to_text() else {
             let kind = value.type_name();
-            let what = format!("invalid value ({kind}) at index {place} in table for 'concat'");
+            let what = format!("invalid value ({kind}) at index {index} in table for 'concat'");
             return Err(what.into());
         };
         run.take(part.len() + between.len())?;
         run.spend(30)?;
         text.extend_from_slice(&part);
-        if place < end {
+        if index < end {
             text.extend_from_slice(&between);
         }
-        place += 1;
+        index += 1;
     }
     Ok(Value::Text(text.into()).into())
 }
@@ -87,10 +87,10 @@ fn for_each(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Fai
 
 fn for_each_of_list(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure> {
     let (id, function) = (arguments.table(0)?, arguments.function(1)?);
-    for place in 1..=run.heap.table(id).len() {
-        let place = Value::from(place);
-        let value = run.heap.table(id).get(&place);
-        let result = run.call_for_one(function, &[place, value])?;
+    for index in 1..=run.heap.table(id).len() {
+        let index = Value::from(index);
+        let value = run.heap.table(id).get(&index);
+        let result = run.call_for_one(function, &[index, value])?;
         if result != Value::Nil {
             return Ok(Results::One(result));
         }
@@ -101,35 +101,35 @@ fn for_each_of_list(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Resu
 fn insert(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure> {
     let id = arguments.table(0)?;
     let len = run.heap.table(id).len();
-    let (place, value) = match arguments.values {
+    let (index, value) = match arguments.values {
         [_, value] => (len as i64 + 1, value),
         [_, _, value] => (arguments.integer(1)?, value),
         _ => return Err("wrong number of arguments to 'insert'".into()),
     };
     run.take(size_of::<Value>())?;
-    if (1..=len as i64).contains(&place) {
-        run.spend(3 * (len + 1 - place as usize))?;
-        for_change(run, id)?.insert(place as usize - 1, value.clone());
+    if (1..=len as i64).contains(&index) {
+        run.spend(3 * (len + 1 - index as usize))?;
+        for_change(run, id)?.insert(index as usize - 1, value.clone());
         return Ok(Results::None);
     }
-    if place < 1 {
+    if index < 1 {
         return Err(arguments.wrong(1, "position out of bounds"));
     }
     let table = for_change(run, id)?;
-    table.set(&Value::Number(place as f64), value.clone());
+    table.set(&Value::Number(index as f64), value.clone());
     Ok(Results::None)
 }
 
 fn remove(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure> {
     let id = arguments.table(0)?;
     let len = run.heap.table(id).len();
-    let place = arguments.integer_or(1, len as i64)?;
-    if !(1..=len as i64).contains(&place) {
+    let index = arguments.integer_or(1, len as i64)?;
+    if !(1..=len as i64).contains(&index) {
         return Ok(Results::None);
     }
-    run.spend(3 * (len - place as usize))?;
+    run.spend(3 * (len - index as usize))?;
     Ok(Results::One(
-        for_change(run, id)?.remove(place as usize - 1),
+        for_change(run, id)?.remove(index as usize - 1),
     ))
 }
 

@@ -7,7 +7,7 @@ use crate::function::{Emit, Map, Record, Reduce, Setup, Values};
 
 pub(super) struct Matches {
     pattern: Regex,
-    place: String,
+    location: String,
 }
 
 pub(super) fn matches(setup: &Setup) -> Result<Matches> {
@@ -15,7 +15,7 @@ pub(super) fn matches(setup: &Setup) -> Result<Matches> {
         .map_err(|error| Error::new(format!("the pattern: {error}")))?;
     Ok(Matches {
         pattern,
-        place: String::new(),
+        location: String::new(),
     })
 }
 
@@ -23,10 +23,10 @@ impl Map for Matches {
     fn map(&mut self, record: &Record<'_>, out: &mut Emit<'_>) -> Result<()> {
         use std::fmt::Write as _;
         if self.pattern.is_match(record.value) {
-            self.place.clear();
+            self.location.clear();
             // Pad offsets to one width, so that the keys sort in the order of the file.
-            let _ = write!(self.place, "{}:{:012}", record.source, record.offset);
-            out.pair(self.place.as_bytes(), record.value)?;
+            let _ = write!(self.location, "{}:{:012}", record.source, record.offset);
+            out.pair(self.location.as_bytes(), record.value)?;
         }
         Ok(())
     }

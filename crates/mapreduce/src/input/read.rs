@@ -183,8 +183,8 @@ fn whole_file(
         });
         text = content.strip_prefix(MARK).unwrap_or(&content);
     }
-    let place = RecordOrigin::whole(source, text);
-    each(&place, Ok(place.record(&[], text)))?;
+    let at = RecordOrigin::whole(source, text);
+    each(&at, Ok(at.record(&[], text)))?;
     Ok(read as u64)
 }
 
@@ -203,14 +203,14 @@ fn rows(
         start: header(chunk, cutter)?.0,
     };
     body.read(chunk, memory_bytes, |rows| {
-        let place = rows.origin(source);
-        if cutter.is_blank(place.text) {
+        let at = rows.origin(source);
+        if cutter.is_blank(at.text) {
             return Ok(());
         }
         let pair = rows
             .cells()
             .and_then(|cells| cutter.cut_row(cells, separator));
-        each(&place, pair.map(|(key, value)| place.record(key, value)))
+        each(&at, pair.map(|(key, value)| at.record(key, value)))
     })
 }
 
@@ -268,14 +268,14 @@ pub(crate) fn lines(
                 let text = &window.unread()[..len];
                 let text = if is_bytes { text } else { clean(text) };
                 if offset >= header_end && !cutter.is_blank(text) {
-                    let place = RecordOrigin {
+                    let at = RecordOrigin {
                         source,
                         offset,
                         line,
                         text,
                     };
                     let pair = cutter.cut(text);
-                    each(&place, pair.map(|(key, value)| place.record(key, value)))?;
+                    each(&at, pair.map(|(key, value)| at.record(key, value)))?;
                 }
                 window.consume(with_end);
             }

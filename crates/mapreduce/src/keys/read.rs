@@ -75,8 +75,11 @@ pub(crate) fn records(
                 Ok((&b""[..], &line[..]))
             }
         };
-        let place = RecordOrigin::whole(&source, &value);
-        each(&place, cut.map(|(key, value)| place.record(key, value)))
+        let location = RecordOrigin::whole(&source, &value);
+        each(
+            &location,
+            cut.map(|(key, value)| location.record(key, value)),
+        )
     })?;
     Ok(bytes)
 }

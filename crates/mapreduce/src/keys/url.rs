@@ -40,8 +40,8 @@ impl Url {
         let rest = text
             .strip_prefix(SCHEME)
             .ok_or_else(|| wrong("the URL does not begin with kv://"))?;
-        let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (nodes, path) = place.split_once('/').unwrap_or((place, ""));
+        let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (nodes, path) = location.split_once('/').unwrap_or((location, ""));
         let nodes: Vec<String> = nodes.split(',').map(str::to_owned).collect();
         if nodes.iter().any(|node| !node.contains(':')) {
             return Err(wrong("each node must be HOST:PORT"));
@@ -91,8 +91,8 @@ impl Url {
 impl std::fmt::Display for Url {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{SCHEME}{}/", self.nodes.join(","))?;
-        for (place, (name, value)) in self.params.iter().enumerate() {
-            f.write_char(if place == 0 { '?' } else { '&' })?;
+        for (location, (name, value)) in self.params.iter().enumerate() {
+            f.write_char(if location == 0 { '?' } else { '&' })?;
             write!(f, "{name}=")?;
             for byte in value {
                 match byte {

@@ -88,10 +88,10 @@ impl Merge {
             key: Vec::new(),
             at: At::Unseen,
         };
-        for place in 0..this.sources.len() {
-            if this.sources[place].advance()? {
-                let prefix = prefix_of(this.sources[place].reader.key());
-                this.heap.push((prefix, place as u32));
+        for index in 0..this.sources.len() {
+            if this.sources[index].advance()? {
+                let prefix = prefix_of(this.sources[index].reader.key());
+                this.heap.push((prefix, index as u32));
             }
         }
         for at in (0..this.heap.len() / 2).rev() {
@@ -105,12 +105,12 @@ impl Merge {
         while self.at != At::Unseen {
             self.next_value()?;
         }
-        let Some((_, place)) = self.heap.first() else {
+        let Some((_, index)) = self.heap.first() else {
             return Ok(false);
         };
         self.key.clear();
         self.key
-            .extend_from_slice(self.sources[*place as usize].reader.key());
+            .extend_from_slice(self.sources[*index as usize].reader.key());
         self.at = At::KeyFound;
         Ok(true)
     }
@@ -122,8 +122,8 @@ impl Merge {
 
     /// Advances the segment at the top of the heap to its next pair, and restores the heap order.
     fn advance_top(&mut self) -> Result<()> {
-        let place = self.heap[0].1;
-        let source = &mut self.sources[place as usize];
+        let index = self.heap[0].1;
+        let source = &mut self.sources[index as usize];
         if source.advance()? {
             self.heap[0].0 = prefix_of(source.reader.key());
         } else {
@@ -135,7 +135,7 @@ impl Merge {
 
     fn before(&self, a: (u64, u32), b: (u64, u32)) -> bool {
         let keys = || {
-            let key = |place: u32| self.sources[place as usize].reader.key();
+            let key = |index: u32| self.sources[index as usize].reader.key();
             key(a.1).cmp(key(b.1))
         };
         match a.0.cmp(&b.0).then_with(keys) {
@@ -171,8 +171,8 @@ impl ValueSource for Merge {
             At::KeyFound => {}
             At::Given => {
                 self.advance_top()?;
-                let same = self.heap.first().is_some_and(|(_, place)| {
-                    self.sources[*place as usize].reader.key() == self.key
+                let same = self.heap.first().is_some_and(|(_, index)| {
+                    self.sources[*index as usize].reader.key() == self.key
                 });
                 if !same {
                     self.at = At::Unseen;
@@ -181,7 +181,7 @@ impl ValueSource for Merge {
             }
         }
         self.at = At::Given;
-        let place = self.heap[0].1 as usize;
-        Ok(Some(self.sources[place].reader.value()))
+        let index = self.heap[0].1 as usize;
+        Ok(Some(self.sources[index].reader.value()))
     }
 }

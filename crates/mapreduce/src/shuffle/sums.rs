@@ -87,9 +87,9 @@ impl Sums {
         }
         let mask = self.slots.len() - 1;
         let len_and_one = one.len + 1;
-        let mut place = one.hash as usize & mask;
+        let mut index = one.hash as usize & mask;
         loop {
-            let slot = &mut self.slots[place];
+            let slot = &mut self.slots[index];
             if slot.word == one.word && slot.len_and_one == len_and_one {
                 let at = slot.at as usize;
                 if key.is_empty() || &self.arena[at..at + key.len()] == key {
@@ -100,7 +100,7 @@ impl Sums {
             if slot.len_and_one == 0 {
                 break;
             }
-            place = (place + 1) & mask;
+            index = (index + 1) & mask;
         }
         let at = self.arena.len() as u32;
         if key.is_empty() {
@@ -108,7 +108,7 @@ impl Sums {
         } else {
             self.arena.extend_from_slice(key);
         }
-        self.slots[place] = Slot {
+        self.slots[index] = Slot {
             word: one.word,
             at,
             len_and_one,
@@ -136,11 +136,11 @@ impl Sums {
         let old = std::mem::replace(&mut self.slots, vec![Slot::default(); slots]);
         let mask = slots - 1;
         for slot in old.into_iter().filter(|slot| slot.len_and_one > 0) {
-            let mut place = hash(self.key_of(&slot), slot.word) as usize & mask;
-            while self.slots[place].len_and_one > 0 {
-                place = (place + 1) & mask;
+            let mut index = hash(self.key_of(&slot), slot.word) as usize & mask;
+            while self.slots[index].len_and_one > 0 {
+                index = (index + 1) & mask;
             }
-            self.slots[place] = slot;
+            self.slots[index] = slot;
         }
     }
 }

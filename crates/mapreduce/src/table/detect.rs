@@ -179,10 +179,10 @@ fn csv(
         .map(FrontRow::width)
         .fold(0, usize::max)
         .min(header.cells.len());
-    let place = format!("{name}, line {}", header.line);
+    let location = format!("{name}, line {}", header.line);
     if width > COLUMNS_MAX {
         return Err(Error::new(format!(
-            "{place} has more than {COLUMNS_MAX} columns"
+            "{location} has more than {COLUMNS_MAX} columns"
         )));
     }
     let mut shape = CsvShape {
@@ -201,11 +201,11 @@ fn csv(
     // No column name from the flags confirms that this row is the header.
     if wanted.is_empty() && dialect.header.is_none() && (header.line > 1 || header.has_numbers()) {
         warn(&format!(
-            "{place} is read as the header: name another line with --header N, or none with 0"
+            "{location} is read as the header: name another line with --header N, or none with 0"
         ));
     }
-    let names =
-        column_names(&titles, wanted).map_err(|error| Error::new(format!("{place}: {error}")))?;
+    let names = column_names(&titles, wanted)
+        .map_err(|error| Error::new(format!("{location}: {error}")))?;
     Ok((Syntax::Csv(shape), names))
 }
 

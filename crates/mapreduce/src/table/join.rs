@@ -104,9 +104,9 @@ impl RowMap for JoinMap {
         }
         self.value.clear();
         self.value.push(self.table);
-        for &(column, place) in &self.side.copied {
+        for &(column, index) in &self.side.copied {
             row.utf8(column)?;
-            self.writer.put(place, row.cell(column), &mut self.value);
+            self.writer.put(index, row.cell(column), &mut self.value);
         }
         out.pair(key, &self.value)
     }
@@ -129,8 +129,8 @@ impl<'a> JoinReduce<'a> {
         pulse: &'a Pulse,
     ) -> Result<Self> {
         let ((sides, writer), mut nulls) = (sides(job)?, Vec::new());
-        for &(_, place) in &sides[usize::from(RIGHT)].copied {
-            writer.put(place, Cell::exact(&[]), &mut nulls);
+        for &(_, index) in &sides[usize::from(RIGHT)].copied {
+            writer.put(index, Cell::exact(&[]), &mut nulls);
         }
         Ok(Self {
             writer,

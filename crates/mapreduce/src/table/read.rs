@@ -142,7 +142,7 @@ pub(crate) trait Visitor {
     fn row(&mut self, row: &Row<'_>) -> Result<()>;
 
     /// Called if a row cannot be read, or [`Visitor::row`] has failed. Returning an error ends the reading.
-    fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()>;
+    fn failed(&mut self, location: &RecordOrigin<'_>, error: Error) -> Result<()>;
 }
 
 /// Reads pieces of one table.
@@ -229,8 +229,8 @@ impl<'a> TableReader<'a> {
                     chunk,
                     self.memory_bytes,
                     &mut cutter,
-                    &mut |place, record| {
-                        if place.text.trim_ascii().is_empty() {
+                    &mut |location, record| {
+                        if location.text.trim_ascii().is_empty() {
                             return Ok(());
                         }
                         record
@@ -238,7 +238,7 @@ impl<'a> TableReader<'a> {
                             .and_then(|()| {
                                 visitor.row(&layout.row(columns, placeholders, fields.cells()))
                             })
-                            .or_else(|error| visitor.failed(place, error))
+                            .or_else(|error| visitor.failed(location, error))
                     },
                 )
             }

@@ -216,13 +216,13 @@ impl Visitor for Tally<'_> {
         }
     }
 
-    fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()> {
+    fn failed(&mut self, location: &RecordOrigin<'_>, error: Error) -> Result<()> {
         let Error::BadRecord(reason) = error else {
             return Err(error);
         };
         let fault = self
             .fault
-            .get_or_insert_with(|| format!("{place}: {reason}"));
+            .get_or_insert_with(|| format!("{location}: {reason}"));
         self.bad_rows += 1;
         if self.sampler.job.bad_records_max == 0 {
             Err(Error::new(fault.as_str()))
@@ -248,9 +248,9 @@ impl Visitor for DryRun<'_> {
         self.grouping.compute(row, &mut Vec::new()).map(drop)
     }
 
-    fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()> {
+    fn failed(&mut self, location: &RecordOrigin<'_>, error: Error) -> Result<()> {
         Err(match error {
-            Error::BadRecord(reason) => Error::new(format!("{place}: {reason}")),
+            Error::BadRecord(reason) => Error::new(format!("{location}: {reason}")),
             other => other,
         })
     }

@@ -100,7 +100,7 @@ impl Usage {
     }
 
     #[inline]
-    fn place(&self, hash: KeyHash) -> (usize, usize, u32) {
+    fn index(&self, hash: KeyHash) -> (usize, usize, u32) {
         let (part, tag) = (hash as usize % PARTS, (hash / PARTS as u64) as u32);
         (part, bucket_of(tag, self.parts[part].len()), tag)
     }
@@ -109,14 +109,14 @@ impl Usage {
     #[inline]
     pub(crate) fn warm(&self, hashes: impl Iterator<Item = KeyHash>) {
         let first_tags = hashes
-            .map(|hash| self.place(hash))
+            .map(|hash| self.index(hash))
             .map(|(part, at, _)| self.parts[part][at].tags[0]);
         std::hint::black_box(first_tags.fold(0, u32::wrapping_add));
     }
 
     #[inline]
     pub(crate) fn of(&self, hash: KeyHash) -> Option<Use> {
-        let (part, at, tag) = self.place(hash);
+        let (part, at, tag) = self.index(hash);
         let bucket = &self.parts[part][at];
         Some(bucket.get(bucket.find(tag)?, self.now))
     }
@@ -132,7 +132,7 @@ impl Usage {
     /// Records an access `ago_ticks` in the past. `count` computes the key's new count from its old one.
     #[inline]
     fn update(&mut self, hash: KeyHash, ago_ticks: u32, count: impl FnOnce(u8, &mut Prng) -> u8) {
-        let ((part, at, tag), now) = (self.place(hash), self.now);
+        let ((part, at, tag), now) = (self.index(hash), self.now);
         let bucket = &mut self.parts[part][at];
         let (way, old) = bucket.find(tag).map_or_else(
             || (bucket.coldest(now), Use::NONE),

@@ -35,7 +35,7 @@ pub fn encode(old: &[u8], new: &[u8]) -> Option<Vec<u8>> {
         let next = blocks.partition_point(|other| *other < (block, copied_to));
         let near = [next, next.wrapping_sub(1)]
             .into_iter()
-            .filter_map(|place| blocks.get(place));
+            .filter_map(|index| blocks.get(index));
         let Some(&(_, found)) = near.into_iter().find(|(bytes, _)| *bytes == block) else {
             at += 1;
             continue;

@@ -109,7 +109,7 @@ impl BatchAddress {
 /// Writes one batch.
 #[derive(Debug)]
 pub(crate) struct FrameWriter {
-    place: BatchAddress,
+    address: BatchAddress,
     seed: u32,
     out: Vec<u8>,
     /// The bytes of the batch written so far, without the sector stamps.
@@ -118,12 +118,12 @@ pub(crate) struct FrameWriter {
 }
 
 impl FrameWriter {
-    /// Starts a batch at `place`, with capacity for `records_hint` bytes of records.
-    pub(crate) fn new(place: BatchAddress, records_hint: usize) -> Self {
+    /// Starts a batch at `address`, with capacity for `records_hint` bytes of records.
+    pub(crate) fn new(address: BatchAddress, records_hint: usize) -> Self {
         let mut writer = Self {
-            seed: place.seed(),
-            place,
-            out: Vec::with_capacity(frame_len(records_hint, place.sector)),
+            seed: address.seed(),
+            address,
+            out: Vec::with_capacity(frame_len(records_hint, address.sector)),
             position: 0,
             count: 0,
         };
@@ -132,7 +132,7 @@ impl FrameWriter {
     }
 
     pub(crate) fn spot(&self) -> Spot {
-        (self.place.segment, self.place.offset)
+        (self.address.segment, self.address.offset)
     }
 
     pub(crate) fn push(
@@ -152,7 +152,7 @@ impl FrameWriter {
         let mut header = [0; BATCH_HEADER_BYTES];
         let length = (self.position - BATCH_HEADER_BYTES) as u32;
         header[4] = VERSION;
-        header[5] = self.place.sector.trailing_zeros() as u8;
+        header[5] = self.address.sector.trailing_zeros() as u8;
         header[8..16].copy_from_slice(&seq.0.to_le_bytes());
         header[16..24].copy_from_slice(&synced.0.to_le_bytes());
         header[24..28].copy_from_slice(&previous.0.0.to_le_bytes());
@@ -163,7 +163,7 @@ impl FrameWriter {
         header[..4].copy_from_slice(&checksum.to_le_bytes());
         // The header always lies within the first sector.
         self.out[STAMP_BYTES..STAMP_BYTES + BATCH_HEADER_BYTES].copy_from_slice(&header);
-        let padded = self.out.len().next_multiple_of(self.place.sector);
+        let padded = self.out.len().next_multiple_of(self.address.sector);
         self.out.resize(padded, 0);
         Bytes::from(self.out)
     }
@@ -171,10 +171,10 @@ impl FrameWriter {
 
 impl Sink for FrameWriter {
     fn put(&mut self, mut bytes: &[u8]) {
-        let sector = self.place.sector;
+        let sector = self.address.sector;
         while !bytes.is_empty() {
             if self.out.len().is_multiple_of(sector) {
-                self.out.extend_from_slice(&stamp(self.place.segment));
+                self.out.extend_from_slice(&stamp(self.address.segment));
             }
             let room = sector - self.out.len() % sector;
             let (now, later) = bytes.split_at(room.min(bytes.len()));
@@ -232,13 +232,13 @@ pub(crate) struct BatchHeader {
     pub(crate) sector: usize,
 }
 
-/// Reads the header of the batch at offset `at` of `bytes`. `place` is the batch's location in the log.
-fn read_header(bytes: &[u8], at: usize, place: &BatchAddress) -> Result<BatchHeader, Malformed> {
+/// Reads the header of the batch at offset `at` of `bytes`. `address` is the batch's location in the log.
+fn read_header(bytes: &[u8], at: usize, address: &BatchAddress) -> Result<BatchHeader, Malformed> {
     let mut reader = Reader::new(bytes);
     reader.take(at + STAMP_BYTES, "batch")?;
     let header = reader.take(BATCH_HEADER_BYTES, "batch header")?;
     let mut reader = Reader::new(header);
-    if reader.u32("batch checksum")? != crc32c_from(place.seed(), &header[4..]) {
+    if reader.u32("batch checksum")? != crc32c_from(address.seed(), &header[4..]) {
         return Err(reader.malformed("batch checksum"));
     }
     if reader.u8("batch version")? != VERSION {
@@ -336,7 +336,7 @@ pub(crate) struct SegmentReader<'a> {
     bytes: &'a [u8],
     /// The offset in the segment at which `bytes` begins.
     origin: u32,
-    place: BatchAddress,
+    address: BatchAddress,
     pub(crate) proofs: Proofs,
     /// If set, only the records of these groups are decoded, and stamps are not checked. For a second pass.
     pub(crate) only: Option<Vec<GroupId>>,
@@ -353,7 +353,7 @@ impl<'a> SegmentReader<'a> {
         Self {
             bytes,
             origin: offset,
-            place: BatchAddress {
+            address: BatchAddress {
                 salt,
                 segment,
                 offset,
@@ -372,12 +372,12 @@ impl<'a> SegmentReader<'a> {
         }
         match self.read() {
             Ok(batch) => {
-                self.place.offset = batch.end();
+                self.address.offset = batch.end();
                 Some(batch)
             }
             Err((begun, damage)) => {
                 self.stop = Some(Stop {
-                    offset: self.place.offset,
+                    offset: self.address.offset,
                     begun,
                     damage,
                 });
@@ -396,13 +396,13 @@ impl<'a> SegmentReader<'a> {
 
     /// Reads the batch at the current offset. The error is the `begun` and `damage` of a [`Stop`].
     fn read(&mut self) -> Result<Batch, (bool, Option<String>)> {
-        let (bytes, at) = (self.bytes, (self.place.offset - self.origin) as usize);
-        match sector_at(bytes, at, SECTOR_BYTES_MIN, self.place.segment) {
+        let (bytes, at) = (self.bytes, (self.address.offset - self.origin) as usize);
+        match sector_at(bytes, at, SECTOR_BYTES_MIN, self.address.segment) {
             Sector::Written => {}
             Sector::Lacking => return Err((self.anything_after(at), None)),
             Sector::Wrong => return Err((true, Some("a sector's stamp is wrong".to_owned()))),
         }
-        let header = read_header(bytes, at, &self.place)
+        let header = read_header(bytes, at, &self.address)
             .map_err(|malformed| (true, Some(malformed.to_string())))?;
         self.proofs.note(&header);
         let end = at + frame_len(header.length, header.sector);
@@ -412,14 +412,14 @@ impl<'a> SegmentReader<'a> {
             sector: header.sector,
         };
         // Read the records first: that sequential pass brings the stamps into the CPU cache.
-        let records = read_records(content, &self.place, &header, self.only.as_deref());
+        let records = read_records(content, &self.address, &header, self.only.as_deref());
         if self.only.is_none() {
             self.check_stamps(at..end, header.sector)?;
         }
         let records = records.map_err(|malformed| (true, Some(malformed.to_string())))?;
         Ok(Batch {
             header,
-            offset: self.place.offset,
+            offset: self.address.offset,
             records,
         })
     }
@@ -432,7 +432,7 @@ impl<'a> SegmentReader<'a> {
     ) -> Result<(), (bool, Option<String>)> {
         let mut wrong = None;
         for start in frame.step_by(sector) {
-            match sector_at(self.bytes, start, sector, self.place.segment) {
+            match sector_at(self.bytes, start, sector, self.address.segment) {
                 Sector::Written => {}
                 Sector::Lacking => return Err((true, None)),
                 Sector::Wrong => wrong = wrong.or(Some(start)),
@@ -451,7 +451,7 @@ impl<'a> SegmentReader<'a> {
     }
 
     fn sector(&self, at: usize) -> Sector {
-        sector_at(self.bytes, at, SECTOR_BYTES_MIN, self.place.segment)
+        sector_at(self.bytes, at, SECTOR_BYTES_MIN, self.address.segment)
     }
 
     /// Scans past the last valid batch for later headers, which may prove that the unreadable batch had been
@@ -462,11 +462,11 @@ impl<'a> SegmentReader<'a> {
             if self.sector(at) != Sector::Written {
                 continue;
             }
-            let place = BatchAddress {
+            let address = BatchAddress {
                 offset: self.origin + at as u32,
-                ..self.place
+                ..self.address
             };
-            if let Ok(header) = read_header(self.bytes, at, &place) {
+            if let Ok(header) = read_header(self.bytes, at, &address) {
                 self.proofs.note(&header);
             }
         }
@@ -509,11 +509,11 @@ impl<'a> Content<'a> {
 /// Decodes a batch's records, each into its own buffer, so that cached entries do not pin other groups' data.
 fn read_records(
     content: Content<'_>,
-    place: &BatchAddress,
+    address: &BatchAddress,
     header: &BatchHeader,
     only: Option<&[GroupId]>,
 ) -> Result<Vec<Placed>, Malformed> {
-    let (seed, end) = (place.seed(), BATCH_HEADER_BYTES + header.length);
+    let (seed, end) = (address.seed(), BATCH_HEADER_BYTES + header.length);
     let (mut records, mut head) = (Vec::new(), Vec::new());
     let (mut at, mut count) = (BATCH_HEADER_BYTES, 0);
     while at < end {

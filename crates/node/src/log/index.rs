@@ -228,7 +228,7 @@ mod tests {
         index.check();
     }
 
-    fn place_after(index: &EntryIndex, after: u64) -> Option<(u32, Range<u32>, u64)> {
+    fn position_after(index: &EntryIndex, after: u64) -> Option<(u32, Range<u32>, u64)> {
         let run = index.run_after(index.last_not_newer(Index(after), None)?)?;
         Some((run.segment.0, run.offsets.clone(), run.last.get()))
     }
@@ -245,10 +245,10 @@ mod tests {
     #[test]
     fn later_records_win_and_freed_segments_are_forgotten() {
         let mut index = filled();
-        assert_eq!(place_after(&index, 0), Some((1, 0..200, 8)));
-        assert_eq!(place_after(&index, 8), Some((1, 200..300, 10)));
-        assert_eq!(place_after(&index, 10), Some((2, 0..100, 20)));
-        assert_eq!(place_after(&index, 20), None);
+        assert_eq!(position_after(&index, 0), Some((1, 0..200, 8)));
+        assert_eq!(position_after(&index, 8), Some((1, 200..300, 10)));
+        assert_eq!(position_after(&index, 10), Some((2, 0..100, 20)));
+        assert_eq!(position_after(&index, 20), None);
         assert_eq!(
             index.last_not_newer(Index(15), Some(Term(3))),
             Some(Index(10))
@@ -263,7 +263,7 @@ mod tests {
             (index.term_at(Index(10)), index.term_at(Index(9))),
             (Some(Term(2)), None)
         );
-        assert_eq!(place_after(&index, 9), None);
+        assert_eq!(position_after(&index, 9), None);
         assert_eq!(index.last_not_newer(Index(15), Some(Term(1))), None);
     }
 
@@ -272,12 +272,12 @@ mod tests {
         let mut index = filled();
         index.restart(Index(500), Term(7));
         append(&mut index, 2, 1, 501..503, 7);
-        assert_eq!(place_after(&index, 15), None);
-        assert_eq!(place_after(&index, 500), Some((2, 100..200, 502)));
+        assert_eq!(position_after(&index, 15), None);
+        assert_eq!(position_after(&index, 500), Some((2, 100..200, 502)));
         // Recovery may begin in the middle of the log.
         append(&mut index, 3, 0, 600..603, 7);
-        assert_eq!(place_after(&index, 599), None);
-        assert_eq!(place_after(&index, 600), Some((3, 0..100, 602)));
+        assert_eq!(position_after(&index, 599), None);
+        assert_eq!(position_after(&index, 600), Some((3, 0..100, 602)));
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub struct LogRead {
 impl LogRead {
     /// Returns the segment and the byte range that the shell must read.
     #[must_use]
-    pub fn place(&self) -> (SegmentId, Range<u32>) {
+    pub fn position(&self) -> (SegmentId, Range<u32>) {
         (self.segment, self.offsets.clone())
     }
 

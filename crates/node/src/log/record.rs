@@ -191,7 +191,7 @@ impl Log {
             checkpoint,
             entries,
         };
-        let taken = whole && self.has_place_for(record.encoded_len());
+        let taken = whole && self.has_room_for(record.encoded_len());
         if taken {
             self.push(group, record, None);
         }

@@ -28,7 +28,7 @@ impl Log {
         }
         let waiting = !self.pending.is_empty() || self.current.is_none();
         let free = self.outstanding.is_none();
-        if let Some((current, room)) = (free && waiting).then(|| self.choose_place()).flatten() {
+        if let Some((current, room)) = (free && waiting).then(|| self.choose_position()).flatten() {
             self.write(current, room, effects);
         }
         if self.ahead == Ahead::Wanted {
@@ -38,7 +38,7 @@ impl Log {
     }
 
     /// Returns the position of the next batch, and the most bytes of pending records that it may take.
-    fn choose_place(&mut self) -> Option<(Current, usize)> {
+    fn choose_position(&mut self) -> Option<(Current, usize)> {
         let first = self.pending.front().map_or(0, |pending| pending.len);
         let room = first.max(self.options.batch_bytes_max as usize);
         let wanted = self.pending_bytes.min(room);
@@ -60,13 +60,14 @@ impl Log {
     }
 
     fn write(&mut self, current: Current, room: usize, effects: &mut Vec<impl From<LogEffect>>) {
-        let place = BatchAddress {
+        let address = BatchAddress {
             salt: self.options.salt,
             segment: current.segment,
             offset: current.at,
             sector: self.options.sector_bytes as usize,
         };
-        let mut writer = FrameWriter::new(place, self.pending_bytes.min(room) + COMMITS_HINT_BYTES);
+        let mut writer =
+            FrameWriter::new(address, self.pending_bytes.min(room) + COMMITS_HINT_BYTES);
         if current.at == 0 {
             self.write_head(&mut writer, current.segment);
             self.segments.push_back(current.segment);

@@ -414,7 +414,7 @@ impl Log {
     /// Returns whether a record of `len` bytes certainly fits the next batch, even without a next segment.
     /// Until that is ready, half of the remaining space is kept for other records: a carry that did not fit
     /// would block all records behind it, including votes.
-    pub(super) fn has_place_for(&self, len: usize) -> bool {
+    pub(super) fn has_room_for(&self, len: usize) -> bool {
         let mut most = self.options.batch_bytes_max as usize;
         if self.ahead != Ahead::Ready {
             let written = self.current.map_or(self.options.segment_bytes, |c| c.at);

@@ -62,7 +62,7 @@ pub(crate) struct Activity {
 }
 
 /// The group and the keyspace of the replica that did the work.
-pub(crate) type Place<'a> = (GroupId, &'a Keyspace);
+pub(crate) type WorkOrigin<'a> = (GroupId, &'a Keyspace);
 
 /// The route by which a read came to a replica.
 #[derive(Clone, Copy, Debug)]
@@ -153,7 +153,7 @@ impl Meter {
     #[inline]
     pub(crate) fn count_read(
         &mut self,
-        place: Place<'_>,
+        origin: WorkOrigin<'_>,
         reader: Reader,
         spec: &Spec,
         args: Args<'_>,
@@ -173,9 +173,9 @@ impl Meter {
             let at = self.prng.below(reads.max(1)) as usize;
             match is_burst.then(|| burst::members(args).nth(at)).flatten() {
                 Some(member) => {
-                    self.sample(place, keys_of(member.spec, member.args()), primary, all);
+                    self.sample(origin, keys_of(member.spec, member.args()), primary, all);
                 }
-                None => self.sample(place, keys_of(spec, args), primary, all),
+                None => self.sample(origin, keys_of(spec, args), primary, all),
             }
         }
     }
@@ -184,7 +184,7 @@ impl Meter {
     #[inline]
     pub(crate) fn count_write(
         &mut self,
-        place: Place<'_>,
+        origin: WorkOrigin<'_>,
         command: &Command<'_>,
         bytes: usize,
         has_sender: bool,
@@ -195,26 +195,32 @@ impl Meter {
         let primary = u64::from(has_sender) * writes * self.front_units;
         let all = executed + primary;
         if self.is_due(executed, all) {
-            self.sample_write(place, command, primary, all);
+            self.sample_write(origin, command, primary, all);
         }
     }
 
     /// Counts the commands of a burst that this shard runs as a trial for another. Samples one of their keys.
-    pub(crate) fn count_trial(&mut self, place: Place<'_>, trial: &[u8]) {
+    pub(crate) fn count_trial(&mut self, origin: WorkOrigin<'_>, trial: &[u8]) {
         let writes = burst::epoch::len_of_trial(trial);
         let units = writes * WRITE_UNITS + trial.len() as u64 * ENTRY_UNITS_PER_BYTE;
         if writes > 0 && self.is_due(units, units) {
             let keys = burst::epoch::keys_of_trial(trial);
             let chosen = self.prng.pick(&keys).copied();
-            self.sample(place, chosen.into_iter(), 0, units);
+            self.sample(origin, chosen.into_iter(), 0, units);
         }
     }
 
     /// Samples a write. For a burst, one randomly chosen command represents all.
     #[cold]
-    fn sample_write(&mut self, place: Place<'_>, command: &Command<'_>, primary: u64, all: u64) {
+    fn sample_write(
+        &mut self,
+        origin: WorkOrigin<'_>,
+        command: &Command<'_>,
+        primary: u64,
+        all: u64,
+    ) {
         if !command.is_burst() {
-            return self.sample(place, command.keys(), primary, all);
+            return self.sample(origin, command.keys(), primary, all);
         }
         let (mut members, mut chosen) = (0, Vec::new());
         command.each_member(|keys| {
@@ -223,7 +229,7 @@ impl Meter {
                 chosen = keys.take(KEYS_MAX).map(<[u8]>::to_vec).collect();
             }
         });
-        self.sample(place, chosen.iter().map(Vec::as_slice), primary, all);
+        self.sample(origin, chosen.iter().map(Vec::as_slice), primary, all);
     }
 
     #[inline]
@@ -237,12 +243,12 @@ impl Meter {
     #[cold]
     fn sample<'a>(
         &mut self,
-        place: Place<'_>,
+        origin: WorkOrigin<'_>,
         keys: impl Iterator<Item = &'a [u8]>,
         primary: u64,
         all: u64,
     ) {
-        let (group, keyspace) = place;
+        let (group, keyspace) = origin;
         let weight = self.countdown.unsigned_abs().div_ceil(self.quantum) * self.quantum;
         // Without jitter, the samples could always hit the same one of several alternating clients.
         let jitter = self.prng.below(self.quantum + 1) as i64 - self.quantum as i64 / 2;

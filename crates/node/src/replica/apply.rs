@@ -210,8 +210,8 @@ impl Replica {
         }
         if let Some(job) = &step.read {
             let reader = Reader::of(job.request.2, self.raft.is_leader());
-            let (place, args) = ((self.id, step.shard.keyspace()), job.args.as_args());
-            (shared.meter).count_read(place, reader, job.spec, args, step.read_units);
+            let (position, args) = ((self.id, step.shard.keyspace()), job.args.as_args());
+            (shared.meter).count_read(position, reader, job.spec, args, step.read_units);
         }
         if !step.is_parallel {
             self.loans.look_again();

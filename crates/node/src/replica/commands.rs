@@ -137,7 +137,7 @@ impl Applying<'_> {
         commands: &mut Commands<'_>,
         budget: u64,
     ) {
-        let (place, applied) = (commands.place(), self.out.counters.commands_applied);
+        let (offset, applied) = (commands.offset(), self.out.counters.commands_applied);
         let mut units = self.take_results(keyspace, commands);
         keyspace.set_own_headroom(Headroom::of(self.clients.front.reply_room()));
         if !commands.rest().is_empty() && !self.queue.holds_up_apply() {
@@ -148,7 +148,7 @@ impl Applying<'_> {
             }
         }
         let count = self.out.counters.commands_applied - applied;
-        (self.queue.costs).note(commands.place() - place, count, units);
+        (self.queue.costs).note(commands.offset() - offset, count, units);
     }
 
     /// Forwards keyspace events and published messages to subscribed or blocked clients.
@@ -239,8 +239,8 @@ impl Applying<'_> {
     ) {
         if let Some(command) = &logged.command {
             let has_sender = to.is_some_and(|to| to.origin != Origin::SubRequest);
-            let (place, bytes) = ((self.group, keyspace), logged.bytes.len());
-            (self.meter).count_write(place, command, bytes, has_sender, units);
+            let (offset, bytes) = ((self.group, keyspace), logged.bytes.len());
+            (self.meter).count_write(offset, command, bytes, has_sender, units);
         }
     }
 

@@ -8,7 +8,7 @@
 //! - The operator skips the command. `crates/server/src/crashes/mod.rs` makes that one decision for all.
 
 use kvorum_base::Index;
-use kvorum_shard::precautions::{Place, concerns_other_shards, may_borrow};
+use kvorum_shard::precautions::{LogPosition, concerns_other_shards, may_borrow};
 
 use super::Replica;
 use crate::clients::OrElse;
@@ -17,10 +17,10 @@ use crate::log::Log;
 use crate::shared::Shared;
 
 impl Replica {
-    /// Pauses apply before the command at log position `place`, unless the replica has already reached it.
-    pub(crate) fn pause_before(&mut self, place: Place, env: &Env, shared: &mut Shared) {
-        if !self.has_reached(place, &shared.log) {
-            self.executor.pauses.insert(place);
+    /// Pauses apply before the command at log position `position`, unless the replica has already reached it.
+    pub(crate) fn pause_before(&mut self, position: LogPosition, env: &Env, shared: &mut Shared) {
+        if !self.has_reached(position, &shared.log) {
+            self.executor.pauses.insert(position);
             self.tick_pause(env, shared);
         }
     }
@@ -39,23 +39,24 @@ impl Replica {
             .want_state_from(paused_at.filter(|_| !self.executor.has_state()));
     }
 
-    /// Returns whether this replica has begun to apply the entry at `place`, even before a restart.
-    pub(crate) fn has_reached(&self, place: Place, log: &Log) -> bool {
+    /// Returns whether this replica has begun to apply the entry at `position`, even before a restart.
+    pub(crate) fn has_reached(&self, position: LogPosition, log: &Log) -> bool {
         let is_within = self.executor.has_state() && self.executor.whole().is_none();
-        (self.raft.applied() + u64::from(is_within)).max(log.hinted_commit(self.id)) >= place.index
+        (self.raft.applied() + u64::from(is_within)).max(log.hinted_commit(self.id))
+            >= position.index
     }
 
-    /// Returns whether the log from `place` on affects other shards, by lending keys or moving slots.
-    pub(crate) fn deals_with_others_from(&self, place: Place) -> bool {
+    /// Returns whether the log from `position` on affects other shards, by lending keys or moving slots.
+    pub(crate) fn deals_with_others_from(&self, position: LogPosition) -> bool {
         let entries_from = |first: Index| {
             (first.get()..=self.raft.last_index().get()).map(|index| self.raft.entry(Index(index)))
         };
         let has_borrowed = self.unborrowed_at().is_none_or(|index| {
-            index >= place.index
+            index >= position.index
                 || entries_from(index.next()).any(|entry| entry.is_none_or(may_borrow))
         });
-        entries_from(place.index).any(|entry| {
-            entry.is_none_or(|entry| concerns_other_shards(entry, place, has_borrowed))
+        entries_from(position.index).any(|entry| {
+            entry.is_none_or(|entry| concerns_other_shards(entry, position, has_borrowed))
         })
     }
 

@@ -237,8 +237,8 @@ impl<'a> Reading<'a> {
             self.state.keyspace(),
             Reader::of(read.to.origin, self.is_primary),
         );
-        let (place, worked) = ((self.group, keyspace), clients.worked(keyspace));
-        meter.count_read(place, reader, read.spec, read.args, worked - counted);
+        let (position, worked) = ((self.group, keyspace), clients.worked(keyspace));
+        meter.count_read(position, reader, read.spec, read.args, worked - counted);
         worked
     }
 }

@@ -302,20 +302,20 @@ impl Store {
                     group.snapshots.want_now();
                 }
             }
-            Control::Pause(place) => {
-                if let Some(group) = groups.by_id_mut(place.group) {
-                    group.pause_before(*place, env, shared);
+            Control::Pause(position) => {
+                if let Some(group) = groups.by_id_mut(position.group) {
+                    group.pause_before(*position, env, shared);
                 }
             }
-            Control::Resume(place) => {
-                if let Some(group) = groups.by_id_mut(place.group) {
-                    group.executor.pauses.remove(place);
+            Control::Resume(position) => {
+                if let Some(group) = groups.by_id_mut(position.group) {
+                    group.executor.pauses.remove(position);
                 }
             }
-            Control::Skip(place) => {
+            Control::Skip(position) => {
                 let precautions = Arc::make_mut(&mut env.config.precautions);
-                precautions.skipped.insert(*place);
-                self.control(&Control::Resume(*place));
+                precautions.skipped.insert(*position);
+                self.control(&Control::Resume(*position));
             }
             Control::Shutdown => {
                 self.stopping.get_or_insert(env.now_tick);

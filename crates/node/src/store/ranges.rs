@@ -13,7 +13,7 @@ use std::sync::Arc;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, Slot};
 use kvorum_front::RangeTable;
-use kvorum_kv::ranges::Place;
+use kvorum_kv::ranges::KeyPosition;
 
 use crate::env::Env;
 use crate::format::manager::ManagerMessage;
@@ -32,10 +32,10 @@ impl Store {
     }
 
     /// Returns the slot of the range that contains a key position. Prefers a local primary to the table.
-    pub(crate) fn slot_at(&self, place: Place<'_>) -> Option<Slot> {
+    pub(crate) fn slot_at(&self, position: KeyPosition<'_>) -> Option<Slot> {
         let led = self.groups.leaders();
-        let mut found = led.filter_map(|group| group.summary()?.range_at(place));
-        (found.next().map(|(_, slot)| slot)).or_else(|| self.env.ranges.slot_at(place))
+        let mut found = led.filter_map(|group| group.summary()?.range_at(position));
+        (found.next().map(|(_, slot)| slot)).or_else(|| self.env.ranges.slot_at(position))
     }
 
     /// Returns a key's slot: that of its range in an ordered database, as far as known, else its hash slot.
@@ -44,7 +44,7 @@ impl Store {
         let table: &RangeTable = &self.env.ranges;
         let in_range = table
             .is_ordered(name)
-            .then(|| self.slot_at(Place::of_name(name)));
+            .then(|| self.slot_at(KeyPosition::of_name(name)));
         in_range.flatten().unwrap_or_else(|| slot_of(name))
     }
 }

@@ -113,9 +113,9 @@ impl Replicas {
         self.slot_table.fill(NOWHERE);
         for rank in [Rank::Follows, Rank::Leads] {
             let sets = self.made_of.iter().enumerate();
-            for (place, (_, set)) in sets.filter(|(_, (known, _))| *known == rank) {
+            for (index, (_, set)) in sets.filter(|(_, (known, _))| *known == rank) {
                 for (first, last) in set.runs() {
-                    self.slot_table[usize::from(first)..=usize::from(last)].fill(place as u16);
+                    self.slot_table[usize::from(first)..=usize::from(last)].fill(index as u16);
                 }
             }
         }

@@ -104,7 +104,7 @@ fn changes() -> Vec<(Change<'static>, &'static str)> {
         (
             Change::Splice {
                 key: b"key",
-                place: 300,
+                index: 300,
                 removed: 2,
                 elements: b"\0\x01a",
             },

@@ -252,7 +252,7 @@ impl Disk {
             }
             Effect::DropSnapshot { group, number } => drop(self.snapshots.remove(&(group, number))),
             Effect::ReadLog(mut read) => {
-                let (segment, offsets) = read.place();
+                let (segment, offsets) = read.position();
                 read.decode(Ok(
                     &self.segments[&segment][offsets.start as usize..offsets.end as usize]
                 ));

@@ -13,14 +13,14 @@ type Chunk<T> = Option<Arc<[Option<T>]>>;
 pub(super) struct Chunks<T> {
     chunks: Arc<Vec<Chunk<T>>>,
     /// The sum of the chunks' lengths.
-    places: usize,
+    capacity: usize,
 }
 
 impl<T> Default for Chunks<T> {
     fn default() -> Self {
         Self {
             chunks: Arc::default(),
-            places: 0,
+            capacity: 0,
         }
     }
 }
@@ -43,12 +43,12 @@ impl<T: Clone + Send + Sync> Chunks<T> {
         let chunk = chunks[number].get_or_insert_default();
         if at >= chunk.len() {
             let len = (at + 1).next_power_of_two();
-            self.places += len - chunk.len();
+            self.capacity += len - chunk.len();
             *chunk = (0..len).map(|at| chunk.get(at).cloned()?).collect();
         }
         let old = mem::replace(&mut Arc::make_mut(chunk)[at], item);
         if chunk[at].is_none() && chunk.iter().all(Option::is_none) {
-            self.places -= chunk.len();
+            self.capacity -= chunk.len();
             chunks[number] = None;
         }
         old
@@ -60,7 +60,7 @@ impl<T: Clone + Send + Sync> Chunks<T> {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.places * size_of::<Option<T>>() + self.chunks.len() * size_of::<Chunk<T>>()
+        self.capacity * size_of::<Option<T>>() + self.chunks.len() * size_of::<Chunk<T>>()
     }
 
     /// Returns an iterator that frees one chunk per item.

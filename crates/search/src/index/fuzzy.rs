@@ -10,9 +10,9 @@ use crate::text::characters;
 
 pub(super) struct Automaton<'a> {
     /// The characters of the word in their order as bytes. Bit `i + 1` is set if one is at position `i`.
-    places: Vec<(&'a [u8], u64)>,
+    positions: Vec<(&'a [u8], u64)>,
     /// The same for ASCII, by value.
-    ascii_places: [u64; 128],
+    ascii_positions: [u64; 128],
     edits: usize,
     /// The bit that stands for the whole word.
     end: u64,
@@ -33,18 +33,18 @@ impl<'a> Automaton<'a> {
     pub(super) fn new(word: &'a [u8], edits: usize) -> Option<Self> {
         // Text need not be UTF-8, so any character may go on with the bytes from 0x80 to 0xbf, and become
         // another. These two entries keep a skip from passing over such words.
-        let mut places = BTreeMap::from([(&[0x80][..], 0), (&[0xff][..], 0)]);
-        let (mut ascii_places, mut end) = ([0; 128], 1_u64);
+        let mut positions = BTreeMap::from([(&[0x80][..], 0), (&[0xff][..], 0)]);
+        let (mut ascii_positions, mut end) = ([0; 128], 1_u64);
         for character in characters(word) {
             end = end.checked_mul(2)?;
-            *places.entry(character).or_default() |= end;
+            *positions.entry(character).or_default() |= end;
             if let [byte @ ..128] = character {
-                ascii_places[usize::from(*byte)] |= end;
+                ascii_positions[usize::from(*byte)] |= end;
             }
         }
         Some(Self {
-            places: places.into_iter().collect(),
-            ascii_places,
+            positions: positions.into_iter().collect(),
+            ascii_positions,
             edits,
             end,
         })
@@ -55,11 +55,11 @@ impl<'a> Automaton<'a> {
         let mut state: State = std::array::from_fn(|edits| ((2 << edits) - 1) & all);
         let mut len = 0;
         for character in characters(word) {
-            let (places, mut next) = (self.places_of(character), state);
-            next[0] = state[0] << 1 & places;
+            let (positions, mut next) = (self.positions_of(character), state);
+            next[0] = state[0] << 1 & positions;
             for edits in 1..=EDITS_MAX {
                 let edited = state[edits - 1] | (state[edits - 1] | next[edits - 1]) << 1;
-                next[edits] = (state[edits] << 1 & places | edited) & all;
+                next[edits] = (state[edits] << 1 & positions | edited) & all;
             }
             if next[self.edits] == 0 {
                 return self.skip(state[self.edits], len, &word[len..]);
@@ -72,18 +72,18 @@ impl<'a> Automaton<'a> {
         }
     }
 
-    fn places_of(&self, character: &[u8]) -> u64 {
+    fn positions_of(&self, character: &[u8]) -> u64 {
         if let [byte @ ..128] = character {
-            return self.ascii_places[usize::from(*byte)];
+            return self.ascii_positions[usize::from(*byte)];
         }
-        let found = self.places.iter().find(|(other, _)| *other == character);
-        found.map_or(0, |(_, places)| *places)
+        let found = self.positions.iter().find(|(other, _)| *other == character);
+        found.map_or(0, |(_, positions)| *positions)
     }
 
     /// All edits are used up after `len` bytes, so only a character that follows a `reached` position fits.
     fn skip(&self, reached: u64, len: usize, rest: &[u8]) -> Verdict<'a> {
-        for &(character, places) in &self.places {
-            let fits = reached << 1 & places != 0 || matches!(character, [0x80 | 0xff]);
+        for &(character, positions) in &self.positions {
+            let fits = reached << 1 & positions != 0 || matches!(character, [0x80 | 0xff]);
             if !fits || character[0] < rest[0] {
                 continue;
             }

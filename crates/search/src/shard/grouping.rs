@@ -20,7 +20,7 @@ const BUCKET_UNITS: u64 = 6;
 /// The bytes of rows that go to the reducers in one step, counted once for each reducer.
 const STEP_BYTES: usize = 512 * 1024;
 /// The entries of the bucket hash table, and how many a look-up probes before it makes a new bucket.
-const PLACES_MAX: usize = 8192;
+const CAPACITY_MAX: usize = 8192;
 const TRIES: usize = 4;
 
 pub(super) struct Grouping {
@@ -149,13 +149,13 @@ impl Grouping {
 
 /// Splits the buckets of `ids` by one more field, and returns the number of the last new bucket.
 fn split(ids: &[u32], buckets: &mut [u32], cells: index::Column<'_>) -> u32 {
-    let places = (2 * ids.len()).next_power_of_two().min(PLACES_MAX);
-    let (mut table, mut last) = (vec![Split::default(); places + TRIES], 0);
+    let capacity = (2 * ids.len()).next_power_of_two().min(CAPACITY_MAX);
+    let (mut table, mut last) = (vec![Split::default(); capacity + TRIES], 0);
     for (id, bucket) in ids.iter().zip(buckets) {
         let parent = *bucket;
         let known = cells.identity(*id).and_then(|identity| {
             let mixed = (identity ^ identity >> 32).wrapping_add(u64::from(parent) << 20);
-            let home = mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - places.ilog2());
+            let home = mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - capacity.ilog2());
             let entry = table[home as usize..][..TRIES].iter_mut().find(|entry| {
                 entry.identity == identity && entry.parent == parent || entry.child == 0
             })?;

@@ -399,7 +399,11 @@ impl NodeOptions {
             daily: self.backup_keep_daily,
             weekly: self.backup_keep_weekly,
         };
-        let Some(place) = self.backup_to.as_ref().filter(|place| !place.is_empty()) else {
+        let Some(location) = self
+            .backup_to
+            .as_ref()
+            .filter(|location| !location.is_empty())
+        else {
             return match self.backup_every.is_some() || keep != Retention::default() {
                 true => Err("--backup-every and --backup-keep need --backup-to".to_owned()),
                 false if self.journal_every.is_some() => {
@@ -408,9 +412,9 @@ impl NodeOptions {
                 false => Ok(None),
             };
         };
-        kvorum_transfer::backup::check_place(place)?;
+        kvorum_transfer::backup::check_location(location)?;
         Ok(Some(Schedule {
-            place: place.clone(),
+            location: location.clone(),
             every: self.backup_every.unwrap_or(Interval::HOUR).0,
             keep,
             journal_every: self.journal_every.map(|every| every.0),

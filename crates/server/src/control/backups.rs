@@ -48,7 +48,7 @@ const VIEW_READ_TIME: Duration = Duration::from_secs(15);
 #[derive(Clone, Debug)]
 pub struct Schedule {
     /// A folder or a URL.
-    pub place: String,
+    pub location: String,
     /// The interval between backups.
     pub every: Duration,
     /// Which old backups are retained.
@@ -111,7 +111,7 @@ impl Schedule {
             Some(_) => record.base.as_ref(),
             None => record.last.as_ref(),
         };
-        last.filter(|last| last.place == for_all_to_read(&self.place))
+        last.filter(|last| last.place == for_all_to_read(&self.location))
     }
 
     /// When the next backup is due. A time in the future comes from a wrong clock, and postpones nothing.
@@ -198,7 +198,7 @@ fn audit(shared: &Shared, schedule: &Schedule, record: &Record) -> Audit {
         return Audit::default();
     };
     let producer = shared.producer.as_deref();
-    let audited = contained_job(|| backup::audit(schedule.place.as_ref(), &last.name, producer));
+    let audited = contained_job(|| backup::audit(schedule.location.as_ref(), &last.name, producer));
     let audit = audited.unwrap_or_else(|error| {
         tracing::warn!(
             "cannot check the last backup: {}",
@@ -229,7 +229,7 @@ fn back_up(
 ) -> Result<String, String> {
     let settings = &shared.settings;
     let order = Order {
-        to: schedule.place.clone().into(),
+        to: schedule.location.clone().into(),
         full: false,
         hold: match schedule.every <= HELD_INTERVAL_MAX {
             true => (2 * schedule.every).max(WAIT),
@@ -259,17 +259,17 @@ mod tests {
     #[test]
     fn a_backup_is_due_after_the_last_one_in_its_place_and_soon_after_a_failure() {
         let schedule = Schedule {
-            place: "/b".into(),
+            location: "/b".into(),
             every: Duration::from_secs(3600),
             keep: Retention::default(),
             journal_every: None,
         };
-        let due_ms = |place: &str, failed_ms: Option<u64>| {
+        let due_ms = |location: &str, failed_ms: Option<u64>| {
             let record = Record {
                 last: Some(Good {
                     name: String::new(),
                     moment_ms: 1000,
-                    place: place.into(),
+                    place: location.into(),
                 }),
                 failure: failed_ms.map(|at_ms| Failure {
                     at_ms,

@@ -53,7 +53,7 @@ pub(super) fn producer(settings: &Settings) -> Option<Arc<Producer>> {
     let schedule = settings.backups.as_ref()?;
     let every = schedule.journal_every?;
     let log = |line: &str| tracing::warn!("{line}");
-    let producer = Producer::new(schedule.place.as_ref(), every, &settings.dir, log);
+    let producer = Producer::new(schedule.location.as_ref(), every, &settings.dir, log);
     Some(Arc::new(producer))
 }
 

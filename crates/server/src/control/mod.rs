@@ -45,7 +45,7 @@ use crate::mail::{Mail, Mailbox};
 use crate::metrics::Metrics;
 use crate::secrets::Secrets;
 use http::api;
-use http::blocking::Places;
+use http::blocking::Permits;
 use membership::remembered::Memory;
 use overview::poller::Poller;
 use overview::timeline;
@@ -96,7 +96,7 @@ pub struct Shared {
     /// Permits for event streams.
     watchers: Arc<Semaphore>,
     /// Permits for reading benchmark results or key sizes.
-    readers: Places,
+    readers: Permits,
     orders: Mutex<Orders>,
     started: Sender<Manifest>,
     /// The shutdown state: the first request wins.
@@ -166,7 +166,7 @@ impl Shared {
             timeline: Mutex::default(),
             last_timeline: timeline::LastTimeline::default(),
             watchers: Arc::new(Semaphore::new(api::WATCHERS_MAX)),
-            readers: Places::new(api::READERS_MAX),
+            readers: Permits::new(api::READERS_MAX),
             orders: Mutex::default(),
             started,
             stop: Mutex::default(),

@@ -168,7 +168,7 @@ pub fn password_hash(shared: &Shared) -> String {
 /// hang on an unreachable store.
 pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     if shared.settings.backups.is_some() {
-        spawn("kvorum-place", shared, test_place)?;
+        spawn("kvorum-place", shared, test_location)?;
     }
     spawn("kvorum-standby", shared, |shared, connector| {
         let row = || {
@@ -188,15 +188,15 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
 }
 
 /// Tests `backup-to` again and again while the cluster is a standby.
-fn test_place(shared: &Shared, connector: &Connector) {
+fn test_location(shared: &Shared, connector: &Connector) {
     let is_standby = || lock(&shared.observed).role == Role::Standby;
     let mut pause = Duration::from_millis(500);
     while let Some(schedule) = shared.settings.backups.as_ref().filter(|_| is_standby()) {
-        let (place, scratch) = (Path::new(&schedule.place), shared.dir.as_path());
+        let (location, scratch) = (Path::new(&schedule.location), shared.dir.as_path());
         let has_journal = schedule.journal_every.is_some();
         pause = (2 * pause).min(TEST_PAUSE_MAX);
         if let Ok(outcome) =
-            contained_job(|| standby::test_place(connector, place, scratch, has_journal))
+            contained_job(|| standby::test_location(connector, location, scratch, has_journal))
         {
             let failure = outcome.err().map(|why| for_all_to_read(&why.to_string()));
             let before =

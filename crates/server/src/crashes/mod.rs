@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use kvorum_base::{GroupId, Index, Term};
 use kvorum_node::log::{Recovered, RecoveredGroup};
-use kvorum_node::precautions::{Place, Precautions};
+use kvorum_node::precautions::{LogPosition, Precautions};
 use serde::{Deserialize, Serialize};
 
 use crate::disk::replace_file;
@@ -51,7 +51,7 @@ pub struct Crash {
     pub entry: u64,
     /// The term of that entry.
     pub term: u64,
-    /// See [`Place::offset`].
+    /// See [`SocketOwner::offset`].
     pub offset: u32,
     /// The command's name and first keys, as printable text.
     pub command: String,
@@ -95,8 +95,8 @@ pub(crate) struct Records {
 
 impl Crash {
     #[must_use]
-    pub fn place(&self) -> Place {
-        Place {
+    pub fn position(&self) -> LogPosition {
+        LogPosition {
             group: GroupId(self.shard),
             index: Index(self.entry),
             term: Term(self.term),
@@ -138,14 +138,17 @@ impl Records {
             .map_err(|error| format!("cannot write {}: {error}", self.path.display()))
     }
 
-    pub(crate) fn stage_of(&self, place: Place) -> Option<Stage> {
-        let record = self.all.iter().find(|record| record.crash.place() == place);
+    pub(crate) fn stage_of(&self, position: LogPosition) -> Option<Stage> {
+        let record = self
+            .all
+            .iter()
+            .find(|record| record.crash.position() == position);
         record.map(|record| record.stage)
     }
 
     pub(crate) fn set(&mut self, crash: Crash, replica: u64, stage: Stage) {
         self.all
-            .retain(|record| record.crash.place() != crash.place());
+            .retain(|record| record.crash.position() != crash.position());
         let since = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
         self.all.push(Record {
             crash,
@@ -158,7 +161,7 @@ impl Records {
     /// Updates a group's records from its recovered log, and from the note that the previous process left.
     fn follow(&mut self, group: GroupId, found: &RecoveredGroup, note: &LastNote) {
         let earlier = match note {
-            LastNote::Within(crash) => self.stage_of(crash.place()),
+            LastNote::Within(crash) => self.stage_of(crash.position()),
             _ => None,
         };
         self.all.retain(
@@ -202,22 +205,22 @@ pub(crate) fn begin(
         };
         let mut bounds = vec![first, found.snapshot.index + found.entries.len() as u64];
         for Record { crash, stage, .. } in &records.all {
-            let place = crash.place();
-            if place.group != *group || place.index <= found.snapshot.index {
+            let position = crash.position();
+            if position.group != *group || position.index <= found.snapshot.index {
                 continue;
             }
             if *stage == Stage::Skipped {
-                precautions.skipped.insert(place);
+                precautions.skipped.insert(position);
                 continue;
             }
             if *stage != Stage::Suspect {
                 tracing::error!(
                     "a command keeps killing nodes, so its replica here is paused. {crash}. See `kvorum ctl paused list`"
                 );
-                precautions.paused.insert(place);
+                precautions.paused.insert(position);
             }
-            bounds.push(place.index);
-            suspects.push(place);
+            bounds.push(position.index);
+            suspects.push(position);
         }
         bounds.sort_unstable();
         if note != LastNote::Stopped || bounds.len() > 2 {

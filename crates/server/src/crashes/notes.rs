@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 
 use kvorum_base::GroupId;
 use kvorum_base::name::parts_of;
-use kvorum_node::precautions::{Description, Place, Recorder};
+use kvorum_node::precautions::{Description, LogPosition, Recorder};
 
 use super::Crash;
 use crate::disk::private_file;
@@ -52,7 +52,7 @@ pub(super) enum LastNote {
 pub(super) struct Notes {
     files: BTreeMap<GroupId, File>,
     /// The positions of the commands whose notes include their name and keys.
-    suspects: Vec<Place>,
+    suspects: Vec<LogPosition>,
 }
 
 pub(super) fn read(dir: &Path, group: GroupId) -> LastNote {
@@ -91,7 +91,7 @@ impl Notes {
     pub(super) fn begin(
         dir: &Path,
         groups: impl Iterator<Item = GroupId>,
-        suspects: Vec<Place>,
+        suspects: Vec<LogPosition>,
     ) -> Self {
         let folder = dir.join(FOLDER);
         remove(dir);
@@ -122,22 +122,22 @@ impl Notes {
 }
 
 impl Recorder for Notes {
-    fn begin(&self, place: Place, logged: &[u8]) {
+    fn begin(&self, position: LogPosition, logged: &[u8]) {
         let crash = Crash {
-            shard: place.group.get(),
-            entry: place.index.get(),
-            term: place.term.get(),
-            offset: place.offset,
+            shard: position.group.get(),
+            entry: position.index.get(),
+            term: position.term.get(),
+            offset: position.offset,
             command: "an unknown command".to_owned(),
             ..Crash::default()
         };
         // Write the note first: decoding the command may itself crash.
-        self.write(place.group, Some(&crash));
-        if self.suspects.contains(&place) {
+        self.write(position.group, Some(&crash));
+        if self.suspects.contains(&position) {
             let description = Description::of(logged);
             let (command, skippable) = (text_of(&description), description.is_skippable);
             self.write(
-                place.group,
+                position.group,
                 Some(&Crash {
                     command,
                     skippable,

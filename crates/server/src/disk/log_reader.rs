@@ -13,7 +13,7 @@ use crate::mail::{DiskReport, Mail, Mailbox};
 
 pub(super) fn run(files: &SegmentFiles, reads: &Receiver<Box<LogRead>>, mailbox: &Mailbox) {
     for mut read in reads {
-        let (segment, offsets) = read.place();
+        let (segment, offsets) = read.position();
         let mut buffer = Aligned::default();
         let offsets = offsets.start.into()..offsets.end.into();
         let bytes = read_range(&files.path_in_use(segment), offsets, &mut buffer);

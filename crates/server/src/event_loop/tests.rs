@@ -20,7 +20,7 @@ use crate::identity::{KeptManifest, Manifest, Plan, Shape};
 use crate::metrics::front::SocketMetrics;
 use crate::sockets::TICK;
 use crate::sockets::accept::bind;
-use crate::sockets::table::{Place, Socket, SocketId};
+use crate::sockets::table::{Socket, SocketId, SocketOwner};
 use crate::testing::TempDir;
 use kvorum_secret::Secret;
 
@@ -374,8 +374,9 @@ fn sockets_change_their_thread_under_traffic() {
     let (wants_threads, moves) = (Cell::new(true), Cell::new(0));
     rig.run_until("all echoes", |_| {
         let sockets = &mut rig.event_loop.core().sockets;
-        let is_there =
-            |first: &mut Socket| matches!(first.place, Place::Thread(_)) == wants_threads.get();
+        let is_there = |first: &mut Socket| {
+            matches!(first.owner, SocketOwner::Thread(_)) == wants_threads.get()
+        };
         if sockets.table.get(FIRST).is_some_and(is_there) {
             wants_threads.set(!wants_threads.get());
             moves.set(moves.get() + 1);

@@ -56,8 +56,8 @@ impl Page {
     /// Writes one sample of the current family.
     pub fn sample(&mut self, name: &str, labels: Labels<'_>, value: impl Display) {
         self.text.push_str(name);
-        for (place, (label, text)) in labels.iter().enumerate() {
-            let open = if place == 0 { '{' } else { ',' };
+        for (index, (label, text)) in labels.iter().enumerate() {
+            let open = if index == 0 { '{' } else { ',' };
             let escaped = text
                 .replace('\\', "\\\\")
                 .replace('"', "\\\"")
@@ -116,16 +116,16 @@ impl Page {
         name: &str,
         labels: Labels<'_>,
         powers: &Powers,
-        places: RangeInclusive<usize>,
+        indexes: RangeInclusive<usize>,
         to_the_unit: f64,
     ) {
-        let (first, last) = places.into_inner();
+        let (first, last) = indexes.into_inner();
         assert!(
-            last + 1 < Powers::PLACES,
+            last + 1 < Powers::BUCKETS,
             "place {last} has all that is larger"
         );
         let below: u64 = powers.counts[..first].iter().sum();
-        let bounds = (first..=last).map(|place| (1u64 << place) as f64 / to_the_unit);
+        let bounds = (first..=last).map(|index| (1u64 << index) as f64 / to_the_unit);
         let mut counts = powers.counts[first..=last].to_vec();
         counts[0] += below;
         let sum = powers.sum as f64 / to_the_unit;

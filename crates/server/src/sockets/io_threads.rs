@@ -15,7 +15,7 @@ use super::io_thread::{
     IoThread, OUTPUT_WINDOW_BYTES, Order, Orders, Report, Reports, WINDOW_STEP_BYTES,
 };
 use super::read::read;
-use super::table::{Handed, Place, Socket, SocketId};
+use super::table::{Handed, Socket, SocketId, SocketOwner};
 use super::{Host, Keeper, Sockets};
 
 /// This many I/O threads saturate one event loop. More would only make batches smaller.
@@ -86,14 +86,14 @@ impl IoThreads {
             ..Handed::default()
         };
         self.order(&handed, Order::Open(stream));
-        Socket::at(Place::Thread(handed))
+        Socket::at(SocketOwner::Thread(handed))
     }
 
     /// Moves a socket of the event loop to a thread.
     fn take_over(&mut self, conn: ConnId, socket: &mut Socket) {
         let thread = self.next_thread();
-        let Place::Here(own) =
-            std::mem::replace(&mut socket.place, Place::Thread(Handed::default()))
+        let SocketOwner::Here(own) =
+            std::mem::replace(&mut socket.owner, SocketOwner::Thread(Handed::default()))
         else {
             unreachable!("the caller looked");
         };
@@ -165,14 +165,14 @@ impl<H: Host> Sockets<H> {
         let is_on = self.io.is_on();
         let misplaced = self.table.client_ids().filter(|(_, socket)| {
             let is_calm = !(socket.paused || socket.blocked || socket.closing);
-            match &socket.place {
-                Place::Here(own) => is_on && is_calm && own.reader.is_some(),
-                Place::Thread(handed) => !is_on && is_calm && !handed.is_recalled,
+            match &socket.owner {
+                SocketOwner::Here(own) => is_on && is_calm && own.reader.is_some(),
+                SocketOwner::Thread(handed) => !is_on && is_calm && !handed.is_recalled,
             }
         });
         for conn in Vec::from_iter(misplaced.map(|(conn, _)| conn).take(MOVED_AT_ONCE)) {
             let socket = self.table.get(SocketId::Client(conn)).expect("just seen");
-            if let Place::Thread(handed) = &mut socket.place {
+            if let SocketOwner::Thread(handed) = &mut socket.owner {
                 handed.is_recalled = true;
                 self.io.order(handed, Order::Recall);
             } else {
@@ -188,7 +188,7 @@ impl<H: Host> Sockets<H> {
         let Some(socket) = self.table.get(id) else {
             return;
         };
-        let Place::Thread(handed) = &mut socket.place else {
+        let SocketOwner::Thread(handed) = &mut socket.owner else {
             unreachable!("only a thread's socket is recalled");
         };
         handed.is_recalled = false;
@@ -201,7 +201,7 @@ impl<H: Host> Sockets<H> {
         stream.move_to(&Handle::current());
         let Stream { reader, writer } = *stream;
         let unread = std::mem::take(&mut handed.unread);
-        socket.place = Socket::here(writer, read(keeper.clone(), id, reader)).place;
+        socket.owner = Socket::here(writer, read(keeper.clone(), id, reader)).owner;
         if std::mem::take(&mut socket.blocked) {
             self.output(keeper, id);
         }
@@ -232,7 +232,7 @@ impl<H: Host> Sockets<H> {
                 Report::Ended => self.take_input(conn, &[], true),
                 Report::Written(len) => {
                     if let Some(Socket {
-                        place: Place::Thread(handed),
+                        owner: SocketOwner::Thread(handed),
                         blocked,
                         ..
                     }) = self.table.get(id)
@@ -254,7 +254,7 @@ impl<H: Host> Sockets<H> {
     /// which keeps the input window shut.
     fn take_input(&mut self, conn: ConnId, data: &[u8], has_ended: bool) {
         let Some(Socket {
-            place: Place::Thread(handed),
+            owner: SocketOwner::Thread(handed),
             paused,
             ..
         }) = self.table.get(SocketId::Client(conn))
@@ -283,7 +283,7 @@ impl<H: Host> Sockets<H> {
     pub(super) fn hand_in_resumed(&mut self) {
         while let Some(conn) = self.io.resumed.pop() {
             if let Some(Socket {
-                place: Place::Thread(handed),
+                owner: SocketOwner::Thread(handed),
                 ..
             }) = self.table.get(SocketId::Client(conn))
             {

@@ -47,7 +47,7 @@ use io_thread::Order;
 use io_threads::IoThreads;
 pub(crate) use io_threads::relay_input;
 pub(crate) use runtime::{run_driver, runtime};
-use table::{Place, SocketId, Table};
+use table::{SocketId, SocketOwner, Table};
 use time::Clocks;
 pub use time::TICK;
 pub(crate) use time::tick;
@@ -233,10 +233,10 @@ impl<H: Host> Sockets<H> {
 
     /// Removes a socket and notifies the host, at most once. `reason` matters only for a link.
     fn close(&mut self, id: SocketId, reason: &str) {
-        match self.table.remove(id).map(|socket| socket.place) {
-            Some(Place::Thread(handed)) => self.io.order(&handed, Order::Close),
+        match self.table.remove(id).map(|socket| socket.owner) {
+            Some(SocketOwner::Thread(handed)) => self.io.order(&handed, Order::Close),
             None if !self.finish_internal(id) => return,
-            Some(Place::Here(_)) | None => {}
+            Some(SocketOwner::Here(_)) | None => {}
         }
         self.metrics.clients_open.set(self.table.clients());
         self.step(match id {

@@ -15,12 +15,12 @@ use kvorum_front::Event;
 use kvorum_tls::stream::Reader;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::table::{Place, SocketId};
+use super::table::{SocketId, SocketOwner};
 use super::{Host, Keeper, Sockets};
 
 /// Reads until the connection ends.
 pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, reader: Reader) {
-    if let Some(Place::Here(own)) = keeper.sockets().table.get(id).map(|one| &mut one.place) {
+    if let Some(SocketOwner::Here(own)) = keeper.sockets().table.get(id).map(|one| &mut one.owner) {
         own.reader = Some(reader);
     }
     while poll_fn(|context| keeper.sockets().poll_read(id, context)).await {
@@ -33,7 +33,7 @@ impl<H: Host> Sockets<H> {
     /// Reads until a read fills the scratch buffer or the connection ends. Returns true if more may wait.
     fn poll_read(&mut self, id: SocketId, context: &mut Context<'_>) -> Poll<bool> {
         while let Some(socket) = self.table.get(id)
-            && let Place::Here(own) = &mut socket.place
+            && let SocketOwner::Here(own) = &mut socket.owner
             && let Some(reader) = &mut own.reader
         {
             if socket.paused {
@@ -107,9 +107,11 @@ impl<H: Host> Sockets<H> {
         let socket = self.table.get(SocketId::Client(conn));
         if let Some(socket) = socket.filter(|socket| !socket.closing) {
             socket.paused = false;
-            match &mut socket.place {
-                Place::Here(own) => own.paused_reader.take().into_iter().for_each(Waker::wake),
-                Place::Thread(_) => self.io.resumed.push(conn),
+            match &mut socket.owner {
+                SocketOwner::Here(own) => {
+                    own.paused_reader.take().into_iter().for_each(Waker::wake)
+                }
+                SocketOwner::Thread(_) => self.io.resumed.push(conn),
             }
         }
     }

@@ -20,7 +20,7 @@ pub(crate) enum SocketId {
 /// An open socket with its flow control flags.
 #[derive(Debug)]
 pub(crate) struct Socket {
-    pub(crate) place: Place,
+    pub(crate) owner: SocketOwner,
     /// True while the front end wants no more input from this socket.
     pub(crate) paused: bool,
     /// True while the socket is full; the remaining output is written when it is writable again.
@@ -31,7 +31,7 @@ pub(crate) struct Socket {
 
 /// Which thread reads and writes a socket.
 #[derive(Debug)]
-pub(crate) enum Place {
+pub(crate) enum SocketOwner {
     Here(Own),
     Thread(Handed),
 }
@@ -64,9 +64,9 @@ pub(crate) struct Handed {
 }
 
 impl Socket {
-    pub(super) fn at(place: Place) -> Self {
+    pub(super) fn at(owner: SocketOwner) -> Self {
         Self {
-            place,
+            owner,
             paused: false,
             blocked: false,
             closing: false,
@@ -75,7 +75,7 @@ impl Socket {
 
     /// Creates a socket of the event loop, and spawns its reading task, which runs once the caller yields.
     pub(super) fn here(writer: Writer, read: impl Future<Output = ()> + 'static) -> Self {
-        Self::at(Place::Here(Own {
+        Self::at(SocketOwner::Here(Own {
             writer,
             reader: None,
             _reading: Task(tokio::task::spawn_local(read).abort_handle()),

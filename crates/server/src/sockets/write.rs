@@ -13,7 +13,7 @@ use kvorum_front::Event;
 use kvorum_resp::OutBuf;
 
 use super::io_thread::Order;
-use super::table::{Place, SocketId};
+use super::table::{SocketId, SocketOwner};
 use super::wire::{CLOSE_TIMEOUT, write_all};
 use super::{Host, Keeper, Sockets};
 
@@ -28,7 +28,7 @@ impl<H: Host> Sockets<H> {
         match (written, id) {
             (Err(error), _) => self.dead.push((id, error.to_string())),
             _ if socket.blocked => {
-                if matches!(socket.place, Place::Here(_)) {
+                if matches!(socket.owner, SocketOwner::Here(_)) {
                     let keeper = keeper.clone();
                     tokio::task::spawn_local(std::future::poll_fn(move |context| {
                         keeper.sockets().poll_write(id, context)
@@ -60,9 +60,9 @@ impl<H: Host> Sockets<H> {
                 metrics.client_writes.one();
             }
         };
-        socket.blocked = match &mut socket.place {
-            Place::Here(own) => !write_all(&own.writer, out, count)?,
-            Place::Thread(handed) => {
+        socket.blocked = match &mut socket.owner {
+            SocketOwner::Here(own) => !write_all(&own.writer, out, count)?,
+            SocketOwner::Thread(handed) => {
                 let part = out.take_front(if handed.is_recalled {
                     0
                 } else {
@@ -114,7 +114,7 @@ impl<H: Host> Sockets<H> {
     /// Continues to write a blocked socket of this thread whenever it is writable, until all is written.
     fn poll_write(&mut self, id: SocketId, context: &mut Context<'_>) -> Poll<()> {
         while let Some(socket) = self.table.get(id).filter(|socket| socket.blocked)
-            && let Place::Here(own) = &socket.place
+            && let SocketOwner::Here(own) = &socket.owner
         {
             // Ignore an error here: the write reports it.
             let _ = ready!(own.writer.socket().poll_write_ready(context));

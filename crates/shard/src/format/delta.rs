@@ -60,13 +60,13 @@ pub fn put_change(out: &mut Vec<u8>, change: &Change<'_>) {
         }
         Change::Splice {
             key,
-            place,
+            index,
             removed,
             elements,
         } => {
             out.push(15);
             put_block(out, key);
-            put_varint(out, *place);
+            put_varint(out, *index);
             put_varint(out, *removed);
             put_block(out, elements);
         }
@@ -113,7 +113,7 @@ pub fn read_change<'a>(reader: &mut Reader<'a>) -> Result<Change<'a>, Malformed>
         }
         15 => Ok(Change::Splice {
             key: reader.block("key")?,
-            place: reader.varint("place")?,
+            index: reader.varint("place")?,
             removed: reader.varint("removed")?,
             elements: reader.block("elements")?,
         }),

@@ -684,13 +684,13 @@ impl<'a> Commands<'a> {
 
     /// Returns the offset of the next command in the payload. Never zero.
     #[inline]
-    pub fn place(&self) -> usize {
+    pub fn offset(&self) -> usize {
         self.reader.position()
     }
 
-    /// Skips forward to an offset from [`Self::place`], unless it is already reached.
-    pub(crate) fn skip_to(&mut self, place: usize) {
-        let skipped = (self.reader).take(place.saturating_sub(self.place()), "commands");
+    /// Skips forward to an offset from [`Self::offset`], unless it is already reached.
+    pub(crate) fn skip_to(&mut self, offset: usize) {
+        let skipped = (self.reader).take(offset.saturating_sub(self.offset()), "commands");
         skipped.expect("a place of this entry");
     }
 
@@ -698,7 +698,7 @@ impl<'a> Commands<'a> {
     pub(crate) fn only_next(&self) -> Option<(&'a [u8], Self)> {
         let mut after = self.clone();
         let logged = after.next()?;
-        let reader = self.reader.ending_at(after.place());
+        let reader = self.reader.ending_at(after.offset());
         Some((logged, Self { reader, ..*self }))
     }
 

@@ -130,7 +130,7 @@ impl Shard {
                 None => host.run(&mut state.keyspace, &state.header.moves, commands, budget),
                 Some(careful) => self.run_singly(careful, commands, budget, host),
             }
-            self.begun = commands.place();
+            self.begun = commands.offset();
             if !commands.rest().is_empty() {
                 return None;
             }
@@ -195,8 +195,8 @@ impl Shard {
     ) {
         let state = &mut self.state;
         while let Some((logged, mut one)) = commands.only_next() {
-            if !careful.skips(one.place()) {
-                careful.begin(one.place(), logged);
+            if !careful.skips(one.offset()) {
+                careful.begin(one.offset(), logged);
                 host.run(&mut state.keyspace, &state.header.moves, &mut one, budget);
                 if !one.rest().is_empty() {
                     return;

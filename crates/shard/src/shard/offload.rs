@@ -66,7 +66,7 @@ impl ApplyJob {
         if let Some(careful) = &careful
             && let Some((logged, one)) = commands.only_next()
         {
-            careful.begin(one.place(), logged);
+            careful.begin(one.offset(), logged);
             commands = one;
         }
         let (units_max, timeout_units) = self.bounds;

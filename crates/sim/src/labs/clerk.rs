@@ -49,7 +49,7 @@ pub struct Clerk {
     order: Vec<usize>,
     turn: Cell<usize>,
     /// Who serves a slot, as far as it knows. Where there is one group all slots are one.
-    places: RefCell<BTreeMap<Slot, usize>>,
+    routes: RefCell<BTreeMap<Slot, usize>>,
     session: RefCell<Option<Session>>,
 }
 
@@ -62,7 +62,7 @@ impl Clerk {
             ends: (0..kv.size()).map(|server| kv.clerk_end(server)).collect(),
             order,
             turn: Cell::new(0),
-            places: RefCell::default(),
+            routes: RefCell::default(),
             session: RefCell::default(),
         }
     }
@@ -181,24 +181,24 @@ impl Clerk {
     async fn ask(&self, slot: Slot, request: &Request) -> Reply {
         let mut redirects = 0;
         loop {
-            let place = self.places.borrow().get(&slot).copied();
+            let place = self.routes.borrow().get(&slot).copied();
             let server = place.unwrap_or(self.order[self.turn.get()]);
             let calling = self.kv.clerks().ask(self.ends[server], request.clone());
             let reply = calling.await;
             let redirect = reply.as_ref().and_then(redirected_to);
             if let Some(Answer::Done(reply)) = reply.map(Answer::of) {
-                self.places.borrow_mut().insert(slot, server);
+                self.routes.borrow_mut().insert(slot, server);
                 return reply;
             }
             redirects += 1;
             let redirect = redirect.filter(|node| *node != server);
             match redirect.filter(|_| redirects <= REDIRECTS_MAX) {
                 Some(node) => {
-                    self.places.borrow_mut().insert(slot, node);
+                    self.routes.borrow_mut().insert(slot, node);
                 }
                 None => {
                     redirects = 0;
-                    self.places.borrow_mut().remove(&slot);
+                    self.routes.borrow_mut().remove(&slot);
                     self.turn.set((self.turn.get() + 1) % self.order.len());
                     let pause = 1 + self.kv.below(PAUSE_MS_MAX);
                     self.kv.sleep(ms(pause)).await;

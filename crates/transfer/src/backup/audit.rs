@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::folder::{Backup, Folder, concurrently};
-use super::place::{LIST, Place};
+use super::location::{LIST, Location};
 use crate::error::Result;
 use crate::journal::{Producer, files};
 
@@ -20,14 +20,14 @@ pub struct Audit {
 
 /// Checks that a location still has a backup, the backups that it depends on, and the batches that `journal`
 /// has written since. An error means only that the location did not answer.
-pub fn audit(place: &Path, name: &str, journal: Option<&Producer>) -> Result<Audit> {
-    let (place, mut audit) = (Place::new(place)?, Audit::default());
+pub fn audit(location: &Path, name: &str, journal: Option<&Producer>) -> Result<Audit> {
+    let (location, mut audit) = (Location::new(location)?, Audit::default());
     let mut next = Some(name.to_owned());
     while let Some(name) = next.filter(|_| audit.loss.is_none()) {
         audit.requests += 2;
-        let (names, path) = (files::list(&place, &name)?, format!("{place}/{name}"));
+        let (names, path) = (files::list(&location, &name)?, format!("{location}/{name}"));
         let list = match names.iter().any(|file| file == LIST) {
-            true => place.list_of(&name)?,
+            true => location.list_of(&name)?,
             false => None,
         };
         let read = list.ok_or_else(|| format!("the backup {path} is missing").into());
@@ -38,9 +38,9 @@ pub fn audit(place: &Path, name: &str, journal: Option<&Producer>) -> Result<Aud
                 break;
             }
         };
-        audit.loss = missing_file(&place, &backup, &names);
+        audit.loss = missing_file(&location, &backup, &names);
         if let Some(journal) = journal.filter(|_| audit.loss.is_none()) {
-            journal.audit(&place, &backup, &mut audit)?;
+            journal.audit(&location, &backup, &mut audit)?;
         }
         next = backup.parent.filter(|parent| *parent < name);
     }
@@ -51,8 +51,8 @@ impl Folder {
     /// Returns, by backup name, a missing file of each incomplete backup, or why it could not be listed.
     pub fn missing_files(&self) -> BTreeMap<String, String> {
         let found = concurrently(&Vec::from_iter(&self.backups), |(name, backup)| {
-            let why = match files::list(&self.place, name) {
-                Ok(names) => missing_file(&self.place, backup, &names)?,
+            let why = match files::list(&self.location, name) {
+                Ok(names) => missing_file(&self.location, backup, &names)?,
                 Err(error) => error.to_string(),
             };
             Some(((*name).clone(), why))
@@ -62,11 +62,11 @@ impl Folder {
 }
 
 /// Returns a message for the first file of `backup` that is not among the sorted `names`.
-fn missing_file(place: &Place, backup: &Backup, names: &[String]) -> Option<String> {
+fn missing_file(location: &Location, backup: &Backup, names: &[String]) -> Option<String> {
     let mut rdb_files = backup.rdb_files();
     let rdb_file = rdb_files.find(|rdb_file| names.binary_search(&rdb_file.name).is_err())?;
     Some(format!(
-        "the file {place}/{}/{} is missing",
+        "the file {location}/{}/{} is missing",
         backup.name(),
         rdb_file.name
     ))

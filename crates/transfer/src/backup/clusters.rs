@@ -65,7 +65,7 @@ impl Folder {
             return match self.backups.is_empty() {
                 true => Err(failed!(
                     "{} has no backup of cluster {chosen}, only of {all}",
-                    self.place
+                    self.location
                 )),
                 false => Ok(self),
             };
@@ -76,15 +76,15 @@ impl Folder {
         let Some(last) = last else {
             return Ok(self);
         };
-        let (place, taken) = (&self.place, last.cluster_name());
+        let (location, taken) = (&self.location, last.cluster_name());
         if let Some(other) = self.writer_beside(last) {
             return Err(failed!(
-                "clusters {other} and {taken} have both written to {place}. Choose one with --of-cluster \
+                "clusters {other} and {taken} have both written to {location}. Choose one with --of-cluster \
                  ID; 'kvorum ctl backup list' shows the backups of each"
             ));
         }
         notice(&format!(
-            "warning: {place} has backups of the clusters {all}. This command takes cluster {taken}; \
+            "warning: {location} has backups of the clusters {all}. This command takes cluster {taken}; \
              --of-cluster chooses another"
         ));
         Ok(self)
@@ -107,7 +107,7 @@ impl Folder {
 
     /// Refuses a backup that would take the location from the schedule or the journal of another cluster.
     pub(super) fn check_claim(&self, claim: &Claim<'_>) -> Result<()> {
-        let (place, journals) = (&self.place, Archive::clusters(&self.place)?);
+        let (location, journals) = (&self.location, Archive::clusters(&self.location)?);
         let own_ms = (self.newest_first(claim.cluster).first()).map(|own| own.moment_ms);
         let mut others = self.clusters();
         others.extend(journals.iter().map(|cluster| Some(cluster.as_str())));
@@ -120,7 +120,7 @@ impl Folder {
             let may_succeed = claim.is_confirmed || claim.restored_ms > seen.moment_ms;
             if !may_succeed || !self.await_silence(other, seen)? && !claim.is_confirmed {
                 return Err(failed!(
-                    "{place} belongs to cluster {}, whose nodes last wrote there at {}. Back up to \
+                    "{location} belongs to cluster {}, whose nodes last wrote there at {}. Back up to \
                      another location. Only if that cluster is gone for good, add --take-over: a restore \
                      then gives this cluster's data instead",
                     name_of(other),
@@ -131,7 +131,7 @@ impl Folder {
         if let Some(last) = self.backups.values().next_back() {
             let other = last.cluster_name();
             notice(&format!(
-                "warning: the last backup in {place} belongs to cluster {other}. From now on a restore \
+                "warning: the last backup in {location} belongs to cluster {other}. From now on a restore \
                  gives this cluster's data, unless it has --of-cluster {other}"
             ));
         }
@@ -152,13 +152,13 @@ impl Folder {
                 return Ok(false);
             }
             sleep(WATCH_PAUSE);
-            let now = Self::of(self.place.clone(), None)?.activity_of(cluster);
+            let now = Self::of(self.location.clone(), None)?.activity_of(cluster);
             if now.is_some_and(|now| now.moment_ms > seen.moment_ms) {
                 return Err(failed!(
                     "cluster {} is running and writes to {}. Back up to another location, or stop that \
                      cluster first",
                     name_of(cluster),
-                    self.place
+                    self.location
                 ));
             }
         }
@@ -169,7 +169,7 @@ impl Folder {
         let own = self.newest_first(cluster);
         let scheduled = own.into_iter().find(|backup| backup.every_ms.is_some());
         // An old journal may be unreadable, as in an archive tier. Its base backups still show the activity.
-        let mark = Archive::new(self.place.clone(), cluster).last_readable_mark();
+        let mark = Archive::new(self.location.clone(), cluster).last_readable_mark();
         let mark = mark.ok().flatten().filter(|mark| {
             scheduled.is_none_or(|last| last.journal.is_some() || last.moment_ms <= mark.moment_ms)
         });

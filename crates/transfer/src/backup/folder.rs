@@ -1,4 +1,4 @@
-//! The backups in a [backup location](super::place): their manifests, and which backup depends on which.
+//! The backups in a [backup location](super::location): their manifests, and which backup depends on which.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,8 +12,8 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_secret::to_hex;
 use serde::{Deserialize, Serialize};
 
+use super::location::{LIST, Location};
 use super::pin::Copies;
-use super::place::{LIST, Place};
 use super::retention::{Peak, is_sharp_drop, peaks_before};
 use super::times::{MOMENT_MS_MAX, moment_of_name, name_of_moment};
 use crate::error::{Result, failed};
@@ -181,7 +181,7 @@ pub(super) const CHECKSUM_BYTES: usize = 8;
 
 /// The backups in a folder or an object store.
 pub struct Folder {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     /// The readable backups by name, and so the oldest first.
     pub(crate) backups: BTreeMap<String, Backup>,
     /// The backups whose manifests cannot be read, with the reasons.
@@ -196,13 +196,13 @@ pub struct Folder {
 impl Folder {
     /// Reads the manifests of all backups at a path or a URL.
     pub fn read(named: &Path) -> Result<Self> {
-        Self::of(Place::new(named)?, None)
+        Self::of(Location::new(named)?, None)
     }
 
     pub(super) fn for_writing(named: &Path) -> Result<Self> {
-        let place = Place::new(named)?;
-        let lock = place.lock()?;
-        Self::of(place, lock)
+        let location = Location::new(named)?;
+        let lock = location.lock()?;
+        Self::of(location, lock)
     }
 
     /// Releases the folder's lock, so that other backups can write.
@@ -210,14 +210,14 @@ impl Folder {
         drop(self.lock.take());
     }
 
-    pub(super) fn of(place: Place, lock: Option<File>) -> Result<Self> {
+    pub(super) fn of(location: Location, lock: Option<File>) -> Result<Self> {
         let (mut backups, mut damaged, mut unfinished) =
             (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        let mut names = place.names()?;
+        let mut names = location.names()?;
         names.sort_unstable();
         let lists = concurrently(&names, |name| {
-            let list = place.list_of(name).transpose()?;
-            Some(list.and_then(|list| Backup::read(&format!("{place}/{name}/{LIST}"), &list)))
+            let list = location.list_of(name).transpose()?;
+            Some(list.and_then(|list| Backup::read(&format!("{location}/{name}/{LIST}"), &list)))
         });
         for (name, list) in names.into_iter().zip(lists) {
             match list {
@@ -238,7 +238,7 @@ impl Folder {
             }
         }
         Ok(Self {
-            place,
+            location,
             backups,
             damaged,
             unfinished,
@@ -258,7 +258,10 @@ impl Folder {
             let backup = backup.ok_or_else(|| match self.damaged.get(link) {
                 Some(why) if link == name => why.clone(),
                 Some(why) => format!("{name} depends on {link}: {why}"),
-                None => format!("{name} depends on {link}, which is not in {}", self.place),
+                None => format!(
+                    "{name} depends on {link}, which is not in {}",
+                    self.location
+                ),
             })?;
             chain.push(backup);
             next = backup.parent.as_deref();
@@ -287,30 +290,30 @@ impl Folder {
     /// Returns the name of the oldest backup.
     pub fn first(&self) -> Result<&str> {
         let first = self.names().into_iter().next();
-        first.ok_or_else(|| failed!("{} has no backup", self.place))
+        first.ok_or_else(|| failed!("{} has no backup", self.location))
     }
 
     /// Returns the name of the last backup, or the last up to `until_ms`. A partial one counts only if named.
     pub fn last(&self, until_ms: Option<u64>) -> Result<&str> {
-        let (first, place, mut names) = (self.first()?, &self.place, self.names());
+        let (first, location, mut names) = (self.first()?, &self.location, self.names());
         names.retain(|name| until_ms.is_none() || moment_of_name(name) <= until_ms);
-        let newest = names
-            .last()
-            .ok_or_else(|| format!("{place} has no backup that old: the first one is {first}"))?;
+        let newest = names.last().ok_or_else(|| {
+            format!("{location} has no backup that old: the first one is {first}")
+        })?;
         let counts = |name: &&&str| {
             moment_of_name(name) == until_ms
                 || !self.backups.get(**name).is_some_and(Backup::is_partial)
         };
         names.iter().rfind(counts).copied().ok_or_else(|| {
-            failed!("{place} has only partial backups: name one, such as --at {newest}")
+            failed!("{location} has only partial backups: name one, such as --at {newest}")
         })
     }
 
     /// Opens a file of a backup, and checks its length and its trailing checksum against the manifest.
     pub(crate) fn open(&self, backup: &Backup, rdb_file: &RdbFile) -> Result<Opened> {
         let opened = match self.copies.get() {
-            Some(copies) => copies.open(&self.place, &backup.name(), &rdb_file.name)?,
-            None => self.place.open(&backup.name(), &rdb_file.name)?,
+            Some(copies) => copies.open(&self.location, &backup.name(), &rdb_file.name)?,
+            None => self.location.open(&backup.name(), &rdb_file.name)?,
         };
         let (path, mut checksum) = (opened.path.display(), Vec::new());
         let mut end = opened.rest(opened.len.saturating_sub(CHECKSUM_BYTES as u64));
@@ -356,7 +359,7 @@ impl Folder {
     /// Completes a backup by writing its manifest, after its other files.
     pub(super) fn publish(&mut self, backup: Backup, scratch: &Path) -> Result<()> {
         if let Some(parent) = &backup.parent
-            && self.place.list_of(parent)?.is_none()
+            && self.location.list_of(parent)?.is_none()
         {
             return Err(failed!(
                 "{parent} was removed during this backup. Run the command again"
@@ -368,7 +371,7 @@ impl Folder {
             backup: list,
         };
         let bytes = serde_json::to_vec(&sealed).map_err(|error| error.to_string())?;
-        self.place.publish(&backup.name(), &bytes, scratch)?;
+        self.location.publish(&backup.name(), &bytes, scratch)?;
         self.backups.insert(backup.name(), backup);
         Ok(())
     }

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::folder::{Backup, Folder};
-use super::place::Place;
+use super::location::Location;
 use crate::dump::{scratch_file, unwritten};
 use crate::error::{Error, Result};
 use crate::file::open::Opened;
@@ -30,7 +30,7 @@ const COPY_BUFFER_BYTES: usize = 1 << 20;
 /// A marker file that protects a backup from retention during a restore. Dropping this removes the file.
 #[must_use]
 pub(crate) struct Pin<'a> {
-    place: &'a Place,
+    location: &'a Location,
     /// The start of the names of all pins of this cluster and backup.
     stem: String,
     /// The name of the pin's file; `None` if there is nothing to remove.
@@ -53,16 +53,16 @@ impl Folder {
         let stem = format!("{PREFIX}{}.{}.", cluster.unwrap_or_default(), last.name());
         let name = format!("{stem}{}", now_ms());
         let is_pinned =
-            files::write(&self.place, &name, io::empty(), &std::env::temp_dir()).is_ok();
+            files::write(&self.location, &name, io::empty(), &std::env::temp_dir()).is_ok();
         if !is_pinned {
             notice(&format!(
                 "{} cannot be written, so the files are copied to TMPDIR, where retention cannot remove them",
-                self.place
+                self.location
             ));
             self.copies.get_or_init(Copies::new);
         }
         Pin {
-            place: &self.place,
+            location: &self.location,
             stem,
             name: is_pinned.then_some(name),
         }
@@ -71,12 +71,12 @@ impl Folder {
     /// Returns the backups that running restores have pinned, and their bases. Removes expired pins.
     pub(super) fn pinned(&self) -> Result<Vec<&Backup>> {
         let mut pinned = Vec::new();
-        for name in files::list(&self.place, "")? {
+        for name in files::list(&self.location, "")? {
             let Some((backup, pinned_ms)) = parse(&name) else {
                 continue;
             };
             if pinned_ms.abs_diff(now_ms() as u64) > LIFE_MS {
-                drop(files::remove(&self.place, &name));
+                drop(files::remove(&self.location, &name));
             } else if let Some(last) = self.backups.get(backup) {
                 let mut bases = self.bases().map(|(base, _)| base);
                 pinned.push(last);
@@ -100,9 +100,9 @@ impl Pin<'_> {
     /// Removes this pin, and those that interrupted attempts of the same restore have left.
     pub(crate) fn finish(mut self) {
         if self.name.take().is_some() {
-            let names = files::list(self.place, "").unwrap_or_default();
+            let names = files::list(self.location, "").unwrap_or_default();
             for name in names.iter().filter(|name| name.starts_with(&self.stem)) {
-                drop(files::remove(self.place, name));
+                drop(files::remove(self.location, name));
             }
         }
     }
@@ -112,7 +112,7 @@ impl Drop for Pin<'_> {
     fn drop(&mut self) {
         if let Some(name) = &self.name {
             // A pin that stays expires by itself.
-            drop(files::remove(self.place, name));
+            drop(files::remove(self.location, name));
         }
     }
 }
@@ -128,14 +128,14 @@ impl Copies {
     }
 
     /// Opens the local copy of a file, which the first call makes. Without space for it, opens the original.
-    pub(super) fn open(&self, place: &Place, backup: &str, name: &str) -> Result<Opened> {
+    pub(super) fn open(&self, location: &Location, backup: &str, name: &str) -> Result<Opened> {
         let key = (backup.to_owned(), name.to_owned());
         if let Some(Scratch { file, parts, .. }) = &*self.lock()
             && let Some((path, start, len)) = parts.get(&key)
         {
             return Ok(Opened::of_part(path.clone(), file.clone(), *start, *len));
         }
-        let original = place.open(backup, name)?;
+        let original = location.open(backup, name)?;
         let (path, len) = (original.path.clone(), original.len);
         let reserved = self.lock().as_mut().map(|scratch| {
             scratch.len += len;

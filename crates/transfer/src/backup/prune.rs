@@ -23,14 +23,14 @@ impl Folder {
         let mut abandoned = self
             .unfinished
             .extract_if(.., |name| moment_of_name(name) < before_ms);
-        abandoned.try_for_each(|name| self.place.remove(&name))
+        abandoned.try_for_each(|name| self.location.remove(&name))
     }
 
     /// Removes a cluster's backups, except the retained ones and those that they depend on. Returns the
     /// removed names. The journal is cut first, so that no batch is left without its base.
     pub(super) fn thin(&self, cluster: Option<&str>, keep: Retention) -> Result<Vec<String>> {
         let (archive, own) = (
-            Archive::new(self.place.clone(), cluster),
+            Archive::new(self.location.clone(), cluster),
             self.newest_first(cluster),
         );
         let mut bases = keep.journal_bases(&own);
@@ -67,7 +67,7 @@ impl Folder {
             let Some(name) = old.into_iter().find(|name| !removed.contains(name)) else {
                 return Ok(removed);
             };
-            self.place.remove(&name)?;
+            self.location.remove(&name)?;
             removed.push(name);
         }
     }

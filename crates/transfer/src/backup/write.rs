@@ -19,7 +19,7 @@ use kvorum_secret::to_hex;
 
 use super::clusters::Claim;
 use super::folder::{Backup, CHECKSUM_BYTES, FORMAT, Folder, RdbFile};
-use super::place::Place;
+use super::location::Location;
 use super::record::{Failure, Good, Record, for_all_to_read};
 use super::restore::{MS_PER_SESSION, advice_after_drop};
 use super::retention::{Retention, peaks_before};
@@ -181,7 +181,7 @@ fn back_up(
     order: &Order,
 ) -> Result<Made> {
     let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
-    let mut folder = open_place(nodes, topology, order).map_err(not_made)?;
+    let mut folder = open_location(nodes, topology, order).map_err(not_made)?;
     let last = folder.backups.values().next_back().cloned();
     // Do this before the mark: reading the location may take long, and nothing would renew the views.
     let parent = last
@@ -210,18 +210,18 @@ fn back_up(
         .filter(|view| !view.slots().meets(&missing));
     let held: Vec<View> = backup.views.iter().chain(earlier).cloned().collect();
     let filled = nodes.keeping(&held, |nodes| {
-        folder.place.begin(&backup.name())?;
-        let place = &folder.place;
+        folder.location.begin(&backup.name())?;
+        let location = &folder.location;
         fill(
             &mut backup,
             nodes,
-            place,
+            location,
             order,
             parent,
             topology.logical_bytes,
         )
         // Report the first failure, not that of the cleanup.
-        .inspect_err(|_| drop(folder.place.remove(&backup.name())))
+        .inspect_err(|_| drop(folder.location.remove(&backup.name())))
     });
     // The journal drops its own views.
     backup.views.retain(|_| lent.is_none());
@@ -255,7 +255,7 @@ fn conclude(folder: &mut Folder, backup: Backup, took: Duration, keep: Retention
 }
 
 /// Opens the backup location for writing, if this cluster may add a backup to it.
-fn open_place(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> Result<Folder> {
+fn open_location(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> Result<Folder> {
     let mut folder = Folder::for_writing(&order.to)?;
     let last = folder.backups.values().next_back();
     if let Some((last, every_ms)) = last.zip(order.every_ms) {
@@ -290,7 +290,7 @@ fn check_schedule(
             "the last backup in {0} belongs to another cluster. If you need its data, restore it first. \
              If cluster {1} still uses that location, give --backup-to another one. If it is gone, run \
              'kvorum ctl backup' once with this --backup-to as --to, and with --take-over if it asks",
-            folder.place,
+            folder.location,
             last.cluster_name()
         ));
     }
@@ -347,7 +347,7 @@ fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
 fn fill(
     backup: &mut Backup,
     nodes: &mut Nodes<'_>,
-    place: &Place,
+    location: &Location,
     order: &Order,
     parent: Option<&Backup>,
     logical_bytes: u64,
@@ -361,7 +361,7 @@ fn fill(
         .map(|(name, value)| (name.to_vec(), value.to_vec()))
         .collect();
     let mut files = Files {
-        place,
+        location,
         backup: backup.name(),
         scratch: &order.scratch,
         progress: Progress::new("wrote", parent.is_none().then_some(backup.keys)),
@@ -405,7 +405,7 @@ fn fill(
 
 /// Writes the files of one backup.
 struct Files<'a> {
-    place: &'a Place,
+    location: &'a Location,
     backup: String,
     scratch: &'a Path,
     progress: Progress,
@@ -425,7 +425,7 @@ impl Files<'_> {
             ..Server::default()
         };
         let (bytes, checksum) =
-            self.place
+            self.location
                 .write(&self.backup, &name, self.scratch, |file, path| {
                     let mut dump = Dump::new(file, path, server, &mut self.progress);
                     add(&mut dump)?;

@@ -81,7 +81,7 @@ impl Feed {
     }
 
     /// Returns only the offset and the selected database of the current position.
-    pub(super) fn place(&self) -> (u64, u64) {
+    pub(super) fn feed_position(&self) -> (u64, u64) {
         (self.parser.offset, self.parser.database)
     }
 

@@ -135,7 +135,8 @@ impl<'a, 'c> Follower<'a, 'c> {
                 self.batch
                     .add(database, &command, self.feeds[at].upstream.is_of_cluster())?;
             }
-            self.batch.allow_cut(Some((at, self.feeds[at].place())));
+            self.batch
+                .allow_cut(Some((at, self.feeds[at].feed_position())));
         }
         Ok(has_taken)
     }

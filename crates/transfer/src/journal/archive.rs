@@ -21,7 +21,7 @@ use super::batch::{Batch, BatchId, Header, damaged};
 use super::files;
 use super::frames::Spool;
 use crate::backup::folder::{REQUESTS_AT_ONCE, concurrently};
-use crate::backup::place::Place;
+use crate::backup::location::Location;
 use crate::backup::{Audit, Backup, Folder};
 use crate::error::{Error, Result, failed};
 
@@ -32,29 +32,29 @@ const INLINE_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Clone)]
 pub(crate) struct Archive {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) root: String,
 }
 
 impl Archive {
-    pub(crate) fn new(place: Place, cluster: Option<&str>) -> Self {
+    pub(crate) fn new(location: Location, cluster: Option<&str>) -> Self {
         let name = cluster
             .unwrap_or_default()
             .replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
         Self {
-            place,
+            location,
             root: format!("{ROOT}/{name}"),
         }
     }
 
     /// Returns the journal of a backup's cluster.
     pub(crate) fn of(folder: &Folder, backup: &Backup) -> Self {
-        Self::new(folder.place.clone(), backup.cluster.as_deref())
+        Self::new(folder.location.clone(), backup.cluster.as_deref())
     }
 
     /// Returns the ids of the clusters that have a journal in a backup location.
-    pub(crate) fn clusters(place: &Place) -> Result<Vec<String>> {
-        let mut names = files::list(place, ROOT)?;
+    pub(crate) fn clusters(location: &Location) -> Result<Vec<String>> {
+        let mut names = files::list(location, ROOT)?;
         names.retain(|name| !name.contains('.'));
         Ok(names)
     }
@@ -65,7 +65,7 @@ impl Archive {
             failed!(
                 "{} has no journal: start the source's nodes with --backup-to and --journal-every, and wait \
                  for their first backup",
-                folder.place
+                folder.location
             )
         })?;
         Ok(base)
@@ -89,14 +89,14 @@ impl Archive {
         if header.has_body && !(is_repeated && self.has_body(header.id)?) {
             let name = format!("{}/{}", self.folder_of(number), body_name(header.id));
             files::write(
-                &self.place,
+                &self.location,
                 &name,
                 std::mem::take(&mut inline).chain(rest),
                 scratch,
             )?;
         }
         Ok(files::create(
-            &self.place,
+            &self.location,
             &self.name_of(number),
             [header.encode(), inline].concat(),
         )? || sound(self.batch(number))?.is_some_and(|found| found.header.id == header.id))
@@ -104,7 +104,7 @@ impl Archive {
 
     pub(super) fn publish_idle(&self, header: &Header, scratch: &Path) -> Result<()> {
         files::write(
-            &self.place,
+            &self.location,
             &self.idle_name(),
             &header.encode()[..],
             scratch,
@@ -113,7 +113,7 @@ impl Archive {
 
     /// Reads the file `idle`: the latest mark without changes, which may belong to an old batch.
     pub(crate) fn idle(&self) -> Result<Option<Header>> {
-        let bytes = files::read(&self.place, &self.idle_name())?;
+        let bytes = files::read(&self.location, &self.idle_name())?;
         Ok(bytes.and_then(|bytes| Some(Batch::decode(String::new(), &bytes).ok()?.header)))
     }
 
@@ -139,7 +139,7 @@ impl Archive {
 
     /// Reads a batch; `None` if it has not been written yet.
     pub(crate) fn try_batch(&self, number: u64) -> Result<Option<Batch>> {
-        let Some(bytes) = files::read(&self.place, &self.name_of(number))? else {
+        let Some(bytes) = files::read(&self.location, &self.name_of(number))? else {
             return Ok(None);
         };
         let mut batch = Batch::decode(self.path_of(number), &bytes)?;
@@ -149,7 +149,7 @@ impl Archive {
             return Err(damaged(&self.path_of(number)));
         }
         batch.body = has_body
-            .then(|| self.place.open(&folder, &body))
+            .then(|| self.location.open(&folder, &body))
             .transpose()?;
         Ok(Some(batch))
     }
@@ -212,7 +212,7 @@ impl Archive {
         for number in numbers {
             let folder = self.folder_of(number);
             if folder != listed.0 {
-                listed.1 = files::list(&self.place, &folder)?;
+                listed.1 = files::list(&self.location, &folder)?;
                 listed.0 = folder;
                 audit.requests += 1;
             }
@@ -224,7 +224,7 @@ impl Archive {
             if let Some(name) = needed.find(|name| listed.1.binary_search(name).is_err()) {
                 audit.loss = Some(format!(
                     "the file {}/{}/{name} is missing",
-                    self.place, listed.0
+                    self.location, listed.0
                 ));
                 break;
             }
@@ -236,11 +236,11 @@ impl Archive {
     pub(crate) fn remove_before(&self, number: u64) -> Result<()> {
         let end = format!("{}/{number:012}", self.folder_of(number));
         for folder in self.folders()?.iter().filter(|folder| **folder < end) {
-            let names = files::list(&self.place, folder)?
+            let names = files::list(&self.location, folder)?
                 .into_iter()
                 .map(|name| format!("{folder}/{name}"));
             for some in Vec::from_iter(names.filter(|name| *name < end)).chunks(REQUESTS_AT_ONCE) {
-                let removed = concurrently(some, |name| files::remove(&self.place, name));
+                let removed = concurrently(some, |name| files::remove(&self.location, name));
                 removed.into_iter().collect::<Result<()>>()?;
             }
         }
@@ -248,7 +248,7 @@ impl Archive {
     }
 
     pub(super) fn path_of(&self, number: u64) -> String {
-        format!("{}/{}", self.place, self.name_of(number))
+        format!("{}/{}", self.location, self.name_of(number))
     }
 
     fn last_header(&self) -> Result<Option<Header>> {
@@ -257,17 +257,17 @@ impl Archive {
     }
 
     fn has_body(&self, id: BatchId) -> Result<bool> {
-        Ok(files::list(&self.place, &self.folder_of(id.number))?.contains(&body_name(id)))
+        Ok(files::list(&self.location, &self.folder_of(id.number))?.contains(&body_name(id)))
     }
 
     fn folders(&self) -> Result<Vec<String>> {
-        let names = files::list(&self.place, &self.root)?.into_iter();
+        let names = files::list(&self.location, &self.root)?.into_iter();
         let names = names.filter(|name| name.parse::<u64>().is_ok());
         Ok(names.map(|name| format!("{}/{name}", self.root)).collect())
     }
 
     fn numbers_in(&self, folder: &str) -> Result<Vec<u64>> {
-        let names = files::list(&self.place, folder)?.into_iter();
+        let names = files::list(&self.location, folder)?.into_iter();
         Ok(names
             .filter_map(|name| name.strip_suffix(".batch")?.parse().ok())
             .collect())

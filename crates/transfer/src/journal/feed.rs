@@ -130,7 +130,7 @@ pub fn print(options: &Options, out: &mut dyn Write) -> Result<()> {
         .first_number()?
         .zip(feed.archive.last_number()?);
     let (first, last) =
-        ends.ok_or_else(|| failed!("{} has no batch of a journal", folder.place))?;
+        ends.ok_or_else(|| failed!("{} has no batch of a journal", folder.location))?;
     feed.seek(options.since, first, last)?;
     loop {
         let printed = feed.print_listed().and_then(|()| match options.follows {
@@ -170,7 +170,7 @@ impl Watch<'_> {
             return Err(failed!(
                 "the journal has ended at {end}, and cluster {} has taken over {}. {READ_ANEW}",
                 other.cluster_name(),
-                folder.place
+                folder.location
             ));
         }
         notice(&format!(

@@ -6,23 +6,23 @@ use std::path::Path;
 
 use kvorum_objects::below;
 
-use crate::backup::place::{Place, make_dir, names_in};
+use crate::backup::location::{Location, make_dir, names_in};
 use crate::dump::{scratch_file, temporary, unwritten};
 use crate::error::{Error, Result};
 
 /// Returns the content of a small file; `None` if it is not there.
-pub(crate) fn read(place: &Place, name: &str) -> Result<Option<Vec<u8>>> {
-    match place {
-        Place::Disk(root) => unless_absent(&root.join(name), |path| fs::read(path)),
-        Place::Store { bucket, folder } => Ok(bucket.content(&below(folder, name))?),
+pub(crate) fn read(location: &Location, name: &str) -> Result<Option<Vec<u8>>> {
+    match location {
+        Location::Disk(root) => unless_absent(&root.join(name), |path| fs::read(path)),
+        Location::Store { bucket, folder } => Ok(bucket.content(&below(folder, name))?),
     }
 }
 
 /// Lists the sorted names in a folder, which may be absent. `""` is the location's root.
-pub(crate) fn list(place: &Place, name: &str) -> Result<Vec<String>> {
-    let mut names = match place {
-        Place::Disk(root) => unless_absent(&root.join(name), names_in)?.unwrap_or_default(),
-        Place::Store { bucket, folder } => {
+pub(crate) fn list(location: &Location, name: &str) -> Result<Vec<String>> {
+    let mut names = match location {
+        Location::Disk(root) => unless_absent(&root.join(name), names_in)?.unwrap_or_default(),
+        Location::Store { bucket, folder } => {
             let listing = bucket.list(below(folder, name).trim_end_matches('/'))?;
             [listing.folders, listing.objects].concat()
         }
@@ -32,10 +32,10 @@ pub(crate) fn list(place: &Place, name: &str) -> Result<Vec<String>> {
 }
 
 /// Creates a small file durably, unless it exists. Returns true if it was created.
-pub(crate) fn create(place: &Place, name: &str, content: Vec<u8>) -> Result<bool> {
-    match place {
+pub(crate) fn create(location: &Location, name: &str, content: Vec<u8>) -> Result<bool> {
+    match location {
         // Unlike a rename, a link replaces nothing.
-        Place::Disk(root) => {
+        Location::Disk(root) => {
             put_on_disk(
                 &root.join(name),
                 &content[..],
@@ -45,22 +45,22 @@ pub(crate) fn create(place: &Place, name: &str, content: Vec<u8>) -> Result<bool
                 },
             )
         }
-        Place::Store { bucket, folder } => Ok(bucket.put_new(&below(folder, name), content)?),
+        Location::Store { bucket, folder } => Ok(bucket.put_new(&below(folder, name), content)?),
     }
 }
 
 /// Writes or replaces a file of any size durably.
 pub(crate) fn write(
-    place: &Place,
+    location: &Location,
     name: &str,
     mut content: impl Read,
     scratch: &Path,
 ) -> Result<()> {
-    match place {
-        Place::Disk(root) => {
+    match location {
+        Location::Disk(root) => {
             put_on_disk(&root.join(name), content, |from, to| fs::rename(from, to))
         }
-        Place::Store { bucket, folder } => {
+        Location::Store { bucket, folder } => {
             let (mut file, path) = scratch_file(scratch)?;
             io::copy(&mut content, &mut file).map_err(unwritten(&path))?;
             bucket.put_file(&below(folder, name), file, || Ok::<_, Error>(()))
@@ -69,15 +69,15 @@ pub(crate) fn write(
 }
 
 /// Removes a file, and its folder if that is then empty.
-pub(crate) fn remove(place: &Place, name: &str) -> Result<()> {
-    match place {
-        Place::Disk(root) => {
+pub(crate) fn remove(location: &Location, name: &str) -> Result<()> {
+    match location {
+        Location::Disk(root) => {
             let path = root.join(name);
             fs::remove_file(&path).map_err(unwritten(&path))?;
             drop(path.parent().map(fs::remove_dir));
             Ok(())
         }
-        Place::Store { bucket, folder } => Ok(bucket.remove(&below(folder, name)).wait()?),
+        Location::Store { bucket, folder } => Ok(bucket.remove(&below(folder, name)).wait()?),
     }
 }
 

@@ -19,7 +19,7 @@ use super::batch::{BatchId, Definitions, FORMAT, Header};
 use super::frames::Spool;
 use super::history;
 use super::tracker::{Mark, RETRY_PAUSE, Tracker};
-use crate::backup::place::{Place, make_dir};
+use crate::backup::location::{Location, make_dir};
 use crate::backup::record::for_all_to_read;
 use crate::backup::{Audit, Backup, Folder};
 use crate::dump::unwritten;
@@ -52,7 +52,7 @@ const CANNOT_RUN: &str = "the journal has stopped";
 /// A node's writer of the journal.
 #[derive(Debug)]
 pub struct Producer {
-    place: PathBuf,
+    location: PathBuf,
     scratch: PathBuf,
     every: Duration,
     log: fn(&str),
@@ -133,9 +133,9 @@ pub fn is_late(age_ms: u64, every_ms: u64) -> bool {
 impl Producer {
     /// Creates an idle producer. Large batches pass through the folder `scratch`, and `log` gets warnings.
     #[must_use]
-    pub fn new(place: &Path, every: Duration, scratch: &Path, log: fn(&str)) -> Self {
+    pub fn new(location: &Path, every: Duration, scratch: &Path, log: fn(&str)) -> Self {
         Self {
-            place: place.to_owned(),
+            location: location.to_owned(),
             scratch: scratch.to_owned(),
             every,
             log,
@@ -197,14 +197,19 @@ impl Producer {
     }
 
     /// Checks that all batches from `base` to the last mark exist.
-    pub(crate) fn audit(&self, place: &Place, base: &Backup, audit: &mut Audit) -> Result<()> {
+    pub(crate) fn audit(
+        &self,
+        location: &Location,
+        base: &Backup,
+        audit: &mut Audit,
+    ) -> Result<()> {
         let Some(first) = base.journal else {
             return Ok(());
         };
         let shared = self.shared();
         let (last, bodies) = (shared.last.max(first.number), shared.bodies.clone());
         drop(shared);
-        Archive::new(place.clone(), base.cluster.as_deref()).audit(
+        Archive::new(location.clone(), base.cluster.as_deref()).audit(
             first.number..=last,
             &bodies,
             audit,
@@ -243,25 +248,25 @@ impl<'a> Term<'a> {
         connector: &'a Connector,
         duty: &'a dyn Fn() -> Duty,
     ) -> Result<Self> {
-        if let Place::Disk(path) = Place::new(&producer.place)? {
+        if let Location::Disk(path) = Location::new(&producer.location)? {
             make_dir(&path).map_err(unwritten(&path))?;
         }
         let (folder, cluster) = (
-            Folder::read(&producer.place)?,
+            Folder::read(&producer.location)?,
             connector.topology()?.cluster,
         );
         let newest = folder.backups.values().next_back();
         if let Some(other) = newest.filter(|newest| newest.cluster != cluster) {
             return Err(failed!(
                 "the last backup in {} belongs to another cluster, {}",
-                folder.place,
+                folder.location,
                 other.cluster_name()
             ));
         }
         let base = folder.bases().find(|(base, _)| base.cluster == cluster);
         let base = base.map(|(_, batch)| batch).unwrap_or_default();
         producer.note_base(base);
-        let archive = Archive::new(folder.place.clone(), cluster.as_deref());
+        let archive = Archive::new(folder.location.clone(), cluster.as_deref());
         let number = archive.last_number()?.unwrap_or(0).max(base.number);
         let last = match sound(archive.batch(number))? {
             Some(batch) => archive.with_idle(batch.header)?,

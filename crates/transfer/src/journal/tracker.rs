@@ -315,11 +315,11 @@ fn each_page(
 ) -> Result<()> {
     let [first, last] = <[u16; 2]>::from(run).map(|slot| slot.to_string());
     let head = ["KVORUM.VIEW", verb, &view.name, &first, &last].map(str::as_bytes);
-    let (mut addresses, mut place) = (nodes.addresses.clone(), Vec::new());
+    let (mut addresses, mut position) = (nodes.addresses.clone(), Vec::new());
     addresses.sort_by_key(|address| *address == view.primary);
     while let Some(address) = addresses.last() {
-        let reply = nodes.query(address, &[&head[..], &[&place], more].concat())?;
-        if place.is_empty() && reply.starts_with(b"-NOVIEW ") {
+        let reply = nodes.query(address, &[&head[..], &[&position], more].concat())?;
+        if position.is_empty() && reply.starts_with(b"-NOVIEW ") {
             addresses.pop();
             continue;
         }
@@ -330,7 +330,7 @@ fn each_page(
             .ok_or_else(|| Error::of_reply(&reply))?;
         take(nodes, page)?;
         match Elements::new(next).text() {
-            Some(next) => place = next.to_vec(),
+            Some(next) => position = next.to_vec(),
             None => return Ok(()),
         }
     }

@@ -20,9 +20,9 @@ pub(crate) struct Pages<'a, 'r> {
     earlier: Option<&'a str>,
     pattern: &'a [u8],
     pager: Pager,
-    /// The runs of slots that are not fully read. `place` is the cursor in the first of them.
+    /// The runs of slots that are not fully read. `position` is the cursor in the first of them.
     runs: &'a [(u16, u16)],
-    place: Vec<u8>,
+    position: Vec<u8>,
     page: Vec<u8>,
     taken: usize,
 }
@@ -47,7 +47,7 @@ impl<'a, 'r> Pages<'a, 'r> {
                 timeout: earlier.map_or(TIMEOUT, |_| Duration::ZERO),
             },
             runs: &view.slots,
-            place: Vec::new(),
+            position: Vec::new(),
             page: Vec::new(),
             taken: 0,
         }
@@ -100,8 +100,8 @@ impl<'a, 'r> Pages<'a, 'r> {
             .ok_or(Error::Protocol)?;
         (self.page, self.taken) = (elements.text().ok_or(Error::Protocol)?.to_vec(), 0);
         match Elements::new(next).text() {
-            Some(place) => self.place = place.to_vec(),
-            None => (self.runs, self.place) = (&self.runs[1..], Vec::new()),
+            Some(position) => self.position = position.to_vec(),
+            None => (self.runs, self.position) = (&self.runs[1..], Vec::new()),
         }
         Ok(())
     }
@@ -114,7 +114,7 @@ impl<'a, 'r> Pages<'a, 'r> {
         args.extend([
             ends[0].as_bytes(),
             ends[1].as_bytes(),
-            &self.place,
+            &self.position,
             self.pattern,
         ]);
         args.extend(self.earlier.map(str::as_bytes));

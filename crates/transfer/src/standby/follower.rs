@@ -18,7 +18,7 @@ use super::losses::{Loss, Side, choices};
 use super::source::{FORCE_BASE, why_outdated};
 use super::{Status, password};
 use crate::backup::Folder;
-use crate::backup::place::Place;
+use crate::backup::location::Location;
 use crate::backup::record::for_all_to_read;
 use crate::error::{Error, Result, failed};
 use crate::journal::archive::Archive;
@@ -135,7 +135,7 @@ impl Follower {
         }
         copy.finish()?;
         let archive = Archive::new(
-            Place::new(Path::new(&checkpoint.from))?,
+            Location::new(Path::new(&checkpoint.from))?,
             checkpoint.source.as_deref(),
         );
         let mut term = Term {

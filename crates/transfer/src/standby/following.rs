@@ -16,7 +16,7 @@ use super::copy::Access;
 use super::losses::{Loss, Side, choices};
 use super::source::{await_current, check_whole};
 use super::switch::{NO_STANDBY, fit_catalog, load_functions, open, opening_database, take_over};
-use crate::backup::place::Place;
+use crate::backup::location::Location;
 use crate::backup::restore::{count_keys, end_sessions, has_keys};
 use crate::backup::{Backup, Folder};
 use crate::error::{Error, Result, failed};
@@ -103,7 +103,7 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
         return Err("another command has changed the cluster meanwhile: try again".into());
     }
     let database = become_standby(&mut access, &now, last.as_ref(), replaces, deletes)?;
-    let from = absolute(&folder.place, options.from)?;
+    let from = absolute(&folder.location, options.from)?;
     take_over(&mut access, database, &|_| Ok(()), |mut copy| {
         let (is_new, before) = (copy.ledger.current.is_none(), copy.checkpoint());
         if before.reachable().is_some() && before.source != *source {
@@ -130,12 +130,12 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
 }
 
 /// Returns a location's name in a form that all nodes can use, whatever their working directories.
-fn absolute(place: &Place, given: &Path) -> Result<PathBuf> {
-    match place {
-        Place::Disk(path) => {
+fn absolute(location: &Location, given: &Path) -> Result<PathBuf> {
+    match location {
+        Location::Disk(path) => {
             std::path::absolute(path).map_err(|error| Error::Read(path.clone(), error))
         }
-        Place::Store { .. } => Ok(given.to_owned()),
+        Location::Store { .. } => Ok(given.to_owned()),
     }
 }
 

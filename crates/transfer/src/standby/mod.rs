@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use follower::Follower;
 pub use following::{Options, Ordered, cancel, follow, pause, resume};
-pub use source::test_place;
+pub use source::test_location;
 pub use switch::{Promoted, close, promote};
 
 /// The progress of a standby's follower.

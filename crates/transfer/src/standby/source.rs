@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use kvorum_client::Runtime;
 use kvorum_kv::catalog::STANDBY_WRITER;
 
-use crate::backup::place::{Place, make_dir};
+use crate::backup::location::{Location, make_dir};
 use crate::backup::{Backup, Folder, time_of};
 use crate::dump::unwritten;
 use crate::error::{Error, Result, failed};
@@ -41,17 +41,17 @@ pub(super) fn why_outdated(
     base: &Backup,
     last: Option<&Header>,
 ) -> Result<Option<String>> {
-    let (place, name) = (&archive.place, base.name());
-    if files::read(place, &marker(archive, Some(base)))?.is_some() {
+    let (location, name) = (&archive.location, base.name());
+    if files::read(location, &marker(archive, Some(base)))?.is_some() {
         return Ok(Some(format!(
-            "the newest base in {place} is {name}, and its cluster has become a standby since. Promote that \
+            "the newest base in {location} is {name}, and its cluster has become a standby since. Promote that \
              cluster first, and wait for its new base, or {FORCE_BASE}"
         )));
     }
     let has_gap = (last.zip(base.journal)).is_some_and(|(last, id)| id.number < last.span_start);
     Ok(has_gap.then(|| {
         format!(
-            "the newest base in {place} is {name}, and the journal has a gap after it. Wait for the \
+            "the newest base in {location} is {name}, and the journal has a gap after it. Wait for the \
              source's new base. If the source is lost, use 'kvorum ctl restore'"
         )
     }))
@@ -79,7 +79,7 @@ pub(super) fn await_current(
             None => format!(
                 "the journal in {} has had no mark since {}, so it may lack its cluster's data. Start or \
                  promote that cluster, or add --even-if-stopped",
-                folder.place,
+                folder.location,
                 time_of(moment_ms)
             ),
         };
@@ -111,17 +111,17 @@ pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>)
 /// Tests whether a standby could write its backups to a location, and marks its earlier base there as
 /// outdated. The inner result is the outcome; the outer one fails if the cluster does not answer or is no
 /// standby.
-pub fn test_place(
+pub fn test_location(
     connector: &Connector,
-    place: &Path,
+    location: &Path,
     scratch: &Path,
     has_journal: bool,
 ) -> Result<Result<()>> {
     let list = || {
-        if let Place::Disk(path) = Place::new(place)? {
+        if let Location::Disk(path) = Location::new(location)? {
             make_dir(&path).map_err(unwritten(&path))?;
         }
-        Folder::read(place)
+        Folder::read(location)
     };
     let (listed, runtime) = (list(), Runtime::new()?);
     // Query this after the listing: a node that has missed the promotion must not mark the new base.
@@ -132,18 +132,18 @@ pub fn test_place(
     }
     Ok(listed.and_then(|folder| {
         let cluster = topology.cluster;
-        let archive = Archive::new(folder.place.clone(), cluster.as_deref());
+        let archive = Archive::new(folder.location.clone(), cluster.as_deref());
         if (folder.backups.values().next_back()).is_some_and(|last| last.cluster != cluster) {
             return Err(failed!(
                 "the last backup in {} belongs to another cluster: give the standby its own backup location",
-                folder.place
+                folder.location
             ));
         }
         let mut bases = folder.bases().map(|(base, _)| base);
         let name = marker(&archive, bases.find(|base| base.cluster == cluster));
-        match files::create(&folder.place, &name, Vec::new()) {
+        match files::create(&folder.location, &name, Vec::new()) {
             // Only a journal needs hard links or conditional writes.
-            Err(_) if !has_journal => files::write(&folder.place, &name, &[][..], scratch),
+            Err(_) if !has_journal => files::write(&folder.location, &name, &[][..], scratch),
             created => created.map(drop),
         }
     }))

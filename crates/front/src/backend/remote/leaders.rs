@@ -17,7 +17,7 @@ use crate::receipt::{Leadership, Led};
 pub(super) struct Shards {
     groups: Vec<GroupId>,
     /// For each slot, an index into `groups`; out of range if the slot has no primary.
-    place_of_slot: Vec<u16>,
+    index_of_slot: Vec<u16>,
     is_complete: bool,
     first_slot: Option<Slot>,
 }
@@ -27,17 +27,17 @@ impl Shards {
         // Of two primaries of one group the later term counts.
         all.sort_by_key(|led| (led.leadership.group, Reverse(led.leadership.term)));
         all.dedup_by_key(|led| led.leadership.group);
-        let mut place_of_slot = vec![u16::MAX; SLOT_COUNT.into()];
-        for (place, led) in (0..).zip(&all) {
+        let mut index_of_slot = vec![u16::MAX; SLOT_COUNT.into()];
+        for (index, led) in (0..).zip(&all) {
             for (first, last) in led.slots.runs() {
-                place_of_slot[first.into()..=last.into()].fill(place);
+                index_of_slot[first.into()..=last.into()].fill(index);
             }
         }
         Self {
             groups: all.iter().map(|led| led.leadership.group).collect(),
-            is_complete: !place_of_slot.contains(&u16::MAX),
+            is_complete: !index_of_slot.contains(&u16::MAX),
             first_slot: all.iter().find_map(|led| led.slots.iter().next()),
-            place_of_slot,
+            index_of_slot,
         }
     }
 }
@@ -74,8 +74,8 @@ impl Remote {
     #[inline]
     pub(crate) fn group_of(&self, slot: Slot) -> Option<GroupId> {
         let shards = self.shards();
-        let place = shards.place_of_slot[usize::from(slot.get())];
-        shards.groups.get(usize::from(place)).copied()
+        let index = shards.index_of_slot[usize::from(slot.get())];
+        shards.groups.get(usize::from(index)).copied()
     }
 
     /// Returns true if each slot is in a group with a primary.

@@ -169,8 +169,8 @@ pub(crate) fn put_led(all: &[Led], has_slots: bool, replies: &mut Replies<'_>) {
 
 /// Parses the output of `put_led`. Omitted slots are taken from `before`, the link's previous report.
 pub(crate) fn read_led(elements: &mut Elements<'_>, before: &[Led]) -> Option<Vec<Led>> {
-    let places = 0..elements.array()? / 2;
-    let read = places.map(|at| {
+    let indexes = 0..elements.array()? / 2;
+    let read = indexes.map(|at| {
         let leadership = Leadership::parse(elements.text()?)?;
         let slots = match read_slots(elements) {
             Some(slots) => slots.into(),

@@ -248,13 +248,13 @@ impl Speculations {
             None if is_confirmed => self.succeed(cx, number, run),
             None => {
                 one.fetch(cx, number, &run, groups);
-                for (place, reads) in run.reads.local.iter().enumerate() {
-                    let waiter = (number, place as u32);
+                for (index, reads) in run.reads.local.iter().enumerate() {
+                    let waiter = (number, index as u32);
                     if self.shared.join(reads.group, waiter) {
                         one.round.awaited += 1;
                         continue;
                     }
-                    one.request_round(cx, number, place, reads.slot);
+                    one.request_round(cx, number, index, reads.slot);
                     // Share only a live client's request: the router drops a closed client's reads.
                     if cx.clients.get(one.request_id.conn).is_some() {
                         self.shared.open(reads.group, waiter);
@@ -276,7 +276,7 @@ impl Speculations {
 
     /// Checks a run's reads against a local replica that a ReadIndex round has just proved current (step 2).
     fn confirm(&mut self, cx: &mut Context, waiter: Waiter, replica: Replica<'_>) {
-        let (number, place) = waiter;
+        let (number, index) = waiter;
         let Some(one) = self.all.get_mut(&number) else {
             return;
         };
@@ -284,7 +284,7 @@ impl Speculations {
         if let Some(views) = &mut one.round.views {
             views.add_current(replica);
         } else if let Some(run) = &one.round.run {
-            let reads = &run.reads.local[place as usize];
+            let reads = &run.reads.local[index as usize];
             let mut holds = reads.group == replica.group && reads.holds_in(replica.keyspace);
             holds |= cx.env.config.planted.has(bugs::SPECULATION_UNCHECKED);
             match holds {
@@ -296,7 +296,7 @@ impl Speculations {
     }
 
     fn answered(&mut self, cx: &mut Context, waiter: Waiter, spec: &Spec, outcome: &Outcome<'_>) {
-        let (number, place) = waiter;
+        let (number, index) = waiter;
         let Some(one) = self.all.get_mut(&number) else {
             return;
         };
@@ -318,7 +318,7 @@ impl Speculations {
             // The ReadIndex round failed. The next run avoids a replica that lags or has lost its primary.
             one.round.has_conflict = true;
         } else {
-            let fetches = std::mem::take(&mut one.round.fetches[place as usize]);
+            let fetches = std::mem::take(&mut one.round.fetches[index as usize]);
             let Some(reply) = reply.filter(|reply| one.round.fetched.add(fetches, reply).is_some())
             else {
                 return self.end(number, Err(failure));
@@ -423,19 +423,19 @@ impl Speculation {
         for fetch in &run.reads.remote {
             let (spec, args, version) = (fetch.spec, fetch.args.as_args(), fetch.version);
             let name = fetch.names().next().unwrap_or_default();
-            let place = (open.entry((shard_of(cx, name, groups), version))).or_insert(usize::MAX);
-            if (bursts.get(*place)).is_none_or(|(.., cost)| *cost > BURST_COST_MAX) {
-                *place = bursts.len();
+            let index = (open.entry((shard_of(cx, name, groups), version))).or_insert(usize::MAX);
+            if (bursts.get(*index)).is_none_or(|(.., cost)| *cost > BURST_COST_MAX) {
+                *index = bursts.len();
                 bursts.push((Builder::new(&READS, name), version, slot_of(name), 0));
                 self.round.fetches.push(Vec::new());
             }
-            let (builder, .., cost) = &mut bursts[*place];
+            let (builder, .., cost) = &mut bursts[*index];
             builder.push(spec, args);
             *cost += cost_of(spec, args);
-            self.round.fetches[*place].push(fetch.clone());
+            self.round.fetches[*index].push(fetch.clone());
         }
-        for (place, (builder, version, slot, _)) in bursts.into_iter().enumerate() {
-            let mut request = self.sub_request(number, place, &READS, builder.into_fetch(), slot);
+        for (index, (builder, version, slot, _)) in bursts.into_iter().enumerate() {
+            let mut request = self.sub_request(number, index, &READS, builder.into_fetch(), slot);
             request.version = version;
             cx.send_request(request);
         }
@@ -456,8 +456,8 @@ impl Speculation {
     }
 
     /// Requests a ReadIndex round at the local replica that serves `slot`.
-    fn request_round(&mut self, cx: &mut Context, number: u64, place: usize, slot: Slot) {
-        let mut request = self.sub_request(number, place, &CONFIRM, ArgsBuf::new(), slot);
+    fn request_round(&mut self, cx: &mut Context, number: u64, index: usize, slot: Slot) {
+        let mut request = self.sub_request(number, index, &CONFIRM, ArgsBuf::new(), slot);
         request.home = Some(slot);
         cx.send_request(request);
     }
@@ -466,7 +466,7 @@ impl Speculation {
     fn sub_request(
         &mut self,
         number: u64,
-        place: usize,
+        index: usize,
         spec: &'static Spec,
         argv: ArgsBuf,
         slot: Slot,
@@ -481,7 +481,7 @@ impl Speculation {
             args,
             self.deadline_tick,
         );
-        let owner = Owner::Speculation(number, place as u32);
+        let owner = Owner::Speculation(number, index as u32);
         let mut request = SubRequest::new(&call, argv, slot, owner);
         request.version = self.requests.version;
         request

@@ -3,7 +3,7 @@
 use super::packing::PackedFields;
 use super::{
     CONSUMER, Consumer, GROUP, Group, HEAD, HELD, Head, Id, OF_GROUP, PENDING, Pending, StreamRef,
-    first_numbers, joined, of_consumer, of_group, place_of, places_between, places_of,
+    first_numbers, index_of, indexes_between, indexes_of, joined, of_consumer, of_group,
     released_elements, with_id,
 };
 use crate::collection::encoding::{encoded_len, put};
@@ -33,19 +33,19 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
     }
 
     /// Charges for `count` lookups that changed nothing.
-    pub fn count_places(&mut self, count: u64) {
-        self.edit.count_places(count);
+    pub fn count_lookups(&mut self, count: u64) {
+        self.edit.count_lookups(count);
     }
 
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.count_places(1);
-        let (place, removed) = match self.view().row.seek(Rank::None, key) {
+        self.count_lookups(1);
+        let (index, removed) = match self.view().row.seek(Rank::None, key) {
             Ok((_, old)) if old.value.text() == value => return,
-            Ok((place, _)) => (place, 1),
-            Err(place) => (place, 0),
+            Ok((index, _)) => (index, 1),
+            Err(index) => (index, 0),
         };
         let bytes = encoded_len(key.len(), value.len());
-        (self.edit).splice_elements(place, removed, &[element_of(key, value)], bytes);
+        (self.edit).splice_elements(index, removed, &[element_of(key, value)], bytes);
     }
 
     /// Removes a key. Returns whether it existed.
@@ -54,19 +54,19 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
     }
 
     fn take_at(&mut self, rank: Rank, key: &[u8]) -> bool {
-        self.count_places(1);
-        let place = self.view().row.search(rank, key);
-        if let Ok(place) = place {
-            self.edit.splice(place, 1, &[]);
+        self.count_lookups(1);
+        let index = self.view().row.search(rank, key);
+        if let Ok(index) = index {
+            self.edit.splice(index, 1, &[]);
         }
-        place.is_ok()
+        index.is_ok()
     }
 
     /// Removes all keys with `prefix`.
     pub(super) fn take_all(&mut self, prefix: Vec<u8>) {
-        let places = places_of(self.view().row, prefix);
+        let indexes = indexes_of(self.view().row, prefix);
         self.edit
-            .splice(places.start, places.end - places.start, &[]);
+            .splice(indexes.start, indexes.end - indexes.start, &[]);
     }
 
     pub fn set_head(&mut self, head: Head) {
@@ -75,9 +75,9 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
 
     /// Appends an entry. `id` must exceed all earlier ids.
     pub fn add<'f>(&mut self, id: Id, fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) {
-        let (place, removed, old) = match self.view().row.seek(Rank::None, &[HEAD]) {
-            Ok((place, old)) => (place, 1, Head::read(old.value.text())),
-            Err(place) => (place, 0, None),
+        let (index, removed, old) = match self.view().row.seek(Rank::None, &[HEAD]) {
+            Ok((index, old)) => (index, 1, Head::read(old.value.text())),
+            Err(index) => (index, 0, None),
         };
         let mut head = old.unwrap_or_default();
         (head.last, head.added) = (id, head.added.wrapping_add(1));
@@ -88,12 +88,12 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         // The head directly follows the entries, so one splice changes both.
         let fresh = [packed.entry(id, fields), element_of(&[HEAD], &head)];
         let bytes = encoded_len(id.key_len(), fields_len) + encoded_len(1, head.len());
-        self.edit.splice_elements(place, removed, &fresh, bytes);
+        self.edit.splice_elements(index, removed, &fresh, bytes);
     }
 
-    /// Removes `count` entries from index `place` on.
-    pub fn cut(&mut self, place: u64, count: u64) {
-        self.edit.splice(place, count, &[]);
+    /// Removes `count` entries from index `index` on.
+    pub fn cut(&mut self, index: u64, count: u64) {
+        self.edit.splice(index, count, &[]);
     }
 
     /// Removes an entry. Returns whether it existed.
@@ -129,8 +129,8 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         // One more than the largest number in use. Reuse is safe: a deleted consumer leaves nothing.
         let row = self.view().row;
         let numbered = of_group(group, HELD);
-        let places = places_of(row, numbered.clone());
-        let last = (places.end.checked_sub(1)).filter(|last| *last >= places.start);
+        let indexes = indexes_of(row, numbered.clone());
+        let last = (indexes.end.checked_sub(1)).filter(|last| *last >= indexes.start);
         let last =
             last.and_then(|last| first_numbers(&row.get(last)?.name.text()[numbered.len()..]));
         let consumer = Consumer {
@@ -154,13 +154,13 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
             .view()
             .held(group, consumer, Id::MIN, Id::MAX)
             .collect();
-        self.count_places(held.len() as u64);
+        self.count_lookups(held.len() as u64);
         self.reindexing(group, &held, |stream| {
             let row = stream.view().row;
             let key_of = |id| with_id(of_group(group, PENDING), id);
-            let place_of = |id: &Id| row.search(Rank::None, &key_of(*id)).ok();
-            let places: Vec<u64> = held.iter().filter_map(place_of).collect();
-            stream.edit.take_places(places.into_iter().rev());
+            let index_of = |id: &Id| row.search(Rank::None, &key_of(*id)).ok();
+            let indexes: Vec<u64> = held.iter().filter_map(index_of).collect();
+            stream.edit.take_indexes(indexes.into_iter().rev());
         });
         self.take_all(of_consumer(group, consumer));
         self.take(&[&of_group(group, CONSUMER)[..], name].concat());
@@ -173,7 +173,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         };
         let of_all = of_group(group, PENDING);
         let of_one = of_consumer(group, pending.consumer);
-        if !places_between(self.view().row, &of_all, *first, *last).is_empty() {
+        if !indexes_between(self.view().row, &of_all, *first, *last).is_empty() {
             // The group's last delivered id was rewound, so some of these entries may be pending already.
             for id in ids {
                 self.put_pending(group, *id, pending);
@@ -187,8 +187,8 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         }
         self.reindexing(group, ids, |stream| {
             for (prefix, fresh) in [(of_all, fresh), (of_one, held)] {
-                let place = place_of(stream.view().row, &with_id(prefix, *first));
-                stream.edit.splice(place, 0, &fresh);
+                let index = index_of(stream.view().row, &with_id(prefix, *first));
+                stream.edit.splice(index, 0, &fresh);
             }
         });
     }
@@ -207,7 +207,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
 
     /// Removes an entry from the pending list. Returns whether it was pending.
     pub fn take_pending(&mut self, group: u64, id: Id) -> bool {
-        self.count_places(1);
+        self.count_lookups(1);
         let key = with_id(of_group(group, PENDING), id);
         self.unlist(group, id) && self.reindexing(group, &[id], |stream| stream.take(&key))
     }

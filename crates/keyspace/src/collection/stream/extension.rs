@@ -16,7 +16,7 @@
 use std::ops::Range;
 
 use super::{
-    Id, StreamEdit, StreamRef, first_numbers, joined, len_of, numbers, place_of, places_of,
+    Id, StreamEdit, StreamRef, first_numbers, index_of, indexes_of, joined, len_of, numbers,
     record_of, with_id,
 };
 use crate::collection::Element;
@@ -103,7 +103,7 @@ impl Extension {
 }
 
 impl<'a> Request<'a> {
-    /// Decodes an element from [`StreamRef::request_places`].
+    /// Decodes an element from [`StreamRef::request_indexes`].
     pub fn of(element: Element<'a>) -> Self {
         Self::read(&record_of(element).key[1..]).expect("the element of a request")
     }
@@ -172,7 +172,7 @@ impl<'a> StreamRef<'a> {
         let has_released = |(_, group): (_, super::Group)| self.released_len(group.number) > 0;
         self.extension().is_some_and(|extension| {
             extension.retention != Retention::default()
-                || !self.producer_places(now_ms).1.is_empty()
+                || !self.producer_indexes(now_ms).1.is_empty()
                 || extension.releases > 0 && self.groups().any(has_released)
         })
     }
@@ -184,34 +184,34 @@ impl<'a> StreamRef<'a> {
     }
 
     /// Returns the indexes of all stored requests, which are sorted by producer and then by id.
-    pub fn request_places(self) -> Range<u64> {
-        places_of(self.row, vec![REQUEST])
+    pub fn request_indexes(self) -> Range<u64> {
+        indexes_of(self.row, vec![REQUEST])
     }
 
     /// Returns the indexes of one producer's stored requests, including expired ones.
-    pub fn places_of_producer(self, producer: &[u8]) -> Range<u64> {
-        places_of(self.row, of_producer(REQUEST, producer))
+    pub fn indexes_of_producer(self, producer: &[u8]) -> Range<u64> {
+        indexes_of(self.row, of_producer(REQUEST, producer))
     }
 
-    pub fn requests(self, places: Range<u64>) -> impl Iterator<Item = Request<'a>> {
-        self.row.range(places.start, places.end).map(Request::of)
+    pub fn requests(self, indexes: Range<u64>) -> impl Iterator<Item = Request<'a>> {
+        self.row.range(indexes.start, indexes.end).map(Request::of)
     }
 
     /// Returns the number of producers with a request that has not expired.
     pub fn producers_len(self, now_ms: u64) -> u64 {
-        len_of(&self.producer_places(now_ms).1)
+        len_of(&self.producer_indexes(now_ms).1)
     }
 
     /// Returns the number of requests, without the expired ones of the [`PRODUCERS_INSPECTED_MAX`] idlest
     /// producers. Also returns the number of searches.
     pub fn requests_len(self, now_ms: u64) -> (u64, u64) {
         let first_kept = self.retention().first_kept(now_ms);
-        let (mut len, mut searches) = (len_of(&self.request_places()), 0);
-        let producers = self.producers(places_of(self.row, vec![PRODUCER]));
+        let (mut len, mut searches) = (len_of(&self.request_indexes()), 0);
+        let producers = self.producers(indexes_of(self.row, vec![PRODUCER]));
         for (producer, _) in producers.take(PRODUCERS_INSPECTED_MAX) {
             let prefix = of_producer(REQUEST, producer);
-            let start = place_of(self.row, &prefix);
-            len -= place_of(self.row, &with_id(prefix, first_kept)) - start;
+            let start = index_of(self.row, &prefix);
+            len -= index_of(self.row, &with_id(prefix, first_kept)) - start;
             searches += 2;
         }
         (len, searches)
@@ -222,22 +222,22 @@ impl<'a> StreamRef<'a> {
     }
 
     fn newest_of(self, producer: &[u8]) -> Option<Id> {
-        let Range { start, end } = self.places_of_producer(producer);
+        let Range { start, end } = self.indexes_of_producer(producer);
         let last = self.requests(end.saturating_sub(1).max(start)..end).next();
         last.map(|request| request.id)
     }
 
     /// Returns two index ranges: the producers whose requests have all expired, and the other producers.
-    fn producer_places(self, now_ms: u64) -> (Range<u64>, Range<u64>) {
-        let Range { start, end } = places_of(self.row, vec![PRODUCER]);
+    fn producer_indexes(self, now_ms: u64) -> (Range<u64>, Range<u64>) {
+        let Range { start, end } = indexes_of(self.row, vec![PRODUCER]);
         let first_kept = self.retention().first_kept(now_ms);
-        let middle = place_of(self.row, &producer_key(b"", first_kept));
+        let middle = index_of(self.row, &producer_key(b"", first_kept));
         (start..middle, middle..end)
     }
 
     /// Each producer with the id of its newest request.
-    fn producers(self, places: Range<u64>) -> impl Iterator<Item = (&'a [u8], Id)> {
-        self.elements(places).filter_map(|element| {
+    fn producers(self, indexes: Range<u64>) -> impl Iterator<Item = (&'a [u8], Id)> {
+        self.elements(indexes).filter_map(|element| {
             let (newest, name) = first_numbers(&element.key[1..])?;
             Some((name, Id::of(newest)))
         })
@@ -249,14 +249,14 @@ impl<'a> StreamRef<'a> {
             return Some(0);
         };
         let mut count = 1;
-        for (producer, newest) in self.producers(places_of(self.row, vec![PRODUCER])) {
-            let places = self.places_of_producer(producer);
+        for (producer, newest) in self.producers(indexes_of(self.row, vec![PRODUCER])) {
+            let indexes = self.indexes_of_producer(producer);
             let is_named =
                 |one: Request<'_>| self.stored_request(producer, one.name) == Some(one.id);
             let do_agree = self.newest_of(producer) == Some(newest)
-                && len_of(&places) <= extension.retention.requests
-                && self.requests(places.clone()).all(is_named);
-            count += do_agree.then(|| 1 + 2 * len_of(&places))?;
+                && len_of(&indexes) <= extension.retention.requests
+                && self.requests(indexes.clone()).all(is_named);
+            count += do_agree.then(|| 1 + 2 * len_of(&indexes))?;
         }
         Some(count)
     }
@@ -290,7 +290,7 @@ impl StreamEdit<'_, '_> {
     pub fn remember(&mut self, request: Request<'_>) {
         let producer = request.producer;
         let extension = self.change_extension(|all| all.added = all.added.wrapping_add(1));
-        self.count_places(7);
+        self.count_lookups(7);
         if let Some(newest) = self.view().newest_of(producer) {
             self.take(&producer_key(producer, newest));
         }
@@ -300,9 +300,9 @@ impl StreamEdit<'_, '_> {
         for (key, value) in request.elements() {
             self.put(&key, &value);
         }
-        let places = self.view().places_of_producer(producer);
-        let surplus = len_of(&places).saturating_sub(extension.retention.requests);
-        let oldest = self.view().requests(places.start..places.start + surplus);
+        let indexes = self.view().indexes_of_producer(producer);
+        let surplus = len_of(&indexes).saturating_sub(extension.retention.requests);
+        let oldest = self.view().requests(indexes.start..indexes.start + surplus);
         for (key, _) in Vec::from_iter(oldest.flat_map(Request::elements)) {
             self.take(&key);
         }
@@ -316,10 +316,10 @@ impl StreamEdit<'_, '_> {
         if view.extension().is_none() {
             return;
         }
-        let idle = view.producers(view.producer_places(now_ms).0);
+        let idle = view.producers(view.producer_indexes(now_ms).0);
         let idle = idle.map(|(name, newest)| (name.to_vec(), newest));
         for (producer, newest) in Vec::from_iter(idle.take(PRODUCERS_FORGOTTEN_AT_ONCE)) {
-            self.count_places(4);
+            self.count_lookups(4);
             self.take(&producer_key(&producer, newest));
             self.take_all(of_producer(REQUEST, &producer));
             self.take_all(of_producer(BY_NAME, &producer));

@@ -12,8 +12,8 @@
 //! request comes across it, so it slows down only that request.
 
 use super::{
-    IDLE, Id, NOBODY, PENDING, StreamEdit, StreamRef, joined, numbers, of_group, place_of,
-    places_of, with_id, within_group,
+    IDLE, Id, NOBODY, PENDING, StreamEdit, StreamRef, index_of, indexes_of, joined, numbers,
+    of_group, with_id, within_group,
 };
 use crate::collection::encoding::put;
 
@@ -40,7 +40,7 @@ impl StreamRef<'_> {
     }
 
     fn idle_ranks(self, group: u64) -> impl Iterator<Item = [u64; 4]> {
-        self.elements(places_of(self.row, of_group(group, IDLE)))
+        self.elements(indexes_of(self.row, of_group(group, IDLE)))
             .filter_map(|element| numbers(within_group(element.key)?))
     }
 
@@ -66,24 +66,24 @@ impl StreamEdit<'_, '_> {
         if stream.has_idle_index(group) {
             return;
         }
-        let pending = stream.elements(stream.pending_places(group));
+        let pending = stream.elements(stream.pending_indexes(group));
         let mut ranks = Vec::from_iter(pending.filter_map(|element| {
             rank_of(Id::of(numbers(within_group(element.key)?)?), element.value)
         }));
         ranks.sort_unstable();
-        let (place, mut fresh) = (place_of(stream.row, &prefix), Vec::new());
+        let (index, mut fresh) = (index_of(stream.row, &prefix), Vec::new());
         put(&mut fresh, &prefix, b"");
         for rank in &ranks {
             put(&mut fresh, &joined(prefix.clone(), *rank), b"");
         }
-        self.count_places(ranks.len() as u64);
-        self.edit.splice(place, 0, &fresh);
+        self.count_lookups(ranks.len() as u64);
+        self.edit.splice(index, 0, &fresh);
     }
 
     /// Removes entries from the idle index. `positions` are ascending indexes into [`StreamRef::idle`].
     pub fn forget_idle(&mut self, group: u64, positions: &[u64]) {
-        let first = place_of(self.view().row, &of_group(group, IDLE)) + 1;
-        (self.edit).take_places(positions.iter().rev().map(|position| first + position));
+        let first = index_of(self.view().row, &of_group(group, IDLE)) + 1;
+        (self.edit).take_indexes(positions.iter().rev().map(|position| first + position));
     }
 
     /// Runs `change`, which alters the delivery state of `ids`, and updates the idle index to match.

@@ -11,11 +11,11 @@ use std::collections::VecDeque;
 
 use super::{Child, Part, Row, child_at};
 
-/// The replacement of a range of old elements by new ones. `place` is an index in the new version, since
+/// The replacement of a range of old elements by new ones. `index` is an index in the new version, since
 /// earlier splices are already applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Splice {
-    pub place: u64,
+    pub index: u64,
     pub removed: u64,
     pub added: u64,
 }
@@ -50,7 +50,7 @@ pub fn splices_within(old: Row<'_>, new: Row<'_>, compared_max: usize) -> VecDeq
     if old_len == 0 && new_len > 0 {
         // Everything is new, so no element needs reading.
         return VecDeque::from([Splice {
-            place: 0,
+            index: 0,
             removed: 0,
             added: new_len,
         }]);
@@ -132,20 +132,20 @@ pub(crate) fn shared_len(old: Row<'_>, old_at: u64, new: Row<'_>, new_at: u64) -
     runs.max().unwrap_or(0)
 }
 
-/// For each tree level at which a node starts at index `place`, yields that node and its later siblings.
-fn nodes_from(row: Row<'_>, mut place: u64) -> impl Iterator<Item = &[Child]> {
+/// For each tree level at which a node starts at index `index`, yields that node and its later siblings.
+fn nodes_from(row: Row<'_>, mut index: u64) -> impl Iterator<Item = &[Child]> {
     let (mut part, mut len) = (row.root, row.len());
     std::iter::from_fn(move || {
         while let Part::Inner(children) = part
-            && place < len
+            && index < len
         {
-            let (at, before) = child_at(children, len, place);
-            (part, len, place) = (
+            let (at, before) = child_at(children, len, index);
+            (part, len, index) = (
                 children[at].node.part(),
                 children[at].sums.count,
-                place - before,
+                index - before,
             );
-            if place == 0 {
+            if index == 0 {
                 return Some(&children[at..]);
             }
         }
@@ -223,7 +223,7 @@ fn trimmed(
         (removed, added) = (removed - behind, added - behind);
     }
     (removed > 0 || added > 0).then_some(Splice {
-        place: new_from,
+        index: new_from,
         removed,
         added,
     })

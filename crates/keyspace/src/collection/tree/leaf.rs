@@ -157,18 +157,18 @@ impl<'a> Elements<'a> {
 
     /// Searches sorted elements for a sort key. Returns its index and element, or else its insertion point.
     pub(super) fn search(mut self, rank: Rank, name: &[u8]) -> Result<(u64, Element<'a>), u64> {
-        let mut place = match self.form {
+        let mut index = match self.form {
             Form::Stream => self.leap(rank, name),
             _ => self.pass_lower(rank),
         };
         for element in self {
             match element.compare(rank, name) {
-                Ordering::Less => place += 1,
-                Ordering::Equal => return Ok((place, element)),
+                Ordering::Less => index += 1,
+                Ordering::Equal => return Ok((index, element)),
                 Ordering::Greater => break,
             }
         }
-        Err(place)
+        Err(index)
     }
 
     /// Skips the elements of lower ranks without unpacking them, and returns their number.
@@ -201,16 +201,16 @@ impl<'a> Elements<'a> {
 
     /// Searches linearly for a member or field. Returns its index and element, or else the leaf's length.
     pub(super) fn find_name(mut self, name: Word<'_>) -> Result<(u64, Element<'a>), u64> {
-        let (form, mut place) = (self.form, 0);
+        let (form, mut index) = (self.form, 0);
         while !self.rest.is_empty() {
             let mut packed = self.rest;
             form.unpack_rank(&mut packed);
             if Word::unpack(&mut packed) == name {
-                return Ok((place, form.unpack(self.shared, &mut self.rest)));
+                return Ok((index, form.unpack(self.shared, &mut self.rest)));
             }
-            (place, self.rest) = (place + 1, &self.rest[form.len_of_first(self.rest)..]);
+            (index, self.rest) = (index + 1, &self.rest[form.len_of_first(self.rest)..]);
         }
-        Err(place)
+        Err(index)
     }
 }
 

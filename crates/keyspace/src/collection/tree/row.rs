@@ -54,26 +54,26 @@ impl<'a> Row<'a> {
         self.len() == 0
     }
 
-    /// Returns the elements from `place` to the end of their leaf; none past the last element.
-    fn leaf_from(self, mut place: u64) -> Elements<'a> {
+    /// Returns the elements from `index` to the end of their leaf; none past the last element.
+    fn leaf_from(self, mut index: u64) -> Elements<'a> {
         let (mut part, mut len) = (self.root, self.len());
-        if place >= len {
+        if index >= len {
             return Elements::new(self.form, &[]);
         }
         loop {
             match part {
-                Part::Leaf(packed) => return Elements::new(self.form, packed).pass(place),
+                Part::Leaf(packed) => return Elements::new(self.form, packed).pass(index),
                 Part::Inner(children) => {
-                    let (at, before) = child_at(children, len, place);
+                    let (at, before) = child_at(children, len, index);
                     (part, len) = (children[at].node.part(), children[at].sums.count);
-                    place -= before;
+                    index -= before;
                 }
             }
         }
     }
 
-    pub fn get(self, place: u64) -> Option<Element<'a>> {
-        self.leaf_from(place).next()
+    pub fn get(self, index: u64) -> Option<Element<'a>> {
+        self.leaf_from(index).next()
     }
 
     /// Returns the elements at the indexes `from..to`.
@@ -95,13 +95,13 @@ impl<'a> Row<'a> {
     /// Returns the index of a sort key, or its insertion point. The row must be sorted.
     #[inline]
     pub fn search(self, rank: Rank, name: &[u8]) -> Result<u64, u64> {
-        self.seek(rank, name).map(|(place, _)| place)
+        self.seek(rank, name).map(|(index, _)| index)
     }
 
     /// Returns the index of the first element that is not below a sort key. The row must be sorted.
     #[inline]
     pub fn lower_bound(self, rank: Rank, name: &[u8]) -> u64 {
-        self.search(rank, name).unwrap_or_else(|place| place)
+        self.search(rank, name).unwrap_or_else(|index| index)
     }
 
     /// As [`Self::search`], but also returns the element.
@@ -120,8 +120,8 @@ impl<'a> Row<'a> {
                 }
                 Part::Leaf(packed) => {
                     return match Elements::new(self.form, packed).search(rank, name) {
-                        Ok((place, element)) => Ok((before + place, element)),
-                        Err(place) => Err(before + place),
+                        Ok((index, element)) => Ok((before + index, element)),
+                        Err(index) => Err(before + index),
                     };
                 }
             }
@@ -165,7 +165,7 @@ impl<'a> Row<'a> {
         let (name, mut before) = (Word::of(name), 0);
         while before < self.len() {
             match self.leaf_from(before).find_name(name) {
-                Ok((place, element)) => return Some((before + place, element)),
+                Ok((index, element)) => return Some((before + index, element)),
                 Err(count) => before += count,
             }
         }
@@ -180,17 +180,17 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Appends up to `most` encoded elements from index `place` on, as many as fit in one chunk, and returns
+    /// Appends up to `most` encoded elements from index `index` on, as many as fit in one chunk, and returns
     /// their number. The chunk boundary depends only on the elements, not on the tree's shape.
     pub(crate) fn encode_piece(
         self,
-        place: u64,
+        index: u64,
         most: u64,
         locator: &Locator,
         out: &mut Vec<u8>,
     ) -> u64 {
         let (mut count, mut bytes, mut scratch) = (0, 0, Vec::with_capacity(128));
-        for element in self.range(place, place + most.min(PIECE_ELEMENTS_MAX as u64)) {
+        for element in self.range(index, index + most.min(PIECE_ELEMENTS_MAX as u64)) {
             let is_put = (self.form).with_record(&element, locator, &mut scratch, |record| {
                 bytes += record.encoded_len();
                 (count == 0 || bytes <= PIECE_BYTES_MAX).then(|| record.put(out))

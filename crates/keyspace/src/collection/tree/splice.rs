@@ -70,19 +70,19 @@ impl<'a> Tools<'a> {
 }
 
 impl Tree {
-    /// Replaces `removed` elements at `place`. In an ordered collection the caller keeps the order.
+    /// Replaces `removed` elements at `index`. In an ordered collection the caller keeps the order.
     ///
     /// # Panics
     /// If the removed range extends past the end.
     pub(crate) fn splice(
         &mut self,
-        place: u64,
+        index: u64,
         removed: u64,
         fresh: &[Element<'_>],
         tools: &mut Tools<'_>,
     ) {
-        let (form, len, end) = (self.form, self.root.sums.count, place + removed);
-        assert!(end <= len, "{removed} elements at {place} of {len}");
+        let (form, len, end) = (self.form, self.root.sums.count, index + removed);
+        assert!(end <= len, "{removed} elements at {index} of {len}");
         let leaf_elements_max = match self.root.node {
             Node::Leaf(_) => ROOT_ELEMENTS_MAX,
             Node::Inner(_) => form.leaf_elements_max(),
@@ -92,7 +92,7 @@ impl Tree {
             form,
             leaf_elements_max,
         };
-        let mut level = splicing.splice(&mut self.root, place, end, fresh);
+        let mut level = splicing.splice(&mut self.root, index, end, fresh);
         if !level.is_empty() {
             level.insert(0, replace(&mut self.root, Child::empty()));
             while level.len() > 1 {
@@ -145,8 +145,8 @@ impl Splicing<'_, '_> {
         };
         let children = Arc::make_mut(children);
         // Between two children, an insertion goes to the first, and a removal begins in the second.
-        let place = from.saturating_sub((from == to).into());
-        let (at, before) = child_at(children, child.sums.count, place);
+        let index = from.saturating_sub((from == to).into());
+        let (at, before) = child_at(children, child.sums.count, index);
         let (old, old_memory) = (children[at].sums, children[at].memory_bytes);
         let end = before + old.count;
         let more = self.splice(

@@ -27,7 +27,7 @@ fn locator() -> Locator {
     Locator::new([3; 16])
 }
 
-fn splice(tree: &mut Tree, place: u64, removed: u64, encoded: &[u8]) {
+fn splice(tree: &mut Tree, index: u64, removed: u64, encoded: &[u8]) {
     let (form, locator) = (tree.form, locator());
     let packed;
     let fresh: Vec<Element<'_>> = match form {
@@ -38,7 +38,7 @@ fn splice(tree: &mut Tree, place: u64, removed: u64, encoded: &[u8]) {
         _ => Records::new(encoded).map(|one| form.decode(one)).collect(),
     };
     let tools = &mut Tools::new(&locator);
-    tree.splice(place, removed, &fresh, tools);
+    tree.splice(index, removed, &fresh, tools);
     free(&mut tools.garbage, usize::MAX);
 }
 
@@ -108,7 +108,7 @@ fn element(form: Form, prng: &mut Prng) -> Vec<u8> {
 /// Applies one random splice to the tree and its model, biased towards growing or shrinking.
 fn change(tree: &mut Tree, twin: &mut Twin, prng: &mut Prng, is_growing: bool) {
     let len = twin.len() as u64;
-    let place = match prng.below(5) {
+    let index = match prng.below(5) {
         0 => 0,
         1 => len,
         _ => prng.range(0, len),
@@ -117,7 +117,7 @@ fn change(tree: &mut Tree, twin: &mut Twin, prng: &mut Prng, is_growing: bool) {
     let removed = if is_growing && prng.chance(4, 5) {
         0
     } else {
-        prng.range(0, most).min(len - place)
+        prng.range(0, most).min(len - index)
     };
     let added = if is_growing || prng.chance(1, 4) {
         prng.below(most + 1)
@@ -125,9 +125,9 @@ fn change(tree: &mut Tree, twin: &mut Twin, prng: &mut Prng, is_growing: bool) {
         0
     };
     let fresh: Twin = (0..added).map(|_| element(tree.form, prng)).collect();
-    splice(tree, place, removed, &fresh.concat());
-    let (place, removed) = (place as usize, removed as usize);
-    twin.splice(place..place + removed, fresh);
+    splice(tree, index, removed, &fresh.concat());
+    let (index, removed) = (index as usize, removed as usize);
+    twin.splice(index..index + removed, fresh);
 }
 
 #[test]
@@ -223,8 +223,8 @@ fn a_difference_makes_the_new_state_of_the_old_one() {
             }
             let mut target = old.clone();
             for one in splices(old.row(), tree.row()) {
-                let fresh = read(tree.row(), one.place, one.place + one.added);
-                splice(&mut target, one.place, one.removed, &fresh);
+                let fresh = read(tree.row(), one.index, one.index + one.added);
+                splice(&mut target, one.index, one.removed, &fresh);
             }
             target.check(&locator());
             assert!(target.row() == tree.row(), "seed {seed}");
@@ -255,11 +255,11 @@ fn a_small_change_of_a_large_tree_is_a_small_difference() {
     for changes in [1, 2, 7] {
         let before = tree.clone();
         for _ in 0..changes {
-            let place = prng.below(199_000);
+            let index = prng.below(199_000);
             match prng.below(3) {
-                0 => splice(&mut tree, place, 1, &[]),
-                1 => splice(&mut tree, place, 0, &item(1 << 40)),
-                _ => splice(&mut tree, place, 1, &item(1 << 41)),
+                0 => splice(&mut tree, index, 1, &[]),
+                1 => splice(&mut tree, index, 0, &item(1 << 40)),
+                _ => splice(&mut tree, index, 1, &item(1 << 41)),
             }
         }
         let found = splices(before.row(), tree.row());

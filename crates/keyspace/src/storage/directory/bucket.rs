@@ -42,11 +42,11 @@ pub(crate) struct Bucket<T> {
     pub(super) index: OnceLock<Index>,
 }
 
-/// An overlay on a shared bucket. Invariants: the base has no layer; each own item appears once in `places`.
+/// An overlay on a shared bucket. Invariants: the base has no layer; each own item appears once in `indexes`.
 #[derive(Clone, Debug)]
 struct Layer<T> {
     base: Arc<Bucket<T>>,
-    places: Vec<Source>,
+    indexes: Vec<Source>,
     /// Counts this layer's copies. If the base has no more references, no view holds it directly.
     family: Arc<()>,
     /// How often the layer may still be copied while only layers hold its base.
@@ -112,12 +112,12 @@ fn part_from_views<T: Clone>(bucket: &mut Arc<Bucket<T>>, copies: &mut Copies<T>
         }
     } else if (LAYERED_ITEMS_MIN..=BUCKET_ITEMS_MAX).contains(&bucket.len()) {
         copies.layered.insert(bucket.item(0).position);
-        let places = (0..bucket.len())
-            .map(|place| Source::Base(place as u8))
+        let indexes = (0..bucket.len())
+            .map(|index| Source::Base(index as u8))
             .collect();
         let layer = Some(Box::new(Layer {
             base: Arc::clone(bucket),
-            places,
+            indexes,
             family: Arc::new(()),
             copies_left: LAYER_COPIES_MIN + copies.count as u8 % (2 * LAYER_COPIES_MIN),
         }));
@@ -153,27 +153,27 @@ impl<T> Bucket<T> {
     pub(crate) fn len(&self) -> usize {
         self.layer
             .as_ref()
-            .map_or(self.items.len(), |layer| layer.places.len())
+            .map_or(self.items.len(), |layer| layer.indexes.len())
     }
 
     #[inline]
-    pub(crate) fn item(&self, place: usize) -> &Item<T> {
+    pub(crate) fn item(&self, index: usize) -> &Item<T> {
         let Some(layer) = &self.layer else {
-            return &self.items[place];
+            return &self.items[index];
         };
-        match layer.places[place] {
+        match layer.indexes[index] {
             Source::Base(at) => &layer.base.items[usize::from(at)],
             Source::Own(at) => &self.items[usize::from(at)],
         }
     }
 
     #[inline]
-    pub(crate) fn get(&self, place: usize) -> Option<&Item<T>> {
-        (place < self.len()).then(|| self.item(place))
+    pub(crate) fn get(&self, index: usize) -> Option<&Item<T>> {
+        (index < self.len()).then(|| self.item(index))
     }
 
     pub(crate) fn items(&self) -> impl Iterator<Item = &Item<T>> {
-        (0..self.len()).map(|place| self.item(place))
+        (0..self.len()).map(|index| self.item(index))
     }
 
     /// Returns the number of leading items whose position satisfies `holds`.
@@ -189,19 +189,20 @@ impl<T> Bucket<T> {
         low
     }
 
-    /// Returns how many items from `place` and `later_place` on the two buckets share through one base.
-    pub(super) fn shared_run(&self, place: usize, later: &Self, later_place: usize) -> usize {
+    /// Returns how many items from `index` and `later_index` on the two buckets share through one base.
+    pub(super) fn shared_run(&self, index: usize, later: &Self, later_index: usize) -> usize {
         let Some(layer) = &later.layer else {
             return 0;
         };
-        let sources = layer.places[later_place..].iter();
+        let sources = layer.indexes[later_index..].iter();
         match &self.layer {
-            None if std::ptr::eq(self, &*layer.base) => (sources.zip(place..self.len()))
-                .take_while(|(source, place)| **source == Source::Base(*place as u8))
+            None if std::ptr::eq(self, &*layer.base) => (sources.zip(index..self.len()))
+                .take_while(|(source, index)| **source == Source::Base(*index as u8))
                 .count(),
-            Some(own) if Arc::ptr_eq(&own.base, &layer.base) => (sources.zip(&own.places[place..]))
-                .take_while(|(source, own)| source == own && matches!(own, Source::Base(_)))
-                .count(),
+            Some(own) if Arc::ptr_eq(&own.base, &layer.base) => (sources
+                .zip(&own.indexes[index..]))
+            .take_while(|(source, own)| source == own && matches!(own, Source::Base(_)))
+            .count(),
             _ => 0,
         }
     }
@@ -224,22 +225,22 @@ impl<T> Bucket<T> {
         at: Position,
         order: impl Fn(&T) -> Ordering,
     ) -> Result<usize, usize> {
-        let mut place = self.first_at_least(depth, at);
-        while let Some(item) = self.get(place)
+        let mut index = self.first_at_least(depth, at);
+        while let Some(item) = self.get(index)
             && item.position == at
         {
             match order(&item.value) {
-                Ordering::Less => place += 1,
-                Ordering::Equal => return Ok(place),
+                Ordering::Less => index += 1,
+                Ordering::Equal => return Ok(index),
                 Ordering::Greater => break,
             }
         }
-        Err(place)
+        Err(index)
     }
 
     /// Returns the item's index. A correct guess saves the search.
     #[inline]
-    pub(super) fn place_of(
+    pub(super) fn index_of(
         &self,
         depth: u8,
         at: Position,
@@ -247,7 +248,7 @@ impl<T> Bucket<T> {
         order: impl Fn(&T) -> Ordering,
     ) -> Option<usize> {
         let is_it = |item: &Item<T>| item.position == at && order(&item.value).is_eq();
-        let guess = guess.filter(|place| self.get(*place).is_some_and(is_it));
+        let guess = guess.filter(|index| self.get(*index).is_some_and(is_it));
         guess.or_else(|| self.search(depth, at, order).ok())
     }
 
@@ -263,13 +264,13 @@ impl<T> Bucket<T> {
         ((u128::from(fraction) * self.len() as u128) >> u64::BITS) as usize
     }
 
-    /// Refines the guessed index `place`, by the distance between the position there and the wanted one.
+    /// Refines the guessed index `index`, by the distance between the position there and the wanted one.
     #[inline]
-    pub(super) fn corrected(&self, depth: u8, at: Position, place: usize) -> usize {
-        let Some(there) = self.get(place) else {
-            return place;
+    pub(super) fn corrected(&self, depth: u8, at: Position, index: usize) -> usize {
+        let Some(there) = self.get(index) else {
+            return index;
         };
-        (place + self.interpolated(depth, at))
+        (index + self.interpolated(depth, at))
             .saturating_sub(self.interpolated(depth, there.position))
             .min(self.len() - 1)
     }
@@ -282,22 +283,22 @@ impl<T> Bucket<T> {
 
     /// As [`Self::first_at_least`], starting from a guess.
     #[inline(always)]
-    pub(super) fn step_to(&self, at: Position, mut place: usize) -> usize {
+    pub(super) fn step_to(&self, at: Position, mut index: usize) -> usize {
         let len = self.len();
-        if place < len && self.item(place).position < at {
+        if index < len && self.item(index).position < at {
             for _ in 0..STEPS_MAX {
-                place += 1;
-                if place == len || self.item(place).position >= at {
-                    return place;
+                index += 1;
+                if index == len || self.item(index).position >= at {
+                    return index;
                 }
             }
             return self.count_while(|position| position < at);
         }
         for _ in 0..STEPS_MAX {
-            if place == 0 || self.item(place - 1).position < at {
-                return place;
+            if index == 0 || self.item(index - 1).position < at {
+                return index;
             }
-            place -= 1;
+            index -= 1;
         }
         self.count_while(|position| position < at)
     }
@@ -305,18 +306,18 @@ impl<T> Bucket<T> {
 
 impl<T: Clone> Bucket<T> {
     #[inline(always)]
-    pub(super) fn value_mut(&mut self, place: usize) -> &mut T {
+    pub(super) fn value_mut(&mut self, index: usize) -> &mut T {
         let Some(layer) = &mut self.layer else {
-            return &mut self.items[place].value;
+            return &mut self.items[index].value;
         };
-        let at = match layer.places[place] {
+        let at = match layer.indexes[index] {
             Source::Own(at) => at,
             Source::Base(at) => {
                 self.items.push(layer.base.items[usize::from(at)].clone());
                 (self.items.len() - 1) as u8
             }
         };
-        layer.places[place] = Source::Own(at);
+        layer.indexes[index] = Source::Own(at);
         &mut self.items[usize::from(at)].value
     }
 
@@ -336,19 +337,19 @@ impl<T: Clone> Bucket<T> {
         } else {
             self.search(depth, item.position, order)
         };
-        let Err(place) = found else { return false };
+        let Err(position) = found else { return false };
         if len >= BUCKET_ITEMS_MAX {
             self.rearrange(copies);
         }
         if let Some(index) = self.index.get_mut()
-            && !index.insert(len, place)
+            && !index.insert(len, position)
         {
             self.index.take();
         }
         if let Some(layer) = &mut self.layer {
             layer
-                .places
-                .insert(place, Source::Own(self.items.len() as u8));
+                .indexes
+                .insert(position, Source::Own(self.items.len() as u8));
             self.items.push(item);
             return true;
         }
@@ -360,27 +361,27 @@ impl<T: Clone> Bucket<T> {
             let room = (allocation_size(bytes) / size_of::<Item<T>>()).min(BUCKET_ITEMS_MAX);
             self.items.reserve_exact(room.saturating_sub(len));
         }
-        self.items.insert(place, item);
+        self.items.insert(position, item);
         true
     }
 
-    pub(super) fn remove(&mut self, place: usize) -> T {
+    pub(super) fn remove(&mut self, position: usize) -> T {
         let len = self.len();
         if let Some(index) = self.index.get_mut() {
-            index.remove(len, place);
+            index.remove(len, position);
         }
         let Some(layer) = &mut self.layer else {
-            let removed = self.items.remove(place).value;
+            let removed = self.items.remove(position).value;
             if self.items.capacity() > len + len / 4 + 32 {
                 self.items.shrink_to(len + len / 8);
             }
             return removed;
         };
-        match layer.places.remove(place) {
+        match layer.indexes.remove(position) {
             Source::Base(at) => layer.base.items[usize::from(at)].value.clone(),
             Source::Own(at) => {
                 let last = Source::Own((self.items.len() - 1) as u8);
-                if let Some(moved) = layer.places.iter_mut().find(|source| **source == last) {
+                if let Some(moved) = layer.indexes.iter_mut().find(|source| **source == last) {
                     *moved = Source::Own(at);
                 }
                 self.items.swap_remove(usize::from(at)).value
@@ -423,17 +424,17 @@ impl<T: Clone> Bucket<T> {
         let Some(layer) = self.layer.take() else {
             return;
         };
-        let is_in_place = |(place, source): (usize, &Source)| match *source {
-            Source::Base(at) => usize::from(at) == place,
+        let is_in_place = |(index, source): (usize, &Source)| match *source {
+            Source::Base(at) => usize::from(at) == index,
             Source::Own(_) => true,
         };
         // Usually values were only replaced. Then the other items, kilobytes of cold memory, stay untouched.
-        if layer.places.len() == layer.base.len()
-            && layer.places.iter().enumerate().all(is_in_place)
+        if layer.indexes.len() == layer.base.len()
+            && layer.indexes.iter().enumerate().all(is_in_place)
         {
             let mut own =
                 std::mem::replace(&mut self.items, Arc::unwrap_or_clone(layer.base).items);
-            for (item, source) in self.items.iter_mut().zip(layer.places) {
+            for (item, source) in self.items.iter_mut().zip(layer.indexes) {
                 if let Source::Own(at) = source {
                     std::mem::swap(item, &mut own[usize::from(at)]);
                 }
@@ -448,7 +449,7 @@ impl<T: Clone> Bucket<T> {
             Source::Own(at) => own[usize::from(at)].take(),
         };
         self.items = layer
-            .places
+            .indexes
             .iter()
             .map(take)
             .map(|item| item.expect("an item has one place"))

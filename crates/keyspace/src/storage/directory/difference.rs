@@ -289,8 +289,8 @@ impl<T: Clone> Passage<T> {
     }
 
     fn passed(&self) -> Option<&Item<T>> {
-        let place = self.next.checked_sub(1)?;
-        self.bucket.as_ref()?.get(place)
+        let index = self.next.checked_sub(1)?;
+        self.bucket.as_ref()?.get(index)
     }
 
     /// Returns the next child, and the shift of the node that it is in.

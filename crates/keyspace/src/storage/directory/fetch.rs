@@ -15,7 +15,7 @@ pub const WARM_KEYS_MAX: usize = 32;
 const CACHE_LINE_BYTES: usize = 64;
 
 /// Most corrected guesses are within this distance of the item.
-const NEAR_PLACES: usize = 2;
+const NEAR_DISTANCE: usize = 2;
 
 /// Prefetches each item by reading from it and discarding the result.
 #[inline]
@@ -24,11 +24,12 @@ pub(crate) fn fetch<T>(all: &[Option<T>], read: impl Fn(&T) -> u64) {
 }
 
 impl<T: Clone> Directory<T> {
-    /// Finds the first item at each of at most [`WARM_KEYS_MAX`] positions. Writes their indexes to `places`.
+    /// Finds the first item at each of at most [`WARM_KEYS_MAX`] positions. Writes their indexes to
+    /// `indexes`.
     pub(crate) fn find_all(
         &self,
         positions: &[Position],
-        places: &mut [usize; WARM_KEYS_MAX],
+        indexes: &mut [usize; WARM_KEYS_MAX],
     ) -> [Option<&T>; WARM_KEYS_MAX] {
         let len = positions.len();
         let mut nodes = [Some(&*self.root); WARM_KEYS_MAX];
@@ -58,29 +59,29 @@ impl<T: Clone> Directory<T> {
 
         let mut guessed = [None; WARM_KEYS_MAX];
         for (n, ((bucket, depth), at)) in lookups() {
-            places[n] = bucket.interpolated(*depth, *at);
-            guessed[n] = bucket.get(places[n]);
+            indexes[n] = bucket.interpolated(*depth, *at);
+            guessed[n] = bucket.get(indexes[n]);
         }
         fetch(&guessed[..len], |item| item.position.0);
 
         let mut near = [[None; 3]; WARM_KEYS_MAX];
         for (n, ((bucket, depth), at)) in lookups() {
-            let place = bucket.corrected(*depth, *at, places[n]);
-            let last = (place + NEAR_PLACES).min(bucket.len().saturating_sub(1));
+            let index = bucket.corrected(*depth, *at, indexes[n]);
+            let last = (index + NEAR_DISTANCE).min(bucket.len().saturating_sub(1));
             near[n] = [
-                bucket.get(place.saturating_sub(NEAR_PLACES)),
-                bucket.get(place),
+                bucket.get(index.saturating_sub(NEAR_DISTANCE)),
+                bucket.get(index),
                 bucket.get(last),
             ];
-            places[n] = place;
+            indexes[n] = index;
         }
         fetch(near[..len].as_flattened(), |item| item.position.0);
 
         let mut found = [None; WARM_KEYS_MAX];
         for (n, ((bucket, _), at)) in lookups() {
-            places[n] = bucket.step_to(*at, places[n]);
+            indexes[n] = bucket.step_to(*at, indexes[n]);
             found[n] = bucket
-                .get(places[n])
+                .get(indexes[n])
                 .filter(|item| item.position == *at)
                 .map(|item| &item.value);
         }
@@ -114,8 +115,8 @@ mod tests {
     #[test]
     fn lookups_of_any_depth_find_what_is_there() {
         let (mut directory, mut prng) = (Directory::default(), Prng::new(1));
-        let places = &mut [0; WARM_KEYS_MAX];
-        assert_eq!(directory.find_all(&[Position(7)], places)[0], None);
+        let indexes = &mut [0; WARM_KEYS_MAX];
+        assert_eq!(directory.find_all(&[Position(7)], indexes)[0], None);
         // A third are spread evenly, and the others crowd as under one hash tag.
         let positions: Vec<_> = (0..9000)
             .map(|n| Position(prng.next_u64() >> (n % 3 * 14)))
@@ -124,7 +125,7 @@ mod tests {
             directory.insert(*at, at.0, |other| other.cmp(&at.0));
         }
         for some in positions.chunks(WARM_KEYS_MAX) {
-            for (found, at) in directory.find_all(some, places).into_iter().zip(some) {
+            for (found, at) in directory.find_all(some, indexes).into_iter().zip(some) {
                 assert_eq!(found, (at.0 % 2 == 0).then_some(&at.0));
             }
         }

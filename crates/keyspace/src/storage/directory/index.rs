@@ -15,32 +15,32 @@ use crate::storage::entry::Entry;
 #[derive(Clone, Debug)]
 pub(super) struct Index {
     /// The item indexes. Only the first `len` are valid, where `len` is the bucket's number of items.
-    places: Box<[u8; BUCKET_ITEMS_MAX]>,
-    /// The length of the prefix of `places` that is sorted by name.
+    indexes: Box<[u8; BUCKET_ITEMS_MAX]>,
+    /// The length of the prefix of `indexes` that is sorted by name.
     sorted: usize,
 }
 
 impl Index {
-    /// Prepares for an insertion at `place` among `len` items. Returns `false` if the index must be dropped.
-    pub(super) fn insert(&mut self, len: usize, place: usize) -> bool {
-        for other in &mut self.places[..len] {
-            *other += u8::from(*other >= place as u8);
+    /// Prepares for an insertion at `index` among `len` items. Returns `false` if the index must be dropped.
+    pub(super) fn insert(&mut self, len: usize, index: usize) -> bool {
+        for other in &mut self.indexes[..len] {
+            *other += u8::from(*other >= index as u8);
         }
-        self.places[len] = place as u8;
+        self.indexes[len] = index as u8;
         len - self.sorted < INDEX_UNSORTED_MAX
     }
 
-    /// Prepares for the removal of the item at `place` among `len` items.
-    pub(super) fn remove(&mut self, len: usize, place: usize) {
+    /// Prepares for the removal of the item at `index` among `len` items.
+    pub(super) fn remove(&mut self, len: usize, index: usize) {
         let rank = self
-            .places
+            .indexes
             .iter()
-            .position(|other| *other == place as u8)
+            .position(|other| *other == index as u8)
             .expect("each place has a rank");
         self.sorted -= usize::from(rank < self.sorted);
-        self.places.copy_within(rank + 1..len, rank);
-        for other in &mut self.places[..len - 1] {
-            *other -= u8::from(*other > place as u8);
+        self.indexes.copy_within(rank + 1..len, rank);
+        for other in &mut self.indexes[..len - 1] {
+            *other -= u8::from(*other > index as u8);
         }
     }
 }
@@ -54,47 +54,48 @@ impl Bucket<Entry> {
     pub(crate) fn make_index(&self) {
         let mut named: Vec<_> = self.named(0..self.len()).collect();
         named.sort_unstable();
-        let place_of = |rank| {
+        let index_of = |rank| {
             named
                 .get(rank)
-                .map_or(0, |(_, place): &(_, usize)| *place as u8)
+                .map_or(0, |(_, index): &(_, usize)| *index as u8)
         };
         self.index.get_or_init(|| Index {
-            places: Box::new(std::array::from_fn(place_of)),
+            indexes: Box::new(std::array::from_fn(index_of)),
             sorted: named.len(),
         });
     }
 
     /// Returns the indexes of the names with `prefix`, in ascending order.
-    pub(crate) fn places_with(&self, prefix: &[u8]) -> Vec<usize> {
-        let if_found = |(name, place): (&[u8], usize)| name.starts_with(prefix).then_some(place);
+    pub(crate) fn indexes_with(&self, prefix: &[u8]) -> Vec<usize> {
+        let if_found =
+            |(name, position): (&[u8], usize)| name.starts_with(prefix).then_some(position);
         let Some(index) = self.index.get() else {
             return self.named(0..self.len()).filter_map(if_found).collect();
         };
-        let (sorted, unsorted) = index.places[..self.len()].split_at(index.sorted);
-        let from = sorted.partition_point(|place| self.name(usize::from(*place)) < prefix);
+        let (sorted, unsorted) = index.indexes[..self.len()].split_at(index.sorted);
+        let from = sorted.partition_point(|position| self.name(usize::from(*position)) < prefix);
         let (sorted, unsorted) = (sorted[from..].iter().copied(), unsorted.iter().copied());
         let mut found: Vec<usize> = (sorted.map(usize::from))
-            .take_while(|place| self.name(*place).starts_with(prefix))
+            .take_while(|position| self.name(*position).starts_with(prefix))
             .chain(self.named(unsorted.map(usize::from)).filter_map(if_found))
             .collect();
         found.sort_unstable();
         found
     }
 
-    fn name(&self, place: usize) -> &[u8] {
-        self.item(place).value.key()
+    fn name(&self, index: usize) -> &[u8] {
+        self.item(index).value.key()
     }
 
-    /// Yields the names at `places` with their indexes. Prefetches them first, so that cache misses overlap.
+    /// Yields the names at `indexes` with their indexes. Prefetches them first, so that cache misses overlap.
     fn named(
         &self,
-        places: impl Iterator<Item = usize> + Clone,
+        indexes: impl Iterator<Item = usize> + Clone,
     ) -> impl Iterator<Item = (&[u8], usize)> {
-        let first_byte = |place| self.item(place).value.first_byte();
-        let firsts: Vec<_> = places.clone().map(first_byte).collect();
+        let first_byte = |index| self.item(index).value.first_byte();
+        let firsts: Vec<_> = indexes.clone().map(first_byte).collect();
         fetch(&firsts, |byte| u64::from(**byte));
-        places.map(|place| (self.name(place), place))
+        indexes.map(|index| (self.name(index), index))
     }
 }
 

@@ -6,13 +6,13 @@ use std::ops::RangeInclusive;
 use triomphe::Arc;
 
 use super::bucket::{Copies, own};
-use super::{Bucket, Child, NODE_BITS, NODE_PLACES, Node};
+use super::{Bucket, Child, NODE_BITS, NODE_WIDTH, Node};
 use crate::limits::{BUCKET_ITEMS_JOIN, BUCKET_ITEMS_MAX};
 use crate::position::Position;
 
 impl<T: Clone> Node<T> {
     pub(super) fn child_at(&self, at: Position, shift: u32) -> usize {
-        usize::from(self.index[(at.0 >> shift) as usize % NODE_PLACES])
+        usize::from(self.index[(at.0 >> shift) as usize % NODE_WIDTH])
     }
 
     /// Inserts a new trie level above a bucket that has only one index entry left, so that it can be split.
@@ -20,7 +20,7 @@ impl<T: Clone> Node<T> {
         let bucket = self.children[child].clone();
         assert!(matches!(bucket, Child::Bucket(..)), "a node is deepened");
         let below = Node {
-            index: [0; NODE_PLACES],
+            index: [0; NODE_WIDTH],
             children: vec![bucket],
         };
         self.children[child] = Child::Node(Arc::new(below));
@@ -41,9 +41,9 @@ impl<T: Clone> Node<T> {
         self.children.insert(child + 1, right);
         let run = self.run(child);
         let middle = run.start + run.len() / 2;
-        for (place, index) in self.index.iter_mut().enumerate() {
+        for (position, index) in self.index.iter_mut().enumerate() {
             let old = usize::from(*index);
-            if old > child || (old == child && place >= middle) {
+            if old > child || (old == child && position >= middle) {
                 *index += 1;
             }
         }
@@ -76,10 +76,10 @@ impl<T: Clone> Node<T> {
             }
             Child::Bucket(depth, bucket) => {
                 let bucket = own(bucket, copies);
-                let Ok(place) = bucket.search(*depth, at, order) else {
+                let Ok(index) = bucket.search(*depth, at, order) else {
                     unreachable!("the caller found it");
                 };
-                removed = bucket.remove(place);
+                removed = bucket.remove(index);
             }
         }
         self.maybe_join(child, copies);
@@ -106,15 +106,15 @@ impl<T: Clone> Node<T> {
                 continue;
             }
             let is_whole = first <= low && low | width <= last;
-            let place = &mut self.children[child];
-            match place {
+            let index = &mut self.children[child];
+            match index {
                 Child::Node(next) if !is_whole => {
                     let next = Arc::make_mut(next);
                     removed += next.take_range(low, shift - NODE_BITS, range, taken, copies);
                     if matches!(next.children[..], [Child::Bucket(..)])
                         && let Some(bucket) = next.children.pop()
                     {
-                        *place = bucket;
+                        *index = bucket;
                     }
                 }
                 Child::Bucket(_, bucket) if !is_whole => {
@@ -126,10 +126,10 @@ impl<T: Clone> Node<T> {
                     taken.push(Child::Bucket(0, Arc::new(Bucket::of(items))));
                 }
                 _ => {
-                    removed += place.count();
+                    removed += index.count();
                     let depth = width.leading_zeros() as u8;
                     let bucket = Arc::new(Bucket::of(Vec::new()));
-                    taken.push(std::mem::replace(place, Child::Bucket(depth, bucket)));
+                    taken.push(std::mem::replace(index, Child::Bucket(depth, bucket)));
                 }
             }
         }
@@ -147,7 +147,7 @@ impl<T: Clone> Node<T> {
     fn maybe_join(&mut self, mut child: usize, copies: &mut Copies<T>) {
         loop {
             let run = self.run(child);
-            if run.len() == NODE_PLACES {
+            if run.len() == NODE_WIDTH {
                 return;
             }
             let other = usize::from(self.index[run.start ^ run.len()]);

@@ -174,7 +174,9 @@ fn resolve_put(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 
 fn apply_put(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let mut rows = keyspace.catalog().rows().clone();
-    keyspace.meter().on_places((rows.len() + args.len()) as u64);
+    keyspace
+        .meter()
+        .on_lookups((rows.len() + args.len()) as u64);
     let mut was_known = true;
     for at in (0..args.len()).step_by(3) {
         let (name, after) = (Bytes::copy_from_slice(args.get(at)), args.get(at + 2));

@@ -9,7 +9,7 @@
 //!
 //! `deletes` and `writes` are RESP commands with one key each, after a SELECT. A consumer runs the deletes of
 //! all pages and shards first: a key that a range split or join has moved is deleted in one slot and written
-//! in another. The consumer must expire nothing meanwhile. A `place` (a page cursor) is valid only at the
+//! in another. The consumer must expire nothing meanwhile. A `position` (a page cursor) is valid only at the
 //! replica that returned it.
 //!
 //! After a slot move the earlier view is in another shard. The client then passes each page of its DIGESTS to

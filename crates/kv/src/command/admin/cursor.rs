@@ -6,7 +6,7 @@ use kvorum_base::cursor::put_varint;
 use kvorum_base::{Malformed, Reader, Slot};
 use kvorum_keyspace::Position;
 
-use crate::types::rdb::Place;
+use crate::types::rdb::PartPosition;
 
 /// Where a page begins.
 #[derive(Clone, Copy, Default)]
@@ -15,7 +15,7 @@ struct Beginning {
     /// The number of keys with this cursor that are already written.
     passed: u64,
     /// The position within the next key's value, if a part of it is already written.
-    place: Option<Place>,
+    position: Option<PartPosition>,
 }
 
 /// The progress of one page through the keys.
@@ -35,7 +35,7 @@ impl Cursor {
         }
         if !reader.is_empty() {
             let (step, within) = (reader.varint("step")?, pair(&mut reader)?);
-            from.place = Some(Place { step, within });
+            from.position = Some(PartPosition { step, within });
         }
         reader.end("place").map(|()| Self {
             from,
@@ -55,7 +55,7 @@ impl Cursor {
     pub(super) fn visit(
         &mut self,
         position: Position,
-        put: impl FnOnce(Option<Place>) -> Result<(), Option<Place>>,
+        put: impl FnOnce(Option<PartPosition>) -> Result<(), Option<PartPosition>>,
     ) -> ControlFlow<()> {
         let cursor = position.cursor();
         if cursor != self.at.cursor {
@@ -63,9 +63,9 @@ impl Cursor {
         }
         let is_first_cursor = cursor == self.from.cursor;
         if (!is_first_cursor || self.at.passed >= self.from.passed)
-            && let Err(place) = put(self.from.place.take().filter(|_| is_first_cursor))
+            && let Err(at) = put(self.from.position.take().filter(|_| is_first_cursor))
         {
-            (self.at.place, self.is_stopped) = (place, true);
+            (self.at.position, self.is_stopped) = (at, true);
             return ControlFlow::Break(());
         }
         self.at.passed += 1;
@@ -82,7 +82,7 @@ impl Cursor {
     pub(super) fn next_page(&self) -> Option<Vec<u8>> {
         let mut out = self.is_stopped.then(Vec::new)?;
         put_numbers(&mut out, &[self.at.cursor, self.at.passed]);
-        if let Some(Place { step, within }) = self.at.place {
+        if let Some(PartPosition { step, within }) = self.at.position {
             put_numbers(&mut out, &[step, within.0, within.1]);
         }
         Some(out)

@@ -27,7 +27,7 @@ use crate::glob;
 use crate::limits::{PAGE_BYTES, PAGE_KEYS};
 use crate::state::Keyspace;
 use crate::types::ValueType;
-use crate::types::rdb::{self, Place};
+use crate::types::rdb::{self, PartPosition};
 
 const GONE: u8 = 0;
 /// The type code of a hash with field TTLs.
@@ -77,7 +77,11 @@ struct Filling<'a> {
 
 impl Filling<'_> {
     /// Adds a key for [`Cursor::visit`].
-    fn add(&mut self, key: Pair<StoredKey<'_>>, begun: Option<Place>) -> Result<(), Option<Place>> {
+    fn add(
+        &mut self,
+        key: Pair<StoredKey<'_>>,
+        begun: Option<PartPosition>,
+    ) -> Result<(), Option<PartPosition>> {
         if self.bytes.len() >= PAGE_BYTES || self.met >= PAGE_KEYS {
             return Err(None);
         }
@@ -91,8 +95,8 @@ impl Filling<'_> {
         &mut self,
         key: StoredKey<'_>,
         is_gone: bool,
-        begun: Option<Place>,
-    ) -> Result<(), Place> {
+        begun: Option<PartPosition>,
+    ) -> Result<(), PartPosition> {
         let is_gone = is_gone || key.is_expired_at(self.clock);
         let is_named = self.pattern == b"*" || glob::matches(self.pattern, key_of(key.name()));
         if !is_named || is_gone && !self.is_difference {
@@ -111,14 +115,14 @@ impl Filling<'_> {
         if is_gone {
             return Ok(());
         }
-        let (mut place, out) = (begun.unwrap_or_default(), &mut self.bytes);
+        let (mut position, out) = (begun.unwrap_or_default(), &mut self.bytes);
         if let ValueRef::String(text @ Text::Chunked(_)) = key.value() {
-            return put_fragments(out, text, place);
+            return put_fragments(out, text, position);
         }
-        let told = rdb::save(key.value(), self.clock, &mut place, &mut |part| {
+        let told = rdb::save(key.value(), self.clock, &mut position, &mut |part| {
             (out.len() < PAGE_BYTES).then(|| put_part(out, part))
         });
-        told.ok_or(place)
+        told.ok_or(position)
     }
 }
 
@@ -171,17 +175,21 @@ pub fn each_part(
     each: &mut dyn FnMut(Part<'_>) -> Option<()>,
 ) -> Option<()> {
     let value = keyspace.get(name)?.value;
-    rdb::save(value, keyspace.clock(), &mut Place::default(), each)
+    rdb::save(value, keyspace.clock(), &mut PartPosition::default(), each)
 }
 
-/// Writes a string in chunks, from the byte offset in `place`. `Err` is where the next page resumes.
-fn put_fragments(out: &mut Vec<u8>, text: Text<'_>, mut place: Place) -> Result<(), Place> {
-    for fragment in text.chunks(place.step as usize..text.len()) {
+/// Writes a string in chunks, from the byte offset in `position`. `Err` is where the next page resumes.
+fn put_fragments(
+    out: &mut Vec<u8>,
+    text: Text<'_>,
+    mut position: PartPosition,
+) -> Result<(), PartPosition> {
+    for fragment in text.chunks(position.step as usize..text.len()) {
         if out.len() >= PAGE_BYTES {
-            return Err(place);
+            return Err(position);
         }
-        place.step += fragment.len() as u64;
-        out.push(if place.step == text.len() as u64 {
+        position.step += fragment.len() as u64;
+        out.push(if position.step == text.len() as u64 {
             TEXT
         } else {
             FRAGMENT

@@ -23,7 +23,7 @@ use crate::command::keys::scan::Request;
 use crate::glob;
 use crate::limits::{
     ELEMENT_UNITS, KEYS_REPLY_BYTES_MAX, LISTED_BYTES_MAX, LISTED_KEYS_MAX, LISTED_PAGE_KEYS,
-    LISTING_UNITS_MAX, PLACE_UNITS, UNITS_PER_MS,
+    LISTING_UNITS_MAX, LOOKUP_UNITS, UNITS_PER_MS,
 };
 use crate::state::Keyspace;
 
@@ -288,7 +288,7 @@ pub(crate) fn keys(keyspace: &Keyspace, pattern: &[u8], replies: &mut Replies<'_
         pattern,
     };
     let others = listing.elsewhere(keyspace);
-    if !keyspace.has_time_for(others.keys.len() as u64 * PLACE_UNITS) {
+    if !keyspace.has_time_for(others.keys.len() as u64 * LOOKUP_UNITS) {
         return crate::command::cost::void(replies);
     }
     match listing.complete(keyspace, others, false) {

@@ -156,8 +156,8 @@ impl Matching {
             () if bucket.lacks_index() => len * UNITS_PER_KEY_PASSED,
             () => u64::from(len.ilog2()) * UNITS_PER_KEY,
         });
-        let places = bucket.with_prefix(&self.prefix);
-        Some((bucket, places.into()))
+        let indexes = bucket.with_prefix(&self.prefix);
+        Some((bucket, indexes.into()))
     }
 
     /// Matches one key; `false` if the budget ran out, and matching must resume later.
@@ -229,17 +229,17 @@ impl Work for Matching {
         let mut left = units.max(1);
         while left > 0 {
             let bucket = self.bucket.take();
-            let Some((bucket, mut places)) = bucket.or_else(|| self.next_bucket(&mut left)) else {
+            let Some((bucket, mut indexes)) = bucket.or_else(|| self.next_bucket(&mut left)) else {
                 return true;
             };
             let len = bucket.keys_len();
-            while left > 0 && self.refusal.is_none() && !places.is_empty() {
-                places.pop_front_if(|place| self.look_at(bucket.key(*place), &mut left));
+            while left > 0 && self.refusal.is_none() && !indexes.is_empty() {
+                indexes.pop_front_if(|index| self.look_at(bucket.key(*index), &mut left));
             }
             if self.refusal.is_some() {
                 left = left.saturating_sub((len as u64 + 1) * UNITS_PER_KEY_PASSED);
-            } else if !places.is_empty() {
-                self.bucket = Some((bucket, places));
+            } else if !indexes.is_empty() {
+                self.bucket = Some((bucket, indexes));
             } else {
                 left = left.saturating_sub(UNITS_PER_KEY);
             }

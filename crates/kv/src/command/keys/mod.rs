@@ -13,7 +13,7 @@ use kvorum_base::name::by_sign;
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
-use crate::limits::{PLACE_UNITS, REMOVED_AT_ONCE};
+use crate::limits::{LOOKUP_UNITS, REMOVED_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX};
 use crate::spec::{
     ALL_KEYS, AllKeys, Categories, Clock, Cost, Flags, Group, Merge, ONE_KEY, Spec, Split, Traits,
@@ -200,7 +200,7 @@ fn apply_flushall(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
     };
     let served = std::sync::Arc::clone(keyspace.served());
     let is_quick = keyspace.table().removed_at_once(Some(database), &served) == *served;
-    if !is_quick && !keyspace.permits(false, keyspace.table().stored_len() * PLACE_UNITS)
+    if !is_quick && !keyspace.permits(false, keyspace.table().stored_len() * LOOKUP_UNITS)
         || keyspace.reaches_others() && !everywhere::flush(keyspace, Some(database))
     {
         return replies.error(&format!(

@@ -20,7 +20,7 @@ use kvorum_resp::{Args, Replies};
 use crate::command::cost::void;
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{
-    COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, LISTED_ELEMENT_BYTES, PLACE_UNITS, SORTED_BYTES_MAX,
+    COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, LISTED_ELEMENT_BYTES, LOOKUP_UNITS, SORTED_BYTES_MAX,
 };
 use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed, printed};
 use crate::spec::keys::stored_key;
@@ -202,7 +202,7 @@ impl<'a> Request<'a> {
     }
 
     /// Returns the indexes that LIMIT selects among `len` elements.
-    fn places(&self, len: u64) -> Range<u64> {
+    fn indexes(&self, len: u64) -> Range<u64> {
         let start = u64::try_from(self.offset).unwrap_or(0).min(len);
         let limit = u64::try_from(self.limit).unwrap_or(u64::MAX);
         start..start.saturating_add(limit).min(len)
@@ -253,12 +253,12 @@ impl<'k> Looker<'k> {
         let is_small = self.looked.0 <= COMBINED_ELEMENTS_MAX && self.looked.1 <= SORTED_BYTES_MAX;
         if !self
             .keyspace
-            .permits(is_small, looks * PLACE_UNITS + bytes as u64)
+            .permits(is_small, looks * LOOKUP_UNITS + bytes as u64)
             || !self.keyspace.has_room_for(looks * LISTED_ELEMENT_BYTES)
         {
             return Err(TOO_MUCH_AT_ONCE);
         }
-        self.keyspace.meter().on_places(looks);
+        self.keyspace.meter().on_lookups(looks);
         self.keyspace.meter().on_bytes(bytes);
         Ok(())
     }
@@ -376,7 +376,7 @@ fn unsorted<'k>(
     looker: &mut Looker<'k>,
 ) -> Result<Vec<WordBytes<'k>>, Refusal> {
     let (kind, row) = (source.kind(), source.row());
-    let Range { start, end } = request.places(row.len());
+    let Range { start, end } = request.indexes(row.len());
     looker.spend(end - start, 0)?;
     let is_falling = request.is_falling && kind != Kind::Set;
     let range = match is_falling {
@@ -424,7 +424,7 @@ fn sorted<'k>(
     } else {
         weighed.sort_by(|one, other| one.weight().cmp(&other.weight()));
     }
-    let Range { start, end } = request.places(len);
+    let Range { start, end } = request.indexes(len);
     let asked = &weighed[start as usize..end as usize];
     Ok(asked.iter().map(|one| one.element).collect())
 }

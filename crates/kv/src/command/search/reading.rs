@@ -18,7 +18,7 @@ use super::{DATABASE, SEARCHING, rows};
 use crate::bugs;
 use crate::command::admin::sweep::{covers_ranges, parse_runs};
 use crate::limits::{
-    BEGIN_UNITS, DIRTY_UNITS_PER_SEARCH, HEADROOM_BYTES_MIN, PLACE_UNITS, SCAN_UNITS_AT_ONCE,
+    BEGIN_UNITS, DIRTY_UNITS_PER_SEARCH, HEADROOM_BYTES_MIN, LOOKUP_UNITS, SCAN_UNITS_AT_ONCE,
 };
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::state::Keyspace;
@@ -156,7 +156,7 @@ impl Pass {
         while spent < units {
             let mut scan = |key| document(key).map_or(0, |stored| self.search.scan(stored));
             if let Some(name) = self.dirty.pop() {
-                spent += PLACE_UNITS + keys.get(&name).map_or(0, &mut scan);
+                spent += LOOKUP_UNITS + keys.get(&name).map_or(0, &mut scan);
             } else if let Some(at) = self.position {
                 let next_slot = || {
                     self.unindexed

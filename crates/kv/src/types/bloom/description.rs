@@ -13,7 +13,7 @@ use super::filter::{
 };
 use crate::types::changes::{Changes, Flow, Steps, Stop, Versions, digits};
 use crate::types::client::{Browsing, Page, Rows};
-use crate::types::rdb::{Place, Sink, Source};
+use crate::types::rdb::{PartPosition, Sink, Source};
 use crate::types::{CollectionType, ValueType};
 
 pub(crate) static TYPE: ValueType = ValueType {
@@ -41,12 +41,17 @@ pub(crate) static TYPE: ValueType = ValueType {
     copying: None,
 };
 
-/// Emits a filter's chunks as RDB parts. `place.step` is the cursor of the last emitted chunk.
-fn save(stored: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>) -> Option<()> {
+/// Emits a filter's chunks as RDB parts. `position.step` is the cursor of the last emitted chunk.
+fn save(
+    stored: CollectionRef<'_>,
+    _: UnixMillis,
+    position: &mut PartPosition,
+    sink: Sink<'_>,
+) -> Option<()> {
     let header = header_of(stored)?;
-    while let Some((cursor, chunk)) = super::chunk_behind(stored, &header, place.step) {
+    while let Some((cursor, chunk)) = super::chunk_behind(stored, &header, position.step) {
         sink(Part::Chunk(cursor, &chunk))?;
-        place.step = cursor;
+        position.step = cursor;
     }
     Some(())
 }

@@ -13,7 +13,7 @@ use std::ops::Range;
 use kvorum_keyspace::collection::{CollectionRef, Edit, Element, Rank};
 use kvorum_rdb::bloom::{Header, Layer, NO_ROUNDING, NO_SCALING, WIDE_HASHES};
 
-use crate::limits::PLACE_UNITS;
+use crate::limits::LOOKUP_UNITS;
 use crate::refusal::{Refusal, fixed};
 use crate::types::murmur;
 
@@ -116,8 +116,8 @@ pub(super) fn without_last_zeros(bytes: &[u8]) -> &[u8] {
 /// Returns the index and bytes of the block that contains byte `offset`. An absent block is empty.
 fn block_at(stored: CollectionRef<'_>, offset: u64) -> (u64, &[u8]) {
     match stored.row().seek(Rank::None, &block_name(offset)) {
-        Ok((place, block)) => (place, block.value.text()),
-        Err(place) => (place, &[]),
+        Ok((index, block)) => (index, block.value.text()),
+        Err(index) => (index, &[]),
     }
 }
 
@@ -154,14 +154,14 @@ pub(super) fn write_bytes(edit: &mut Edit<'_>, offset: u64, mut bytes: &[u8]) {
 }
 
 fn change_block(edit: &mut Edit<'_>, offset: u64, change: impl FnOnce(&mut [u8])) {
-    edit.count(PLACE_UNITS);
-    let (place, old) = block_at(edit.view(), offset);
+    edit.count(LOOKUP_UNITS);
+    let (index, old) = block_at(edit.view(), offset);
     let (mut block, removed) = (padded(old), u64::from(!old.is_empty()));
     change(&mut block);
     match without_last_zeros(&block) {
         new if new == old => {}
-        [] => edit.splice(place, removed, &[]),
-        new => edit.put_block(place, removed, &block_name(offset), new),
+        [] => edit.splice(index, removed, &[]),
+        new => edit.put_block(index, removed, &block_name(offset), new),
     }
 }
 
@@ -187,7 +187,7 @@ impl Item {
     pub(super) fn is_in(self, stored: CollectionRef<'_>, header: &Header) -> (bool, u64) {
         let mut units = 0;
         let mut is_set = |(offset, mask)| {
-            units += PLACE_UNITS;
+            units += LOOKUP_UNITS;
             let byte = block_at(stored, offset)
                 .1
                 .get((offset % BLOCK_BYTES) as usize);

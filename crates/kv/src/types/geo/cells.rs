@@ -91,8 +91,8 @@ pub(super) const WHOLE: Map = Map {
 };
 
 impl Map {
-    pub(super) fn has(self, place: Coordinates) -> bool {
-        self.longitudes.has(place.longitude) && self.latitudes.has(place.latitude)
+    pub(super) fn has(self, point: Coordinates) -> bool {
+        self.longitudes.has(point.longitude) && self.latitudes.has(point.latitude)
     }
 }
 
@@ -106,11 +106,11 @@ pub(super) struct Cell {
 
 impl Cell {
     /// Returns the cell that contains a location.
-    pub(super) fn of(place: Coordinates, map: Map, cuts: u32) -> Self {
+    pub(super) fn of(point: Coordinates, map: Map, cuts: u32) -> Self {
         let parts = 1 << cuts;
         // At the upper edges the index is one past the last cell, as in Redis.
-        let east = map.longitudes.part_of(place.longitude, parts);
-        let north = map.latitudes.part_of(place.latitude, parts);
+        let east = map.longitudes.part_of(point.longitude, parts);
+        let north = map.latitudes.part_of(point.latitude, parts);
         Self::new(east, north, cuts)
     }
 
@@ -177,13 +177,13 @@ fn gathered(bits: u64) -> u32 {
 }
 
 /// Returns the score (52-bit geohash) of a location.
-pub(super) fn score_of(place: Coordinates) -> f64 {
-    Cell::of(place, SQUARE, CUTS_MAX).bits as f64
+pub(super) fn score_of(point: Coordinates) -> f64 {
+    Cell::of(point, SQUARE, CUTS_MAX).bits as f64
 }
 
 /// Returns the centre of a score's cell. A sorted set may have any scores: an invalid geohash maps to an edge
 /// of the map, as it does in Redis on common CPUs.
-pub(super) fn place_of(score: f64) -> Coordinates {
+pub(super) fn point_of(score: f64) -> Coordinates {
     const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
     let bits = if score < TWO_TO_63 {
         score as i64 as u64
@@ -230,28 +230,28 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// Returns the distance of `place` from `middle` in meters, if it is inside the shape.
-    pub(super) fn meters_within(self, middle: Coordinates, place: Coordinates) -> Option<f64> {
+    /// Returns the distance of `point` from `middle` in meters, if it is inside the shape.
+    pub(super) fn meters_within(self, middle: Coordinates, point: Coordinates) -> Option<f64> {
         match self {
             // The cheap bound has a margin for rounding.
             Self::Circle { radius }
-                if meters_north(place.latitude, middle.latitude) > radius * 1.01 + 1.0 =>
+                if meters_north(point.latitude, middle.latitude) > radius * 1.01 + 1.0 =>
             {
                 None
             }
             Self::Circle { radius } => {
-                let meters = meters(middle, place);
+                let meters = meters(middle, point);
                 (meters <= radius).then_some(meters)
             }
             Self::Box { width, height } => {
-                if meters_north(place.latitude, middle.latitude) > height / 2.0 {
+                if meters_north(point.latitude, middle.latitude) > height / 2.0 {
                     return None;
                 }
                 let beside = Coordinates {
                     longitude: middle.longitude,
-                    ..place
+                    ..point
                 };
-                (meters(place, beside) <= width / 2.0).then(|| meters(middle, place))
+                (meters(point, beside) <= width / 2.0).then(|| meters(middle, point))
             }
         }
     }
@@ -369,7 +369,7 @@ mod tests {
         span.least + span.length() * prng.below((1 << 20) + 1) as f64 / f64::from(1 << 20)
     }
 
-    fn draw_place(prng: &mut Prng) -> Coordinates {
+    fn draw_point(prng: &mut Prng) -> Coordinates {
         Coordinates {
             longitude: draw(prng, SQUARE.longitudes),
             latitude: draw(prng, SQUARE.latitudes),
@@ -380,14 +380,14 @@ mod tests {
     fn a_score_is_a_place() {
         let mut prng = Prng::new(1);
         for _ in 0..10_000 {
-            let place = draw_place(&mut prng);
-            let again = place_of(score_of(place));
+            let point = draw_point(&mut prng);
+            let again = point_of(score_of(point));
             assert!(SQUARE.has(again), "{again:?}");
-            assert!(meters(place, again) < 0.6, "{place:?} is {again:?}");
-            assert_eq!(place_of(score_of(again)), again);
+            assert!(meters(point, again) < 0.6, "{point:?} is {again:?}");
+            assert_eq!(point_of(score_of(again)), again);
         }
         for score in [f64::NEG_INFINITY, -1.0, 0.5, 1e19, f64::MAX, f64::INFINITY] {
-            assert!(SQUARE.has(place_of(score)), "{score}");
+            assert!(SQUARE.has(point_of(score)), "{score}");
         }
     }
 
@@ -420,7 +420,7 @@ mod tests {
     fn no_score_is_in_two_cells() {
         let mut prng = Prng::new(2);
         for _ in 0..10_000 {
-            let (shape, middle) = (draw_shape(&mut prng, 40), draw_place(&mut prng));
+            let (shape, middle) = (draw_shape(&mut prng, 40), draw_point(&mut prng));
             let mut scores: Vec<Range<f64>> = (shape.cells(middle).iter())
                 .map(|cell| cell.scores())
                 .collect();
@@ -447,17 +447,17 @@ mod tests {
             let cells = shape.cells(middle);
             let bounds = shape.bounds(middle);
             for _ in 0..20 {
-                let place = Coordinates {
+                let point = Coordinates {
                     longitude: draw(&mut prng, bounds.longitudes),
                     latitude: draw(&mut prng, bounds.latitudes),
                 };
-                if !SQUARE.has(place) || shape.meters_within(middle, place).is_none() {
+                if !SQUARE.has(point) || shape.meters_within(middle, point).is_none() {
                     continue;
                 }
                 within += 1;
-                let score = score_of(place);
+                let score = score_of(point);
                 let is_covered = cells.iter().any(|cell| cell.scores().contains(&score));
-                assert!(is_covered, "{place:?} in {shape:?} around {middle:?}");
+                assert!(is_covered, "{point:?} in {shape:?} around {middle:?}");
             }
         }
         assert!(within > 10_000, "{within} places were within");

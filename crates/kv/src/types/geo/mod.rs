@@ -12,7 +12,7 @@ use crate::refusal::{Done, NOT_A_FLOAT, Refusal, SYNTAX, fixed, refusing};
 use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Spec};
 use crate::types::collections::typed;
 use crate::types::sorted_sets::{ZADD, apply_zadd, how, parse_score};
-use cells::{CUTS_MAX, Cell, Coordinates, SQUARE, WHOLE, meters, place_of, score_of};
+use cells::{CUTS_MAX, Cell, Coordinates, SQUARE, WHOLE, meters, point_of, score_of};
 
 mod cells;
 mod search;
@@ -59,15 +59,15 @@ pub(crate) const SPECS: &[Spec] = &[
 ];
 
 /// Parses and validates a client's longitude and latitude.
-fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Coordinates, Refusal> {
+fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Coordinates, Refusal> {
     let longitude = parse_score(longitude).ok_or(NOT_A_FLOAT)?;
     let latitude = parse_score(latitude).ok_or(NOT_A_FLOAT)?;
-    let place = Coordinates {
+    let point = Coordinates {
         longitude,
         latitude,
     };
-    if SQUARE.has(place) {
-        return Ok(place);
+    if SQUARE.has(point) {
+        return Ok(point);
     }
     Err(Refusal::new(format!(
         "ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"
@@ -92,25 +92,25 @@ fn resolve_geoadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     while let Some((_, flag)) = options.iter().find(|(name, _)| rest.accept(name)) {
         flags |= flag;
     }
-    let places = rest.rest();
+    let points = rest.rest();
     let is_both = flags & how::NX != 0 && flags & how::XX != 0;
-    if places.is_empty() || !places.len().is_multiple_of(3) || is_both {
+    if points.is_empty() || !points.len().is_multiple_of(3) || is_both {
         return Err(SYNTAX);
     }
-    out.begin(ZADD, 2 + places.len() / 3 * 2)
+    out.begin(ZADD, 2 + points.len() / 3 * 2)
         .argument(args.get(1))
         .argument(&[flags]);
-    for at in (0..places.len()).step_by(3) {
-        let place = parse_place(places.get(at), places.get(at + 1))?;
-        out.argument(&score_of(place).to_bits().to_le_bytes())
-            .argument(places.get(at + 2));
+    for at in (0..points.len()).step_by(3) {
+        let point = parse_point(points.get(at), points.get(at + 1))?;
+        out.argument(&score_of(point).to_bits().to_le_bytes())
+            .argument(points.get(at + 2));
     }
     Ok(())
 }
 
 /// Returns the coordinates of a member; `None` if the member is absent.
-fn find_place(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> Option<Coordinates> {
-    set.score_of(keyspace.locator(), member).map(place_of)
+fn find_point(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> Option<Coordinates> {
+    set.score_of(keyspace.locator(), member).map(point_of)
 }
 
 /// Replies a distance with four decimals.
@@ -121,9 +121,9 @@ fn reply_distance(distance: f64, replies: &mut Replies<'_>) {
 }
 
 /// Replies both coordinates at full precision, without trailing zeros.
-fn reply_coordinates(place: Coordinates, replies: &mut Replies<'_>) {
+fn reply_coordinates(point: Coordinates, replies: &mut Replies<'_>) {
     replies.array(2);
-    for number in [place.longitude, place.latitude] {
+    for number in [point.longitude, point.latitude] {
         let text = format!("{number:.17}");
         let text = text.trim_end_matches('0').trim_end_matches('.');
         replies.decimal(if text == "-0" { "0" } else { text });
@@ -137,7 +137,7 @@ fn geodist(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> D
         _ => return Err(SYNTAX),
     };
     let set = typed(keyspace.get(args.get(1)), Kind::SortedSet)?;
-    let [one, other] = [2, 3].map(|at| find_place(keyspace, set, args.get(at)));
+    let [one, other] = [2, 3].map(|at| find_point(keyspace, set, args.get(at)));
     match (one, other) {
         (Some(one), Some(other)) => reply_distance(meters(one, other) / unit, replies),
         _ => replies.null(),
@@ -150,14 +150,14 @@ fn geohash(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> D
     /// The length of a GEOHASH string. Each letter encodes five bits; missing bits at the end are zeros.
     const GEOHASH_LETTERS: u32 = 11;
     let set = typed(keyspace.get(args.get(1)), Kind::SortedSet)?;
-    keyspace.meter().on_places(args.len() as u64 - 2);
+    keyspace.meter().on_lookups(args.len() as u64 - 2);
     replies.array(args.len() - 2);
     for member in args.iter().skip(2) {
-        let Some(place) = find_place(keyspace, set, member) else {
+        let Some(point) = find_point(keyspace, set, member) else {
             replies.null();
             continue;
         };
-        let bits = Cell::of(place, WHOLE, CUTS_MAX).bits;
+        let bits = Cell::of(point, WHOLE, CUTS_MAX).bits;
         let letter = |at: u32| match (2 * CUTS_MAX).checked_sub(5 * (at + 1)) {
             Some(unused) => LETTERS[(bits >> unused) as usize % LETTERS.len()],
             None => LETTERS[0],
@@ -170,11 +170,11 @@ fn geohash(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> D
 
 fn geopos(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let set = typed(keyspace.get(args.get(1)), Kind::SortedSet)?;
-    keyspace.meter().on_places(args.len() as u64 - 2);
+    keyspace.meter().on_lookups(args.len() as u64 - 2);
     replies.array(args.len() - 2);
     for member in args.iter().skip(2) {
-        match find_place(keyspace, set, member) {
-            Some(place) => reply_coordinates(place, replies),
+        match find_point(keyspace, set, member) {
+            Some(point) => reply_coordinates(point, replies),
             None => replies.null_array(),
         }
     }

@@ -9,10 +9,10 @@ use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::{CollectionRef, Kind, Rank, WordBytes, put, score};
 use kvorum_resp::{ArgCursor, Args, Replies};
 
-use super::cells::{Coordinates, Shape, place_of};
-use super::{READ_ACCESS, find_place, parse_place, parse_unit, reply_coordinates, reply_distance};
+use super::cells::{Coordinates, Shape, point_of};
+use super::{READ_ACCESS, find_point, parse_point, parse_unit, reply_coordinates, reply_distance};
 use crate::encode::Encoder;
-use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
+use crate::limits::{COMBINED_ELEMENTS_MAX, LOOKUP_UNITS};
 use crate::refusal::{Refusal, STOPPED, SYNTAX, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Clock, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS, Traits};
@@ -34,7 +34,7 @@ const RADIUS_NEGATIVE: Refusal = fixed("ERR radius cannot be negative");
 const BOX_NEGATIVE: Refusal = fixed("ERR height or width cannot be negative");
 const COUNT_TOO_LOW: Refusal = fixed("ERR COUNT must be > 0");
 const ANY_ALONE: Refusal = fixed("ERR the ANY argument requires COUNT argument");
-const TOO_MANY_PLACES: Refusal =
+const TOO_MANY_POINTS: Refusal =
     fixed("ERR more than 2000000 places lie around there: search a smaller area");
 const _: () = assert!(COMBINED_ELEMENTS_MAX == 2_000_000, "the text says so");
 
@@ -147,9 +147,9 @@ const fn behind(arg: &'static str, from: i32) -> KeyHint {
 #[derive(Default)]
 struct Request {
     middle: Option<Coordinates>,
-    /// Whether FROMMEMBER gave the centre; `has_place` is for FROMLONLAT.
+    /// Whether FROMMEMBER gave the centre; `has_point` is for FROMLONLAT.
     has_member: bool,
-    has_place: bool,
+    has_point: bool,
     shape: Option<Shape>,
     /// Meters per unit of the replied distances.
     unit: f64,
@@ -160,7 +160,7 @@ struct Request {
     is_any: bool,
     with_distance: bool,
     with_score: bool,
-    with_place: bool,
+    with_point: bool,
     /// Whether the result is stored; with `stores_distance`, the distances become its scores.
     stores: bool,
     stores_distance: bool,
@@ -170,7 +170,7 @@ struct Request {
 struct Found<'a> {
     member: WordBytes<'a>,
     score: f64,
-    place: Coordinates,
+    point: Coordinates,
     meters: f64,
 }
 
@@ -194,12 +194,12 @@ struct SearchArgs<'a, 'k> {
 
 impl SearchArgs<'_, '_> {
     /// The coordinates of a member; `None` if the set is absent, so that the search finds nothing.
-    fn place_of(&self, member: &[u8]) -> Result<Option<Coordinates>, Refusal> {
+    fn point_of(&self, member: &[u8]) -> Result<Option<Coordinates>, Refusal> {
         if self.set.is_empty() {
             return Ok(None);
         }
-        let place = find_place(self.keyspace, self.set, member);
-        place.map(Some).ok_or(NO_SUCH_MEMBER)
+        let point = find_point(self.keyspace, self.set, member);
+        point.map(Some).ok_or(NO_SUCH_MEMBER)
     }
 }
 
@@ -220,12 +220,12 @@ impl Request {
         let args = asked.args;
         match asked.way.form {
             Form::Radius => {
-                self.middle = Some(parse_place(args.get(0), args.get(1))?);
+                self.middle = Some(parse_point(args.get(0), args.get(1))?);
                 self.parse_circle(args.get(2), args.get(3))?;
                 Ok(4)
             }
             Form::RadiusByMember => {
-                self.middle = asked.place_of(args.get(0))?;
+                self.middle = asked.point_of(args.get(0))?;
                 if self.middle.is_some() {
                     self.parse_circle(args.get(1), args.get(2))?;
                 }
@@ -276,7 +276,7 @@ impl Request {
         match option {
             b"withdist" => self.with_distance = true,
             b"withhash" => self.with_score = true,
-            b"withcoord" => self.with_place = true,
+            b"withcoord" => self.with_point = true,
             b"any" => self.is_any = true,
             b"asc" | b"desc" => self.is_falling = Some(option == b"desc"),
             b"count" => match args.integer()? {
@@ -291,13 +291,13 @@ impl Request {
             // Only GEOSEARCH has the other options.
             _ if !is_search => return Err(SYNTAX),
             b"storedist" if asked.way.may_store => self.stores_distance = true,
-            b"frommember" if !self.has_place => {
-                self.middle = asked.place_of(args.value()?)?;
+            b"frommember" if !self.has_point => {
+                self.middle = asked.point_of(args.value()?)?;
                 self.has_member = true;
             }
             b"fromlonlat" if !self.has_member => {
-                self.middle = Some(parse_place(args.value()?, args.value()?)?);
-                self.has_place = true;
+                self.middle = Some(parse_point(args.value()?, args.value()?)?);
+                self.has_point = true;
             }
             b"byradius" if !is_box => self.parse_circle(args.value()?, args.value()?)?,
             b"bybox" if !is_circle => {
@@ -311,7 +311,7 @@ impl Request {
     /// Refuses options that do not go together.
     fn check(&self, asked: SearchArgs<'_, '_>) -> Result<(), Refusal> {
         let is_search = asked.way.form == Form::Search;
-        if self.stores && (self.with_distance || self.with_score || self.with_place) {
+        if self.stores && (self.with_distance || self.with_score || self.with_point) {
             let what = if is_search {
                 "GEOSEARCHSTORE"
             } else {
@@ -327,7 +327,7 @@ impl Request {
                 [text.as_bytes(), printed(asked.way.name)].concat(),
             ))
         };
-        if is_search && !self.has_member && !self.has_place {
+        if is_search && !self.has_member && !self.has_point {
             return one_of("FROMMEMBER or FROMLONLAT");
         }
         if is_search && self.shape.is_none() {
@@ -349,26 +349,26 @@ impl Request {
             return Ok(Vec::new());
         };
         let row = set.row();
-        let place_in_row = |score: f64| row.lower_bound(Rank::Score(score::rank(score)), &[]);
+        let point_in_row = |score: f64| row.lower_bound(Rank::Score(score::rank(score)), &[]);
         let runs: Vec<Range<u64>> = (shape.cells(middle).into_iter())
             .map(|cell| cell.scores())
-            .map(|scores| place_in_row(scores.start)..place_in_row(scores.end))
+            .map(|scores| point_in_row(scores.start)..point_in_row(scores.end))
             .collect();
         let around: u64 = runs.iter().map(|run| run.end - run.start).sum();
-        if !keyspace.permits(around <= COMBINED_ELEMENTS_MAX, around * PLACE_UNITS) {
-            return Err(TOO_MANY_PLACES);
+        if !keyspace.permits(around <= COMBINED_ELEMENTS_MAX, around * LOOKUP_UNITS) {
+            return Err(TOO_MANY_POINTS);
         }
         let elements = runs.iter().flat_map(|run| row.range(run.start, run.end));
         let mut looked_at = 0;
         let within = elements.filter_map(|element| {
             looked_at += 1;
             let score = score::score_of(&element);
-            let place = place_of(score);
-            let meters = shape.meters_within(middle, place)?;
+            let point = point_of(score);
+            let meters = shape.meters_within(middle, point)?;
             Some(Found {
                 member: element.member(),
                 score,
-                place,
+                point,
                 meters,
             })
         });
@@ -378,7 +378,7 @@ impl Request {
         } else {
             within.collect()
         };
-        keyspace.meter().on_places(looked_at);
+        keyspace.meter().on_lookups(looked_at);
         let is_falling = match self.is_falling {
             None if self.count > 0 && !self.is_any => Some(false),
             asked => asked,
@@ -393,7 +393,7 @@ impl Request {
     }
 
     fn write_reply(&self, found: &[Found<'_>], replies: &mut Replies<'_>) {
-        let options = [self.with_distance, self.with_score, self.with_place];
+        let options = [self.with_distance, self.with_score, self.with_point];
         let options = options.into_iter().filter(|is_told| *is_told).count();
         replies.array(found.len());
         for one in found {
@@ -407,8 +407,8 @@ impl Request {
             if self.with_score {
                 replies.integer(one.score as i64);
             }
-            if self.with_place {
-                reply_coordinates(one.place, replies);
+            if self.with_point {
+                reply_coordinates(one.point, replies);
             }
         }
     }

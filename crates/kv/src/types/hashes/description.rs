@@ -9,7 +9,7 @@ use kvorum_resp::Replies;
 use super::expiry;
 use crate::types::client::{Browsing, Copying, is_last_arg};
 use crate::types::collections::is_packed;
-use crate::types::rdb::{Place, Sink, Source, load_members, save_each};
+use crate::types::rdb::{PartPosition, Sink, Source, load_members, save_each};
 use crate::types::{CollectionType, ValueType};
 
 pub(crate) static TYPE: ValueType = ValueType {
@@ -62,10 +62,10 @@ fn reply(_: &KeyAccess, hash: CollectionRef<'_>, clock: UnixMillis, replies: &mu
 fn save(
     hash: CollectionRef<'_>,
     clock: UnixMillis,
-    place: &mut Place,
+    position: &mut PartPosition,
     sink: Sink<'_>,
 ) -> Option<()> {
-    save_each(hash, place, |field| {
+    save_each(hash, position, |field| {
         if field.has_expired(clock) {
             return Some(());
         }

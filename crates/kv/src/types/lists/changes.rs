@@ -45,26 +45,26 @@ pub(super) fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Chang
     // The elements that earlier splices have removed and added.
     let mut passed = (0, 0);
     for Splice {
-        place,
+        index,
         removed,
         added,
     } in all
     {
-        let (old_place, behind) = (place + passed.0 - passed.1, new.len() - place - added);
+        let (old_index, behind) = (index + passed.0 - passed.1, new.len() - index - added);
         let is_costly =
-            added > removed + INSERTS_MAX || removed.abs_diff(added) > behind.min(place);
+            added > removed + INSERTS_MAX || removed.abs_diff(added) > behind.min(index);
         if removed == added {
-            edit.overwrite(old_place, place..place + added)?;
-        } else if is_costly && place < behind && passed == (0, 0) {
-            edit.replace_head(place + removed, place + added)?;
+            edit.overwrite(old_index, index..index + added)?;
+        } else if is_costly && index < behind && passed == (0, 0) {
+            edit.replace_head(index + removed, index + added)?;
         } else if added > removed + INSERTS_MAX || removed.abs_diff(added) > behind {
-            edit.replace_tail(old_place, place)?;
+            edit.replace_tail(old_index, index)?;
             break;
         } else {
-            let common = place + removed.min(added);
-            edit.overwrite(old_place, place..common)?;
-            edit.mark(common..place + removed)?;
-            edit.insert(common..place + added)?;
+            let common = index + removed.min(added);
+            edit.overwrite(old_index, index..common)?;
+            edit.mark(common..index + removed)?;
+            edit.insert(common..index + added)?;
         }
         passed = (passed.0 + removed, passed.1 + added);
     }
@@ -92,13 +92,13 @@ fn shifted(old: Row<'_>, new: Row<'_>) -> Option<[Splice; 2]> {
     let (removed, added, kept) = (overlap(old, new).map(|(start, len)| (start, 0, len)))
         .or_else(|| overlap(new, old).map(|(start, len)| (0, start, len)))?;
     let tail = Splice {
-        place: added + kept,
+        index: added + kept,
         removed: old.len() - removed - kept,
         added: new.len() - added - kept,
     };
     Some([
         Splice {
-            place: 0,
+            index: 0,
             removed,
             added,
         },
@@ -121,33 +121,33 @@ impl Edit<'_, '_> {
         })
     }
 
-    fn replace_tail(&mut self, old_place: u64, place: u64) -> Flow {
-        if old_place < self.old.len() {
-            self.command("LTRIM", &[b"0", &digits(place + self.marked - 1)])?;
+    fn replace_tail(&mut self, old_index: u64, index: u64) -> Flow {
+        if old_index < self.old.len() {
+            self.command("LTRIM", &[b"0", &digits(index + self.marked - 1)])?;
         }
-        self.each(place..self.new.len(), |out, _, value| {
+        self.each(index..self.new.len(), |out, _, value| {
             out.element("RPUSH", &[value]);
         })
     }
 
-    fn overwrite(&mut self, old_place: u64, places: Range<u64>) -> Flow {
-        let (old, marked, start) = (self.old, self.marked, places.start);
-        self.each(places, |out, place, value| {
-            let before = old.get(old_place + (place - start));
+    fn overwrite(&mut self, old_index: u64, indexes: Range<u64>) -> Flow {
+        let (old, marked, start) = (self.old, self.marked, indexes.start);
+        self.each(indexes, |out, index, value| {
+            let before = old.get(old_index + (index - start));
             if before.is_none_or(|before| *before.value.bytes() != *value) {
-                out.command("LSET", &[&digits(place + marked), value]);
+                out.command("LSET", &[&digits(index + marked), value]);
             }
         })
     }
 
-    fn mark(&mut self, places: Range<u64>) -> Flow {
-        let (marker, count) = (self.marker("removed"), places.end - places.start);
+    fn mark(&mut self, indexes: Range<u64>) -> Flow {
+        let (marker, count) = (self.marker("removed"), indexes.end - indexes.start);
         self.steps.run(|(done, _)| {
             while *done < count {
                 self.out.look()?;
                 self.out.command(
                     "LSET",
-                    &[&digits(places.start + self.marked + *done), &marker],
+                    &[&digits(indexes.start + self.marked + *done), &marker],
                 );
                 *done += 1;
             }
@@ -157,30 +157,30 @@ impl Edit<'_, '_> {
         Ok(())
     }
 
-    fn insert(&mut self, places: Range<u64>) -> Flow {
-        let Some(pivot) = self.new.get(places.end).filter(|_| !places.is_empty()) else {
+    fn insert(&mut self, indexes: Range<u64>) -> Flow {
+        let Some(pivot) = self.new.get(indexes.end).filter(|_| !indexes.is_empty()) else {
             return Ok(());
         };
         let marker = self.marker("pivot");
-        self.command("LSET", &[&digits(places.start + self.marked), &marker])?;
-        self.each(places.clone(), |out, _, value| {
+        self.command("LSET", &[&digits(indexes.start + self.marked), &marker])?;
+        self.each(indexes.clone(), |out, _, value| {
             out.command("LINSERT", &[b"BEFORE", &marker, value]);
         })?;
         self.command(
             "LSET",
-            &[&digits(places.end + self.marked), &pivot.value.bytes()],
+            &[&digits(indexes.end + self.marked), &pivot.value.bytes()],
         )
     }
 
-    /// Runs a step that calls `put` for the new list's elements at the indexes `places`.
-    fn each(&mut self, places: Range<u64>, put: impl Fn(&mut Changes<'_>, u64, &[u8])) -> Flow {
+    /// Runs a step that calls `put` for the new list's elements at the indexes `indexes`.
+    fn each(&mut self, indexes: Range<u64>, put: impl Fn(&mut Changes<'_>, u64, &[u8])) -> Flow {
         self.steps.run(|(done, _)| {
             for one in self
                 .new
-                .range(places.start.saturating_add(*done), places.end)
+                .range(indexes.start.saturating_add(*done), indexes.end)
             {
                 self.out.look()?;
-                put(self.out, places.start + *done, &one.value.bytes());
+                put(self.out, indexes.start + *done, &one.value.bytes());
                 *done += 1;
             }
             Ok(())

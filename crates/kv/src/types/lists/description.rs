@@ -9,7 +9,7 @@ use kvorum_resp::answer::Elements;
 
 use super::{blocking, moving};
 use crate::types::client::{Browsing, Copying, Page, Rows, is_last_arg};
-use crate::types::rdb::{Place, Sink, Source, save_each};
+use crate::types::rdb::{PartPosition, Sink, Source, save_each};
 use crate::types::{CollectionType, ValueType};
 
 /// The longest list that Redis keeps as a listpack, in bytes.
@@ -57,8 +57,13 @@ fn reply(_: &KeyAccess, list: CollectionRef<'_>, _: UnixMillis, replies: &mut Re
     (list.row().iter()).for_each(|one| replies.bulk(&one.value.bytes()));
 }
 
-fn save(list: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>) -> Option<()> {
-    save_each(list, place, |one| sink(Part::Text(&one.value.bytes())))
+fn save(
+    list: CollectionRef<'_>,
+    _: UnixMillis,
+    position: &mut PartPosition,
+    sink: Sink<'_>,
+) -> Option<()> {
+    save_each(list, position, |one| sink(Part::Text(&one.value.bytes())))
 }
 
 fn load(_: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {

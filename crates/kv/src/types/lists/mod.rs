@@ -39,7 +39,7 @@ const LRANGE: u16 = 143;
 const LPOS: u16 = 144;
 
 pub(super) const NO_SUCH_KEY: Refusal = fixed("ERR no such key");
-const NO_SUCH_PLACE: Refusal = fixed("ERR index out of range");
+const NO_SUCH_INDEX: Refusal = fixed("ERR index out of range");
 const RANK_ZERO: Refusal = fixed(
     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... \
      or use negative to start from the end of the list",
@@ -161,17 +161,17 @@ const READ_ACCESS: &[&str] = &["RO", "access"];
 const TAKES: &[&str] = &["RW", "access", "delete"];
 
 /// Resolves a list index, where a negative one counts from the end. Returns `None` if it is out of range.
-fn place_of(index: i64, len: u64) -> Option<u64> {
-    let place = if index < 0 {
+fn index_of(index: i64, len: u64) -> Option<u64> {
+    let position = if index < 0 {
         len.checked_add_signed(index)
     } else {
         Some(index.unsigned_abs())
     };
-    place.filter(|place| *place < len)
+    position.filter(|position| *position < len)
 }
 
 /// Resolves an inclusive index range, where negative indexes count from the end.
-pub(super) fn places_of(start: i64, end: i64, len: u64) -> Range<u64> {
+pub(super) fn indexes_of(start: i64, end: i64, len: u64) -> Range<u64> {
     let from_end = |index: i64| {
         if index < 0 {
             (len as i64).saturating_add(index)
@@ -281,31 +281,31 @@ fn count_search(keyspace: &KeyAccess, list: CollectionRef<'_>, elements: u64, va
         .on_bytes(bytes.min(list.row().bytes()) as usize);
 }
 
-fn values<'a>(list: CollectionRef<'a>, places: Range<u64>) -> impl Iterator<Item = Word<'a>> {
-    let elements = list.row().range(places.start, places.end);
+fn values<'a>(list: CollectionRef<'a>, indexes: Range<u64>) -> impl Iterator<Item = Word<'a>> {
+    let elements = list.row().range(indexes.start, indexes.end);
     elements.map(|element| element.value)
 }
 
-/// Lazily yields the indexes in `places` that hold an element, forwards or backwards.
-fn places_with<'a>(
+/// Lazily yields the indexes in `indexes` that hold an element, forwards or backwards.
+fn indexes_with<'a>(
     list: CollectionRef<'a>,
-    places: Range<u64>,
+    indexes: Range<u64>,
     wanted: &'a [u8],
     is_from_end: bool,
 ) -> Box<dyn Iterator<Item = u64> + 'a> {
     let wanted = Word::of(wanted);
-    let within = move |places: Range<u64>| {
-        let found = values(list, places.clone()).zip(places);
-        found.filter_map(move |(value, place)| (value == wanted).then_some(place))
+    let within = move |indexes: Range<u64>| {
+        let found = values(list, indexes.clone()).zip(indexes);
+        found.filter_map(move |(value, index)| (value == wanted).then_some(index))
     };
     if !is_from_end {
-        return Box::new(within(places));
+        return Box::new(within(indexes));
     }
     // Elements can only be read forwards, so go backwards in chunks.
-    let ends = (places.start + 1..=places.end).rev();
+    let ends = (indexes.start + 1..=indexes.end).rev();
     Box::new(ends.step_by(PIECE_ELEMENTS_MAX).flat_map(move |end| {
         let start = end.saturating_sub(PIECE_ELEMENTS_MAX as u64);
-        let found: Vec<u64> = within(start.max(places.start)..end).collect();
+        let found: Vec<u64> = within(start.max(indexes.start)..end).collect();
         found.into_iter().rev()
     }))
 }
@@ -318,11 +318,11 @@ fn apply_lset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
         return NO_SUCH_KEY.reply(replies);
     }
     // Parsed late: Redis checks the index only if the list exists.
-    let place = integer(args.get(1)).and_then(|index| place_of(index, len).ok_or(NO_SUCH_PLACE));
-    match place {
-        Ok(place) => {
+    let position = integer(args.get(1)).and_then(|index| index_of(index, len).ok_or(NO_SUCH_INDEX));
+    match position {
+        Ok(position) => {
             keyspace.edit_collection(at, Kind::List, |list| {
-                list.replace(place, args.get(2));
+                list.replace(position, args.get(2));
             });
             replies.ok();
         }
@@ -344,7 +344,7 @@ fn apply_ltrim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
         panic!("checked before it was logged");
     };
     if len > 0 {
-        let kept = places_of(start, end, len);
+        let kept = indexes_of(start, end, len);
         keyspace.edit_collection(at, Kind::List, |list| {
             // WATCH sees a change, even if nothing is trimmed.
             list.touch();
@@ -370,7 +370,7 @@ fn apply_lrem(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
     };
     let count = parse_integer(args.get(1)).unwrap_or(0);
     count_search(keyspace, list, len, args.get(2));
-    let equal = places_with(list, 0..len, args.get(2), count < 0);
+    let equal = indexes_with(list, 0..len, args.get(2), count < 0);
     let mut equal: Vec<u64> = equal.take(as_most(count.unsigned_abs())).collect();
     if count >= 0 {
         equal.reverse();
@@ -378,7 +378,7 @@ fn apply_lrem(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
     if !equal.is_empty() {
         // Remove from the back, so that the other indexes stay valid.
         keyspace.edit_collection(at, Kind::List, |list| {
-            list.take_places(equal.iter().copied());
+            list.take_indexes(equal.iter().copied());
         });
     }
     replies.integer(equal.len() as i64);
@@ -403,12 +403,12 @@ fn apply_linsert(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
         return;
     };
     count_search(keyspace, list, len, args.get(2));
-    let Some(pivot) = places_with(list, 0..len, args.get(2), false).next() else {
+    let Some(pivot) = indexes_with(list, 0..len, args.get(2), false).next() else {
         return replies.integer(-1);
     };
     let is_behind = args.get(1).eq_ignore_ascii_case(b"after");
-    let place = pivot + u64::from(is_behind);
-    keyspace.edit_collection(at, Kind::List, |list| list.insert(place, [args.get(3)]));
+    let index = pivot + u64::from(is_behind);
+    keyspace.edit_collection(at, Kind::List, |list| list.insert(index, [args.get(3)]));
     replies.integer(len as i64 + 1);
 }
 
@@ -428,7 +428,7 @@ fn lindex(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     match integer(args.get(2)) {
         Err(refusal) => refusal.reply(replies),
         Ok(index) => {
-            let element = place_of(index, list.len()).and_then(|place| list.row().get(place));
+            let element = index_of(index, list.len()).and_then(|position| list.row().get(position));
             replies.bulk_or_null(element.map(|element| element.value.bytes()).as_deref());
         }
     }
@@ -440,10 +440,10 @@ fn lrange(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
         (Err(refusal), _) | (_, Err(refusal)) => return refusal.reply(replies),
     };
     if let Some(list) = look(keyspace, args.get(1), Kind::List, replies) {
-        let places = places_of(start, end, list.len());
-        keyspace.meter().on_elements(places.end - places.start);
-        replies.array((places.end - places.start) as usize);
-        values(list, places).for_each(|value| replies.bulk(&value.bytes()));
+        let indexes = indexes_of(start, end, list.len());
+        keyspace.meter().on_elements(indexes.end - indexes.start);
+        replies.array((indexes.end - indexes.start) as usize);
+        values(list, indexes).for_each(|value| replies.bulk(&value.bytes()));
     }
 }
 
@@ -495,12 +495,12 @@ fn lpos(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
         len.saturating_sub(most)..len
     };
     count_search(keyspace, list, looked_at.end - looked_at.start, args.get(2));
-    let matches = places_with(list, looked_at, args.get(2), wanted.rank < 0);
+    let matches = indexes_with(list, looked_at, args.get(2), wanted.rank < 0);
     let passed = usize::try_from(wanted.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
     let mut found = matches.skip(passed);
     match wanted.count {
         None => match found.next() {
-            Some(place) => replies.integer(place as i64),
+            Some(index) => replies.integer(index as i64),
             None => replies.null(),
         },
         Some(count) => {
@@ -508,7 +508,7 @@ fn lpos(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
             replies.array(found.len());
             found
                 .iter()
-                .for_each(|place| replies.integer(*place as i64));
+                .for_each(|index| replies.integer(*index as i64));
         }
     }
 }
@@ -531,11 +531,11 @@ mod tests {
             (i64::MIN, i64::MAX, 0..5),
             (i64::MAX, i64::MIN, 0..0),
         ] {
-            assert_eq!(places_of(start, end, 5), expected, "{start} to {end}");
+            assert_eq!(indexes_of(start, end, 5), expected, "{start} to {end}");
         }
-        assert_eq!(place_of(-5, 5), Some(0));
-        assert_eq!(place_of(-6, 5), None);
-        assert_eq!(place_of(5, 5), None);
-        assert_eq!(places_of(0, -1, 0), 0..0);
+        assert_eq!(index_of(-5, 5), Some(0));
+        assert_eq!(index_of(-6, 5), None);
+        assert_eq!(index_of(5, 5), None);
+        assert_eq!(indexes_of(0, -1, 0), 0..0);
     }
 }

@@ -95,19 +95,19 @@ pub(super) fn apply_lmove(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mu
     let Some(list) = look(keyspace, source, Kind::List, replies) else {
         return;
     };
-    let place = if from_tail { len - 1 } else { 0 };
-    let element = list.row().get(place);
+    let index = if from_tail { len - 1 } else { 0 };
+    let element = list.row().get(index);
     let element = element.map_or(Vec::new(), |element| element.value.bytes().to_vec());
     if source == target {
         keyspace.edit_collection(from, Kind::List, |list| {
-            list.splice(place, 1, &[]);
+            list.splice(index, 1, &[]);
             list.insert(if to_tail { len - 1 } else { 0 }, [&element[..]]);
         });
     } else {
         keyspace.edit_collection(to, Kind::List, |list| {
             list.insert(if to_tail { target_len } else { 0 }, [&element[..]]);
         });
-        keyspace.edit_collection(from, Kind::List, |list| list.splice(place, 1, &[]));
+        keyspace.edit_collection(from, Kind::List, |list| list.splice(index, 1, &[]));
     }
     replies.bulk(&element);
 }

@@ -8,7 +8,7 @@ use kvorum_resp::Replies;
 
 use crate::types::client::{Browsing, Copying};
 use crate::types::collections::is_packed;
-use crate::types::rdb::{Place, Sink, Source, load_members, save_each};
+use crate::types::rdb::{PartPosition, Sink, Source, load_members, save_each};
 use crate::types::{CollectionType, ValueType};
 
 /// The most integers that Redis keeps as an intset.
@@ -66,8 +66,13 @@ fn reply(_: &KeyAccess, set: CollectionRef<'_>, _: UnixMillis, replies: &mut Rep
     }
 }
 
-fn save(set: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>) -> Option<()> {
-    save_each(set, place, |one| sink(Part::Text(&one.member())))
+fn save(
+    set: CollectionRef<'_>,
+    _: UnixMillis,
+    position: &mut PartPosition,
+    sink: Sink<'_>,
+) -> Option<()> {
+    save_each(set, position, |one| sink(Part::Text(&one.member())))
 }
 
 fn load(keyspace: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {

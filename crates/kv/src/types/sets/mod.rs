@@ -204,24 +204,24 @@ fn apply_spop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
     if !may_take_out(keyspace, taken, len) {
         return TOO_MUCH_REMOVED.reply(replies);
     }
-    let places = distinct(len, taken, &mut chance);
-    keyspace.meter().on_places(places.len() as u64);
+    let indexes = distinct(len, taken, &mut chance);
+    keyspace.meter().on_lookups(indexes.len() as u64);
     match count {
-        Some(_) => replies.set(places.len()),
+        Some(_) => replies.set(indexes.len()),
         None if len == 0 => replies.null(),
         None => {}
     }
-    for element in places.iter().filter_map(|place| set.row().get(*place)) {
+    for element in indexes.iter().filter_map(|index| set.row().get(*index)) {
         replies.bulk(&element.member());
     }
-    if places.is_empty() {
+    if indexes.is_empty() {
         return;
     }
     keyspace.edit_collection(at, Kind::Set, |set| {
-        if places.len() as u64 == len {
+        if indexes.len() as u64 == len {
             return set.splice(0, len, &[]);
         }
-        set.take_places(places.iter().rev().copied());
+        set.take_indexes(indexes.iter().rev().copied());
     });
 }
 
@@ -286,8 +286,8 @@ fn sets<'a>(
 ) -> Option<Vec<CollectionRef<'a>>> {
     let mut named = BTreeSet::new();
     let keys = keys.iter().enumerate();
-    let keys = keys.filter(|(place, key)| {
-        let is_apart = *place == 0 && operation == DIFFERENCE;
+    let keys = keys.filter(|(index, key)| {
+        let is_apart = *index == 0 && operation == DIFFERENCE;
         is_apart || named.insert(*key)
     });
     let sets: Vec<CollectionRef<'_>> = keys

@@ -9,7 +9,7 @@ use kvorum_resp::Replies;
 use super::{blocking, combining, ranges};
 use crate::types::client::{Browsing, Copying};
 use crate::types::collections::is_packed;
-use crate::types::rdb::{Place, Sink, Source, load_members, save_each};
+use crate::types::rdb::{PartPosition, Sink, Source, load_members, save_each};
 use crate::types::{CollectionType, ValueType};
 
 pub(crate) static TYPE: ValueType = ValueType {
@@ -62,8 +62,13 @@ fn reply(_: &KeyAccess, set: CollectionRef<'_>, _: UnixMillis, replies: &mut Rep
     }
 }
 
-fn save(set: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>) -> Option<()> {
-    save_each(set, place, |one| {
+fn save(
+    set: CollectionRef<'_>,
+    _: UnixMillis,
+    position: &mut PartPosition,
+    sink: Sink<'_>,
+) -> Option<()> {
+    save_each(set, position, |one| {
         sink(Part::Scored(&one.member(), score::score_of(&one)))
     })
 }

@@ -42,7 +42,7 @@ impl<'a> Bytes<'a> {
     }
 
     /// Returns the index at which the range starts, or its exclusive end, among members with equal scores.
-    pub(super) fn place(self, row: Row<'_>, is_end: bool) -> u64 {
+    pub(super) fn index(self, row: Row<'_>, is_end: bool) -> u64 {
         match self {
             Self::First => 0,
             Self::Last => row.len(),
@@ -61,7 +61,7 @@ impl<'a> Bytes<'a> {
 
 /// Returns true if a sorted set has more than one score.
 pub(super) fn scores_differ(row: Row<'_>) -> bool {
-    let score_at = |place| Some(row.get(place)?.rank);
+    let score_at = |index| Some(row.get(index)?.rank);
     score_at(0) != score_at(row.len().saturating_sub(1))
 }
 
@@ -75,9 +75,9 @@ pub(super) fn over_scores(
     offset: u64,
 ) -> (u64, u64) {
     let len = row.len();
-    let member = |place| row.get(place).map_or(Word::EMPTY, |one| one.name).bytes();
-    let is_below = |place| low.is_behind(&member(place), false);
-    let is_above = |place| !high.is_behind(&member(place), true);
+    let member = |index| row.get(index).map_or(Word::EMPTY, |one| one.name).bytes();
+    let is_below = |index| low.is_behind(&member(index), false);
+    let is_above = |index| !high.is_behind(&member(index), true);
     if is_below(len - 1) || is_above(0) {
         return (0, 0);
     }

@@ -423,11 +423,11 @@ fn zmscore(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 /// Returns a member's rank in ascending order, and its score.
-fn place_of(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> Option<(u64, f64)> {
+fn index_of(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> Option<(u64, f64)> {
     let score = set.score_of(keyspace.locator(), member)?;
     let rank = Rank::Score(score::rank(score));
-    let place = set.row().search(rank, member).ok()?;
-    Some((place, score))
+    let index = set.row().search(rank, member).ok()?;
+    Some((index, score))
 }
 
 fn rank<const IS_MAX: bool>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -440,15 +440,15 @@ fn rank<const IS_MAX: bool>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut 
     let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
         return;
     };
-    match place_of(keyspace, set, args.get(2)) {
+    match index_of(keyspace, set, args.get(2)) {
         None if with_score => replies.null_array(),
         None => replies.null(),
-        Some((place, score)) => {
-            let place = if IS_MAX { set.len() - 1 - place } else { place };
+        Some((index, score)) => {
+            let index = if IS_MAX { set.len() - 1 - index } else { index };
             if with_score {
                 replies.array(2);
             }
-            replies.integer(place as i64);
+            replies.integer(index as i64);
             if with_score {
                 replies.double(score);
             }

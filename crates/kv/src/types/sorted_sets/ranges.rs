@@ -11,13 +11,13 @@ use kvorum_resp::{Args, Replies};
 use super::lex::{self, Bytes};
 use super::{READ_ACCESS, reply_elements};
 use crate::encode::{Encoder, as_it_is};
-use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
+use crate::limits::{COMBINED_ELEMENTS_MAX, LOOKUP_UNITS};
 use crate::refusal::{Refusal, STOPPED, SYNTAX, fixed};
 use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Read, Spec, TWO_KEYS, Traits};
 use crate::types::collections::{
     TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, buffer_to_store, integer, look, may_take_out, settle,
 };
-use crate::types::lists::places_of;
+use crate::types::lists::indexes_of;
 
 const ZREMRANGEBYRANK: u16 = 176;
 const ZREMRANGEBYSCORE: u16 = 177;
@@ -33,14 +33,14 @@ const ZRANGEBYLEX: u16 = 197;
 const ZREVRANGEBYLEX: u16 = 198;
 
 const NO_SCORES: Refusal = fixed("ERR min or max is not a float");
-const LIMIT_OF_PLACES: Refusal =
+const LIMIT_WITH_RANKS: Refusal =
     fixed("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
 const SCORES_OF_BYTES: Refusal =
     fixed("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
 
 /// The kinds of bounds of a range. `ANY` leaves the choice to the options.
 const ANY: u8 = 0;
-const PLACES: u8 = 1;
+const RANKS: u8 = 1;
 const SCORES: u8 = 2;
 const BYTES: u8 = 3;
 
@@ -54,7 +54,7 @@ pub(super) const SPECS: &[Spec] = &[
     range_read(ZRANGE, "zrange", write_reply::<ANY, false>)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Returns a range of a sorted set by rank, score or member."),
-    range_read(ZREVRANGE, "zrevrange", write_reply::<PLACES, FALLING>)
+    range_read(ZREVRANGE, "zrevrange", write_reply::<RANKS, FALLING>)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` argument")
         .docs(Group::SortedSet, "1.2.0")
         .summary("Returns the members between two ranks, highest score first."),
@@ -111,7 +111,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::SortedSet, "2.8.9")
         .summary("Counts the members in a lexicographic range.")
         .complexity("O(log N) in the number of members"),
-    removal::<ZREMRANGEBYRANK, PLACES>("zremrangebyrank")
+    removal::<ZREMRANGEBYRANK, RANKS>("zremrangebyrank")
         .docs(Group::SortedSet, "2.0.0")
         .summary("Removes the members between two ranks."),
     removal::<ZREMRANGEBYSCORE, SCORES>("zremrangebyscore")
@@ -150,7 +150,7 @@ struct Score {
 #[derive(Clone, Copy, Debug)]
 enum Ends<'a> {
     /// Inclusive ranks in the requested direction; negative ones count from the end.
-    Places(i64, i64),
+    Ranks(i64, i64),
     Scores(Score, Score),
     Bytes(Bytes<'a>, Bytes<'a>),
 }
@@ -178,7 +178,7 @@ impl Score {
     }
 
     /// Returns the index at which the range starts, or its exclusive end if `is_end`.
-    fn place(self, row: Row<'_>, is_end: bool) -> u64 {
+    fn index(self, row: Row<'_>, is_end: bool) -> u64 {
         let rank = self.rank + u64::from(self.is_outside != is_end);
         row.lower_bound(Rank::Score(rank), &[])
     }
@@ -189,12 +189,12 @@ impl<'a> Ends<'a> {
         Ok(match by {
             SCORES => Self::Scores(Score::parse(low)?, Score::parse(high)?),
             BYTES => Self::Bytes(Bytes::parse(low)?, Bytes::parse(high)?),
-            _ => Self::Places(integer(low)?, integer(high)?),
+            _ => Self::Ranks(integer(low)?, integer(high)?),
         })
     }
 
     /// Returns the ascending ranks between the bounds. The caller skips the first `offset` of them.
-    fn places(
+    fn indexes(
         self,
         keyspace: &KeyAccess,
         row: Row<'_>,
@@ -202,14 +202,14 @@ impl<'a> Ends<'a> {
         offset: u64,
     ) -> Range<u64> {
         let (start, end) = match self {
-            Self::Places(start, end) => {
-                let Range { start, end } = places_of(start, end, row.len());
+            Self::Ranks(start, end) => {
+                let Range { start, end } = indexes_of(start, end, row.len());
                 match is_falling {
                     true => (row.len() - end, row.len() - start),
                     false => (start, end),
                 }
             }
-            Self::Scores(low, high) => (low.place(row, false), high.place(row, true)),
+            Self::Scores(low, high) => (low.index(row, false), high.index(row, true)),
             Self::Bytes(low, high)
                 if keyspace.follows(Rule::LexOverScores) && lex::scores_differ(row) =>
             {
@@ -218,7 +218,7 @@ impl<'a> Ends<'a> {
                     .on_elements(row.len().min(SMALL_ELEMENTS_MAX));
                 lex::over_scores(row, low, high, is_falling, offset)
             }
-            Self::Bytes(low, high) => (low.place(row, false), high.place(row, true)),
+            Self::Bytes(low, high) => (low.index(row, false), high.index(row, true)),
         };
         if start < end { start..end } else { 0..0 }
     }
@@ -255,8 +255,8 @@ impl<'a> Request<'a> {
                 _ => return Err(SYNTAX),
             }
         }
-        if limit != -1 && matches!(by, ANY | PLACES) {
-            return Err(LIMIT_OF_PLACES);
+        if limit != -1 && matches!(by, ANY | RANKS) {
+            return Err(LIMIT_WITH_RANKS);
         }
         if with_scores && by == BYTES {
             return Err(SCORES_OF_BYTES);
@@ -275,11 +275,11 @@ impl<'a> Request<'a> {
     }
 
     /// Returns the ranks of the requested members, by rising scores.
-    fn places(&self, keyspace: &KeyAccess, row: Row<'_>) -> Range<u64> {
+    fn indexes(&self, keyspace: &KeyAccess, row: Row<'_>) -> Range<u64> {
         let Range { start, end } =
             self.ends
-                .places(keyspace, row, self.is_falling, self.offset.max(0) as u64);
-        if let Ends::Places(..) = self.ends {
+                .indexes(keyspace, row, self.is_falling, self.offset.max(0) as u64);
+        if let Ends::Ranks(..) = self.ends {
             // As in Redis, which accepts a limit of -1 here and ignores the offset.
             return start..end;
         }
@@ -309,7 +309,7 @@ fn write_reply<const BY: u8, const IS_FALLING: bool>(
         Err(refusal) => return refusal.reply(replies),
     };
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
-        let Range { start, end } = request.places(keyspace, set.row());
+        let Range { start, end } = request.indexes(keyspace, set.row());
         keyspace.meter().on_elements(end - start);
         let mut elements: Vec<Element<'_>> = set.row().range(start, end).collect();
         if request.is_falling {
@@ -330,10 +330,10 @@ fn apply_zrangestore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Rep
     let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
         return;
     };
-    let Range { start, end } = request.places(keyspace, set.row());
+    let Range { start, end } = request.indexes(keyspace, set.row());
     if !keyspace.permits(
         end - start <= COMBINED_ELEMENTS_MAX,
-        (end - start) * PLACE_UNITS,
+        (end - start) * LOOKUP_UNITS,
     ) {
         return TOO_MUCH_AT_ONCE.reply(replies);
     }
@@ -354,7 +354,7 @@ fn count<const BY: u8>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Repli
         Err(refusal) => return refusal.reply(replies),
     };
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
-        let Range { start, end } = ends.places(keyspace, set.row(), false, 0);
+        let Range { start, end } = ends.indexes(keyspace, set.row(), false, 0);
         replies.integer((end - start) as i64);
     }
 }
@@ -379,7 +379,7 @@ fn apply_removal<const BY: u8>(
     let Some(set) = look(keyspace, args.get(0), Kind::SortedSet, replies) else {
         return;
     };
-    let Range { start, end } = ends.places(keyspace, set.row(), false, 0);
+    let Range { start, end } = ends.indexes(keyspace, set.row(), false, 0);
     if !may_take_out(keyspace, end - start, set.len()) {
         return TOO_MUCH_REMOVED.reply(replies);
     }

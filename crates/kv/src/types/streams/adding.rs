@@ -192,7 +192,7 @@ impl<'a> Options<'a> {
         let len = stream.len();
         let surplus = match kept {
             Kept::Last(most) => len.saturating_sub(most),
-            Kept::From(id) => stream.places(id, Id::MAX).start,
+            Kept::From(id) => stream.indexes(id, Id::MAX).start,
         };
         if !self.is_approximate {
             return surplus;

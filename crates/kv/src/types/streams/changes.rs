@@ -116,7 +116,7 @@ impl<'a> Edit<'a, '_> {
                     let pending = new.pending(group.number, from, last).take(IDS_AT_ONCE);
                     ids.extend(pending.map(|(id, _)| (id, None)));
                 }
-                let entries = new.entries(new.places(from, last)).take(IDS_AT_ONCE);
+                let entries = new.entries(new.indexes(from, last)).take(IDS_AT_ONCE);
                 ids.extend(entries.map(|entry| (entry.id, Some(entry))));
                 if ids.is_empty() {
                     break;
@@ -137,8 +137,8 @@ impl<'a> Edit<'a, '_> {
             self.command("XGROUP CREATE", &[name, &text(group.last)])?;
         }
         let (olds, news) = (
-            before.consumer_places(group.number),
-            self.new.consumer_places(group.number),
+            before.consumer_indexes(group.number),
+            self.new.consumer_indexes(group.number),
         );
         // A deleted consumer's number may be used again. Then equal elements may mean different owners.
         let is_renumbered =
@@ -185,7 +185,7 @@ impl<'a> Edit<'a, '_> {
         let owner = |stream: StreamRef<'a>, one: Pending| stream.consumer_name(group, one.consumer);
         let is_same =
             |one, later| one == later && (!is_renumbered || owner(old, one) == owner(new, later));
-        let (olds, news) = (before.pending_places(group), new.pending_places(group));
+        let (olds, news) = (before.pending_indexes(group), new.pending_indexes(group));
         self.steps.run(|done| {
             comparison.pairs(olds, news, done, |pair| {
                 self.out.look()?;
@@ -195,7 +195,7 @@ impl<'a> Edit<'a, '_> {
                     Pair::Removed(_) => self.out.command("XACK", &[name, &text(id)]),
                     Pair::Both((_, earlier), _) if is_same(earlier, pending) => {}
                     Pair::Both(..) if pending.is_released() => {}
-                    _ if old.has_head() && id <= self.old_head.last && old.place(id).is_none() => {
+                    _ if old.has_head() && id <= self.old_head.last && old.index(id).is_none() => {
                         return Err(Stop::Rewrite);
                     }
                     _ if pending.is_released() => {}
@@ -224,8 +224,8 @@ impl<'a> Edit<'a, '_> {
             return Ok(());
         }
         let (olds, news) = (
-            before.released_places(group),
-            self.new.released_places(group),
+            before.released_indexes(group),
+            self.new.released_indexes(group),
         );
         self.steps.run(|done| {
             self.comparison.pairs(olds, news, done, |pair| {
@@ -270,13 +270,13 @@ impl<'a> Edit<'a, '_> {
         }
         let first_kept = retention.first_kept(self.out.view.taken.get());
         let is_pushed_out = |request: Request<'_>| {
-            let places = new.places_of_producer(request.producer);
+            let indexes = new.indexes_of_producer(request.producer);
             let is_later =
                 |oldest: Request<'_>| (oldest.id, oldest.name) > (request.id, request.name);
-            places.end - places.start == retention.requests
-                && new.requests(places).next().is_some_and(is_later)
+            indexes.end - indexes.start == retention.requests
+                && new.requests(indexes).next().is_some_and(is_later)
         };
-        let (olds, news) = (old.request_places(), new.request_places());
+        let (olds, news) = (old.request_indexes(), new.request_indexes());
         self.steps.run(|done| {
             self.comparison.pairs(olds, news, done, |pair| {
                 self.out.look()?;
@@ -312,8 +312,8 @@ impl<'a> Edit<'a, '_> {
         // Trimming with ACKED leaves holes too, and XSETID cannot reset the largest deleted id to zero.
         let keeps_counter = self.head.deleted > Id::MIN;
         let (olds, news) = (
-            old.places(first, Id::MAX),
-            new.places(Id::MIN, self.old_head.last),
+            old.indexes(first, Id::MAX),
+            new.indexes(Id::MIN, self.old_head.last),
         );
         self.steps.run(|done| {
             self.comparison.pairs(olds, news, done, |pair| {

@@ -8,7 +8,7 @@ use super::ids::{parse_end, parse_id, parse_ids, parse_start};
 use super::ranges::{reply_entry, reply_id};
 use super::{ANY_OUTPUT, PER_ID, READ_ACCESS, Room, edit, look, no_group, settle, stream_of};
 use crate::encode::{Encoder, as_it_is};
-use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STREAM_ENTRIES_AT_ONCE};
+use crate::limits::{ELEMENT_UNITS, LOOKUP_UNITS, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::{Done, NOT_AN_INTEGER, Refusal, SYNTAX, fixed, refusing, shown};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
 use crate::types::collections::integer;
@@ -170,7 +170,7 @@ fn reply_summary(
     group: u64,
     replies: &mut Replies<'_>,
 ) {
-    keyspace.meter().on_places(2 * stream.consumers_len(group));
+    keyspace.meter().on_lookups(2 * stream.consumers_len(group));
     let first = stream.pending(group, Id::MIN, Id::MAX).next();
     replies.array(4);
     replies.integer(stream.pending_len(group) as i64);
@@ -209,7 +209,7 @@ fn reply_range(
             Some(consumer) => find_of_consumer(keyspace, stream, group, range, consumer.number),
         },
     };
-    keyspace.meter().on_places(found.len() as u64);
+    keyspace.meter().on_lookups(found.len() as u64);
     replies.array(found.len());
     let mut holder = (0, &[][..]);
     for (id, pending) in found {
@@ -261,11 +261,11 @@ fn find_of_consumer(
     if range.idle_ms == 0 {
         looks = looks.min(range.count as u64);
     }
-    if looks * PLACE_UNITS > stream.pending_len(group) * ELEMENT_UNITS {
+    if looks * LOOKUP_UNITS > stream.pending_len(group) * ELEMENT_UNITS {
         return find_in_group(keyspace, stream, group, range, Some(consumer));
     }
     let now_ms = keyspace.reading_clock().get();
-    keyspace.meter().on_places(looks);
+    keyspace.meter().on_lookups(looks);
     let held = stream.held(group, consumer, range.from, range.to);
     held.filter_map(|id| Some((id, stream.pending_at(group, id)?)))
         .filter(|(_, pending)| pending.is_idle_for(range.idle_ms, now_ms))
@@ -380,9 +380,9 @@ fn claim_all(
     consumer.seen_ms = now_ms;
     let (mut claimed, mut room) = (Vec::new(), Room::ALL);
     for id in &claim.ids {
-        stream.count_places(2);
-        let place = stream.view().place(*id);
-        let Some(entry) = place.and_then(|place| stream.view().entry(place)) else {
+        stream.count_lookups(2);
+        let index = stream.view().index(*id);
+        let Some(entry) = index.and_then(|index| stream.view().entry(index)) else {
             // A deleted entry cannot be processed.
             stream.take_pending(group, *id);
             continue;
@@ -415,8 +415,8 @@ fn reply_claimed(
         if is_only_ids {
             reply_id(*id, replies);
         } else {
-            let place = stream.place(*id);
-            let entry = place.and_then(|place| stream.entry(place));
+            let index = stream.index(*id);
+            let entry = index.and_then(|index| stream.entry(index));
             reply_entry(keyspace, *id, entry, replies);
         }
     }
@@ -509,9 +509,9 @@ fn claim_in_order(
             break id;
         }
         (looks, from) = (looks - 1, id.next());
-        stream.count_places(3);
-        let place = stream.view().place(id);
-        let Some(entry) = place.and_then(|place| stream.view().entry(place)) else {
+        stream.count_lookups(3);
+        let index = stream.view().index(id);
+        let Some(entry) = index.and_then(|index| stream.view().entry(index)) else {
             stream.take_pending(group, id);
             gone.push(id);
             continue;

@@ -8,7 +8,7 @@ use kvorum_resp::{ArgCursor, Args, Keyword, Replies};
 
 use super::ids::parse_ids;
 use super::{edit, settle, stream_of};
-use crate::limits::{PLACE_UNITS, REFERENCES_AT_ONCE};
+use crate::limits::{LOOKUP_UNITS, REFERENCES_AT_ONCE};
 use crate::refusal::{Done, Refusal, SYNTAX, fixed, refusing};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
 use crate::types::collections::at_least;
@@ -83,7 +83,7 @@ impl References {
 
     /// Handles the groups' references to an entry. Returns whether the entry may be removed.
     fn release(self, stream: &mut StreamEdit<'_, '_>, groups: &[Group], id: Id) -> bool {
-        stream.count_places(groups.len() as u64);
+        stream.count_lookups(groups.len() as u64);
         if self == Self::Awaited {
             let refers = |group: &Group| {
                 group.last < id || stream.view().pending_at(group.number, id).is_some()
@@ -105,15 +105,15 @@ impl References {
         }
         let (mut from, mut left) = (Id::MIN, most);
         for _ in 0..=REFERENCES_AT_ONCE / groups.len().max(1) as u64 {
-            stream.count_places(1 + groups.len() as u64);
+            stream.count_lookups(1 + groups.len() as u64);
             let view = stream.view();
             // Skip ids that are still pending although their entries are deleted.
-            let Some(first) = view.entries(view.places(from, last)).next() else {
+            let Some(first) = view.entries(view.indexes(from, last)).next() else {
                 break;
             };
             let next_of = |group: &Group| view.pending(group.number, first.id, last).next();
             let pending = groups.iter().filter_map(next_of).map(|(id, _)| id).min();
-            let free = view.places(from, pending.map_or(last, |id| id.previous().unwrap_or(id)));
+            let free = view.indexes(from, pending.map_or(last, |id| id.previous().unwrap_or(id)));
             let count = left.min(free.end - free.start);
             stream.cut(free.start, count);
             left -= count;
@@ -182,7 +182,7 @@ fn delete(
     let looks = (ids.len() * groups.len()) as u64;
     if !keyspace.permits(
         ids.len() <= 1 || looks <= REFERENCES_AT_ONCE,
-        looks * PLACE_UNITS,
+        looks * LOOKUP_UNITS,
     ) {
         return Err(TOO_MANY);
     }

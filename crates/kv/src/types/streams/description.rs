@@ -13,7 +13,7 @@ use kvorum_resp::answer::Elements;
 use super::ranges::reply_entries;
 use super::{claiming, deleting, groups, info, producers, reading, releasing};
 use crate::types::client::{Browsing, Page, Rows};
-use crate::types::rdb::{Place, Sink, Source};
+use crate::types::rdb::{PartPosition, Sink, Source};
 use crate::types::{CollectionType, ValueType};
 
 pub(crate) static TYPE: ValueType = ValueType {
@@ -64,12 +64,12 @@ fn saved(id: Id) -> kvorum_rdb::Id {
 fn save(
     collection: CollectionRef<'_>,
     clock: UnixMillis,
-    place: &mut Place,
+    position: &mut PartPosition,
     each: Sink<'_>,
 ) -> Option<()> {
     let stream = collection.as_stream();
     let len = stream.len();
-    for entry in stream.entries(place.step.min(len)..len) {
+    for entry in stream.entries(position.step.min(len)..len) {
         let args = entry
             .fields()
             .flat_map(|(name, value)| [name.bytes(), value.bytes()]);
@@ -78,28 +78,28 @@ fn save(
             saved(entry.id),
             &Vec::from_iter(args.iter().map(|arg| &**arg)),
         ))?;
-        place.step += 1;
+        position.step += 1;
     }
-    if place.step == len {
+    if position.step == len {
         let head = stream.head();
         each(Part::Counters(Counters {
             last: saved(head.last),
             deleted: saved(head.deleted),
             added: head.added,
         }))?;
-        place.step += 1;
+        position.step += 1;
     }
     let extension = stream.extension();
     let (mut first, steps) = (len + 1, 3 + u64::from(extension.is_some()));
-    let done = ((place.step - first) / steps).min(stream.groups_len());
+    let done = ((position.step - first) / steps).min(stream.groups_len());
     first += done * steps;
     for (name, group) in stream.groups().skip(done as usize) {
-        save_group(stream, name, group, first, place, each)?;
+        save_group(stream, name, group, first, position, each)?;
         first += steps;
-        (place.step, place.within) = (first, (0, 0));
+        (position.step, position.within) = (first, (0, 0));
     }
     extension.map_or(Some(()), |all| {
-        save_requests(stream, all, clock, first, place, each)
+        save_requests(stream, all, clock, first, position, each)
     })
 }
 
@@ -109,19 +109,22 @@ fn save_group(
     name: &[u8],
     group: Group,
     first: u64,
-    place: &mut Place,
+    position: &mut PartPosition,
     each: Sink<'_>,
 ) -> Option<()> {
-    if place.step == first {
+    if position.step == first {
         each(Part::Group(name, saved(group.last), group.read))?;
-        place.step += 1;
+        position.step += 1;
     }
-    if place.step == first + 1 {
-        for (name, consumer) in stream.consumers(group.number).skip(place.within.0 as usize) {
+    if position.step == first + 1 {
+        for (name, consumer) in stream
+            .consumers(group.number)
+            .skip(position.within.0 as usize)
+        {
             each(Part::Consumer(name, consumer.seen_ms as i64))?;
-            place.within.0 += 1;
+            position.within.0 += 1;
         }
-        (place.step, place.within) = (place.step + 1, (0, 0));
+        (position.step, position.within) = (position.step + 1, (0, 0));
     }
     let part = |id, pending: Pending| Part::Pending {
         id: saved(id),
@@ -130,18 +133,18 @@ fn save_group(
         delivered_ms: pending.delivered_ms as i64,
         times: pending.times,
     };
-    if place.step == first + 2 {
-        let (ms, sequence) = place.within;
+    if position.step == first + 2 {
+        let (ms, sequence) = position.within;
         let all = stream.pending(group.number, Id { ms, sequence }, Id::MAX);
         for (id, pending) in all.filter(|(_, pending)| !pending.is_released()) {
-            place.within = (id.ms, id.sequence);
+            position.within = (id.ms, id.sequence);
             each(part(id, pending))?;
         }
-        (place.step, place.within) = (place.step + 1, (0, 0));
+        (position.step, position.within) = (position.step + 1, (0, 0));
     }
-    for (id, pending) in stream.released(group.number, place.within.0) {
+    for (id, pending) in stream.released(group.number, position.within.0) {
         each(part(id, pending))?;
-        place.within.0 += 1;
+        position.within.0 += 1;
     }
     Some(())
 }
@@ -152,21 +155,21 @@ fn save_requests(
     extension: Extension,
     clock: UnixMillis,
     first: u64,
-    place: &mut Place,
+    position: &mut PartPosition,
     each: Sink<'_>,
 ) -> Option<()> {
     let retention = extension.retention;
-    if place.step == first && retention != Retention::default() {
+    if position.step == first && retention != Retention::default() {
         each(Part::Retention(retention.seconds, retention.requests))?;
     }
-    place.step = first + 1;
-    let all = stream.request_places();
-    let rest = all.start.saturating_add(place.within.0).min(all.end)..all.end;
+    position.step = first + 1;
+    let all = stream.request_indexes();
+    let rest = all.start.saturating_add(position.within.0).min(all.end)..all.end;
     for Request { producer, name, id } in stream.requests(rest) {
         if id >= retention.first_kept(clock.get()) {
             each(Part::Request(producer, name, saved(id)))?;
         }
-        place.within.0 += 1;
+        position.within.0 += 1;
     }
     match (extension.added, extension.duplicates) {
         (0, 0) => Some(()),

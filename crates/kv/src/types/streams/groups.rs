@@ -11,7 +11,7 @@ use super::reading::{Request, XREADGROUP};
 use super::waiting::stream_at;
 use super::{edit, settle, stream_of};
 use crate::encode::{Encoder, as_it_is};
-use crate::limits::{PENDING_LET_GO_MAX, PLACE_UNITS};
+use crate::limits::{LOOKUP_UNITS, PENDING_LET_GO_MAX};
 use crate::refusal::{Done, Refusal, fixed, refusing, shown, wrong_subcommand};
 use crate::spec::{Apply, Clock, Event, Flags, Group as Page, SECOND_KEY, Spec};
 
@@ -248,7 +248,7 @@ fn apply_delconsumer(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Rep
         return Ok(());
     };
     let pending = stream.held_len(group.number, consumer.number);
-    if !keyspace.permits(pending <= PENDING_LET_GO_MAX, pending * PLACE_UNITS) {
+    if !keyspace.permits(pending <= PENDING_LET_GO_MAX, pending * LOOKUP_UNITS) {
         return Err(TOO_MUCH_PENDING);
     }
     let at = keyspace.locate(key);

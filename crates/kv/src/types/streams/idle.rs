@@ -10,7 +10,7 @@ use kvorum_keyspace::{KeyAccess, Rule};
 use super::claiming::LOOKS_EACH;
 use super::reading::Request;
 use super::{Room, edit, stream_of};
-use crate::limits::{PLACE_UNITS, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
+use crate::limits::{LOOKUP_UNITS, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
 
 /// Returns the entries that a request claims in one stream, in their old state. Released ones come first, and
 /// then the longest idle.
@@ -35,7 +35,7 @@ pub(super) fn find_claimed(
     }
     let at = keyspace.locate(key);
     if !stream.has_idle_index(group) {
-        if !keyspace.has_time_for(2 * stream.pending_len(group) * PLACE_UNITS) {
+        if !keyspace.has_time_for(2 * stream.pending_len(group) * LOOKUP_UNITS) {
             return Vec::new();
         }
         edit(keyspace, at, |stream| stream.make_idle_index(group));
@@ -47,11 +47,11 @@ pub(super) fn find_claimed(
             break;
         }
         keyspace.meter().on_elements(1);
-        let place = (id >= first).then(|| {
-            keyspace.meter().on_places(3);
-            stream.place(id)
+        let index = (id >= first).then(|| {
+            keyspace.meter().on_lookups(3);
+            stream.index(id)
         });
-        match place.flatten().and_then(|place| stream.entry(place)) {
+        match index.flatten().and_then(|index| stream.entry(index)) {
             None => gone.push(position),
             Some(entry) if room.take(entry.bytes()) => {
                 claimed.extend(stream.pending_at(group, id).map(|old| (id, old)));
@@ -108,8 +108,8 @@ fn among_lowest_ids<'a>(
         .map(|(id, _)| id)
         .chain(idle)
         .filter_map(move |id| {
-            keyspace.meter().on_places(3);
-            let entry = stream.entry(stream.place(id)?)?;
+            keyspace.meter().on_lookups(3);
+            let entry = stream.entry(stream.index(id)?)?;
             Some((entry, stream.pending_at(group, id)?))
         })
 }

@@ -117,9 +117,9 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Do
     }
     let Some(count) = count else {
         number("groups", stream.groups_len(), replies);
-        for (title, place) in [("first-entry", Some(0)), ("last-entry", len.checked_sub(1))] {
+        for (title, index) in [("first-entry", Some(0)), ("last-entry", len.checked_sub(1))] {
             replies.bulk(title.as_bytes());
-            match place.and_then(|place| stream.entry(place)) {
+            match index.and_then(|index| stream.entry(index)) {
                 Some(entry) => reply_entry(keyspace, entry.id, Some(entry), replies),
                 None => replies.null(),
             }
@@ -154,7 +154,7 @@ fn reply_producers(
 ) {
     let now_ms = keyspace.reading_clock().get();
     let (requests, searches) = stream.requests_len(now_ms);
-    keyspace.meter().on_places(searches);
+    keyspace.meter().on_lookups(searches);
     number("idmp-duration", extension.retention.seconds, replies);
     number("idmp-maxsize", extension.retention.requests, replies);
     number("pids-tracked", stream.producers_len(now_ms), replies);
@@ -193,7 +193,7 @@ impl FullInfo<'_> {
         }
         replies.bulk(b"pending");
         replies.array(pending.min(count) as usize);
-        keyspace.meter().on_places(2 * pending.min(count));
+        keyspace.meter().on_lookups(2 * pending.min(count));
         let all = stream.pending(group.number, Id::MIN, Id::MAX);
         for (id, pending) in all.take(pending.min(count) as usize) {
             replies.array(4);
@@ -226,7 +226,7 @@ impl FullInfo<'_> {
         known("active-time", Some(active), replies);
         let held = stream.held_len(group, consumer.number);
         number("pel-count", held, replies);
-        keyspace.meter().on_places(2 * (held.min(count) + 1));
+        keyspace.meter().on_lookups(2 * (held.min(count) + 1));
         replies.bulk(b"pending");
         let ids = stream.held(group, consumer.number, Id::MIN, Id::MAX);
         let ids = ids.take(held.min(count) as usize);
@@ -246,7 +246,7 @@ impl FullInfo<'_> {
 fn groups_of(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let stream = look_up(keyspace, args.get(2))?;
     let progress = Progress::of(stream, keyspace.level());
-    keyspace.meter().on_places(4 * stream.groups_len());
+    keyspace.meter().on_lookups(4 * stream.groups_len());
     replies.array(stream.groups_len() as usize);
     for (name, group) in stream.groups() {
         replies.map(6);
@@ -268,7 +268,7 @@ fn consumers(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) ->
     };
     let now_ms = keyspace.reading_clock().get();
     let consumers = stream.consumers_len(group.number);
-    keyspace.meter().on_places(2 * consumers);
+    keyspace.meter().on_lookups(2 * consumers);
     replies.array(consumers as usize);
     for (name, consumer) in stream.consumers(group.number) {
         replies.map(4);

@@ -37,7 +37,7 @@ pub(super) fn reply_id_and_fields(
     entry: Option<Entry<'_>>,
     replies: &mut Replies<'_>,
 ) {
-    keyspace.meter().on_places(1);
+    keyspace.meter().on_lookups(1);
     reply_id(id, replies);
     let Some(entry) = entry else {
         return replies.null_array();
@@ -51,15 +51,15 @@ pub(super) fn reply_id_and_fields(
     }
 }
 
-/// Replies with the entries at the indexes `places`.
+/// Replies with the entries at the indexes `indexes`.
 pub(crate) fn reply_entries(
     keyspace: &KeyAccess,
     stream: StreamRef<'_>,
-    places: Range<u64>,
+    indexes: Range<u64>,
     replies: &mut Replies<'_>,
 ) {
-    replies.array((places.end - places.start) as usize);
-    for entry in stream.entries(places) {
+    replies.array((indexes.end - indexes.start) as usize);
+    for entry in stream.entries(indexes) {
         reply_entry(keyspace, entry.id, Some(entry), replies);
     }
 }
@@ -111,7 +111,7 @@ pub(super) fn write_reply<const IS_REVERSE: bool>(
         replies.null_array();
         return Ok(());
     }
-    let Range { start, end } = stream.places(request.from, request.to);
+    let Range { start, end } = stream.indexes(request.from, request.to);
     let count = request.count.unwrap_or(u64::MAX).min(end - start);
     if !IS_REVERSE {
         reply_entries(keyspace, stream, start..start + count, replies);

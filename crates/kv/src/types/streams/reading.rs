@@ -180,12 +180,12 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Returns the longest prefix of `places` that has at most `count` entries and fits into the reply.
-fn fitting(stream: StreamRef<'_>, places: Range<u64>, count: u64, room: &mut Room) -> Range<u64> {
-    let most = places.end.min(places.start.saturating_add(count));
-    let entries = stream.entries(places.start..most);
+/// Returns the longest prefix of `indexes` that has at most `count` entries and fits into the reply.
+fn fitting(stream: StreamRef<'_>, indexes: Range<u64>, count: u64, room: &mut Room) -> Range<u64> {
+    let most = indexes.end.min(indexes.start.saturating_add(count));
+    let entries = stream.entries(indexes.start..most);
     let told = entries.take_while(|entry| room.take(entry.bytes())).count();
-    places.start..places.start + told as u64
+    indexes.start..indexes.start + told as u64
 }
 
 fn xread(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
@@ -207,20 +207,20 @@ fn xread(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Don
         .collect();
     let mut room = Room::ALL;
     let told = streams.into_iter().map(|(key, stream, known)| {
-        let places = stream.places_behind(known);
-        let places = fitting(stream, places, request.count, &mut room);
-        (key, stream, places)
+        let indexes = stream.indexes_behind(known);
+        let indexes = fitting(stream, indexes, request.count, &mut room);
+        (key, stream, indexes)
     });
-    let told: Vec<_> = told.filter(|(_, _, places)| !places.is_empty()).collect();
+    let told: Vec<_> = told.filter(|(_, _, indexes)| !indexes.is_empty()).collect();
     match told.len() {
         0 if request.is_pinning => replies.simple(&pins.join(" ")),
         0 => replies.null_array(),
         len => replies.table(len),
     }
-    for (key, stream, places) in told {
+    for (key, stream, indexes) in told {
         replies.row();
         replies.bulk(key_of(key));
-        reply_entries(keyspace, stream, places, replies);
+        reply_entries(keyspace, stream, indexes, replies);
     }
     Ok(())
 }
@@ -335,14 +335,14 @@ fn reply_share(keyspace: &KeyAccess, share: &Share<'_>, replies: &mut Replies<'_
     replies.array(share.claimed.as_ref().map_or(0, Vec::len) + share.returned.len());
     let claimed = share.claimed.iter().flatten().map(|(id, old)| {
         let past = [now_ms.saturating_sub(old.delivered_ms), old.times];
-        (*id, stream.place(*id), past)
+        (*id, stream.index(*id), past)
     });
     let others = share
         .returned
         .iter()
-        .map(|(id, place)| (*id, *place, [0, 0]));
-    for (id, place, past) in claimed.chain(others) {
-        let entry = place.and_then(|place| stream.entry(place));
+        .map(|(id, index)| (*id, *index, [0, 0]));
+    for (id, index, past) in claimed.chain(others) {
+        let entry = index.and_then(|index| stream.entry(index));
         if share.claimed.is_none() {
             reply_entry(keyspace, id, entry, replies);
             continue;
@@ -411,10 +411,10 @@ fn deliver(
             ))
         }
         Wanted::New => {
-            let places = stream.view().places_behind(group.last);
-            let places = fitting(stream.view(), places, request.count, room);
-            (!places.is_empty()).then(|| {
-                let ids = move_on(stream.view(), &mut group, places.clone(), delivery.level);
+            let indexes = stream.view().indexes_behind(group.last);
+            let indexes = fitting(stream.view(), indexes, request.count, room);
+            (!indexes.is_empty()).then(|| {
+                let ids = move_on(stream.view(), &mut group, indexes.clone(), delivery.level);
                 if !request.is_noack {
                     consumer.active_ms = Some(delivery.now_ms);
                     let pending = Pending {
@@ -424,7 +424,7 @@ fn deliver(
                     };
                     stream.deliver(group.number, &ids, pending);
                 }
-                ids.into_iter().zip(places.map(Some)).collect()
+                ids.into_iter().zip(indexes.map(Some)).collect()
             })
         }
     };
@@ -433,10 +433,10 @@ fn deliver(
     told
 }
 
-/// Advances a group past the entries at the indexes `places`, and returns their ids.
-fn move_on(stream: StreamRef<'_>, group: &mut Group, places: Range<u64>, level: u32) -> Vec<Id> {
+/// Advances a group past the entries at the indexes `indexes`, and returns their ids.
+fn move_on(stream: StreamRef<'_>, group: &mut Group, indexes: Range<u64>, level: u32) -> Vec<Id> {
     let progress = Progress::of(stream, level);
-    let ids: Vec<Id> = stream.entries(places).map(|entry| entry.id).collect();
+    let ids: Vec<Id> = stream.entries(indexes).map(|entry| entry.id).collect();
     for id in &ids {
         group.read = progress.read_next(group, *id);
         group.last = *id;
@@ -458,10 +458,10 @@ fn own(
     };
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let held = stream.held(group.number, consumer.number, next, Id::MAX);
-    let entries = held.take(count).map(|id| (id, stream.place(id)));
+    let entries = held.take(count).map(|id| (id, stream.index(id)));
     entries
-        .take_while(|(_, place)| {
-            let entry = place.and_then(|place| stream.entry(place));
+        .take_while(|(_, index)| {
+            let entry = index.and_then(|index| stream.entry(index));
             room.take(entry.map_or(0, |entry| entry.bytes()))
         })
         .collect()
@@ -475,9 +475,9 @@ fn count_redelivery(
     now_ms: u64,
     level: u32,
 ) -> Returned {
-    for (id, place) in &told {
+    for (id, index) in &told {
         let pending = stream.view().pending_at(group, *id);
-        if let Some(pending) = pending.filter(|_| place.is_some()) {
+        if let Some(pending) = pending.filter(|_| index.is_some()) {
             let again = Pending {
                 delivered_ms: now_ms,
                 times: delivered_again(pending.times, level),

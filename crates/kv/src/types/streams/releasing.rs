@@ -90,10 +90,10 @@ fn apply_xnack(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     let released = edit(keyspace, at, |stream| {
         let mut released = 0;
         for id in request.ids {
-            stream.count_places(2);
+            stream.count_lookups(2);
             let old = match stream.view().pending_at(group, id) {
                 Some(old) => old.times,
-                None if request.is_forced && stream.view().place(id).is_some() => 0,
+                None if request.is_forced && stream.view().index(id).is_some() => 0,
                 None => continue,
             };
             let times = match request.times {

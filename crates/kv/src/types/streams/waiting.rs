@@ -65,16 +65,16 @@ pub(crate) fn count(blocked: Blocked<'_>) -> u64 {
 /// Returns the available entries for [`Demand::After`]: 0 or unlimited, since all readers get the same ones.
 pub(crate) fn supply_after(keyspace: &KeyAccess, key: &[u8], id: Option<Id>) -> Option<u64> {
     let stream = stream_at(keyspace, key)?;
-    let has_more = id.is_some_and(|id| !stream.places_behind(id).is_empty());
+    let has_more = id.is_some_and(|id| !stream.indexes_behind(id).is_empty());
     Some(if has_more { u64::MAX } else { 0 })
 }
 
 /// Counts the entries for [`Demand::UnreadBy`]. Unlimited if the group is gone, so all consumers get an
 /// error.
 pub(crate) fn unread(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
-    let places = stream_at(keyspace, key)
-        .and_then(|stream| Some(stream.places_behind(stream.group(group)?.last)));
-    places.map_or(u64::MAX, |places| places.end - places.start)
+    let indexes = stream_at(keyspace, key)
+        .and_then(|stream| Some(stream.indexes_behind(stream.group(group)?.last)));
+    indexes.map_or(u64::MAX, |indexes| indexes.end - indexes.start)
 }
 
 /// Counts the entries for [`Demand::ClaimableBy`]: the unread ones, and recently released ones.
@@ -85,7 +85,7 @@ pub(crate) fn claimable(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
         let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
         Some(
             (stream.released(group, older))
-                .filter(|(id, _)| stream.place(*id).is_some())
+                .filter(|(id, _)| stream.index(*id).is_some())
                 .count(),
         )
     });
@@ -111,7 +111,7 @@ pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &KeyAccess) -> Preview {
         .reading_clock()
         .get()
         .saturating_sub(POLL_UNLOGGED_MS_MAX);
-    for (place, (key, id)) in request.streams().enumerate() {
+    for (index, (key, id)) in request.streams().enumerate() {
         let supply = stream_at(keyspace, key).and_then(|stream| match (request.reader, id) {
             (Some((group_name, name)), b">") => {
                 let group = stream.group(group_name)?;
@@ -129,7 +129,7 @@ pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &KeyAccess) -> Preview {
             (None, b"+") if !stream.is_empty() => Some(u64::MAX),
             (None, b"$" | b"+") => {
                 let Id { ms, sequence } = stream.head().last;
-                preview.pins.push((place, format!("{ms}-{sequence}")));
+                preview.pins.push((index, format!("{ms}-{sequence}")));
                 Some(0)
             }
             (None, _) => supply_after(keyspace, key, Some(parse_id(id).ok()?)),

@@ -101,14 +101,14 @@ fn resolve_setbit(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
 fn apply_setbit(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let (offset, is_set) = (number(args.get(1)), args.get(2) == [1]);
-    let (place, mask) = ((offset / 8) as usize, 0x80 >> (offset % 8));
+    let (index, mask) = ((offset / 8) as usize, 0x80 >> (offset % 8));
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
     };
-    let byte = old.unwrap_or_default().chunk_at(place).first().copied();
+    let byte = old.unwrap_or_default().chunk_at(index).first().copied();
     let changed = byte.unwrap_or(0) & !mask | if is_set { mask } else { 0 };
     if byte != Some(changed) {
-        keyspace.write(at, place, &[changed]);
+        keyspace.write(at, index, &[changed]);
     }
     replies.integer(i64::from(byte.unwrap_or(0) & mask != 0));
 }
@@ -566,10 +566,10 @@ mod tests {
                             Wanted::Count,
                             (first..=last).filter(|at| bit(*at)).count() as i64,
                         ),
-                        (Wanted::First { set: true }, place(first, last, bit)),
+                        (Wanted::First { set: true }, index(first, last, bit)),
                         (
                             Wanted::First { set: false },
-                            place(first, last, |at| !bit(at)),
+                            index(first, last, |at| !bit(at)),
                         ),
                     ] {
                         let none = if wanted == Wanted::Count { 0 } else { -1 };
@@ -587,7 +587,7 @@ mod tests {
         }
     }
 
-    fn place(first: usize, last: usize, is: impl Fn(usize) -> bool) -> i64 {
+    fn index(first: usize, last: usize, is: impl Fn(usize) -> bool) -> i64 {
         (first..=last).find(|at| is(*at)).map_or(-1, |at| at as i64)
     }
 }

@@ -30,7 +30,7 @@ struct Options {
     /// LEN: reply only the length.
     length: bool,
     /// IDX: the positions of the matching runs.
-    places: bool,
+    positions: bool,
     with_lengths: bool,
     /// MINMATCHLEN: shorter runs are left out.
     length_min: i64,
@@ -42,14 +42,14 @@ impl Options {
         let mut rest = args.cursor_from(3);
         while let Some(option) = rest.keyword() {
             match &*option {
-                b"idx" => options.places = true,
+                b"idx" => options.positions = true,
                 b"len" => options.length = true,
                 b"withmatchlen" => options.with_lengths = true,
                 b"minmatchlen" => options.length_min = rest.integer()?,
                 _ => return Err(SYNTAX),
             }
         }
-        if options.length && options.places {
+        if options.length && options.positions {
             return Err(Refusal::new(
                 "ERR If you want both the length and indexes, please just use IDX.",
             ));
@@ -220,7 +220,7 @@ impl Work for Table {
         if self.options.length {
             return replies.integer(length);
         }
-        if !self.options.places {
+        if !self.options.positions {
             let common = self.runs.iter().rev();
             let common = common.map(|run| &self.texts[0][run.starts[0]..run.starts[0] + run.len]);
             return replies.bulk(&common.collect::<Vec<_>>().concat());

@@ -16,7 +16,7 @@ impl Maker {
     pub(super) fn derived(&mut self) -> (Args, Agree) {
         match self.prng.below(5) {
             0 | 1 => self.sorting(),
-            2 | 3 => self.places(),
+            2 | 3 => self.points(),
             _ => (self.counter(), Agree::Exact),
         }
     }
@@ -97,7 +97,7 @@ impl Maker {
         format!("{whole}.{:07}", self.prng.below(10_000_000)).into_bytes()
     }
 
-    fn place_on_earth(&mut self) -> Args {
+    fn point_on_earth(&mut self) -> Args {
         vec![self.degrees(180), self.degrees(85)]
     }
 
@@ -120,7 +120,7 @@ impl Maker {
         }
     }
 
-    fn places(&mut self) -> (Args, Agree) {
+    fn points(&mut self) -> (Args, Agree) {
         let name = self.one(&[
             "GEOADD",
             "GEOADD",
@@ -144,7 +144,7 @@ impl Maker {
                     args.push(self.one(&["NX", "XX", "CH", "ch"]).into());
                 }
                 for _ in 0..self.prng.range(1, 5) {
-                    args.extend(self.place_on_earth());
+                    args.extend(self.point_on_earth());
                     args.push(self.spot());
                 }
             }
@@ -170,7 +170,7 @@ impl Maker {
                 true => args.extend([b"FROMMEMBER".to_vec(), self.spot()]),
                 false => {
                     args.push(b"FROMLONLAT".to_vec());
-                    args.extend(self.place_on_earth());
+                    args.extend(self.point_on_earth());
                 }
             }
             match self.prng.chance(1, 2) {
@@ -180,7 +180,7 @@ impl Maker {
         } else if name.contains("MEMBER") {
             args.push(self.spot());
         } else {
-            args.extend(self.place_on_earth());
+            args.extend(self.point_on_earth());
         }
         args.extend([self.length(), self.one(UNITS).into()]);
         for _ in 0..self.prng.below(4) {

@@ -57,22 +57,22 @@ impl Groups {
     #[inline(always)]
     pub(super) fn find(&mut self, key: &[u8], hash: u32) -> usize {
         let mask = self.slots.len() - 1;
-        let mut place = hash as usize & mask;
-        while let Some(group) = self.slots[place].group_and_one.checked_sub(1) {
-            if self.slots[place].hash == hash && self.key(group as usize) == key {
+        let mut index = hash as usize & mask;
+        while let Some(group) = self.slots[index].group_and_one.checked_sub(1) {
+            if self.slots[index].hash == hash && self.key(group as usize) == key {
                 return group as usize;
             }
-            place = (place + 1) & mask;
+            index = (index + 1) & mask;
         }
-        self.insert(place, key, hash)
+        self.insert(index, key, hash)
     }
 
-    fn insert(&mut self, place: usize, key: &[u8], hash: u32) -> usize {
+    fn insert(&mut self, index: usize, key: &[u8], hash: u32) -> usize {
         self.keys.extend_from_slice(key);
         self.bounds.push(self.keys.len());
         self.states
             .resize_with(self.len() * self.functions.len(), State::default);
-        self.slots[place] = Slot {
+        self.slots[index] = Slot {
             hash,
             group_and_one: self.len() as u32,
         };
@@ -80,11 +80,11 @@ impl Groups {
             let mut slots = vec![Slot::default(); 2 * self.slots.len()];
             let mask = slots.len() - 1;
             for slot in self.slots.iter().filter(|slot| slot.group_and_one > 0) {
-                let mut place = slot.hash as usize & mask;
-                while slots[place].group_and_one > 0 {
-                    place = (place + 1) & mask;
+                let mut index = slot.hash as usize & mask;
+                while slots[index].group_and_one > 0 {
+                    index = (index + 1) & mask;
                 }
-                slots[place] = *slot;
+                slots[index] = *slot;
             }
             self.slots = slots;
         }

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use kvorum_base::{Bug, Index};
 use kvorum_front::RequestKey;
 use kvorum_kv::Rule;
-use kvorum_shard::precautions::Place;
+use kvorum_shard::precautions::LogPosition;
 use kvorum_shard::{ApplyJob, Shard, Summary, Whole};
 
 use crate::background::{Background, Chore};
@@ -88,7 +88,7 @@ pub(crate) struct Executor {
     /// True if the last applied entry could not remove all expired keys.
     has_expiry_backlog: bool,
     /// The log positions of commands before which apply must stop. The replica has not begun their entries.
-    pub(crate) pauses: BTreeSet<Place>,
+    pub(crate) pauses: BTreeSet<LogPosition>,
     /// The applied index when a pause unloaded the state, if it then held no keys borrowed from other shards.
     pub(crate) unborrowed_at: Option<Index>,
 }
@@ -202,7 +202,8 @@ impl Executor {
     /// Replaces or removes the shard. Returns the old state, which may take long to free.
     pub(crate) fn replace(&mut self, shard: Option<Box<Shard>>) -> Discarded {
         if let Some(shard) = &shard {
-            self.pauses.retain(|place| place.index > shard.applied());
+            self.pauses
+                .retain(|position| position.index > shard.applied());
         }
         let old = std::mem::replace(&mut self.state, shard.map_or(State::Absent, State::Here));
         Discarded::new((old, std::mem::take(&mut self.queue)))

@@ -22,7 +22,7 @@ use kvorum_base::{Slot, SlotSet};
 use kvorum_cluster::limits::RANGE_SMALL_DIVISOR;
 use kvorum_front::{RangeNote, ReplyTo};
 use kvorum_kv::Keyspace;
-use kvorum_kv::ranges::{Place, Range, Step};
+use kvorum_kv::ranges::{KeyPosition, Range, Step};
 
 use crate::config::RangeLimits;
 use crate::env::Env;
@@ -141,7 +141,7 @@ impl RangeDriver {
     ) -> Option<(Slot, Vec<u8>)> {
         let command = |slot: Slot, step: Step, range: &Range, key: &[u8]| {
             let mut command = Vec::new();
-            step.encode(Place::at(range.bounds.database, key), &mut command);
+            step.encode(KeyPosition::at(range.bounds.database, key), &mut command);
             (slot, command)
         };
         let staying = || {
@@ -152,7 +152,7 @@ impl RangeDriver {
         };
         let walks = |(_, range): &(Slot, &Range)| {
             let above =
-                || (keyspace.ranges()).at(Place::at(range.bounds.database, &range.bounds.to));
+                || (keyspace.ranges()).at(KeyPosition::at(range.bounds.database, &range.bounds.to));
             range.goal.is_some() && above().is_none_or(|(_, slot)| !leaving.contains(slot))
         };
         if let Some((slot, range)) = staying().find(walks) {

@@ -10,7 +10,7 @@ use kvorum_base::{Slot, SlotSet};
 use kvorum_cluster::MANAGER;
 use kvorum_front::{Admission, Order, PortMode, Request, RequestRefusal};
 use kvorum_kv::mark::{self, Wish};
-use kvorum_kv::ranges::place_of;
+use kvorum_kv::ranges::position_of;
 use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
 use kvorum_resp::{Args, ArgsBuf};
 
@@ -51,7 +51,7 @@ impl Store {
         if kvorum_kv::is_of_manager(spec) {
             return self.admit_to_manager(request, order);
         }
-        if let Some(slot) = place_of(spec, args).and_then(|place| self.slot_at(place)) {
+        if let Some(slot) = position_of(spec, args).and_then(|position| self.slot_at(position)) {
             return self.admit_to_slot(request, order, slot, false);
         }
         if let Some(view) = kvorum_kv::named_view(spec, args) {

@@ -243,8 +243,8 @@ fn new_shards(
         .filter(|name| names.iter().flatten().all(|given| given != name));
     let mut name_of =
         |given: &Option<String>| given.clone().or_else(|| free.next()).unwrap_or_default();
-    let places = cluster::place(state, names.len(), usize::from(replicas));
-    if let Some(few) = places
+    let placements = cluster::place(state, names.len(), usize::from(replicas));
+    if let Some(few) = placements
         .iter()
         .find(|nodes| nodes.len() < usize::from(replicas))
     {
@@ -254,7 +254,7 @@ fn new_shards(
             few.len()
         ));
     }
-    let shards = names.iter().zip(places).map(|(name, nodes)| NewShard {
+    let shards = names.iter().zip(placements).map(|(name, nodes)| NewShard {
         name: name_of(name),
         nodes,
         wanted: replicas,

@@ -79,7 +79,7 @@ impl Shared {
         let mut records = records.all.clone();
         self.inspect(move |node| {
             records.retain(|record| {
-                record.stage == Stage::Skipped || node.is_paused_before(record.crash.place())
+                record.stage == Stage::Skipped || node.is_paused_before(record.crash.position())
             });
             Report { records, members }
         })
@@ -93,18 +93,18 @@ impl Shared {
         replica: u64,
         records: &mut Records,
     ) -> Result<(), Failure> {
-        let place = crash.place();
-        let (stage, control) = match (step, records.stage_of(place)) {
+        let position = crash.position();
+        let (stage, control) = match (step, records.stage_of(position)) {
             (Step::Check | Step::Promise, Some(Stage::Promised | Stage::Skipped)) => return Ok(()),
             (Step::Check, _) => return self.check_skip(&crash, records).await,
             (Step::Promise, _) => {
                 self.check_skip(&crash, records).await?;
                 // The replica may keep applying entries until it receives this request.
-                self.send_control(Control::Pause(place))
+                self.send_control(Control::Pause(position))
                     .then_some(())
                     .ok_or_else(not_running)?;
                 if !self
-                    .inspect(move |node| node.is_paused_before(place))
+                    .inspect(move |node| node.is_paused_before(position))
                     .await?
                 {
                     return Err(Failure::Refused(
@@ -115,7 +115,7 @@ impl Shared {
                 (Stage::Promised, None)
             }
             (Step::Skip, Some(Stage::Promised | Stage::Skipped)) => {
-                (Stage::Skipped, Some(Control::Skip(place)))
+                (Stage::Skipped, Some(Control::Skip(position)))
             }
             (Step::Skip, _) => return Err(Failure::Refused("it has not promised".to_owned())),
             (Step::Retry, Some(Stage::Promised | Stage::Skipped)) => {
@@ -123,7 +123,7 @@ impl Shared {
                     "a skip has begun there: run `kvorum ctl paused skip` again".to_owned(),
                 ));
             }
-            (Step::Retry, _) => (Stage::Suspect, Some(Control::Resume(place))),
+            (Step::Retry, _) => (Stage::Suspect, Some(Control::Resume(position))),
         };
         let mut changed = records.clone();
         changed.set(crash.clone(), replica, stage);
@@ -137,15 +137,21 @@ impl Shared {
     }
 
     async fn check_skip(&self, crash: &Crash, records: &Records) -> Result<(), Failure> {
-        let place = crash.place();
+        let position = crash.position();
         let (has_reached, deals) = self
-            .inspect(move |node| (node.has_reached(place), node.deals_with_others_from(place)))
+            .inspect(move |node| {
+                (
+                    node.has_reached(position),
+                    node.deals_with_others_from(position),
+                )
+            })
             .await?;
-        let is_later =
-            |record: &Record| record.crash.shard == crash.shard && record.crash.place() > place;
+        let is_later = |record: &Record| {
+            record.crash.shard == crash.shard && record.crash.position() > position
+        };
         let reason = if has_reached || records.all.iter().any(is_later) {
             "it has applied the command, or is running it. If that replica serves, the paused ones copy its state"
-        } else if !crash.skippable || place.group == kvorum_cluster::MANAGER {
+        } else if !crash.skippable || position.group == kvorum_cluster::MANAGER {
             "this is not a client's command, and other shards may rely on it"
         } else if deals && !crash.panicked {
             "a skip could tear a transaction across shards, or a slot move"

@@ -98,19 +98,19 @@ async fn benchmarks(State(shared): App) -> Response {
 
 /// Streams overviews until the client disconnects.
 async fn events(State(shared): App, caller: Caller) -> Response {
-    let Ok(place) = shared.watchers.clone().try_acquire_owned() else {
+    let Ok(permit) = shared.watchers.clone().try_acquire_owned() else {
         let reason = "too many watch this node: try another\n";
         return (StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
     };
     let mut pace = tokio::time::interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let events = stream::unfold(
-        (shared, pace, place),
-        move |(shared, mut pace, place)| async move {
+        (shared, pace, permit),
+        move |(shared, mut pace, permit)| async move {
             pace.tick().await;
             let look = shared.look().await;
             let event = Event::default().event("overview").data(look.json(caller));
-            Some((Ok::<_, Infallible>(event), (shared, pace, place)))
+            Some((Ok::<_, Infallible>(event), (shared, pace, permit)))
         },
     );
     Sse::new(events).into_response()

@@ -12,9 +12,9 @@ pub(crate) const BUSY: &str = "this node is serving too many of these requests: 
 
 /// Permits for blocking work.
 #[derive(Clone, Debug)]
-pub(crate) struct Places(Arc<Semaphore>);
+pub(crate) struct Permits(Arc<Semaphore>);
 
-impl Places {
+impl Permits {
     pub(crate) fn new(count: usize) -> Self {
         Self(Arc::new(Semaphore::new(count)))
     }
@@ -24,9 +24,9 @@ impl Places {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let place = self.0.clone().try_acquire_owned().ok()?;
+        let permit = self.0.clone().try_acquire_owned().ok()?;
         let work = move || {
-            let _place = place;
+            let _permit = permit;
             kvorum_base::containment::contained(work)
         };
         tokio::task::spawn_blocking(work).await.ok()?

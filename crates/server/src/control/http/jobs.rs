@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use serde_json::Value;
 
-use super::blocking::{BUSY, Places};
+use super::blocking::{BUSY, Permits};
 use crate::credentials::Caller;
 
 /// Reads all jobs, or the named one, as JSON: `None` for an unknown name, an error if the store does not
@@ -24,15 +24,15 @@ const QUESTIONS_MAX: usize = 8;
 #[derive(Clone)]
 struct JobReader {
     read: Arc<ReadJobs>,
-    places: Places,
+    permits: Permits,
 }
 
 pub(crate) fn pages(read: Arc<ReadJobs>) -> Router {
-    let places = Places::new(QUESTIONS_MAX);
+    let permits = Permits::new(QUESTIONS_MAX);
     Router::new()
         .route("/api/v1/jobs", get(list))
         .route("/api/v1/jobs/{job}", get(one))
-        .with_state(JobReader { read, places })
+        .with_state(JobReader { read, permits })
 }
 
 async fn list(State(reader): State<JobReader>, caller: Caller) -> Response {
@@ -45,7 +45,7 @@ async fn one(State(reader): State<JobReader>, Path(job): Path<String>, caller: C
 
 async fn answer(reader: JobReader, job: Option<String>, caller: Caller) -> Response {
     let read = move || (reader.read)(job.as_deref());
-    let (status, reason) = match reader.places.run(read).await {
+    let (status, reason) = match reader.permits.run(read).await {
         Some(Ok(Some(json))) => {
             let kind = [(header::CONTENT_TYPE, "application/json")];
             let json = match caller {
@@ -121,8 +121,8 @@ mod tests {
             let _ = answered.lock().expect("sound").recv();
             Ok(Some("[]".to_owned()))
         });
-        let places = Places::new(QUESTIONS_MAX);
-        let reader = JobReader { read, places };
+        let permits = Permits::new(QUESTIONS_MAX);
+        let reader = JobReader { read, permits };
         runtime.expect("a runtime").block_on(async {
             for _ in 0..QUESTIONS_MAX {
                 let question = tokio::spawn(answer(reader.clone(), None, Caller::Trusted));

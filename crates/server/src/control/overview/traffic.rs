@@ -170,10 +170,10 @@ fn totals(status: &NodeStatus) -> Totals {
         .iter()
         .filter(|(word, _)| *word != "MOVED");
     totals[ERRORS] = errors.map(|(_, count)| count).sum();
-    for (place, class) in [(READ_LATENCY, "read"), (WRITE_LATENCY, "write")] {
+    for (index, class) in [(READ_LATENCY, "read"), (WRITE_LATENCY, "write")] {
         let known = status.statistics.latency_us.get(class);
         let buckets = known.iter().flat_map(|latency| &latency.buckets);
-        for (total, count) in totals[place..place + LATENCY_BUCKETS]
+        for (total, count) in totals[index..index + LATENCY_BUCKETS]
             .iter_mut()
             .zip(buckets)
         {
@@ -319,8 +319,8 @@ fn point(at_ms: u64, before: &[f64], after: &[f64]) -> Point {
         .zip(before)
         .map(|(after, before)| after - before)
         .collect();
-    let rate = |place: usize| (grown[place] / STEP.as_secs_f64()).round() as u64;
-    let latency = |place: usize| percentiles(&grown[place..place + LATENCY_BUCKETS]);
+    let rate = |index: usize| (grown[index] / STEP.as_secs_f64()).round() as u64;
+    let latency = |index: usize| percentiles(&grown[index..index + LATENCY_BUCKETS]);
     Point {
         at_ms,
         reads: rate(READS),

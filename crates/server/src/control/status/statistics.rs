@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::metrics::{Kind, Page};
 
 /// The first and last latency bucket that is exported to Prometheus: 32 us to 8 s.
-const LATENCY_PLACES: RangeInclusive<usize> = 5..=23;
+const LATENCY_BUCKETS: RangeInclusive<usize> = 5..=23;
 
 /// A histogram with power-of-two buckets.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -38,8 +38,8 @@ impl Spread {
             sum: self.sum,
             ..Powers::default()
         };
-        for (place, count) in powers.counts.iter_mut().zip(&self.buckets) {
-            *place = *count;
+        for (bucket, count) in powers.counts.iter_mut().zip(&self.buckets) {
+            *bucket = *count;
         }
         powers
     }
@@ -125,7 +125,7 @@ impl Statistics {
         for (command, statistics) in &self.commands {
             let labels = [("command", &**command)];
             let powers = statistics.latency_us.powers();
-            page.powers(&name, &labels, &powers, LATENCY_PLACES, 1e6);
+            page.powers(&name, &labels, &powers, LATENCY_BUCKETS, 1e6);
         }
         let name = format!("{prefix}_errors_total");
         page.family(&name, "Error replies by their first word.", Kind::Counter);

@@ -274,7 +274,7 @@ impl Host {
             if !host.is_in_life(life) {
                 return;
             }
-            let (segment, offsets) = read.place();
+            let (segment, offsets) = read.position();
             let offsets = offsets.start as usize..offsets.end as usize;
             let bytes = host.with_disk(|disk| {
                 Some(

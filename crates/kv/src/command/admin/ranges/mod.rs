@@ -27,7 +27,7 @@ use crate::refusal::{Refusal, key_too_long};
 use crate::spec::{Categories, Flags, Group, NodeCommand, Spec, Traits};
 use crate::state::Keyspace;
 
-pub use kvorum_keyspace::ranges::{Bounds, Place, Range, is_among};
+pub use kvorum_keyspace::ranges::{Bounds, KeyPosition, Range, is_among};
 pub(crate) use reading::{PAGING, scan_here};
 pub use reading::{Query, scan_of_ranges};
 
@@ -119,13 +119,13 @@ pub enum Step {
 
 impl Step {
     /// Appends the step as a logged command.
-    pub fn encode(self, place: Place<'_>, out: &mut Vec<u8>) {
+    pub fn encode(self, position: KeyPosition<'_>, out: &mut Vec<u8>) {
         let (operation, keys) = match self {
             Self::Split => (SPLIT, 1),
             Self::Join => (JOIN, 1),
             Self::Walk(keys) => (WALK, keys),
         };
-        encode(operation, place, false, keys, &mut Encoder::new(out));
+        encode(operation, position, false, keys, &mut Encoder::new(out));
     }
 }
 
@@ -158,14 +158,14 @@ pub fn is_routed(spec: &Spec) -> bool {
 /// Returns the position in key order by which a request is routed, if it has one instead of keys.
 #[inline]
 #[must_use]
-pub fn place_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Place<'a>> {
+pub fn position_of<'a>(spec: &Spec, args: Args<'a>) -> Option<KeyPosition<'a>> {
     if !(SPLIT..=PART).contains(&spec.operation) {
         return None;
     }
     let database = parse_database(args.get(2)).ok()?;
     match spec.operation {
         PART => Some(Query::parse(args.skip(3)).ok()?.beginning(database)),
-        _ => Some(Place::at(database, args.get(3))),
+        _ => Some(KeyPosition::at(database, args.get(3))),
     }
 }
 
@@ -200,35 +200,41 @@ fn apply_order(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
 }
 
 fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let place = Place::at(parse_database(args.get(2))?, args.get(3));
-    if place.key.len() > KEY_BYTES_MAX {
+    let position = KeyPosition::at(parse_database(args.get(2))?, args.get(3));
+    if position.key.len() > KEY_BYTES_MAX {
         return Err(key_too_long());
     }
-    encode(OPERATION, place, true, 1, out);
+    encode(OPERATION, position, true, 1, out);
     Ok(())
 }
 
 /// Encodes the place, whether an operator asked, and the maximum number of keys to move.
-fn encode(operation: u16, place: Place<'_>, is_fixed: bool, keys: u64, out: &mut Encoder<'_>) {
+fn encode(
+    operation: u16,
+    position: KeyPosition<'_>,
+    is_fixed: bool,
+    keys: u64,
+    out: &mut Encoder<'_>,
+) {
     out.begin(operation, 3)
-        .argument(&[place.database, u8::from(is_fixed)])
-        .argument(place.key)
+        .argument(&[position.database, u8::from(is_fixed)])
+        .argument(position.key)
         .argument(&keys.to_le_bytes());
 }
 
 fn apply<const OPERATION: u16>(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let (database, is_fixed) = (args.get(0)[0] % DATABASES, args.get(0)[1] == 1);
-    let (place, keys) = (
-        Place::at(database, args.get(1)),
+    let (position, keys) = (
+        KeyPosition::at(database, args.get(1)),
         number(args.get(2)) as usize,
     );
     if !keyspace.ranges().is_ordered(database) {
         return replies.error(&not_ordered(database));
     }
-    let changed = match (OPERATION, keyspace.ranges().at(place)) {
+    let changed = match (OPERATION, keyspace.ranges().at(position)) {
         (_, None) => Err(Unchanged::NotHere),
-        (SPLIT, _) => keyspace.table_mut().split_range(place, is_fixed, keys),
-        (JOIN, _) => keyspace.table_mut().join_ranges(place, keys),
+        (SPLIT, _) => keyspace.table_mut().split_range(position, is_fixed, keys),
+        (JOIN, _) => keyspace.table_mut().join_ranges(position, keys),
         (_, Some((_, slot))) => {
             keyspace.table_mut().walk_range(slot, keys);
             Ok(())

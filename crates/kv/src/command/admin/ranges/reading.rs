@@ -16,7 +16,7 @@
 
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::{Slot, SlotSet};
-use kvorum_keyspace::ranges::{Bounds, Place};
+use kvorum_keyspace::ranges::{Bounds, KeyPosition};
 use kvorum_keyspace::{Position, StoredKey, ValueRef};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -84,10 +84,10 @@ impl<'a> Query<'a> {
 
     /// Returns the position in key order at which the query starts.
     #[must_use]
-    pub fn beginning(&self, database: u8) -> Place<'a> {
+    pub fn beginning(&self, database: u8) -> KeyPosition<'a> {
         match self.is_reversed {
-            true => Place::below(database, self.to),
-            false => Place::at(database, self.from),
+            true => KeyPosition::below(database, self.to),
+            false => KeyPosition::at(database, self.from),
         }
     }
 
@@ -181,12 +181,12 @@ impl<'a> Part<'a> {
             let (stopped, edge, is_last) = match query.is_reversed {
                 true => (
                     self.take(keyspace, slot, query, keys.rev()),
-                    Place::below(wanted.database, &bounds.from),
+                    KeyPosition::below(wanted.database, &bounds.from),
                     bounds.from <= wanted.from,
                 ),
                 false => (
                     self.take(keyspace, slot, query, keys),
-                    Place::at(wanted.database, &bounds.to),
+                    KeyPosition::at(wanted.database, &bounds.to),
                     bounds.to.is_empty() || !wanted.ends_above(&bounds.to),
                 ),
             };
@@ -217,7 +217,7 @@ pub(super) fn part(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         };
         reached = part.fill(keyspace, &query, &wanted, bounds, slot);
     }
-    keyspace.meter().on_places(part.looked_at);
+    keyspace.meter().on_lookups(part.looked_at);
     replies.array(2);
     replies.bulk_or_null(reached);
     replies.array(part.found.len() << usize::from(query.has_values));
@@ -316,7 +316,7 @@ fn look_at<'a>(
             found.push((cursor, key));
         }
     }
-    keyspace.meter().on_places(looked_at);
+    keyspace.meter().on_lookups(looked_at);
     Ok((found, next))
 }
 

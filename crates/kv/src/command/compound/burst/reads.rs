@@ -193,6 +193,6 @@ fn read_member(keyspace: &Keyspace, member: &Member<'_>, replies: &mut Replies<'
     }
     let names = member.args().iter().skip(1);
     let found = names.filter_map(|name| keyspace.found(keyspace.locate(name)));
-    keyspace.meter().on_places(member.args().len() as u64);
+    keyspace.meter().on_lookups(member.args().len() as u64);
     replies.integer(found.count() as i64);
 }

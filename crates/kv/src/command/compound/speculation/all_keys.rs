@@ -148,7 +148,7 @@ fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
                 let own = listing.here(keyspace, &Wants::default());
                 let names = (own.keys.iter()).map(|(_, key, _)| name_of(listing.database, key));
                 reader.note_expiries(replica, Some(&names.collect()));
-                keyspace.meter().on_places(own.keys.len() as u64);
+                keyspace.meter().on_lookups(own.keys.len() as u64);
                 page.keys.extend(own.keys);
                 page.next = page.next.min(own.next);
             });

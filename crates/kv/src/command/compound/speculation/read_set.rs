@@ -115,7 +115,7 @@ impl ReadSet {
         blank: &Keyspace,
     ) -> &mut LocalReads {
         let known = (self.local.iter()).position(|reads| reads.group == replica.group);
-        let place = known.unwrap_or_else(|| {
+        let index = known.unwrap_or_else(|| {
             self.times.add(Times::until(replica.keyspace, None));
             self.local.push(LocalReads {
                 group: replica.group,
@@ -128,7 +128,7 @@ impl ReadSet {
             });
             self.local.len() - 1
         });
-        &mut self.local[place]
+        &mut self.local[index]
     }
 
     /// Records the version and expiry time of a key that the run reads at a replica.

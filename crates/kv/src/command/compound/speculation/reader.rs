@@ -18,7 +18,7 @@ use crate::command::compound::burst::Role;
 use crate::command::polls::Poll;
 use crate::command::reach::finds_keys;
 use crate::command::{cost, keys_of, read_contained, table};
-use crate::limits::{FETCHED_BYTES_MAX, PLACE_UNITS, READ_SET_BYTES_MAX, UNITS_AFTER_MISS_MAX};
+use crate::limits::{FETCHED_BYTES_MAX, LOOKUP_UNITS, READ_SET_BYTES_MAX, UNITS_AFTER_MISS_MAX};
 use crate::spec::{Flags, Group, Keys, Script, Spec, Split};
 use crate::state::Keyspace;
 use crate::types::streams;
@@ -339,7 +339,10 @@ impl<'a> Reader<'a> {
             self.stop(Stop::NeedsLog);
         }
         // Each argument may be a key, whose version and expiry time are looked up.
-        self.blank.affords(0) && self.blank.has_time_for(args.len() as u64 * 2 * PLACE_UNITS)
+        self.blank.affords(0)
+            && self
+                .blank
+                .has_time_for(args.len() as u64 * 2 * LOOKUP_UNITS)
     }
 
     /// Returns a random number. Each run of the same requests draws the same ones.
@@ -363,7 +366,7 @@ impl<'a> Reader<'a> {
             return false;
         };
         self.note_fetch(fetch);
-        self.blank.meter().on_places(1);
+        self.blank.meter().on_lookups(1);
         self.blank.meter().on_bytes(reply.len());
         replies.encoded(reply);
         true

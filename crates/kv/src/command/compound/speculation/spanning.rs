@@ -85,7 +85,7 @@ impl Reader<'_> {
                 Some((replica, slot)) => {
                     self.note_keys(replica, slot, [name].into_iter());
                     self.run_at(replica, slot, |keyspace| {
-                        keyspace.meter().on_places(1);
+                        keyspace.meter().on_lookups(1);
                         copies.copy_key_of(keyspace, name);
                     });
                 }

@@ -50,7 +50,7 @@ pub(super) fn dumped(keyspace: &KeyAccess, value: ValueRef<'_>) -> Option<Vec<u8
         ValueRef::String(text) => Some(sealed(text.flat()?)),
         ValueRef::Collection(collection) => {
             let len = collection.len().min(COMBINED_ELEMENTS_MAX);
-            keyspace.meter().on_places(len);
+            keyspace.meter().on_lookups(len);
             let (row, mut encoded) = (collection.row(), Vec::new());
             if row.len() > len || row.bytes() > VALUE_BYTES_MAX as u64 + len * OMITTED_BYTES_MAX {
                 return None;

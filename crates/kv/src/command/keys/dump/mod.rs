@@ -240,7 +240,7 @@ fn put(keyspace: &mut KeyAccess, at: Located<'_>, value: Restored<'_>, lifetime:
             keyspace.put_elements(at, kind, &elements);
             // Charge for sorting the elements.
             let len = keyspace.collection_len(at);
-            keyspace.meter().on_places(len);
+            keyspace.meter().on_lookups(len);
             if let Lifetime::Until(expiry) = lifetime {
                 keyspace.set_expiry(at, Some(expiry));
             }

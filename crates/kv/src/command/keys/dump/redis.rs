@@ -13,7 +13,7 @@ use kvorum_rdb::{self as rdb, Part, Version};
 use super::Restored;
 use crate::limits::COMBINED_ELEMENTS_MAX;
 use crate::types::ValueType;
-use crate::types::rdb::{Place, Sink, Source, is_extended, is_timed, save};
+use crate::types::rdb::{PartPosition, Sink, Source, is_extended, is_timed, save};
 
 /// Bytes of a payload around a long string: code, length, version and checksum.
 pub(super) const AROUND_STRING_BYTES: usize = 16;
@@ -64,10 +64,10 @@ pub(super) fn dumped(
         if collection.len() > COMBINED_ELEMENTS_MAX {
             return None;
         }
-        keyspace.meter().on_places(collection.len());
+        keyspace.meter().on_lookups(collection.len());
         if collection.kind() == Kind::Stream {
             let groups = collection.as_stream().groups_len();
-            keyspace.meter().on_places(groups * SEARCHES_PER_GROUP);
+            keyspace.meter().on_lookups(groups * SEARCHES_PER_GROUP);
         }
     }
     // Use the oldest RDB version that can represent the value.
@@ -79,7 +79,8 @@ pub(super) fn dumped(
     let mut size = Size::default();
     let payload = rdb::payload_of_value(ValueType::of(value).rdb, version, |writer| {
         let mut put = |part: Part<'_>| size.admits(part, bytes_max).then(|| writer.put(part))?.ok();
-        save(value, clock, &mut Place::default(), &mut put).ok_or(io::ErrorKind::Other.into())
+        save(value, clock, &mut PartPosition::default(), &mut put)
+            .ok_or(io::ErrorKind::Other.into())
     });
     keyspace.meter().on_bytes(4 * size.bytes);
     payload.ok().filter(|payload| payload.len() <= bytes_max)
@@ -130,7 +131,7 @@ pub(super) fn restored(
         _ => meter.on_elements(bytes / 8),
     }
     meter.on_bytes(4 * size.bytes);
-    meter.on_places(2 * size.elements);
+    meter.on_lookups(2 * size.elements);
     restored
 }
 

@@ -125,7 +125,7 @@ pub(crate) fn change(
     replies: &mut Replies<'_>,
 ) {
     let mut rows = keyspace.catalog().rows().clone();
-    keyspace.meter().on_places(rows.len() as u64);
+    keyspace.meter().on_lookups(rows.len() as u64);
     let loaded = match &args.get(1).to_ascii_lowercase()[..] {
         b"load" => load(keyspace, &mut rows, args, may_be_done).map(Some),
         b"delete" if libraries::remove(&mut rows, args.get(2)) || may_be_done => Ok(None),
@@ -315,7 +315,7 @@ fn dump(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
 
 fn stats(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
     let rows = keyspace.catalog().rows();
-    keyspace.meter().on_places(rows.len() as u64);
+    keyspace.meter().on_lookups(rows.len() as u64);
     replies.map(2);
     replies.bulk(b"running_script");
     replies.null();
@@ -346,7 +346,7 @@ fn list(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         }
     }
     let (rows, mut steps) = (keyspace.catalog().rows(), glob::STEPS_AT_ONCE);
-    keyspace.meter().on_places(rows.len() as u64);
+    keyspace.meter().on_lookups(rows.len() as u64);
     let mut listed: BTreeMap<&[u8], (&[u8], Vec<Function>)> = BTreeMap::new();
     for (name, text) in libraries::all(rows) {
         match glob::matches_within(

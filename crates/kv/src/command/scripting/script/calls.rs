@@ -186,7 +186,7 @@ impl<'a> Calls<'a> {
             heap,
             spent,
         } = call;
-        let text = |place: usize| arguments.get(place).and_then(Value::to_text);
+        let text = |index: usize| arguments.get(index).and_then(Value::to_text);
         let Some(name) = FUNCTIONS.get(usize::from(function)) else {
             let text = "redis.register_function can only be called on FUNCTION LOAD command";
             return Err(error(text, heap));

@@ -374,8 +374,8 @@ fn text_of(failure: &Failure, heap: &Heap, asked: &ScriptRequest<'_>) -> Vec<u8>
             Some(function) => (function.name.clone(), Form::Library),
             None => (digest(asked.text), Form::Script),
         };
-        let place = format!(" script: {name}, on @{}:{line}.", form.chunk());
-        told.extend_from_slice(place.as_bytes());
+        let location = format!(" script: {name}, on @{}:{line}.", form.chunk());
+        told.extend_from_slice(location.as_bytes());
     }
     told
 }

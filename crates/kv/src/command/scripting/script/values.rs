@@ -43,9 +43,9 @@ impl<'a> Reader<'a> {
 
     fn list(&mut self, count: usize) -> Value {
         let id = self.heap.new_table();
-        for place in 1..=count {
+        for index in 1..=count {
             let value = self.value();
-            self.heap.set(id, &place.into(), value);
+            self.heap.set(id, &index.into(), value);
         }
         Value::Table(id)
     }
@@ -317,13 +317,13 @@ impl Writer<'_> {
         depth: usize,
         replies: &mut Replies<'_>,
     ) -> Result<(), Failed> {
-        let value = |place: usize| table.get(&place.into());
-        let is_there = |place: &usize| value(*place) != Value::Nil;
+        let value = |index: usize| table.get(&index.into());
+        let is_there = |index: &usize| value(*index) != Value::Nil;
         let count = (1..).take_while(is_there).count();
         self.count(count, replies)?;
         replies.array(count);
-        for place in 1..=count {
-            self.write(&value(place), depth + 1, replies)?;
+        for index in 1..=count {
+            self.write(&value(index), depth + 1, replies)?;
         }
         Ok(())
     }

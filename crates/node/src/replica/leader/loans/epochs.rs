@@ -187,8 +187,8 @@ impl Primary<'_> {
     /// Merges the oldest waiting bursts into an epoch. Refuses those that need an unreachable shard.
     fn form_epoch(&mut self) -> Option<Epoch> {
         let cost_max = EPOCH_COST_MAX.min(self.step_bytes_max() / 2);
-        let (mut shares, mut places) = (vec![Share::new(self.group)], BTreeMap::new());
-        places.insert(self.group, 0);
+        let (mut shares, mut positions) = (vec![Share::new(self.group)], BTreeMap::new());
+        positions.insert(self.group, 0);
         let (mut bursts, mut layouts) = (Vec::<Burst>::new(), Vec::new());
         while let Some(burst) = self.work.requests.epochs.waiting.pop_front() {
             let Some(parts) = self.parts_of(&burst) else {
@@ -198,7 +198,7 @@ impl Primary<'_> {
             let cost_of =
                 |count: usize, fragments: &[u8]| count * EPOCH_FRAGMENT_COST + fragments.len();
             let fits = parts.iter().all(|(group, count, fragments)| {
-                let cost = places.get(group).map_or(0, |at| shares[*at].cost);
+                let cost = positions.get(group).map_or(0, |at| shares[*at].cost);
                 cost + cost_of(*count, fragments) <= cost_max
             });
             if !(fits && shares[0].cost <= cost_max || bursts.is_empty()) {
@@ -207,7 +207,7 @@ impl Primary<'_> {
             }
             let mut layout = Vec::with_capacity(parts.len());
             for (group, count, fragments) in parts {
-                let at = *places.entry(group).or_insert_with(|| {
+                let at = *positions.entry(group).or_insert_with(|| {
                     shares.push(Share::new(group));
                     shares.len() - 1
                 });

@@ -31,13 +31,13 @@ pub(super) const LIST: &str = "backup.json";
 const UNFINISHED: &str = ".unfinished";
 
 #[derive(Clone)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     Disk(PathBuf),
     Store { bucket: Bucket, folder: String },
 }
 
 /// Omits the options of a URL, so the text may not suffice to open the location again.
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Disk(path) => path.display().fmt(f),
@@ -47,7 +47,7 @@ impl fmt::Display for Place {
 }
 
 /// Validates a location's name without a request. The error does not quote the name, which may hold a secret.
-pub fn check_place(named: &str) -> Result<()> {
+pub fn check_location(named: &str) -> Result<()> {
     match named.split_once("://") {
         None | Some(("file", _)) => Ok(()),
         Some(("s3" | "gs" | "az", _)) => Ok(kvorum_objects::check_folder(named)?),
@@ -57,11 +57,11 @@ pub fn check_place(named: &str) -> Result<()> {
     }
 }
 
-impl Place {
+impl Location {
     pub(crate) fn new(named: &Path) -> Result<Self> {
         let text = named.to_string_lossy();
-        check_place(&text)?;
-        let place = match text.split_once("://") {
+        check_location(&text)?;
+        let location = match text.split_once("://") {
             None => Self::Disk(named.to_owned()),
             Some(("file", path)) => Self::Disk(path.into()),
             Some(_) => {
@@ -69,7 +69,7 @@ impl Place {
                 Self::Store { bucket, folder }
             }
         };
-        let is_backup = match &place {
+        let is_backup = match &location {
             Self::Disk(path) => path.join(LIST).exists(),
             Self::Store { folder, .. } => {
                 folder.rsplit('/').next().and_then(moment_of_name).is_some()
@@ -79,7 +79,7 @@ impl Place {
             true => Err(failed!(
                 "{text} is one backup: name the folder above it, and the backup with --at"
             )),
-            false => Ok(place),
+            false => Ok(location),
         }
     }
 

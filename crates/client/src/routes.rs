@@ -10,14 +10,14 @@ use crate::{Error, Result};
 
 /// A client's map from slots to servers. Servers are identified by their index in `addresses`.
 #[derive(Clone)]
-pub struct Places {
+pub struct Routes {
     addresses: Vec<String>,
     owners: Vec<Option<u16>>,
     /// The number of seed servers, which come first in `addresses`.
     seeds: usize,
 }
 
-impl Places {
+impl Routes {
     /// Creates a map that knows only the seed servers, and no slot's owner.
     pub fn new(seeds: &[String]) -> Self {
         Self {
