@@ -17,7 +17,7 @@ use crate::{Error, Result, credentials, error_text};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The grace period for one more read after a reply has timed out.
-const LAST_LOOK: Duration = Duration::from_millis(20);
+const LAST_READ_GRACE: Duration = Duration::from_millis(20);
 /// The buffer space reserved for each socket read.
 const READ_BYTES: usize = 16 << 10;
 /// The size limit of a reply: twice the longest string of Redis. A longer one counts as a protocol error.
@@ -83,7 +83,7 @@ impl Input {
         let mut read = timeout(self.timeout, self.reader.read_buf(&mut self.held)).await;
         if read.is_err() {
             // Read once more: after a suspension, timers fire before sockets, where the reply may wait.
-            read = timeout(LAST_LOOK, self.reader.read_buf(&mut self.held)).await;
+            read = timeout(LAST_READ_GRACE, self.reader.read_buf(&mut self.held)).await;
         }
         let error = match read {
             Ok(Ok(1..)) => return Ok(()),

@@ -115,10 +115,10 @@ pub const HOT_KEY_PERCENT: u8 = 40;
 pub const STEPS_KEPT_MAX: usize = 32;
 
 /// The interval between two checks of the balancer. Nodes report their load equally often.
-pub const LOOK_MS: u64 = 1_000;
+pub const CHECK_MS: u64 = 1_000;
 
 /// The time after a change until the reported load shows it in full.
-pub const SETTLE_MS: u64 = LOAD_WINDOW_MS + 2 * LOOK_MS;
+pub const SETTLE_MS: u64 = LOAD_WINDOW_MS + 2 * CHECK_MS;
 
 /// How long a balancing step must stay useful before it is taken. A spike is over before a move would help.
 pub const LASTING_MS: u64 = 15_000;

@@ -138,7 +138,7 @@ pub const BROADCAST_TICKS_MAX: u64 = 100;
 pub const BROADCAST_SCRIPTS_MAX: usize = 1024;
 
 /// Ticks between two checks of the deadlines of sub-requests.
-pub const DEADLINE_LOOK_TICKS: u64 = 5;
+pub const DEADLINE_CHECK_TICKS: u64 = 5;
 
 /// Ticks beyond the request timeout for which a router that is shutting down waits for its clients.
 pub const STOP_GRACE_TICKS: u64 = 100;

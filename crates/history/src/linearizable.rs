@@ -431,8 +431,8 @@ impl<'a, M: Model> Search<'a, M> {
     /// Returns whether one of the next reads can no longer be explained from `state`.
     fn is_hopeless(&self, state: &M::State) -> bool {
         let mut at = self.links[HEAD].next;
-        let mut looked_at = 0;
-        while at != HEAD && looked_at < LOOKAHEAD {
+        let mut examined = 0;
+        while at != HEAD && examined < LOOKAHEAD {
             let Link {
                 operation,
                 is_call,
@@ -443,7 +443,7 @@ impl<'a, M: Model> Search<'a, M> {
             if !is_call || !self.reads[operation] {
                 continue;
             }
-            looked_at += 1;
+            examined += 1;
             let read = self.operations[operation];
             let others = self.placeable_before(read.returned);
             if !self.model.within_reach(state, read, others) {

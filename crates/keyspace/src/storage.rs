@@ -41,6 +41,11 @@ impl Compared for Entry {
     }
 
     fn warm(bucket: &Bucket<Self>) {
-        black_box(bucket.items().map(|item| item.value.look()).sum::<u64>());
+        black_box(
+            bucket
+                .items()
+                .map(|item| item.value.prefetch())
+                .sum::<u64>(),
+        );
     }
 }

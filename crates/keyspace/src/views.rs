@@ -133,7 +133,7 @@ impl<'a> PinnedKeys<'a> {
                 break;
             }
         }
-        difference.looked_at()
+        difference.examined()
     }
 }
 

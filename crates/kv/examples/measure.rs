@@ -345,7 +345,7 @@ fn differences(keyspace: &mut Keyspace, value: &[u8]) {
             "{:<40} {:8.0} us, {changes} changes, {} keys looked at",
             format!("difference after {writes} writes"),
             start.elapsed().as_nanos() as f64 / 1e3,
-            delta.looked_at(),
+            delta.examined(),
         );
         old = delta.into_new();
     }

@@ -94,7 +94,7 @@ pub use spec::{
     SearchCommand, SlowCommand, Spec, Spread, Waits,
 };
 pub use state::Keyspace;
-pub use types::blocked::{Blocked, Demand, LOOK, Preview};
+pub use types::blocked::{Blocked, Demand, PROBE, Preview};
 pub use types::streams::{begin_waiting, go_on_waiting, idempotent_id};
 pub use types::timeouts::{wait_numbers, waits_by_key};
 pub use work::Work;

@@ -46,7 +46,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the router may take to end before it is killed: a little more than a request's deadline.
 const ROUTER_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which the child processes are polled.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(50);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
@@ -412,8 +412,8 @@ impl Cluster {
         println!("{client}   connects to the cluster; {status}   shows its state");
         println!("dashboard   {scheme}://{http}/");
         loop {
-            tokio::time::sleep(LOOK).await;
-            self.look()?;
+            tokio::time::sleep(POLL).await;
+            self.check_nodes()?;
         }
     }
 
@@ -487,7 +487,7 @@ impl Cluster {
                     return Err(format!("node {} does not answer", self.nodes[place].number));
                 }
                 self.nobody_may_end()?;
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL).await;
             }
         }
         Ok(())
@@ -511,7 +511,7 @@ impl Cluster {
                 said = reason;
             }
             self.nobody_may_end()?;
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL).await;
         }
     }
 
@@ -542,7 +542,7 @@ impl Cluster {
     }
 
     /// Detects nodes that have died, and restarts them with `--supervise`.
-    fn look(&mut self) -> Result<(), String> {
+    fn check_nodes(&mut self) -> Result<(), String> {
         for place in 0..self.nodes.len() {
             let node = &mut self.nodes[place];
             if let Some(status) = node.ended() {
@@ -561,10 +561,10 @@ impl Cluster {
                 self.start(place)?;
             }
         }
-        self.look_at_router()
+        self.check_router()
     }
 
-    fn look_at_router(&mut self) -> Result<(), String> {
+    fn check_router(&mut self) -> Result<(), String> {
         let Some(router) = &mut self.router else {
             return Ok(());
         };
@@ -603,7 +603,7 @@ impl Cluster {
                 if begin.elapsed() > ROUTER_STOP_TIMEOUT {
                     router.kill();
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL).await;
             }
         }
         for node in &mut self.nodes {
@@ -618,7 +618,7 @@ impl Cluster {
                     let _ = child.kill();
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL).await;
         }
         self.say("stopped");
     }

@@ -19,13 +19,13 @@ const SEEN_MAX: usize = 1000;
 
 /// The most variable comparisons for name lookups while parsing a script: a tenth of a second. Real scripts
 /// need a hundredth of that.
-const LOOKS_MAX: usize = 50_000_000;
+const COMPARISONS_MAX: usize = 50_000_000;
 
 type Parsed<T> = Result<T, SyntaxError>;
 
-/// Parses a script; `chunk` names it in errors. Adds the number of variable comparisons to `looks`, since
-/// that may far exceed the script's length.
-pub(crate) fn parse(source: &[u8], chunk: &str, looks: &mut usize) -> Parsed<Function> {
+/// Parses a script; `chunk` names it in errors. Adds the number of variable comparisons to `comparisons`,
+/// since that may far exceed the script's length.
+pub(crate) fn parse(source: &[u8], chunk: &str, comparisons: &mut usize) -> Parsed<Function> {
     let mut parser = Parser {
         lexer: Lexer::new(source, chunk),
         token: Token::End,
@@ -33,7 +33,7 @@ pub(crate) fn parse(source: &[u8], chunk: &str, looks: &mut usize) -> Parsed<Fun
         line: 1,
         levels: 0,
         functions: vec![Scope::new(true)],
-        looks,
+        comparisons,
     };
     parser.advance()?;
     let body = parser.block()?;
@@ -84,7 +84,7 @@ struct Parser<'a> {
     /// The enclosing functions, from the script itself to the one that is being parsed.
     functions: Vec<Scope>,
     /// The number of variable comparisons so far.
-    looks: &'a mut usize,
+    comparisons: &'a mut usize,
 }
 
 /// Returns a binary operator's left and right precedence.
@@ -106,7 +106,7 @@ const UNARY: u8 = 8;
 
 impl Parser<'_> {
     fn advance(&mut self) -> Parsed<()> {
-        if *self.looks > LOOKS_MAX {
+        if *self.comparisons > COMPARISONS_MAX {
             return Err(self.lexer.error("too many local variables are used"));
         }
         (self.token, self.line) = match self.ahead.take() {
@@ -212,7 +212,7 @@ impl Parser<'_> {
     /// Resolves a variable name, from `function` outwards. Returns `None` if it is global.
     fn find(&mut self, function: usize, name: &Text) -> Option<Binding> {
         let scope = &mut self.functions[function];
-        *self.looks += scope.seen.len() + scope.shares.len();
+        *self.comparisons += scope.seen.len() + scope.shares.len();
         let is_it = |local: &&u16| scope.locals[usize::from(**local)] == *name;
         if let Some(&local) = scope.seen.iter().rev().find(is_it) {
             return Some(Binding::Local(local));

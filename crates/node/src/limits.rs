@@ -168,7 +168,7 @@ pub const TRIAL_BYTES: u64 = 1 << 20;
 pub const LOAN_CHUNK_BYTES: usize = 1 << 20;
 
 /// Ticks between scans of all loans, which forget the returned ones together and close the idle ones.
-pub const LOAN_LOOK_TICKS: u64 = 2;
+pub const LOAN_CHECK_TICKS: u64 = 2;
 
 /// Ticks without an answer after which a message about a loan is sent again.
 pub const LOAN_RETRY_TICKS: u64 = 20;
@@ -201,7 +201,7 @@ pub const BURST_FINDINGS_MAX: u32 = 8;
 
 /// Ticks between checks for pending reports to the shard manager, and for its own work. So states are sent,
 /// and clients' slot maps change, at most ten times a second.
-pub const MANAGER_LOOK_TICKS: u64 = 10;
+pub const MANAGER_CHECK_TICKS: u64 = 10;
 
 /// Ticks between two reports of a node to the shard manager.
 pub const REPORT_TICKS: u64 = 100;
@@ -440,7 +440,7 @@ pub const EVICTION_SAMPLES: u64 = 512;
 pub const EVICTION_PLAN_TICKS: u64 = 5;
 
 /// The most keys that a primary checks for eviction in one turn: about half a millisecond.
-pub const EVICTION_LOOKS_PER_TURN: usize = 16_384;
+pub const EVICTION_CHECKS_PER_TURN: usize = 16_384;
 /// The size limit of one command that lists keys to evict. It is applied in one turn.
 pub const VICTIMS_BYTES_MAX: usize = 64 << 10;
 

@@ -6,7 +6,7 @@ use kvorum_front::{LongSpeculation, RequestKey};
 use kvorum_kv::loans::{LoanId, LockedAt};
 use kvorum_kv::{Pace, Spec, Terms};
 use kvorum_resp::ArgsBuf;
-use kvorum_shard::{Applied, ApplyJob, Ran, Shard, look, pack};
+use kvorum_shard::{Applied, ApplyJob, Ran, Shard, pack, run_read};
 
 /// Work to do outside the event loop.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl ShardStep {
             };
             results.read = Some((
                 job.request,
-                look(keyspace, job.spec, job.args.as_args(), terms, None),
+                run_read(keyspace, job.spec, job.args.as_args(), terms, None),
             ));
             self.read_units = keyspace.spent() - spent;
         }

@@ -200,7 +200,7 @@ impl Node {
         if has_work {
             // A slot or a leadership may have come or gone in this turn.
             store.groups.update_slots();
-            store.look_for_room();
+            store.check_for_room();
             front.advance(store);
         }
         has_work

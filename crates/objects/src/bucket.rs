@@ -32,7 +32,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The lowest upload rate in bytes per second that the timeouts allow for.
 const BYTES_PER_SECOND_MIN: u64 = 16 << 10;
 /// The interval at which an upload polls its caller for cancellation.
-const UPLOAD_LOOK: Duration = Duration::from_millis(50);
+const UPLOAD_POLL: Duration = Duration::from_millis(50);
 
 /// The pending result of a request that is in flight.
 pub struct Coming<T>(Receiver<Result<T>>);
@@ -245,7 +245,7 @@ impl Bucket {
             upload.finish().await.map(drop)
         });
         loop {
-            match put.0.recv_timeout(UPLOAD_LOOK) {
+            match put.0.recv_timeout(UPLOAD_POLL) {
                 Ok(result) => return Ok(result?),
                 Err(RecvTimeoutError::Timeout) => {
                     go_on().inspect_err(|_| is_ended.store(true, Ordering::Relaxed))?;

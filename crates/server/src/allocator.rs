@@ -147,7 +147,7 @@ impl Allocator {
                 lock(&told).is_release_due |= policy.begins_pause();
                 let second = Instant::now();
                 while second.elapsed() < Duration::from_secs(1) {
-                    let (usage, pause) = look(available);
+                    let (usage, pause) = check(available);
                     overhead.note(usage.anonymous_bytes.saturating_sub(demand.state_bytes));
                     let percent = percent_of(usage.memory_bytes, available);
                     if std::mem::replace(&mut is_exhausted, percent >= EXHAUSTED_PERCENT)
@@ -239,7 +239,7 @@ fn percent_of(resident: u64, available: u64) -> u64 {
 }
 
 /// Returns the process's memory usage and the delay until the next poll. Releases free memory near the limit.
-fn look(available: u64) -> (Usage, Duration) {
+fn check(available: u64) -> (Usage, Duration) {
     let mut usage = usage::now();
     if percent_of(usage.memory_bytes, available) >= TIGHT_PERCENT {
         collect(true);

@@ -39,5 +39,5 @@ pub use rope::Rope;
 pub use shard::apply::{Decision, Host};
 pub use shard::offload::{Applied, ApplyJob, CommandResult};
 pub use shard::{Shard, Whole};
-pub use steps::{look, may_seal, pack, step_of};
+pub use steps::{may_seal, pack, run_read, step_of};
 pub use summary::Summary;

@@ -160,7 +160,7 @@ pub(crate) fn run_for_draft(
 }
 
 /// Runs a read as a step, which stops at a lock or a limit. A reply of more than `bytes_max` is truncated.
-pub fn look(
+pub fn run_read(
     keyspace: &Keyspace,
     spec: &Spec,
     args: Args<'_>,
@@ -181,7 +181,7 @@ pub fn look(
         ran = Ran::Replied(draft);
     };
     keyspace
-        .look(terms, read)
+        .read_step(terms, read)
         .map_or_else(Ran::TakenBack, |()| ran)
 }
 

@@ -44,7 +44,7 @@ pub const PLAIN_REFUSAL: &str = "this port takes only TLS: connect with --tls, o
 /// The first byte of a handshake.
 const HANDSHAKE: u8 = 0x16;
 /// The interval at which the certificate files are checked for changes.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
 
 static OF_PROCESS: OnceLock<Tls> = OnceLock::new();
 
@@ -212,7 +212,7 @@ impl State {
     fn follow_files(&self, report: fn(Result<&str, &str>)) -> ! {
         let (mut fault, mut looks) = (String::new(), 0u64);
         loop {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL);
             match self.reload() {
                 Ok(has_changed) => {
                     if has_changed {

@@ -94,7 +94,7 @@ impl PlainType {
     fn put_range(self, key: &[u8], first: usize, count: usize, out: &mut Vec<u8>) {
         let ends = [first.to_string(), ((first + count) as i64 - 1).to_string()];
         let ends = ends.iter().map(String::as_bytes);
-        put_args(out, &request(self.copying.look, key, ends));
+        put_args(out, &request(self.copying.lookup, key, ends));
     }
 
     /// Returns the command that adds these elements to a value.
@@ -116,18 +116,18 @@ impl PlainType {
     }
 
     /// Appends the request that reads the same elements from the other side; for a list, from `index` on.
-    pub(crate) fn put_look(self, key: &[u8], args: &[&[u8]], index: usize, out: &mut Vec<u8>) {
+    pub(crate) fn put_read_back(self, key: &[u8], args: &[&[u8]], index: usize, out: &mut Vec<u8>) {
         if self.is_single() {
-            put_args(out, &[self.copying.look.as_bytes(), key]);
+            put_args(out, &[self.copying.lookup.as_bytes(), key]);
         } else if self.is_indexed() {
             self.put_range(key, index, args.len(), out);
         } else {
             let names = args.iter().step_by(self.width()).copied();
-            put_args(out, &request(self.copying.look, key, names));
+            put_args(out, &request(self.copying.lookup, key, names));
         }
     }
 
-    /// Returns true if the reply to [`Self::put_look`] matches `args`.
+    /// Returns true if the reply to [`Self::put_read_back`] matches `args`.
     pub(crate) fn is_same(self, args: &[&[u8]], reply: &[u8]) -> bool {
         let (mut reply, confirms) = (Elements::new(reply), self.copying.confirms);
         if self.is_single() {

@@ -265,7 +265,7 @@ impl Source {
     }
 
     /// Fetches the type name and the memory usage of each key.
-    async fn look(&mut self, keys: &[Vec<u8>]) -> Result<Vec<(String, u64)>> {
+    async fn describe(&mut self, keys: &[Vec<u8>]) -> Result<Vec<(String, u64)>> {
         let mut requests = Vec::new();
         for key in keys {
             put_args(&mut requests, &[b"TYPE", key]);
@@ -575,15 +575,15 @@ impl<'a> Reader<'a> {
                 };
                 (self.cursor, self.keys) = self.source.scan(&cursor, self.pattern).await?;
             }
-            self.look().await?;
+            self.describe().await?;
         }
     }
 
     /// Fetches the type and size of the next keys.
-    async fn look(&mut self) -> Result<()> {
+    async fn describe(&mut self) -> Result<()> {
         let rest = self.keys.split_off(self.keys.len().min(KEYS_AT_ONCE));
         let keys = std::mem::replace(&mut self.keys, rest);
-        let looks = self.source.look(&keys).await?;
+        let looks = self.source.describe(&keys).await?;
         for (key, (name, bytes)) in keys.into_iter().zip(looks) {
             self.source_bytes += bytes;
             match PlainType::of(name.as_bytes()) {

@@ -190,7 +190,7 @@ impl Target {
             let (key, kind) = (&record.key, record.kind);
             requests.push(Request::new(key, &[b"PEXPIRETIME", key]));
             requests.push(Request::with(key, |out| {
-                kind.put_look(key, &record.args(), 0, out);
+                kind.put_read_back(key, &record.args(), 0, out);
             }));
             if !kind.is_single() {
                 requests.push(Request::with(key, |out| kind.put_len(key, out)));
@@ -240,7 +240,7 @@ impl Target {
         index: usize,
     ) -> Result<bool> {
         let mut requests = vec![Request::with(key, |out| {
-            kind.put_look(key, args, index, out);
+            kind.put_read_back(key, args, index, out);
         })];
         if kind.has_expiries() {
             requests.push(Request::with(key, |out| {

@@ -34,9 +34,9 @@ use kvorum_base::NodeId;
 use crate::balancing::{Action, BalanceMode, Cause, Step};
 use crate::command::{Command, ShardRef};
 use crate::limits::{
-    BUSY_NODES_TRIED_MAX, BUSY_PERCENT, FOLLOW_UP_LASTING_MS, FOLLOW_UP_MS, GAIN_PERCENT_MIN,
-    LASTING_MS, LOOK_MS, RANGE_PAUSE_MS, SETTLE_MS, SPLIT_BUSY_PERCENT, STEPS_PER_NODE_FREE,
-    STEPS_REMEMBERED_MS, WRITES_COPY_LASTING_MS,
+    BUSY_NODES_TRIED_MAX, BUSY_PERCENT, CHECK_MS, FOLLOW_UP_LASTING_MS, FOLLOW_UP_MS,
+    GAIN_PERCENT_MIN, LASTING_MS, RANGE_PAUSE_MS, SETTLE_MS, SPLIT_BUSY_PERCENT,
+    STEPS_PER_NODE_FREE, STEPS_REMEMBERED_MS, WRITES_COPY_LASTING_MS,
 };
 use crate::orders::{Addressee, Order};
 use crate::reported::ReportedState;
@@ -61,7 +61,7 @@ pub struct Balancer {
     moved_ms: u64,
     /// The last time at which the cluster was unsettled: by a plan, a move, an order or an absent node.
     unrest_ms: u64,
-    next_look_ms: u64,
+    next_check_ms: u64,
     watched: Option<Watched>,
     /// The recent steps against load, each with its time and its node.
     taken: Vec<(u64, NodeId)>,
@@ -86,13 +86,13 @@ impl Balancer {
         now_ms: u64,
     ) -> Option<Command> {
         let is_moving = !is_idle || !state.moves().is_empty();
-        if is_moving || self.next_look_ms == 0 {
+        if is_moving || self.next_check_ms == 0 {
             (self.moved_ms, self.unrest_ms) = (now_ms, now_ms);
         }
-        if now_ms < self.next_look_ms {
+        if now_ms < self.next_check_ms {
             return None;
         }
-        self.next_look_ms = now_ms + LOOK_MS;
+        self.next_check_ms = now_ms + CHECK_MS;
         let mode = state.balancing().mode;
         let is_at_rest = !is_moving && is_at_rest(state, reported);
         if !is_at_rest {

@@ -1,12 +1,12 @@
 //! The back ends deliver requests to shards, and bring back their outcomes. They know nothing of clients.
 //!
-//! - [`local`]: the groups in this process, with their keys' [`wait_queues`] and probes ([`look`]);
+//! - [`local`]: the groups in this process, with their keys' [`wait_queues`] and probes ([`probe`]);
 //! - [`remote`]: links to other nodes;
 //! - [`legacy`]: outcomes that come only as the text of an error.
 
 pub(crate) mod legacy;
 pub(crate) mod local;
-pub(crate) mod look;
+pub(crate) mod probe;
 pub(crate) mod remote;
 pub(crate) mod wait_queues;
 

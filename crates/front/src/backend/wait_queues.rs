@@ -21,11 +21,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{ConnId, Planted};
-use kvorum_kv::{Blocked, Demand, Keyspace, LOOK, Preview, Spec, keys_of, slot_of_keys};
+use kvorum_kv::{Blocked, Demand, Keyspace, PROBE, Preview, Spec, keys_of, slot_of_keys};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::local::Groups;
-use super::look::{Finding, Look};
+use super::probe::{Finding, Probe};
 use crate::bugs;
 use crate::env::Env;
 use crate::event::PortMode;
@@ -59,7 +59,7 @@ struct Entry {
     demands: Vec<Demand>,
     state: State,
     /// True if the waiter was queued by a probe. Its attempts then come under another number.
-    has_looked: bool,
+    has_probed: bool,
     /// The index of the key that the waiter was woken for, and the number of elements that it claims there.
     claim: Option<(usize, u64)>,
 }
@@ -143,9 +143,9 @@ impl WaitQueues {
 
     /// Queues a waiter. One that is already queued keeps its position.
     fn enqueue(&mut self, waiter: Waiter, spec: &'static Spec, args: Args<'_>) {
-        let (rank, has_looked) = match self.entries.get(&waiter) {
+        let (rank, has_probed) = match self.entries.get(&waiter) {
             Some(entry) if entry.args.as_args().iter().eq(args.iter()) => return,
-            Some(entry) => (entry.rank, entry.has_looked),
+            Some(entry) => (entry.rank, entry.has_probed),
             None => (self.last_rank + 1, false),
         };
         self.leave(waiter);
@@ -156,7 +156,7 @@ impl WaitQueues {
             args: args.into(),
             demands: Blocked { spec, args }.demands(),
             state: State::Waiting,
-            has_looked,
+            has_probed,
             claim: None,
         };
         for (index, (key, demand)) in entry.wants().enumerate() {
@@ -197,7 +197,7 @@ impl WaitQueues {
             queue_of(&mut self.queues, key, demand).claimed += size;
             entry.claim = Some((index, size));
         }
-        let ticks = if entry.has_looked {
+        let ticks = if entry.has_probed {
             OFFER_TICKS
         } else {
             COMES_AGAIN_TICKS
@@ -218,18 +218,23 @@ impl WaitQueues {
         }
     }
 
-    /// Queues a waiter that probes its keys as request `seq`. Returns the arguments of that [`LOOK`].
-    pub(crate) fn begin_look(&mut self, waiter: Waiter, seq: u32, call: &Call<'_>) -> ArgsBuf {
+    /// Queues a waiter that probes its keys as request `seq`. Returns the arguments of that [`PROBE`].
+    pub(crate) fn begin_probe(&mut self, waiter: Waiter, seq: u32, call: &Call<'_>) -> ArgsBuf {
         self.enter(waiter, seq, call.spec, call.args);
         let entry = self.entries.get_mut(&waiter).expect("just queued");
-        entry.has_looked = true;
-        std::iter::once(LOOK.name.as_bytes())
+        entry.has_probed = true;
+        std::iter::once(PROBE.name.as_bytes())
             .chain(entry.blocked().keys())
             .collect()
     }
 
     /// Runs a waiter's probe of its keys. Returns `None` if the waiter has left, or its first key has moved.
-    pub(crate) fn look(&mut self, to: ReplyTo, keyspace: &Keyspace, now_tick: u64) -> Option<Look> {
+    pub(crate) fn probe(
+        &mut self,
+        to: ReplyTo,
+        keyspace: &Keyspace,
+        now_tick: u64,
+    ) -> Option<Probe> {
         let waiter = self.trying(to)?;
         self.set_state(waiter, State::Waiting);
         let entry = &self.entries[&waiter];
@@ -241,7 +246,7 @@ impl WaitQueues {
         let foreign: Vec<usize> = foreign.map(|(index, _)| index).collect();
         if let Some(first) = foreign.first() {
             self.leave(waiter);
-            return (*first > 0).then(|| Look::of(Finding::Elsewhere(foreign)));
+            return (*first > 0).then(|| Probe::of(Finding::Elsewhere(foreign)));
         }
         blocked.note_poll(keyspace);
         let preview = blocked.preview(keyspace);
@@ -255,7 +260,7 @@ impl WaitQueues {
             Finding::Fails(_) => self.leave(waiter),
             _ => {}
         }
-        Some(Look { finding, pins })
+        Some(Probe { finding, pins })
     }
 
     fn finding(&self, entry: &Entry, preview: &Preview) -> Finding {
@@ -333,7 +338,7 @@ impl WaitQueues {
     pub(crate) fn still_waits(&mut self, waiter: Waiter) -> bool {
         // A first-release router sends no registrations, so its waiter for several slots must retry.
         let has_one_shard = |entry: &Entry| {
-            entry.has_looked || slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok()
+            entry.has_probed || slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok()
         };
         let waits = self.is(waiter, State::Waiting) && has_one_shard(&self.entries[&waiter]);
         if waits {
@@ -423,7 +428,7 @@ impl WaitQueues {
             for (waiter, index) in chosen {
                 self.mark_woken(waiter, index, env.now_tick);
                 let entry = &self.entries[&waiter];
-                woken.insert(entry.rank, (waiter, index.filter(|_| entry.has_looked)));
+                woken.insert(entry.rank, (waiter, index.filter(|_| entry.has_probed)));
             }
         }
         woken.into_values().collect()
@@ -457,8 +462,8 @@ impl WaitQueues {
         let must_go = |entry: &Entry| {
             // A plain attempt depends only on its first key's slot. Separate registrations cover the others.
             let first = || entry.blocked().keys().next().unwrap_or_default();
-            let must_go = entry.has_looked || env.ranges.stay_together(key, first());
-            must_go && !(self.planted.has(bugs::LOOK_OUTLIVES_LEAD) && entry.has_looked)
+            let must_go = entry.has_probed || env.ranges.stay_together(key, first());
+            must_go && !(self.planted.has(bugs::LOOK_OUTLIVES_LEAD) && entry.has_probed)
         };
         let waiters = queue.waiters.values().map(|(waiter, _)| (*waiter, None));
         waiters

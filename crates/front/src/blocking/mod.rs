@@ -22,10 +22,10 @@
 //! If the keys are empty, an attempt in one slot only confirms that with a quorum, as a read does. So idle
 //! workers cost no log entry. For keys of several slots:
 //!
-//! - [`looks`]: how clients wait without locks; [`shared`]: how their attempts share loans;
+//! - [`probes`]: how clients wait without locks; [`shared`]: how their attempts share loans;
 //! - [`registrations`]: how they wait at nodes of older releases.
 
-mod looks;
+mod probes;
 mod registrations;
 mod shared;
 mod wait;
@@ -48,7 +48,7 @@ use crate::limits::{STILL_TICKS, WAITING_BYTES_MAX, WAITS_MAP_TICKS};
 use crate::outcome::{Outcome, Reason};
 use crate::request::{Call, Ran, RequestId, pop_due};
 use crate::router::table::{Owner, SubRequest};
-use looks::{Part, Parts};
+use probes::{Part, Parts};
 use registrations::Registrations;
 use shared::SharedTries;
 use wait::Wait;
@@ -160,13 +160,13 @@ impl Blocking {
             wait.again_ticks
                 .map(|ticks| (cx.env.now_tick + ticks, wait.number)),
         );
-        let looks =
+        let probes =
             call.mode == PortMode::Redis && !cx.env.is_upgrading && wait.may_span_shards(cx);
-        if !looks {
+        if !probes {
             wait.request_pins();
         }
         self.clients.insert(conn, wait);
-        if looks {
+        if probes {
             self.divide(cx, conn);
         }
         self.go_on(cx, conn);
@@ -180,8 +180,8 @@ impl Blocking {
         };
         if cx.clients.pause.holds(wait.spec, cx.env.now_tick) {
             self.paused.insert(conn);
-        } else if wait.looks() {
-            self.look_or_try(cx, conn);
+        } else if wait.probes() {
+            self.probe_or_try(cx, conn);
         } else {
             wait.send_try(cx);
         }
@@ -210,10 +210,10 @@ impl Blocking {
         let was_not_tried =
             outcome.reason() == Some(&Reason::Unavailable) && wait.nothing_tick.is_some();
         let before = wait.at.take().filter(|before| Some(*before) != at);
-        let (is_over, looks) = (wait.end_at(cx.env.now_tick).is_some(), wait.looks());
+        let (is_over, probes) = (wait.end_at(cx.env.now_tick).is_some(), wait.probes());
         wait.is_tried = false;
         if is_nothing {
-            match looks {
+            match probes {
                 true => cx.router.leave_queue(&cx.env, at, conn, number),
                 false => wait.at = at,
             }
@@ -224,7 +224,7 @@ impl Blocking {
             // A local group may have queued the attempt and handed it back, before it went to another node.
             cx.router.wait_queues.leave((conn, number));
         }
-        if is_nothing && !is_over && !looks {
+        if is_nothing && !is_over && !probes {
             self.register_at_keys(cx, sub_request);
         } else if is_nothing || was_not_tried && (is_over || sub_request.mode == PortMode::Redis) {
             self.try_failed(cx, conn);
@@ -334,7 +334,7 @@ impl Blocking {
         while let Some((_, conn)) = pop_due(&mut self.due, now_tick) {
             // A client that was offered an element in time may finish its attempt.
             let wait = &self.clients[&conn];
-            if !(wait.looks() && wait.is_tried) {
+            if !(wait.probes() && wait.is_tried) {
                 self.end_wait(cx, conn, End::TimeOver);
             }
         }
@@ -346,7 +346,7 @@ impl Blocking {
                 self.again
                     .extend(wait.again_ticks.map(|ticks| (now_tick + ticks, number)));
                 wait.has_run = false;
-                wait.parts.values_mut().for_each(Part::look_again);
+                wait.parts.values_mut().for_each(Part::probe_again);
                 self.go_on(cx, conn);
             }
         }
@@ -381,7 +381,7 @@ impl Blocking {
     pub(crate) fn is_needless(&self, conn: ConnId, owner: Owner) -> bool {
         match owner {
             Owner::Wait(_) => self.is_over(conn),
-            Owner::Look(number) => !self.numbers.contains_key(&number),
+            Owner::Probe(number) => !self.numbers.contains_key(&number),
             _ => false,
         }
     }

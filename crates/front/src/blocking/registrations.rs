@@ -1,4 +1,4 @@
-//! Blocking on several slots during an upgrade, while a primary does not support [probes](super::looks).
+//! Blocking on several slots during an upgrade, while a primary does not support [probes](super::probes).
 //!
 //! The front end runs the command first, and then sets a *registration* at each key outside the first key's
 //! slot. In an ordered database any two keys may be separated, so it sets one at every further key.

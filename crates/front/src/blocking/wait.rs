@@ -6,7 +6,7 @@ use kvorum_kv::{Blocked, Spec, keys_of};
 use kvorum_resp::ArgsBuf;
 
 use super::End;
-use super::looks::Parts;
+use super::probes::Parts;
 use super::registrations::Registrations;
 use crate::backend::Via;
 use crate::backend::wait_queues::is_nothing;
@@ -24,7 +24,7 @@ pub(super) struct Wait {
     pub(super) mode: PortMode,
     pub(super) spec: &'static Spec,
     pub(super) args: ArgsBuf,
-    /// The keys grouped by shard; empty unless the client [probes](super::looks) before each attempt.
+    /// The keys grouped by shard; empty unless the client [probes](super::probes) before each attempt.
     pub(super) parts: Parts,
     /// The indexes of the keys that the attempt after a probe includes.
     pub(super) tried_indexes: Range<usize>,
@@ -69,7 +69,7 @@ impl Wait {
         )
     }
 
-    pub(super) fn looks(&self) -> bool {
+    pub(super) fn probes(&self) -> bool {
         !self.parts.is_empty()
     }
 
@@ -81,7 +81,7 @@ impl Wait {
 
     /// Returns true if the client cannot get a null reply yet: an attempt or its first probes are in flight.
     pub(super) fn is_undecided(&self) -> bool {
-        self.is_tried || self.looks() && self.nothing_tick.is_none()
+        self.is_tried || self.probes() && self.nothing_tick.is_none()
     }
 
     /// Returns why the wait ends at `tick` if the keys are still empty; `None` if it continues.
@@ -105,7 +105,7 @@ impl Wait {
     }
 
     pub(super) fn tried_args(&self) -> ArgsBuf {
-        match self.looks() {
+        match self.probes() {
             true => self
                 .blocked()
                 .narrowed(&self.tried_indexes.clone().collect::<Vec<_>>()),
@@ -118,7 +118,7 @@ impl Wait {
         let until_tick = match self.nothing_tick {
             None => u64::MAX,
             // Offers go to the clients that have waited longest, so their attempts may outlast the timeout.
-            Some(_) if self.looks() => cx.env.now_tick + OFFER_TICKS,
+            Some(_) if self.probes() => cx.env.now_tick + OFFER_TICKS,
             Some(_) => self.until_tick,
         };
         self.is_tried = true;
@@ -131,7 +131,7 @@ impl Wait {
     /// Records that an attempt found nothing. Only an attempt on all keys proves that they are all empty.
     pub(super) fn found_nothing(&mut self, now_tick: u64) {
         (self.has_run, self.refusals) = (true, 0);
-        if !self.looks() || self.tried_indexes.len() == self.blocked().keys().count() {
+        if !self.probes() || self.tried_indexes.len() == self.blocked().keys().count() {
             self.nothing_tick = Some(now_tick);
         }
     }

@@ -12,7 +12,7 @@
 use kvorum_base::Slot;
 use kvorum_kv::burst::epoch::{self, EPOCH};
 use kvorum_kv::limits::HEADROOM_BYTES_MIN;
-use kvorum_kv::{Keys, LOOK, Spec, burst};
+use kvorum_kv::{Keys, PROBE, Spec, burst};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Keyword};
 
@@ -127,7 +127,7 @@ impl Front {
         }
         let mut rest = args.cursor_from(0);
         let is_registration = rest.has(2) && rest.accept("post");
-        let is_look = !is_registration && rest.has(2) && rest.accept("look");
+        let is_probe = !is_registration && rest.has(2) && rest.accept("look");
         let args = rest.rest();
         let waits =
             kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?)));
@@ -140,9 +140,9 @@ impl Front {
         };
         if is_registration {
             clients.conclude(request_id, &queues.register(waiter, &call, groups));
-        } else if is_look {
-            let keys = queues.begin_look(waiter, request_id.seq, &call);
-            self.run_or_hold(&call.with(&LOOK, &keys), groups);
+        } else if is_probe {
+            let keys = queues.begin_probe(waiter, request_id.seq, &call);
+            self.run_or_hold(&call.with(&PROBE, &keys), groups);
         } else {
             call.request_id.stamp = clients.statistics.stamp(call.spec);
             queues.enter(waiter, request_id.seq, call.spec, args);

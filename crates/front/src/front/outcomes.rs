@@ -52,11 +52,11 @@ impl Front {
         self.pass_on(to, write);
     }
 
-    /// Answers a blocked client's probe of its keys ([`kvorum_kv::LOOK`]) from this keyspace.
-    pub fn answer_look(&mut self, to: ReplyTo, keyspace: &Keyspace) {
+    /// Answers a blocked client's probe of its keys ([`kvorum_kv::PROBE`]) from this keyspace.
+    pub fn answer_probe(&mut self, to: ReplyTo, keyspace: &Keyspace) {
         let now_tick = self.cx.env.now_tick;
-        match self.cx.router.wait_queues.look(to, keyspace, now_tick) {
-            Some(look) => self.pass_on(to, |replies| look.write_reply(replies)),
+        match self.cx.router.wait_queues.probe(to, keyspace, now_tick) {
+            Some(probe) => self.pass_on(to, |replies| probe.write_reply(replies)),
             None => self.refuse(to, UNREAD),
         }
     }
@@ -279,7 +279,7 @@ impl Front {
             Owner::Registration(number) => self
                 .blocking
                 .registration_answered(cx, request, number, outcome),
-            Owner::Look(number) => self.blocking.look_answered(cx, request, number, outcome),
+            Owner::Probe(number) => self.blocking.probe_answered(cx, request, number, outcome),
             Owner::Tries(number) => self.blocking.tries_answered(cx, number, outcome),
             Owner::Manager(_) => {
                 if let Some((_, catalog)) = read_answer(outcome) {

@@ -25,7 +25,7 @@ use crate::backend::{Numbered, Ticket};
 use crate::config::Config;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::limits::DEADLINE_LOOK_TICKS;
+use crate::limits::DEADLINE_CHECK_TICKS;
 use crate::outcome::Outcome;
 use table::{Id, SubRequest, Table};
 
@@ -78,7 +78,7 @@ impl Router {
 
     pub(crate) fn tick(&mut self, env: &mut Env) {
         self.table.wake(env.now_tick);
-        if env.now_tick.is_multiple_of(DEADLINE_LOOK_TICKS) {
+        if env.now_tick.is_multiple_of(DEADLINE_CHECK_TICKS) {
             self.follow_terms(env);
             self.give_up_overdue(env);
         }

@@ -1,7 +1,7 @@
 //! Which back end a sub-request goes to, and how it gets there.
 
 use kvorum_base::ConnId;
-use kvorum_kv::{Keys, LOOK, Operation, Spec, burst, keys_of, names_all_keys};
+use kvorum_kv::{Keys, Operation, PROBE, Spec, burst, keys_of, names_all_keys};
 use kvorum_resp::{Args, Version};
 
 use super::Router;
@@ -150,9 +150,9 @@ impl Router {
                 self.wait_queues
                     .enter((conn, number), seq, call.spec, call.args);
             }
-            if let Owner::Look(number) = request.owner {
-                keys = self.wait_queues.begin_look((conn, number), seq, &call);
-                call = call.with(&LOOK, &keys);
+            if let Owner::Probe(number) = request.owner {
+                keys = self.wait_queues.begin_probe((conn, number), seq, &call);
+                call = call.with(&PROBE, &keys);
             }
             let refusal = match self.admit(clients, to, &call, groups) {
                 Admission::Taken => return,
@@ -246,7 +246,7 @@ impl Router {
                 (_, Owner::Registration(number)) => {
                     &args.behind(&["KVORUM.AWAIT", &number.to_string(), "POST"])
                 }
-                (_, Owner::Look(number)) => {
+                (_, Owner::Probe(number)) => {
                     &args.behind(&["KVORUM.AWAIT", &number.to_string(), "LOOK"])
                 }
                 _ => &request.args,

@@ -69,7 +69,7 @@ pub(crate) enum Owner {
     /// A blocked client's entry in the wait queue of a key outside its first key's slot, by waiter number.
     Registration(u64),
     /// A blocked client's probe of its keys in one shard, by waiter number.
-    Look(u64),
+    Probe(u64),
     /// The blocked clients whose attempts are in the burst with this number.
     Tries(u64),
     /// A request over several slots that was sent whole, and is split if it cannot run atomically.
@@ -144,7 +144,7 @@ impl SubRequest {
     pub(crate) fn new(call: &Call<'_>, args: ArgsBuf, slot: Slot, owner: Owner) -> Self {
         let class = match call.spec.keys {
             Keys::Wrapped { .. } => Class::Once,
-            _ if matches!(owner, Owner::Registration(_) | Owner::Look(_))
+            _ if matches!(owner, Owner::Registration(_) | Owner::Probe(_))
                 || kvorum_kv::is_repeatable(call.spec) =>
             {
                 Class::Read

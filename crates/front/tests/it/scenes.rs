@@ -3,7 +3,7 @@
 use kvorum_base::Planted;
 use kvorum_base::{ConnId, SlotSet};
 use kvorum_front::Event;
-use kvorum_front::limits::{ANSWER_GRACE_TICKS, CLIENT_REQUESTS_MAX, DEADLINE_LOOK_TICKS};
+use kvorum_front::limits::{ANSWER_GRACE_TICKS, CLIENT_REQUESTS_MAX, DEADLINE_CHECK_TICKS};
 
 use crate::world::{DEADLINE_TICKS, Reply, World};
 
@@ -368,7 +368,7 @@ fn a_pipeline_has_time_for_as_long_as_it_gets_on() {
     }
     let slot = kvorum_base::slot::slot_of(b"a");
     world.cluster.begin_move(run_of(slot.get(), slot.get()), 0);
-    for _ in 0..DEADLINE_TICKS + ANSWER_GRACE_TICKS + 2 * DEADLINE_LOOK_TICKS {
+    for _ in 0..DEADLINE_TICKS + ANSWER_GRACE_TICKS + 2 * DEADLINE_CHECK_TICKS {
         (0..20).for_each(|_| world.network());
         pass(&mut world, 1);
     }

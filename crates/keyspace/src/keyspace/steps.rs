@@ -94,7 +94,7 @@ impl<D> Keyspace<D> {
     }
 
     /// Runs a read as one step. After an error its reply is void.
-    pub fn look(&self, terms: Terms, read: impl FnOnce()) -> Result<(), TakenBack> {
+    pub fn read_step(&self, terms: Terms, read: impl FnOnce()) -> Result<(), TakenBack> {
         let (step, effects) = (self.current_step(), self.effects());
         let (calls, lookups) = (effects.calls_len(), effects.lookups());
         step.begin_read(terms);

@@ -108,7 +108,7 @@ pub struct Delta {
     /// The offsets of the remaining chunks of the last key's string.
     chunks: VecDeque<usize>,
     /// The number of items examined in the runs of slots that are finished.
-    looked_at: u64,
+    examined: u64,
 }
 
 #[derive(Debug)]
@@ -184,7 +184,7 @@ impl Delta {
             catalog_is_due,
             ranges_are_due: ranges.is_some(),
             ranges: ranges.unwrap_or_default(),
-            looked_at: 0,
+            examined: 0,
         }
     }
 
@@ -213,7 +213,7 @@ impl Delta {
             if let Some(found) = passage.advance(&self.old_slots, &self.new.slots) {
                 break found;
             }
-            self.looked_at += passage.looked_at();
+            self.examined += passage.examined();
             self.passages.pop_front();
         };
         let passage = self.passages.front()?;
@@ -290,9 +290,9 @@ impl Delta {
 
     /// Returns the number of keys and session rows examined so far, in either view.
     #[must_use]
-    pub fn looked_at(&self) -> u64 {
-        let ahead = self.passages.iter().map(Passage::looked_at);
-        self.looked_at + ahead.sum::<u64>()
+    pub fn examined(&self) -> u64 {
+        let ahead = self.passages.iter().map(Passage::examined);
+        self.examined + ahead.sum::<u64>()
     }
 
     /// Returns the later view, as the base of the next pass.
@@ -328,8 +328,8 @@ impl Passage {
         row.or_else(|| self.keys.advance().map(Found::Key))
     }
 
-    fn looked_at(&self) -> u64 {
-        self.rows.looked_at() + self.keys.looked_at()
+    fn examined(&self) -> u64 {
+        self.rows.examined() + self.keys.examined()
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) use bucket::Bucket;
 use bucket::{Copies, own};
 pub(crate) use difference::{Compared, Difference, Side, Span};
 pub use fetch::{WARM_KEYS_MAX, warm_bytes};
-pub(crate) use fetch::{fetch, look_at_lines};
+pub(crate) use fetch::{fetch, prefetch_lines};
 
 use crate::compaction::Compaction;
 use crate::limits::BUCKET_ITEMS_MAX;
@@ -104,12 +104,12 @@ impl<T: Clone> Directory<T> {
         let mut flattened = 0;
         for _ in 0..buckets.min(self.copies.layered.len()) {
             let Copies {
-                layered, looked_at, ..
+                layered, examined, ..
             } = &self.copies;
-            let Some(&at) = layered.range(..*looked_at).next_back().or(layered.last()) else {
+            let Some(&at) = layered.range(..*examined).next_back().or(layered.last()) else {
                 break;
             };
-            self.copies.looked_at = at;
+            self.copies.examined = at;
             let is_free = self.bucket(at).0.has_free_base();
             flattened += usize::from(is_free && self.edit_in_place(at, views, Bucket::flatten));
             if !self.bucket(at).0.has_layer() {

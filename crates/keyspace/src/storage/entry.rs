@@ -24,7 +24,7 @@ use crate::compaction::Compaction;
 use crate::hash::{self, BLOCK_BYTES, Weight};
 use crate::limits::{INLINE_BYTES_MAX, INLINE_KEY_BYTES_MAX, KEY_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use crate::position::Locator;
-use crate::storage::directory::look_at_lines;
+use crate::storage::directory::prefetch_lines;
 use crate::value::chunks::Chunks;
 use crate::value::{Fresh, Text, Value, ValueRef};
 
@@ -260,7 +260,7 @@ impl Entry {
 
     /// Prefetches the first and the last byte.
     #[inline]
-    pub(crate) fn look_at_ends(&self) -> u64 {
+    pub(crate) fn prefetch_ends(&self) -> u64 {
         match self {
             Self::Inline(bytes) => (bytes[0] ^ bytes[bytes.len() - 1]).into(),
             Self::Large(large) => large.version,
@@ -277,9 +277,9 @@ impl Entry {
     }
 
     /// Prefetches all bytes of an inline entry.
-    pub(crate) fn look(&self) -> u64 {
+    pub(crate) fn prefetch(&self) -> u64 {
         match self {
-            Self::Inline(bytes) => look_at_lines(bytes),
+            Self::Inline(bytes) => prefetch_lines(bytes),
             Self::Large(_) => 0,
         }
     }

@@ -124,7 +124,7 @@ impl Slots {
     }
 
     /// Prefetches a slot's counters and its page's reference count. The result has no meaning.
-    pub(crate) fn look(&self, slot: Slot) -> u64 {
+    pub(crate) fn prefetch(&self, slot: Slot) -> u64 {
         let (page, index) = index_of(slot);
         let look = |page: &Page| {
             let state = &page.states[index];

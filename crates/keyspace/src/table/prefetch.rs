@@ -97,8 +97,8 @@ impl Table {
             warmed.push(is_remembered.then_some(key), position);
         }
         let entries = self.keys.find_all(&warmed.positions, &mut warmed.indexes);
-        fetch(&entries[..keys.len()], |entry| entry.look_at_ends());
-        fetch(&entries[..keys.len()], |entry| entry.look());
+        fetch(&entries[..keys.len()], |entry| entry.prefetch_ends());
+        fetch(&entries[..keys.len()], |entry| entry.prefetch());
     }
 
     /// Prefetches the slot counters of the last prefetched keys, which only writes need.
@@ -108,7 +108,7 @@ impl Table {
         }
         let warmed = self.prefetched.borrow();
         let slots = warmed.positions.iter().map(|at| at.slot());
-        black_box(slots.fold(0, |seen, slot| seen ^ self.slots.look(slot)));
+        black_box(slots.fold(0, |seen, slot| seen ^ self.slots.prefetch(slot)));
     }
 
     /// Returns a guess of the index in its bucket of the key that was located last.

@@ -26,7 +26,7 @@ use crate::views::Views;
 const BUCKET_UNITS: u64 = BUCKET_COPY_UNITS / 2;
 
 /// The number of buckets that one upkeep step examines to find those without a name index.
-const LOOKS_AT_ONCE: usize = 256;
+const CHECKS_AT_ONCE: usize = 256;
 
 /// How many session rows [`bugs::SESSION_EVICTED`] leaves.
 const EVICTING_ROWS: u64 = 4;
@@ -166,7 +166,7 @@ impl Table {
 
     fn index_some(&self, most: usize) -> usize {
         let mut made = 0;
-        for _ in 0..LOOKS_AT_ONCE {
+        for _ in 0..CHECKS_AT_ONCE {
             let Some(at) = self.unindexed.get().filter(|_| made < most) else {
                 return made;
             };

@@ -14,16 +14,20 @@ use crate::spec::{Event, Group, Keys, Spec, Split, Traits};
 use crate::state::Keyspace;
 
 /// The version and expiry time of a key, if it exists.
-type Look = Option<(u64, Option<UnixMillis>)>;
+type KeyState = Option<(u64, Option<UnixMillis>)>;
 
-fn look_at(keyspace: &Keyspace, name: &[u8]) -> Look {
+fn state_of(keyspace: &Keyspace, name: &[u8]) -> KeyState {
     let found = keyspace.found(keyspace.locate(name))?;
     Some((found.version, found.expiry))
 }
 
 /// Returns the state of a command's keys before apply, if events are wanted. `None` for compound commands,
 /// whose inner commands are observed one by one.
-pub(crate) fn look_before(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Option<Vec<Look>> {
+pub(crate) fn state_before(
+    keyspace: &Keyspace,
+    spec: &Spec,
+    args: Args<'_>,
+) -> Option<Vec<KeyState>> {
     let is_whole = || {
         !matches!(
             spec.keys,
@@ -31,14 +35,19 @@ pub(crate) fn look_before(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> O
         ) && spec.group != Group::Scripting
     };
     let is_told = keyspace.effects().notes_events() && spec.is_write() && is_whole();
-    let looks = || keys_of_applied(spec, args).map(|name| look_at(keyspace, name));
-    is_told.then(|| looks().collect())
+    let states = || keys_of_applied(spec, args).map(|name| state_of(keyspace, name));
+    is_told.then(|| states().collect())
 }
 
 /// Records the events for a command's changes to its keys.
-pub(crate) fn note_changes(keyspace: &mut Keyspace, spec: &Spec, args: Args<'_>, before: &[Look]) {
+pub(crate) fn note_changes(
+    keyspace: &mut Keyspace,
+    spec: &Spec,
+    args: Args<'_>,
+    before: &[KeyState],
+) {
     let keys = keys_of_applied(spec, args).zip(before).enumerate();
-    let mut keys: Vec<(usize, (&[u8], &Look))> = keys.collect();
+    let mut keys: Vec<(usize, (&[u8], &KeyState))> = keys.collect();
     if spec.split == Some(Split::ListMove) {
         // The event for the destination comes before the event for the source.
         keys.reverse();
@@ -48,7 +57,7 @@ pub(crate) fn note_changes(keyspace: &mut Keyspace, spec: &Spec, args: Args<'_>,
     }
     let mut told = BTreeSet::new();
     for (at, (name, before)) in keys {
-        let after = look_at(keyspace, name);
+        let after = state_of(keyspace, name);
         if *before != after && (spec.has(Traits::EVENT_PER_MENTION) || told.insert(name)) {
             note_change(keyspace, spec, args, at, name, after);
         }
@@ -62,7 +71,7 @@ fn note_change(
     args: Args<'_>,
     at: usize,
     name: &[u8],
-    after: Look,
+    after: KeyState,
 ) {
     let event = match (spec.event, after) {
         (Event::Own, _) | (Event::Expiry, None) => None,

@@ -403,7 +403,7 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
             if keyspace.guard().is_on() {
                 keyspace.guard().note_written(args.payload_bytes() as u64);
             }
-            let before = events::look_before(keyspace, spec, args);
+            let before = events::state_before(keyspace, spec, args);
             keyspace.as_one(|keyspace| match apply {
                 Handler::Keys(apply) => apply(keyspace, args, replies),
                 Handler::Shard(apply) => apply(keyspace, args, replies),

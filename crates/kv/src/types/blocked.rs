@@ -14,7 +14,7 @@ use crate::types::lists::taken_of;
 use crate::types::streams::waiting as streams;
 
 /// A placeholder read for a blocked client's check of some keys. The front end answers it.
-pub static LOOK: Spec = Spec::read(0, "kvorum.look", -2, |_, _, replies| replies.null_array())
+pub static PROBE: Spec = Spec::read(0, "kvorum.look", -2, |_, _, replies| replies.null_array())
     .keys(ALL_KEYS, &[])
     .flags(Flags::FAST);
 

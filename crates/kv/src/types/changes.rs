@@ -70,7 +70,7 @@ pub(crate) struct Changes<'a> {
     name: Vec<u8>,
     /// The last command, while further elements can still be appended to it.
     open: ArgsBuf,
-    looked_at: u64,
+    examined: u64,
 }
 
 #[derive(Default)]
@@ -93,7 +93,7 @@ impl Steps {
 
     /// Runs a step that writes one [command](Changes::command).
     pub(crate) fn command(&mut self, out: &mut Changes<'_>, verb: &str, args: &[&[u8]]) -> Flow {
-        self.run(|_| out.look().map(|()| out.command(verb, args)))
+        self.run(|_| out.visit().map(|()| out.command(verb, args)))
     }
 
     /// Runs a step that calls `each` with the elements that may differ between two sorted versions.
@@ -107,7 +107,7 @@ impl Steps {
         let comparison = Comparison::new(old.row(), new.row());
         self.run(|done| {
             comparison.pairs(0..old.len(), 0..new.len(), done, |pair| {
-                out.look().map(|()| each(pair, out))
+                out.visit().map(|()| each(pair, out))
             })
         })
     }
@@ -123,14 +123,14 @@ impl<'a> Changes<'a> {
             writes: Commands::default(),
             name: Vec::new(),
             open: ArgsBuf::default(),
-            looked_at: 0,
+            examined: 0,
         }
     }
 
     /// Counts a key, or fails if the page is full.
     pub(crate) fn begin_key(&mut self) -> Result<(), Option<PartPosition>> {
         self.count(ELEMENTS_PER_KEY);
-        self.look().map_err(|_| None)
+        self.visit().map_err(|_| None)
     }
 
     pub(crate) fn delete(&mut self, name: &[u8]) {
@@ -209,16 +209,16 @@ impl<'a> Changes<'a> {
 
     /// Counts examined elements against the page's limit.
     pub(crate) fn count(&mut self, elements: u64) {
-        self.looked_at += elements;
+        self.examined += elements;
     }
 
     /// Counts one element, or fails if the page is full.
-    pub(crate) fn look(&mut self) -> Flow {
+    pub(crate) fn visit(&mut self) -> Flow {
         self.count(1);
         let bytes = self.deletes.bytes.len()
             + self.writes.bytes.len()
             + self.open.as_args().payload_bytes();
-        match bytes < PAGE_BYTES && self.looked_at < PAGE_ELEMENTS {
+        match bytes < PAGE_BYTES && self.examined < PAGE_ELEMENTS {
             true => Ok(()),
             false => Err(Stop::Full),
         }

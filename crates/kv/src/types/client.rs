@@ -12,11 +12,11 @@ pub struct Copying {
     pub read: (&'static str, &'static [&'static str]),
     /// The number of strings that one element takes in the reply to `read`.
     pub width: usize,
-    /// The command that iterates with a cursor; `None` if `look` takes a range of indexes instead.
+    /// The command that iterates with a cursor; `None` if `lookup` takes a range of indexes instead.
     pub scan: Option<&'static str>,
     /// The command that looks up elements by their first string, such as a field or member.
-    pub look: &'static str,
-    /// Whether the next item in the reply to `look` confirms an element.
+    pub lookup: &'static str,
+    /// Whether the next item in the reply to `lookup` confirms an element.
     pub confirms: fn(&mut Elements<'_>, &[&[u8]]) -> bool,
     /// The command that adds elements, and the order in which it takes each element's strings.
     pub add: (&'static str, &'static [usize]),

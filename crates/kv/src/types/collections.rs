@@ -70,7 +70,7 @@ pub(super) fn typed(found: Option<Found<'_>>, kind: Kind) -> Result<CollectionRe
 }
 
 /// Looks up a collection for a read, as [`held`] does.
-pub(crate) fn look<'a>(
+pub(crate) fn look_up<'a>(
     keyspace: &'a KeyAccess,
     key: &[u8],
     kind: Kind,
@@ -200,7 +200,7 @@ pub(super) fn check_work<'a>(
     let listed = match combination {
         Combination::Union => None,
         Combination::Intersection => lens.min(),
-        Combination::Difference => lens.next().filter(|first| is_looked_for(*first, lens)),
+        Combination::Difference => lens.next().filter(|first| is_looked_up(*first, lens)),
     };
     let is_alone = collections.len() == 1;
     let (elements, bytes) = collections.fold((0, 0), |(elements, bytes), collection| {
@@ -245,7 +245,7 @@ pub(crate) fn buffer_to_store(
 /// Returns true if a difference should look up each member of the first set in every other set. If that costs
 /// more than iterating the others, their union is used instead. A key costs only a few bytes of a request, so
 /// there may be very many others.
-pub(super) fn is_looked_for(first: u64, others: impl ExactSizeIterator<Item = u64>) -> bool {
+pub(super) fn is_looked_up(first: u64, others: impl ExactSizeIterator<Item = u64>) -> bool {
     first.saturating_mul(others.len() as u64) <= others.sum::<u64>()
 }
 
@@ -361,7 +361,7 @@ pub(super) fn reply_random(
         Ok(request) => request,
         Err(refusal) => return refusal.reply(replies),
     };
-    let Some(collection) = look(keyspace, args.get(1), kind, replies) else {
+    let Some(collection) = look_up(keyspace, args.get(1), kind, replies) else {
         return;
     };
     let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
@@ -397,7 +397,7 @@ pub(crate) fn scan(keyspace: &KeyAccess, args: Args<'_>, kind: Kind, replies: &m
     let Some(cursor) = cursor.and_then(|digits| digits.parse().ok()) else {
         return INVALID_CURSOR.reply(replies);
     };
-    let Some(collection) = look(keyspace, args.get(1), kind, replies) else {
+    let Some(collection) = look_up(keyspace, args.get(1), kind, replies) else {
         return;
     };
     let knows_novalues = kind == Kind::Hash && keyspace.follows(Rule::NewerCommands);
@@ -407,13 +407,11 @@ pub(crate) fn scan(keyspace: &KeyAccess, args: Args<'_>, kind: Kind, replies: &m
         Err(refusal) => return refusal.reply(replies),
     };
     let is_listed = keyspace.follows(Rule::MembersInOrder) && collection.is_listed();
-    let looked_at = match is_listed {
+    let examined = match is_listed {
         true => collection.len(),
         false => options.count.clamp(SMALL_ELEMENTS_MAX, SCAN_COUNT_MAX),
     };
-    keyspace
-        .meter()
-        .on_elements(looked_at.min(collection.len()));
+    keyspace.meter().on_elements(examined.min(collection.len()));
     let is_paged = is_listed
         && !collection.is_small()
         && keyspace.follows(Rule::SmallScanPages)
@@ -523,15 +521,15 @@ fn reply_page<'a>(
     replies: &mut Replies<'_>,
 ) {
     let count = options.count.min(SCAN_COUNT_MAX);
-    let (mut next, mut last, mut looked_at) = (0, None, 0);
+    let (mut next, mut last, mut examined) = (0, None, 0);
     let mut found = Vec::new();
     let mut steps = glob::STEPS_AT_ONCE;
     for (hash, element) in elements {
-        if looked_at >= count && last != Some(hash) {
+        if examined >= count && last != Some(hash) {
             next = hash;
             break;
         }
-        (looked_at, last) = (looked_at + 1, Some(hash));
+        (examined, last) = (examined + 1, Some(hash));
         let is_match = match options.pattern {
             _ if element.has_expired(keyspace.expiry_clock()) => Some(false),
             Some(pattern) => glob::matches_within(pattern, &element.member(), &mut steps),

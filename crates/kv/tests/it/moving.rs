@@ -150,7 +150,7 @@ fn rounds_of_differences_end_in_the_same_slots() {
             old = Some(new);
             let mut since = Delta::new(old.clone(), source.freeze(&slots));
             assert_eq!(since.next_change(), None, "seed {seed}");
-            assert_eq!(since.looked_at(), 0, "seed {seed}");
+            assert_eq!(since.examined(), 0, "seed {seed}");
             // The target lives its own life besides: its clock removes nothing of the hidden slots.
             target.advance_clock(UnixMillis(clock * prng.below(3)));
             target.remove_expired(10);
@@ -259,7 +259,7 @@ fn what_a_round_looks_at_is_what_was_written() {
     }
     let held: u64 = slots.iter().map(|slot| source.table().slot_len(slot)).sum();
     assert_eq!(changes, held + u64::from(slots.len()));
-    assert_eq!(first.looked_at(), held, "of 200,000");
+    assert_eq!(first.examined(), held, "of 200,000");
     let mut old = Some(first.into_new());
 
     // Writes to other slots cost it nothing, and are not copied for it but where it borders on them.
@@ -278,9 +278,9 @@ fn what_a_round_looks_at_is_what_was_written() {
     }
     assert!(changes > 0 && changes < 100, "{changes} changes");
     assert!(
-        delta.looked_at() <= copied * 256 * 2,
+        delta.examined() <= copied * 256 * 2,
         "{} for {copied}",
-        delta.looked_at()
+        delta.examined()
     );
     assert!(same(&source, &target, &slots));
 }

@@ -37,15 +37,15 @@ pub(super) struct Target {
 }
 
 pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<(), String> {
-    let look = || {
+    let poll = || {
         let survey = Survey::take(named);
         survey.entrances().map(|entrances| (survey, entrances))
     };
     match *command {
-        Nodes::List => list(&look()?.0, access),
+        Nodes::List => list(&poll()?.0, access),
         Nodes::CanStop(ref options) => can_stop::run(named, options, access.json),
         Nodes::Drain(ref target) | Nodes::Undrain(ref target) => {
-            let (survey, entrances) = look()?;
+            let (survey, entrances) = poll()?;
             let draining = matches!(command, Nodes::Drain(_));
             if let Some(host) = &target.host {
                 return hosts::drain(&survey, host, draining, access);
@@ -55,7 +55,7 @@ pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<
             give(&entrances, &Order::DrainNode { node, draining }, access)
         }
         Nodes::Remove { node } => {
-            let (survey, entrances) = look()?;
+            let (survey, entrances) = poll()?;
             remove(&survey, entrances, node, access)
         }
     }

@@ -16,7 +16,7 @@ use super::survey::Survey;
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// A process that has not answered for this long counts as dead.
 const SILENCE: Duration = Duration::from_secs(3);
-const LOOK: Duration = Duration::from_millis(250);
+const POLL: Duration = Duration::from_millis(250);
 
 const OTHER_WAYS: &str = "If the shard stays paused, give a node more memory or a corrected binary, and \
     run `kvorum ctl paused retry`. Or run `kvorum ctl restore --from LOCATION` on a new cluster";
@@ -266,7 +266,7 @@ impl<'a> Nodes<'a> {
         let mut hopeful = Instant::now();
         eprintln!("waiting until shard {shard} has loaded its state and serves");
         while progress.1.elapsed() < TIMEOUT {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL);
             let survey = Survey::take(self.named);
             let replicas = survey.statuses().flat_map(|status| status.replicas());
             let awake = Vec::from_iter(

@@ -21,7 +21,7 @@ use crate::login;
 /// How long a new cluster may take to serve, and a split or join to finish.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause between two polls.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(100);
 /// The maximum number of a shard's ranges that `kvorum ctl status` names.
 const LABELS_MAX: usize = 8;
 const UNKNOWN_RANGE: &str = "the nodes do not know the range of this key, since a shard has not reported its \
@@ -188,7 +188,7 @@ fn query(named: &[String], args: &[&[u8]]) -> Result<(), String> {
 }
 
 fn wait(named: &[String], what: &str, is_so: impl Fn(&Survey) -> bool) -> Result<(), String> {
-    Survey::poll(named, TIMEOUT, LOOK, |survey| is_so(survey).then_some(()))
+    Survey::poll(named, TIMEOUT, POLL, |survey| is_so(survey).then_some(()))
         .ok_or_else(|| format!("{what}: see 'kvorum ctl status', then run this command again"))
 }
 

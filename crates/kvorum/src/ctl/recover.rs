@@ -26,9 +26,9 @@ use super::survey::Survey;
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a recovery may take: the node first makes sure that the other replicas are silent.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause between two polls. An order is repeated after `LOOKS` of them.
-const LOOK: Duration = Duration::from_millis(250);
-const LOOKS: u32 = 8;
+/// The pause between two polls. An order is repeated after `POLLS` of them.
+const POLL: Duration = Duration::from_millis(250);
+const POLLS: u32 = 8;
 
 #[derive(Args)]
 pub(super) struct Options {
@@ -150,7 +150,7 @@ struct Recovered {
 }
 
 pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
-    let groups = look_until_sure(nodes, options.shard.as_deref())?;
+    let groups = poll_until_sure(nodes, options.shard.as_deref())?;
     let (led, lost): (Vec<_>, Vec<_>) = groups.into_iter().partition(Group::is_led);
     if lost.is_empty() {
         return Err(match led.as_slice() {
@@ -226,7 +226,7 @@ fn refuse_starting_nodes(nodes: &[String]) -> Result<(), String> {
 
 /// Warns of shards with open loans to or from a recovered one: a lost entry may be half of a transaction.
 fn open_loans(nodes: &[String], chosen: &[(&Group, &Left)]) -> Vec<String> {
-    let (all, mut warnings) = (look(nodes, None).unwrap_or_default(), Vec::new());
+    let (all, mut warnings) = (poll(nodes, None).unwrap_or_default(), Vec::new());
     let deals = |left: &Left, with: &Group| {
         let mut loans = left.replica.lent.iter().chain(&left.replica.borrowed);
         loans.any(|(other, _)| *other == with.number)
@@ -248,19 +248,19 @@ fn open_loans(nodes: &[String], chosen: &[(&Group, &Left)]) -> Vec<String> {
 }
 
 /// Polls all nodes until every selected group has a primary, or has had the time to elect one.
-fn look_until_sure(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
+fn poll_until_sure(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
     let begin = Instant::now();
     loop {
-        let groups = look(nodes, only)?;
+        let groups = poll(nodes, only)?;
         if groups.iter().all(Group::is_surely_led) || begin.elapsed() >= ELECTION_TIMEOUT {
             return Ok(groups);
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL);
     }
 }
 
 /// Returns the selected groups with their surviving replicas.
-fn look(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
+fn poll(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
     let layout = layout(nodes)?;
     let group = |number, name: &str| Group {
         number,
@@ -452,14 +452,14 @@ fn recover(
         if let Err(refused) = ordered {
             error = refused.into();
         }
-        for _ in 0..LOOKS {
+        for _ in 0..POLLS {
             if let Some(now) = led_by(left).filter(|_| is_recorded(left)) {
                 return Ok(now);
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL);
         }
         // The group may only have been slow to elect a primary.
-        let now = look(nodes, Some(&group.argument()))?;
+        let now = poll(nodes, Some(&group.argument()))?;
         let mut leaders = now.iter().flat_map(|group| &group.left);
         if leaders.any(|one| one.replica.role == "leader" && !one.replica.recovered) {
             return Err("the group has a majority again: nothing to recover".to_owned());

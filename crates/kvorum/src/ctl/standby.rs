@@ -128,7 +128,7 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
             login,
             json,
         } => {
-            let follower = || look(cluster, |facts| Some(facts.standby()?.follower.clone()));
+            let follower = || poll(cluster, |facts| Some(facts.standby()?.follower.clone()));
             let (connector, shortage) = (connector_of(cluster, login), || find_shortage(cluster));
             match standby::promote(&connector, *planned, &follower, &shortage)? {
                 promoted if *json => println!("{}", json!(promoted)),
@@ -147,7 +147,7 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
     Ok(())
 }
 
-fn look<T>(cluster: &[String], read: impl Fn(&Facts<'_>) -> T) -> T {
+fn poll<T>(cluster: &[String], read: impl Fn(&Facts<'_>) -> T) -> T {
     read(&facts(&Survey::take(cluster), &[]))
 }
 
@@ -175,7 +175,7 @@ fn await_follower(
     let (mut sound_at, mut told) = (Instant::now(), Instant::now());
     loop {
         sleep(5 * POLL);
-        let standby = look(cluster, |facts| facts.standby().cloned()).unwrap_or_default();
+        let standby = poll(cluster, |facts| facts.standby().cloned()).unwrap_or_default();
         let (follower, obeys) = (&standby.follower, standby.follower.order == ordered.order);
         if let Some(why) = follower.why_paused().filter(|_| obeys) {
             return Err(format!("the standby has paused: {}", printable(why)));
@@ -215,7 +215,7 @@ fn await_last_mark(cluster: &[String], row: &str) -> Result<(), String> {
     let journal_of = |facts: &Facts<'_>| {
         (facts.journal().cloned()).or((!facts.is_closed()).then(Journal::default))
     };
-    while let Some(Journal { producer, .. }) = look(cluster, journal_of) {
+    while let Some(Journal { producer, .. }) = poll(cluster, journal_of) {
         if producer.closed.as_deref() == Some(row) && !producer.lacks_base {
             println!(
                 "closed: the journal has all writes. Run 'kvorum ctl standby promote --planned' at the \

@@ -16,7 +16,7 @@ use super::survey::{Group, Survey, connector};
 use crate::login;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Subcommand)]
 pub(super) enum Command {
@@ -176,7 +176,7 @@ fn catalog(named: &[String], order: Option<Order>) -> Result<Catalog, String> {
 /// Waits until two reports in a row meet a condition, and returns the second.
 fn wait(named: &[String], what: &str, is_so: impl Fn(&Report) -> bool) -> Result<Report, String> {
     let mut was_so = false;
-    let report = Survey::poll(named, TIMEOUT, LOOK, |survey| {
+    let report = Survey::poll(named, TIMEOUT, POLL, |survey| {
         let report = Report::of(survey);
         let is_so = report.level > 0 && is_so(&report);
         (std::mem::replace(&mut was_so, is_so) && is_so).then_some(report)

@@ -20,7 +20,7 @@ use crate::{keys, objects};
 use kvorum_secret::Secret;
 
 /// The interval at which a waiting client polls a job.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(200);
 
 /// The settings that the coordinators and workers of a cluster share.
 pub(crate) struct Site {
@@ -127,7 +127,7 @@ pub(crate) fn follow(id: &JobId, site: &Site) -> Result<Report> {
         if let Some(report) = take_over(id, site)? {
             return Ok(report);
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL);
     }
 }
 

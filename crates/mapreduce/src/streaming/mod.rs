@@ -39,7 +39,7 @@ const BLOCK_BYTES: usize = 64 << 10;
 /// The number of blocks that are buffered in each direction.
 const BLOCKS: usize = 4;
 /// The interval at which a silent command is checked: is it still alive, and still wanted?
-const LOOK: Duration = Duration::from_millis(20);
+const POLL: Duration = Duration::from_millis(20);
 /// The environment variables about a map's input file. Hadoop has two names for the first.
 const FILE_VARIABLES: [&str; 4] = [
     "mapreduce_map_input_file",
@@ -274,7 +274,7 @@ impl Child {
                 Err(TrySendError::Full(back)) => {
                     block = back;
                     self.launch.beat()?;
-                    match self.output.recv_timeout(LOOK) {
+                    match self.output.recv_timeout(POLL) {
                         Ok(lines) => emit_lines(&lines, out)?,
                         Err(RecvTimeoutError::Timeout) => {}
                         // The command has closed its output, and may still be reading.
@@ -293,7 +293,7 @@ impl Child {
         self.input = None;
         loop {
             self.launch.beat()?;
-            match self.output.recv_timeout(LOOK) {
+            match self.output.recv_timeout(POLL) {
                 Ok(lines) => emit_lines(&lines, out)?,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
@@ -328,7 +328,7 @@ impl Child {
             }
             self.launch.beat()?;
             std::thread::sleep(pause);
-            pause = (pause * 2).min(LOOK);
+            pause = (pause * 2).min(POLL);
         }
     }
 }

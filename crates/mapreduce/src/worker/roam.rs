@@ -23,7 +23,7 @@ use crate::worker::serve::{AtEnd, join, raise_file_limit, session};
 use crate::worker::station::{Own, Station};
 
 /// The interval at which an idle worker polls for jobs.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(200);
 /// The timeout for connecting to a coordinator.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -60,10 +60,10 @@ pub(crate) fn run(site: &Site, dir: &Path, apps: &[App], prefix: &[&str]) -> Res
         complaint: String::new(),
     };
     loop {
-        if let Err(error) = roamer.look(apps) {
+        if let Err(error) = roamer.poll(apps) {
             roamer.complain(&error);
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL);
     }
 }
 
@@ -99,7 +99,7 @@ fn settle_in(dir: &Path) -> Result<File> {
 
 impl Roamer<'_> {
     /// Works for the first job that has a coordinator, and starts coordinators for jobs that have none.
-    fn look(&mut self, apps: &[App]) -> Result<()> {
+    fn poll(&mut self, apps: &[App]) -> Result<()> {
         self.started
             .retain(|_, child| matches!(child.try_wait(), Ok(None)));
         for id in names(&mut self.store)? {

@@ -214,7 +214,7 @@ impl Replica {
             (shared.meter).count_read(position, reader, job.spec, args, step.read_units);
         }
         if !step.is_parallel {
-            self.loans.look_again();
+            self.loans.check_again();
             shared.out.groups_changed = true;
         }
         (self.executor).end_step(*step, self.raft.is_leader(), env.is_memory_exhausted)

@@ -21,7 +21,7 @@ use crate::clients::OrElse;
 use crate::config::{batch_bytes, command_bytes_max};
 use crate::env::Env;
 use crate::format::entry::EntryBuilder;
-use crate::limits::{LOAN_LOOK_TICKS, PARTS_IN_FLIGHT, UNCOMMITTED_BYTES_MAX, WRITE_GROWTH_MAX};
+use crate::limits::{LOAN_CHECK_TICKS, PARTS_IN_FLIGHT, UNCOMMITTED_BYTES_MAX, WRITE_GROWTH_MAX};
 use crate::shared::Shared;
 
 impl Replica {
@@ -274,7 +274,7 @@ impl Replica {
     /// Requests lent keys back if blocked clients (as of `BLPOP`) wait for them: only the return wakes those.
     pub(crate) fn recall_awaited(&mut self, front: &Front, env: &Env, shared: &mut Shared) {
         if front.has_waiters()
-            && env.now_tick.is_multiple_of(LOAN_LOOK_TICKS)
+            && env.now_tick.is_multiple_of(LOAN_CHECK_TICKS)
             && let Some(mut primary) = self.loan_primary(env, shared)
         {
             primary.recall_awaited(|name| front.is_awaited(name));

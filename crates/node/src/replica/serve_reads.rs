@@ -6,7 +6,7 @@ use kvorum_front::{Front, LocalRead, Origin, RequestRefusal, put_slots};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::{
-    Blocked, Headroom, Keyspace, LOOK, Poll, REFUSAL, Run, Spec, keys_of, pace_of, queries_usage,
+    Blocked, Headroom, Keyspace, PROBE, Poll, REFUSAL, Run, Spec, keys_of, pace_of, queries_usage,
 };
 use kvorum_raft::Raft;
 use kvorum_resp::Args;
@@ -169,8 +169,8 @@ impl Replica {
                 clients.front.confirm(to, as_current(at));
             } else if matches!(spec.run, Run::Node(_)) {
                 answer_front_end(at, &self.raft, read, &mut clients.front);
-            } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {
-                clients.front.answer_look(to, keyspace);
+            } else if std::ptr::eq(spec, &raw const PROBE) && !is_early {
+                clients.front.answer_probe(to, keyspace);
             } else if is_refusal && args.get(1) == keyspace.level().to_le_bytes() {
                 clients.front.refuse(to, refusal_for_level(args));
             } else if is_refusal || !is_served {

@@ -70,11 +70,11 @@ impl Judge {
             }
         }
         if host.raft.is_leader() {
-            self.look_at_leader(host);
+            self.check_leader(host);
         }
     }
 
-    fn look_at_leader(&mut self, host: &Host) {
+    fn check_leader(&mut self, host: &Host) {
         let term = host.raft.term();
         let known = *self.leaders.entry(term).or_insert(host.id);
         assert_eq!(

@@ -26,7 +26,7 @@ use crate::control::discovery::survey::connector;
 use crate::control::http::auth::unix_ms;
 
 /// How often a node checks whether a backup is due.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL: Duration = Duration::from_millis(250);
 /// A backup that failed is tried again after this time at the latest.
 const RETRY: Duration = Duration::from_secs(60);
 /// The first pause between two tries to replace a missing base or backup. It doubles with each failure.
@@ -148,7 +148,7 @@ fn follow(shared: &Shared, schedule: &Schedule) {
     let mut has_loss = false;
     let lacks_base = || (shared.producer.iter()).any(|producer| producer.status().lacks_base);
     loop {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL);
         let Some(status) = shared.managing().filter(|status| status.standby.is_none()) else {
             has_loss = false;
             continue;

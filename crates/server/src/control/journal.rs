@@ -19,7 +19,7 @@ use crate::control::discovery::survey::connector;
 use crate::control::http::auth::unix_ms;
 
 /// How often a node checks whether it leads the shard manager.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL: Duration = Duration::from_millis(250);
 
 /// The journal section of a status.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -101,7 +101,7 @@ pub(super) fn spawn(
             Login::Secret,
         );
         loop {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL);
             work(&shared, &own);
         }
     };

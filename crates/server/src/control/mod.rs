@@ -55,8 +55,8 @@ use status::{NodeStatus, vitals};
 /// How long a status is cached. This bounds the requests to the event loop, however many callers ask.
 const STATUS_AGE: Duration = Duration::from_millis(50);
 /// The interval and number of polls for a newer status.
-const STATUS_LOOK: Duration = Duration::from_millis(1);
-const STATUS_LOOKS: u32 = 50;
+const STATUS_POLL: Duration = Duration::from_millis(1);
+const STATUS_POLLS: u32 = 50;
 
 /// The state that the control thread shares with the rest of the process.
 #[derive(Debug)]
@@ -249,11 +249,11 @@ impl Shared {
             return known;
         }
         let sent = self.mail(Mail::Publish);
-        for _ in 0..STATUS_LOOKS {
+        for _ in 0..STATUS_POLLS {
             if !sent || self.published().is_some_and(|(when, _)| when >= asked) {
                 break;
             }
-            tokio::time::sleep(STATUS_LOOK).await;
+            tokio::time::sleep(STATUS_POLL).await;
         }
         self.published()
     }

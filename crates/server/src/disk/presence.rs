@@ -18,7 +18,7 @@ use super::{above, bulk};
 use crate::control::lock;
 use crate::identity::MANIFEST_FILE;
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
 
 /// A file counts as missing after this many checks in a row. The lists of needed files lag behind removals.
 const MISSES_MIN: u32 = 3;
@@ -44,7 +44,7 @@ impl Presence {
                     presence.report(path.as_deref());
                 }
                 last = path;
-                std::thread::sleep(LOOK);
+                std::thread::sleep(POLL);
             }
         })?;
         Ok(presence)

@@ -22,9 +22,9 @@ const BALLAST_BYTES: u64 = 2 << 20;
 /// Old segments are kept for reuse only while this many more, plus twice the snapshots, fit on the disk.
 const SPARE_SEGMENTS: u64 = 16;
 
-/// The interval between checks of the free space. `QUICK_LOOK` applies when space is low.
-const LOOK: Duration = Duration::from_millis(500);
-const QUICK_LOOK: Duration = Duration::from_millis(25);
+/// The interval between checks of the free space. `QUICK_POLL` applies when space is low.
+const POLL: Duration = Duration::from_millis(500);
+const QUICK_POLL: Duration = Duration::from_millis(25);
 
 /// The time allowed for a finished snapshot to replace the older one, which takes a sync of the log.
 const REPLACEMENT: Duration = Duration::from_millis(200);
@@ -81,20 +81,20 @@ impl Watch {
     pub(super) fn run(mut self, mailbox: &Mailbox) {
         let mut told = None;
         loop {
-            let looked = self.look().ok();
+            let looked = self.check().ok();
             if let Some((free, _)) = looked
                 && told.replace(free) != Some(free)
             {
                 mailbox.send(Mail::Disk(DiskReport::Space(free)));
             }
-            std::thread::sleep(looked.map_or(LOOK, |(_, pause)| pause));
+            std::thread::sleep(looked.map_or(POLL, |(_, pause)| pause));
         }
     }
 
     /// Returns the free bytes, and the delay until the next check. The reserve exists for replacing
     /// snapshots. So a new file counts as free until the old one is removed, and then the old one until its
     /// blocks are freed.
-    fn look(&mut self) -> io::Result<(u64, Duration)> {
+    fn check(&mut self) -> io::Result<(u64, Duration)> {
         let (mut stored, mut unfinished) = (0, 0);
         for entry in std::fs::read_dir(&self.snapshots)?.flatten() {
             let is_unfinished = entry
@@ -119,7 +119,7 @@ impl Watch {
         }
         Ok((
             free + unfinished + self.overlap.bytes(stored, Instant::now()),
-            if has_plenty { LOOK } else { QUICK_LOOK },
+            if has_plenty { POLL } else { QUICK_POLL },
         ))
     }
 }

@@ -96,19 +96,19 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
 /// Uses `current` as the secret, and starts a thread that reloads it when `file` changes.
 fn follow_secret(mut current: Secret, file: PathBuf) -> std::io::Result<()> {
     /// The previous secret is still tried for this many seconds: the nodes may not have the new one yet.
-    const LOOKS_WITH_FORMER: u32 = 600;
+    const POLLS_WITH_FORMER: u32 = 600;
     credentials::set_secrets(Secrets::new(current.clone(), None));
-    let mut looks_left = 0;
+    let mut polls_left = 0;
     let look = move || loop {
         std::thread::sleep(Duration::from_secs(1));
         if let Some(new) = Secret::read(&file).ok().filter(|read| *read != current) {
             tracing::info!("{} has a new secret: {}", file.display(), fingerprint(&new));
             let former = std::mem::replace(&mut current, new.clone());
             credentials::set_secrets(Secrets::new(new, Some(former)));
-            looks_left = LOOKS_WITH_FORMER;
-        } else if looks_left > 0 {
-            looks_left -= 1;
-            if looks_left == 0 {
+            polls_left = POLLS_WITH_FORMER;
+        } else if polls_left > 0 {
+            polls_left -= 1;
+            if polls_left == 0 {
                 credentials::set_secrets(Secrets::new(current.clone(), None));
             }
         }

@@ -14,10 +14,10 @@ const SPARE_PERCENT: u64 = 60;
 const CALM_PERCENT: u64 = 30;
 const CROWDED_PERCENT: u64 = 10;
 /// Starting or stopping the I/O threads needs this many measurements in a row that favour it.
-const LOOKS_MIN: u32 = 2;
+const POLLS_MIN: u32 = 2;
 /// After the I/O threads stop on a crowded machine, they stay off for this many measurements.
-const RESTING_LOOKS: u32 = 60;
-const LOOK_MIN: Duration = Duration::from_millis(900);
+const RESTING_POLLS: u32 = 60;
+const POLL_MIN: Duration = Duration::from_millis(900);
 
 #[derive(Debug)]
 pub(super) struct Demand {
@@ -30,8 +30,8 @@ pub(super) struct Demand {
 struct Policy {
     wants_threads: bool,
     /// The number of measurements in a row that have favoured a change.
-    looks: u32,
-    resting_looks: u32,
+    polls: u32,
+    resting_polls: u32,
 }
 
 impl Demand {
@@ -46,7 +46,7 @@ impl Demand {
     /// Returns whether threads would help. Must be called on the event loop.
     pub(super) fn measure(&mut self) -> bool {
         let elapsed = self.before.0.elapsed();
-        if elapsed < LOOK_MIN {
+        if elapsed < POLL_MIN {
             return self.policy.wants_threads;
         }
         let (now, before) = (usage::times(), self.before.1);
@@ -59,7 +59,7 @@ impl Demand {
             .idle_us
             .zip(before.idle_us)
             .map(|(now, before)| percent(now, before));
-        self.policy.look(
+        self.policy.check(
             percent(now.thread_us, before.thread_us),
             idle.unwrap_or(unused).min(unused),
         );
@@ -68,21 +68,21 @@ impl Demand {
 }
 
 impl Policy {
-    fn look(&mut self, loop_percent: u64, idle_percent: u64) {
-        self.resting_looks = self.resting_looks.saturating_sub(1);
+    fn check(&mut self, loop_percent: u64, idle_percent: u64) {
+        self.resting_polls = self.resting_polls.saturating_sub(1);
         let is_crowded = idle_percent < CROWDED_PERCENT;
         let wants_change = match self.wants_threads {
             true => loop_percent < CALM_PERCENT || is_crowded,
             false => {
                 loop_percent >= BUSY_PERCENT
                     && idle_percent >= SPARE_PERCENT
-                    && self.resting_looks == 0
+                    && self.resting_polls == 0
             }
         };
-        self.looks = if wants_change { self.looks + 1 } else { 0 };
-        if self.looks == LOOKS_MIN {
-            (self.wants_threads, self.looks) = (!self.wants_threads, 0);
-            self.resting_looks = if is_crowded { RESTING_LOOKS } else { 0 };
+        self.polls = if wants_change { self.polls + 1 } else { 0 };
+        if self.polls == POLLS_MIN {
+            (self.wants_threads, self.polls) = (!self.wants_threads, 0);
+            self.resting_polls = if is_crowded { RESTING_POLLS } else { 0 };
         }
     }
 }
@@ -94,8 +94,8 @@ mod tests {
     #[test]
     fn threads_work_while_the_loop_is_the_limit_and_a_core_is_idle() {
         let mut policy = Policy::default();
-        let mut after = |looks, loop_percent, idle_percent| {
-            (0..looks).for_each(|_| policy.look(loop_percent, idle_percent));
+        let mut after = |polls, loop_percent, idle_percent| {
+            (0..polls).for_each(|_| policy.check(loop_percent, idle_percent));
             policy.wants_threads
         };
         assert!(!after(9, 70, 300), "the clients are the limit");
@@ -106,7 +106,7 @@ mod tests {
         assert!(!after(2, 10, 380));
         assert!(after(2, 100, 70));
         assert!(!after(2, 80, 0));
-        assert!(!after(RESTING_LOOKS - 1, 100, 70));
+        assert!(!after(RESTING_POLLS - 1, 100, 70));
         assert!(after(3, 100, 70));
     }
 }

@@ -91,16 +91,16 @@ impl Loans {
             return Err("it has a loan at a level that older programs apply".to_owned());
         }
         let mut group = std::mem::take(group);
-        self.look_at_returns(&mut group, keyspace)?;
-        look_at_locks(&mut group, term, keyspace)?;
+        self.check_returns(&mut group, keyspace)?;
+        check_locks(&mut group, term, keyspace)?;
         group.note_closed(keyspace);
-        self.look_at_borrowed(&group, term, applied, keyspace)?;
+        self.check_borrowed(&group, term, applied, keyspace)?;
         (group.applied, group.clock) = (applied, keyspace.clock());
         self.groups.insert(id, group);
         Ok(())
     }
 
-    fn look_at_returns(&mut self, group: &mut Group, keyspace: &Keyspace) -> Result<(), String> {
+    fn check_returns(&mut self, group: &mut Group, keyspace: &Keyspace) -> Result<(), String> {
         let (locks, clock) = (keyspace.loans().locks(), keyspace.clock());
         let is_over = |(id, since): &(LoanId, LockedAt), _: &mut Lent| {
             locks.get(id).is_none_or(|lock| lock.since != *since)
@@ -121,7 +121,7 @@ impl Loans {
         Ok(())
     }
 
-    fn look_at_borrowed(
+    fn check_borrowed(
         &mut self,
         group: &Group,
         term: Term,
@@ -167,7 +167,7 @@ impl Loans {
     }
 }
 
-fn look_at_locks(group: &mut Group, term: Term, keyspace: &Keyspace) -> Result<(), String> {
+fn check_locks(group: &mut Group, term: Term, keyspace: &Keyspace) -> Result<(), String> {
     for (id, lock) in keyspace.loans().locks() {
         let names = || lock.wants.keys.keys();
         if !names().all(|name| keyspace.serves(name)) {

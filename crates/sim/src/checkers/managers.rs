@@ -39,7 +39,7 @@ pub struct Managers {
     /// By the index of a request: the hash of the state after it.
     hashes: BTreeMap<Index, u64>,
     /// By replica: the state that was last looked at.
-    looked_at: BTreeMap<ReplicaId, Index>,
+    examined: BTreeMap<ReplicaId, Index>,
     /// By machine: the state that the node there knew when it was last looked at.
     known: BTreeMap<usize, Index>,
     /// What became of issuers' orders.
@@ -59,7 +59,7 @@ impl Managers {
         Self {
             hashes: BTreeMap::from([(state.applied(), state.hash())]),
             state: Arc::new(state),
-            looked_at: BTreeMap::new(),
+            examined: BTreeMap::new(),
             known: BTreeMap::new(),
             replies: BTreeMap::new(),
             refused: BTreeSet::new(),
@@ -70,7 +70,7 @@ impl Managers {
     pub fn restarted(&mut self, machine: usize, replica: Option<ReplicaId>) {
         self.known.remove(&machine);
         if let Some(replica) = replica {
-            self.looked_at.remove(&replica);
+            self.examined.remove(&replica);
         }
     }
 
@@ -135,14 +135,14 @@ impl Managers {
     ///
     /// # Errors
     /// If it is not what the entries up to there make.
-    pub fn looked_at(&mut self, replica: ReplicaId, state: Option<&State>) -> Result<(), String> {
+    pub fn examined(&mut self, replica: ReplicaId, state: Option<&State>) -> Result<(), String> {
         let Some(state) = state else {
             return Err(format!(
                 "replica {replica} holds a state without the shard manager's"
             ));
         };
         let applied = state.applied();
-        if self.looked_at.insert(replica, applied) == Some(applied) {
+        if self.examined.insert(replica, applied) == Some(applied) {
             return Ok(());
         }
         self.is_made_of_entries(state)
@@ -297,12 +297,12 @@ mod tests {
         let whole = entry.expect("nothing forbids it").after;
         let entry = managers.committed(Index(4), Term(1), Command::OpenIssuer.into());
         assert!(entry.is_ok());
-        assert_eq!(managers.looked_at(replica, Some(&behind)), Ok(()));
-        assert_eq!(managers.looked_at(replica, Some(&whole)), Ok(()));
+        assert_eq!(managers.examined(replica, Some(&behind)), Ok(()));
+        assert_eq!(managers.examined(replica, Some(&whole)), Ok(()));
         let mut missing = State::clone(&behind);
         missing.apply(Index(4), &Command::OpenIssuer.into());
-        assert!(managers.looked_at(replica, Some(&missing)).is_err());
-        assert!(managers.looked_at(replica, None).is_err());
+        assert!(managers.examined(replica, Some(&missing)).is_err());
+        assert!(managers.examined(replica, None).is_err());
         assert!(managers.known_at(0, &whole, None).is_ok());
         assert!(managers.known_at(0, &behind, None).is_err());
     }

@@ -56,7 +56,7 @@ impl Members {
     ///
     /// # Errors
     /// If it was deleted once.
-    pub fn looked_at(&mut self, raft: &Raft, has_state: bool) -> Result<(), String> {
+    pub fn examined(&mut self, raft: &Raft, has_state: bool) -> Result<(), String> {
         let replica = raft.id();
         if self.deleted.contains(&replica) {
             return Err(format!("replica {replica} was deleted, and is here again"));

@@ -10,13 +10,13 @@ use kvorum_kv::Keyspace;
 pub struct Replicas {
     states: BTreeMap<Index, (u64, UnixMillis, ReplicaId)>,
     /// By replica: what it was last seen to have applied.
-    looked_at: BTreeMap<ReplicaId, Index>,
+    examined: BTreeMap<ReplicaId, Index>,
 }
 
 impl Replicas {
     /// The replica begins another life.
     pub fn restarted(&mut self, replica: ReplicaId) {
-        self.looked_at.remove(&replica);
+        self.examined.remove(&replica);
     }
 
     /// Looks at a replica's state after a turn; true if it has changed.
@@ -29,7 +29,7 @@ impl Replicas {
         applied: Index,
         keyspace: &Keyspace,
     ) -> Result<bool, String> {
-        if self.looked_at.insert(replica, applied) == Some(applied) {
+        if self.examined.insert(replica, applied) == Some(applied) {
             return Ok(false);
         }
         let (hash, clock) = (keyspace.state_hash(), keyspace.clock());

@@ -31,7 +31,7 @@ pub struct Committed {
 pub struct StateMachine {
     committed: BTreeMap<Index, Committed>,
     /// By replica: the commit index up to which it was looked at, in its present life.
-    looked_at: BTreeMap<ReplicaId, Index>,
+    examined: BTreeMap<ReplicaId, Index>,
     /// The memberships that were committed since somebody asked.
     memberships: Vec<Arc<Membership>>,
     /// The requests to the shard manager that were committed since somebody asked.
@@ -46,7 +46,7 @@ pub struct StateMachine {
 impl StateMachine {
     /// The replica begins another life.
     pub fn restarted(&mut self, replica: ReplicaId) {
-        self.looked_at.remove(&replica);
+        self.examined.remove(&replica);
         self.open.remove(&replica);
     }
 
@@ -67,7 +67,7 @@ impl StateMachine {
     /// If another entry is committed at an index, or the commit index fell.
     pub fn observe(&mut self, raft: &Raft) -> Result<(), String> {
         let commit = raft.commit();
-        let before = self.looked_at.insert(raft.id(), commit).unwrap_or_default();
+        let before = self.examined.insert(raft.id(), commit).unwrap_or_default();
         if commit < before {
             return Err(format!(
                 "the commit index of replica {} fell from {before} to {commit}",

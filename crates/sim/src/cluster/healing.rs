@@ -30,8 +30,8 @@ const OUTAGE_MS: u64 = 6_000;
 
 /// A replica has caught up if it is at most this far behind, at so many looks in a row.
 const LAG_MS_MAX: u64 = 250;
-const LOOKS: u64 = 8;
-const LOOKS_MAX: u64 = 240;
+const POLLS: u64 = 8;
+const POLLS_MAX: u64 = 240;
 
 pub(super) async fn play(cluster: &Rc<Cluster>) {
     let written = Rc::new(Cell::new(0));
@@ -106,7 +106,7 @@ async fn all_keep_up(cluster: &Rc<Cluster>, manager: &Manager, written: &Cell<u6
             .unwrap_or(Index::ZERO)
     };
     let mut in_a_row = 0;
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         let mark = |(group, voters): (GroupId, Vec<usize>)| {
             let newest = voters.iter().map(|voter| applied(group, *voter)).max();
             (group, voters, newest)
@@ -129,12 +129,12 @@ async fn all_keep_up(cluster: &Rc<Cluster>, manager: &Manager, written: &Cell<u6
         {
             cluster.hit(Mark::Throttled);
         }
-        if in_a_row == LOOKS || cluster.failure().is_some() {
+        if in_a_row == POLLS || cluster.failure().is_some() {
             return cluster.failure().is_none();
         }
     }
     cluster.trace_status();
-    let seconds = LOOKS_MAX * LAG_MS_MAX / 1000;
+    let seconds = POLLS_MAX * LAG_MS_MAX / 1000;
     cluster.fail(
         "catch-up",
         format!("a replica is still behind the writers after {seconds} s"),

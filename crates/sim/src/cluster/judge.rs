@@ -226,7 +226,7 @@ impl Judge {
         for group in node.hosted() {
             let looked = self.look(index, node, group, has_read, &mut seen.marks);
             let looked = looked.and_then(|()| match group {
-                MANAGER => self.look_at_manager(node, &mut seen),
+                MANAGER => self.check_manager(node, &mut seen),
                 _ => Ok(()),
             });
             if let Err((checker, text)) = looked {
@@ -266,7 +266,7 @@ impl Judge {
             .insert(index, Arc::clone(raft.membership()));
         group
             .members
-            .looked_at(raft, replica.summary.is_some())
+            .examined(raft, replica.summary.is_some())
             .map_err(named("replica-once"))?;
         group.promises.observe(raft).map_err(named("promises"))?;
         if group.logs.observe(raft).map_err(named("log-matching"))? {
@@ -305,10 +305,10 @@ impl Judge {
             group.repeated += 1;
             marks.push(Mark::SessionRetries);
         }
-        self.look_at_state(index, id, &replica)
+        self.check_state(index, id, &replica)
     }
 
-    fn look_at_state(
+    fn check_state(
         &mut self,
         index: usize,
         id: GroupId,
@@ -358,7 +358,7 @@ impl Judge {
     }
 
     /// What the shard manager's group has decided, and what the replica here makes of it.
-    fn look_at_manager(&mut self, node: &Node, seen: &mut Seen) -> Result<(), Wrong> {
+    fn check_manager(&mut self, node: &Node, seen: &mut Seen) -> Result<(), Wrong> {
         let Some(managers) = &mut self.managers else {
             return Ok(());
         };
@@ -377,7 +377,7 @@ impl Judge {
         {
             let state = replica.manager.map(|state| &**state);
             managers
-                .looked_at(replica.raft.id(), state)
+                .examined(replica.raft.id(), state)
                 .map_err(|text| ("manager-equality", text))?;
         }
         Ok(())

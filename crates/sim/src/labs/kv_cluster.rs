@@ -46,7 +46,7 @@ use crate::world::{Time, World, ms};
 /// No test may take longer, in virtual time.
 const TEST_MAX: Duration = Duration::from_secs(120);
 /// How often the judge's findings are looked at.
-const LOOK_EVERY: Duration = ms(100);
+const POLL_EVERY: Duration = ms(100);
 /// The shortest sync, and the longest by seed. With slow ones there is more for a power cut to take.
 const SYNC_MIN: Duration = Duration::from_micros(80);
 const SYNCS_MAX: [Duration; 3] = [ms(1), ms(3), ms(10)];
@@ -477,7 +477,7 @@ impl KvCluster {
     /// something has failed might not end by itself.
     async fn look(self) {
         loop {
-            self.sleep(LOOK_EVERY).await;
+            self.sleep(POLL_EVERY).await;
             self.check_judge();
             let took = self.world().now() - Time(0);
             assert!(took <= TEST_MAX, "the test takes {took:?} of virtual time");

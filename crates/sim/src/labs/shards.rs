@@ -33,7 +33,7 @@ use crate::world::ms;
 /// The longest that data may take to follow an order when all groups have a majority.
 const SETTLING_MAX: Duration = Duration::from_secs(20);
 /// How often the tester looks whether something has come to pass.
-const LOOK_EVERY: Duration = ms(20);
+const POLL_EVERY: Duration = ms(20);
 
 /// Longer than any test.
 const NEVER_MS: u64 = 10_000_000;
@@ -163,7 +163,7 @@ impl ShardCluster {
             self.assign_anew().await;
         }
         // Not before each server has had a turn.
-        self.sleep(LOOK_EVERY).await;
+        self.sleep(POLL_EVERY).await;
         self.settle().await;
     }
 
@@ -423,7 +423,7 @@ impl ShardCluster {
         while !has_come() {
             let waited = self.world().now() - begun;
             assert!(waited <= SETTLING_MAX, "waited {waited:?} for {what}");
-            self.sleep(LOOK_EVERY).await;
+            self.sleep(POLL_EVERY).await;
         }
     }
 }

@@ -42,7 +42,7 @@ const LONG_VALUE_BYTES: usize = 60_000;
 const SOURCE: usize = 0;
 const TARGET: usize = 1;
 /// A step of a move takes a sync at least, which is longer.
-const LOOK_EVERY: Duration = Duration::from_micros(20);
+const POLL_EVERY: Duration = Duration::from_micros(20);
 /// How long somebody is dead: long enough for another primary to go on.
 const DEAD: Duration = Duration::from_millis(1500);
 
@@ -117,7 +117,7 @@ fn primary(shards: &ShardCluster, group: GroupId) -> Option<usize> {
 fn is_ahead(
     shards: &ShardCluster,
     group: usize,
-    is_looked_for: impl Fn(&MoveEntry<'_>) -> bool,
+    is_looked_up: impl Fn(&MoveEntry<'_>) -> bool,
 ) -> bool {
     let Some(primary) = primary(shards, id_of(group)) else {
         return false;
@@ -126,7 +126,7 @@ fn is_ahead(
         let raft = node.inspect(id_of(group))?.raft;
         let mut ahead = raft.entries(raft.applied().next()..=raft.last_index());
         Some(ahead.any(|entry| match content(entry) {
-            Content::Move(entry) => is_looked_for(&entry),
+            Content::Move(entry) => is_looked_up(&entry),
             _ => false,
         }))
     };
@@ -210,7 +210,7 @@ async fn wait_for(shards: &ShardCluster, moment: Moment, has_come: impl Fn() -> 
     while !has_come() {
         let waited = shards.world().now() - begun;
         assert!(waited < Duration::from_secs(20), "{moment:?} never came");
-        shards.sleep(LOOK_EVERY).await;
+        shards.sleep(POLL_EVERY).await;
     }
 }
 

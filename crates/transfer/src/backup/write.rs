@@ -38,7 +38,7 @@ const DIFFERENCES_MAX: usize = 100;
 /// The approximate size limit of a backup's file. One for an object store is written to this machine first.
 const FILE_BYTES: u64 = 256 << 20;
 /// The pause between two polls while a shard has no primary.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL: Duration = Duration::from_millis(500);
 
 /// A request for a backup, from an operator or a schedule.
 pub struct Order {
@@ -170,7 +170,7 @@ fn await_primaries<'a>(
             let wait = time(order.wait.as_millis() as u64);
             notice(&format!("a shard has no primary: waiting for up to {wait}"));
         }
-        sleep(LOOK);
+        sleep(POLL);
     }
 }
 

@@ -30,7 +30,7 @@ use crate::transaction::Transaction;
 
 /// The keys of a snapshot are written without a guard. So an importer checks at this interval whether another
 /// one has taken over, and that one waits three times as long.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL: Duration = Duration::from_millis(500);
 
 const OLDER_NODES: &str = "a node runs an older version: upgrade all nodes and routers first";
 const OVERWRITE: &str =
@@ -119,7 +119,7 @@ pub(super) fn load(
         committed => committed?,
     };
     if earlier.is_some() {
-        std::thread::sleep((3 * LOOK).saturating_sub(began.elapsed()));
+        std::thread::sleep((3 * POLL).saturating_sub(began.elapsed()));
         cluster.query(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;
     }
     extra::find(
@@ -213,7 +213,7 @@ fn copy(
     );
     for file in files {
         each_key(file, |key, reader| {
-            if looked.elapsed() >= LOOK {
+            if looked.elapsed() >= POLL {
                 go_on()?;
                 looked = Instant::now();
             }

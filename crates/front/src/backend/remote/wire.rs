@@ -23,7 +23,7 @@
 //! KVORUM.LINK ROWS number rows                 -> OK; a router's answer to a push with such a command
 //! KVORUM.AWAIT number [command ... | STILL]    -> a waiter's attempt, a check of it, or its removal
 //! KVORUM.AWAIT number POST command ...         -> joins the wait queue of its key, without an attempt
-//! KVORUM.AWAIT number LOOK command ...         -> joins a shard's wait queues: see `backend/look.rs`
+//! KVORUM.AWAIT number LOOK command ...         -> joins a shard's wait queues: see `backend/probe.rs`
 //! ```
 //!
 //! The secret needs no user. The port is that of a router's HTTP interface, and a router is sent the catalog.

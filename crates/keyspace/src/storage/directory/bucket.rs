@@ -70,7 +70,7 @@ pub(super) struct Copies<T> {
     /// A position in each bucket with a layer, and in some that had one.
     pub(super) layered: BTreeSet<Position>,
     /// The position in `layered` that was checked last.
-    pub(super) looked_at: Position,
+    pub(super) examined: Position,
     /// Items of base buckets that were overwritten. They may be large, so the owner frees them in steps.
     pub(super) replaced: Vec<T>,
 }
@@ -80,7 +80,7 @@ impl<T> Default for Copies<T> {
         Self {
             count: 0,
             layered: BTreeSet::new(),
-            looked_at: Position(0),
+            examined: Position(0),
             replaced: Vec::new(),
         }
     }

@@ -54,7 +54,7 @@ pub(crate) enum Side {
 pub(crate) struct Difference<T> {
     old: Passage<T>,
     new: Passage<T>,
-    looked_at: u64,
+    examined: u64,
     /// Whether the last difference is an item that exists in both states.
     is_changed: bool,
 }
@@ -136,7 +136,7 @@ impl<T: Compared> Difference<T> {
         Self {
             old: Passage::new(old.unwrap_or(nothing)),
             new: Passage::new(new.clone()),
-            looked_at: 0,
+            examined: 0,
             is_changed: false,
         }
     }
@@ -174,7 +174,7 @@ impl<T: Compared> Difference<T> {
                     continue;
                 }
             };
-            self.looked_at += 1;
+            self.examined += 1;
             self.old.next += usize::from(order.is_le());
             self.new.next += usize::from(order.is_ge());
             match order {
@@ -200,7 +200,7 @@ impl<T: Compared> Difference<T> {
         let run = buckets.map_or(0, |(one, later)| one.shared_run(old.next, later, new.next));
         let run = run.clamp(1, old.until - old.next);
         (old.next, new.next) = (old.next + run, new.next + run);
-        self.looked_at += run as u64;
+        self.examined += run as u64;
     }
 
     /// Returns the item that the last difference is about.
@@ -221,8 +221,8 @@ impl<T: Compared> Difference<T> {
     }
 
     /// Returns the number of items examined so far.
-    pub(crate) fn looked_at(&self) -> u64 {
-        self.looked_at
+    pub(crate) fn examined(&self) -> u64 {
+        self.examined
     }
 
     /// Once both walks have finished their buckets, skips shared children or opens differing ones. Returns
@@ -524,9 +524,9 @@ mod tests {
             let copied = directory.copies() - copied;
             assert!(changes <= writes && changes * 2 >= writes);
             assert!(
-                difference.looked_at() <= copied * BUCKET_ITEMS_MAX as u64,
+                difference.examined() <= copied * BUCKET_ITEMS_MAX as u64,
                 "{} items for {copied} buckets",
-                difference.looked_at()
+                difference.examined()
             );
             old = new;
         }
@@ -557,7 +557,7 @@ mod tests {
         assert_eq!(sides.next(), None);
         let copied = directory.copies() - copied;
         assert!(copied < 10, "{copied} buckets were copied");
-        assert!(difference.looked_at() <= most(copied));
+        assert!(difference.examined() <= most(copied));
 
         let copied = directory.copies();
         for &position in &crowd {
@@ -569,12 +569,12 @@ mod tests {
         let mut difference = Difference::between(Some(grown), &shrunk);
         let gone = std::iter::from_fn(|| difference.advance());
         assert!(gone.eq(crowd.iter().map(|_| Side::Old)));
-        assert!(difference.looked_at() <= most(copied));
+        assert!(difference.examined() <= most(copied));
 
         let mut difference = Difference::between(Some(before), &shrunk);
         assert_eq!(difference.advance(), None);
         assert!(
-            difference.looked_at() <= most(10),
+            difference.examined() <= most(10),
             "and not all is looked at"
         );
     }

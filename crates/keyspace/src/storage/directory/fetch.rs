@@ -92,12 +92,12 @@ impl<T: Clone> Directory<T> {
 /// Prefetches these bytes.
 #[inline]
 pub fn warm_bytes(bytes: &[u8]) {
-    black_box(look_at_lines(bytes));
+    black_box(prefetch_lines(bytes));
 }
 
 /// Reads a byte of each cache line. The result has no meaning.
 #[inline]
-pub(crate) fn look_at_lines(bytes: &[u8]) -> u64 {
+pub(crate) fn prefetch_lines(bytes: &[u8]) -> u64 {
     let (mut at, mut seen) = (0, bytes.last().copied().unwrap_or(0));
     while at < bytes.len() {
         seen ^= bytes[at];

@@ -146,13 +146,13 @@ pub(super) fn dump(
         is_difference: earlier.is_some(),
         met: 0,
     };
-    let (begin, mut looked_at) = (cursor.start(*slots.start()), 0);
+    let (begin, mut examined) = (cursor.start(*slots.start()), 0);
     for slot in (begin.slot().get()..=*slots.end()).map(Slot) {
         let begin = begin.max(Position::first_of(slot));
-        if looked_at >= PAGE_KEYS {
+        if examined >= PAGE_KEYS {
             cursor.stop_before(begin);
         } else {
-            looked_at += SLOT_KEYS
+            examined += SLOT_KEYS
                 + keys.changes(earlier.map(|(_, keys)| keys), begin, slot, |key| {
                     cursor.visit(key.latest().position(), |begun| page.add(key, begun))
                 });

@@ -259,19 +259,19 @@ fn read(
     };
     let from = request.from.max(Position::first_of(Slot(*slots.start())));
     let (mut shown, mut next): (Vec<(&[u8], ValueRef<'_>)>, u64) = (Vec::new(), 0);
-    let (mut looked_at, mut bytes, mut before) = (0, 0, from.cursor());
+    let (mut examined, mut bytes, mut before) = (0, 0, from.cursor());
     for stored in content.keys_from(from) {
         let slot = stored.position().slot();
         if slot > Slot(*slots.end()) {
             break;
         }
-        let is_full = looked_at >= request.count || bytes >= VIEW_REPLY_BYTES;
+        let is_full = examined >= request.count || bytes >= VIEW_REPLY_BYTES;
         let cursor = stored.position().cursor();
         if is_full && cursor != before {
             next = cursor;
             break;
         }
-        (looked_at, before) = (looked_at + 1, cursor);
+        (examined, before) = (examined + 1, cursor);
         let is_expired = stored.is_expired_at(pinned.taken);
         let is_named = |key: &&[u8]| {
             let pattern = request.pattern;

@@ -161,7 +161,7 @@ impl Matching {
     }
 
     /// Matches one key; `false` if the budget ran out, and matching must resume later.
-    fn look_at(&mut self, stored: StoredKey<'_>, left: &mut u64) -> bool {
+    fn examine(&mut self, stored: StoredKey<'_>, left: &mut u64) -> bool {
         let slot = stored.position().slot();
         let has_expired = stored.is_expired_at(self.clock);
         let (database, key) = parts_of(stored.name());
@@ -212,7 +212,7 @@ pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Re
         if left == 0 || matching.refusal.is_some() {
             break;
         }
-        matching.look_at(stored, &mut left);
+        matching.examine(stored, &mut left);
     }
     if left == 0 {
         matching.refuse("ERR to look at all keys takes longer than a script may");
@@ -234,7 +234,7 @@ impl Work for Matching {
             };
             let len = bucket.keys_len();
             while left > 0 && self.refusal.is_none() && !indexes.is_empty() {
-                indexes.pop_front_if(|index| self.look_at(bucket.key(*index), &mut left));
+                indexes.pop_front_if(|index| self.examine(bucket.key(*index), &mut left));
             }
             if self.refusal.is_some() {
                 left = left.saturating_sub((len as u64 + 1) * UNITS_PER_KEY_PASSED);

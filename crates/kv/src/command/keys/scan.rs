@@ -175,14 +175,14 @@ struct Page<'a> {
     keyspace: &'a Keyspace,
     request: &'a Request<'a>,
     keys: Vec<&'a [u8]>,
-    looked_at: u64,
+    examined: u64,
     /// The remaining budget for matching the pattern.
     steps: u64,
 }
 
 impl<'a> Page<'a> {
     /// Examines keys up to the given total. Returns the position of the first remaining key.
-    fn look_at(
+    fn examine(
         &mut self,
         keys: impl Iterator<Item = StoredKey<'a>>,
         count: u64,
@@ -190,10 +190,10 @@ impl<'a> Page<'a> {
         let (keyspace, request, mut last) = (self.keyspace, self.request, None);
         for stored in keys {
             let cursor = Some(stored.position().cursor());
-            if self.looked_at >= count && cursor != last {
+            if self.examined >= count && cursor != last {
                 return Ok(Some(stored.position()));
             }
-            (self.looked_at, last) = (self.looked_at + 1, cursor);
+            (self.examined, last) = (self.examined + 1, cursor);
             let shown = request.shown(keyspace, stored, &mut self.steps);
             self.keys
                 .extend(shown.ok_or_else(|| SLOW_PATTERN.stopping(keyspace))?);
@@ -210,8 +210,8 @@ impl<'a> Page<'a> {
             .table()
             .keys_from(request.from)
             .take_while(|stored| is_within(&stored.position()));
-        let mut next = self.look_at(all, request.count)?;
-        let count = self.looked_at + request.count.saturating_sub(self.keys.len() as u64);
+        let mut next = self.examine(all, request.count)?;
+        let count = self.examined + request.count.saturating_sub(self.keys.len() as u64);
         let most = |skipped: u64| count + skipped / SKIPPED_PER_EXTRA_KEY;
         let fixed = glob::prefix_of(request.pattern.unwrap_or_default());
         let prefix = name_of(request.database, &fixed);
@@ -220,7 +220,7 @@ impl<'a> Page<'a> {
         let mut skipped = 0;
         while skips
             && skipped < SCAN_SKIPPED_MAX
-            && self.looked_at < most(skipped)
+            && self.examined < most(skipped)
             && let Some(from) = next
         {
             let (to, keys) =
@@ -228,7 +228,7 @@ impl<'a> Page<'a> {
                     .table()
                     .stretch_of(skipped.max(SKIPPED_FIRST), from, request.last_slot);
             skipped += keys;
-            let left = self.look_at(
+            let left = self.examine(
                 keyspace.table().keys_with(&prefix, from..=to),
                 most(skipped),
             )?;
@@ -245,14 +245,14 @@ pub(crate) fn walk(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Rep
         keyspace,
         request,
         keys: Vec::new(),
-        looked_at: 0,
+        examined: 0,
         steps: glob::STEPS_AT_ONCE,
     };
     let next = match page.fill() {
         Ok(next) => next.map_or(request.beyond, Position::cursor),
         Err(refusal) => return refusal.reply(replies),
     };
-    keyspace.meter().on_elements(page.looked_at);
+    keyspace.meter().on_elements(page.examined);
     replies.array(2);
     replies.bulk(next.to_string().as_bytes());
     replies.array(page.keys.len());

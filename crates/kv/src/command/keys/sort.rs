@@ -226,7 +226,7 @@ enum SortString<'k> {
 }
 
 impl<'k> SortString<'k> {
-    /// Returns the string's bytes. It is never chunked, since [`Looker::look`] refuses chunked strings.
+    /// Returns the string's bytes. It is never chunked, since [`Looker::look_up`] refuses chunked strings.
     fn bytes(self) -> WordBytes<'k> {
         match self {
             Self::Key(text) => WordBytes::Borrowed(text.flat().unwrap_or_default()),
@@ -239,7 +239,7 @@ impl<'k> SortString<'k> {
 struct Looker<'k> {
     keyspace: &'k Keyspace,
     /// The number of elements and keys examined so far, and their bytes.
-    looked: (u64, usize),
+    examined: (u64, usize),
     /// The database of the sorted key, and of all keys that patterns name.
     database: u8,
     /// A reusable buffer for key names.
@@ -249,8 +249,9 @@ struct Looker<'k> {
 impl<'k> Looker<'k> {
     /// Charges for lookups in advance: a short request can cause much work.
     fn spend(&mut self, looks: u64, bytes: usize) -> Result<(), Refusal> {
-        self.looked = (self.looked.0 + looks, self.looked.1 + bytes);
-        let is_small = self.looked.0 <= COMBINED_ELEMENTS_MAX && self.looked.1 <= SORTED_BYTES_MAX;
+        self.examined = (self.examined.0 + looks, self.examined.1 + bytes);
+        let is_small =
+            self.examined.0 <= COMBINED_ELEMENTS_MAX && self.examined.1 <= SORTED_BYTES_MAX;
         if !self
             .keyspace
             .permits(is_small, looks * LOOKUP_UNITS + bytes as u64)
@@ -264,7 +265,7 @@ impl<'k> Looker<'k> {
     }
 
     /// Returns the string at the key that a pattern names for an element.
-    fn look(
+    fn look_up(
         &mut self,
         pattern: Pattern<'_>,
         element: &[u8],
@@ -305,7 +306,7 @@ impl<'k> Looker<'k> {
         element: WordBytes<'k>,
     ) -> Result<Option<SortString<'k>>, Refusal> {
         match get {
-            Get::Of(pattern) => self.look(pattern, &element),
+            Get::Of(pattern) => self.look_up(pattern, &element),
             Get::Itself => {
                 self.spend(1, element.len())?;
                 Ok(Some(SortString::Element(element)))
@@ -406,7 +407,7 @@ fn sorted<'k>(
     for element in row.iter().map(|element| element_of(kind, &element)) {
         let text = match request.by {
             None => Some(element),
-            Some(pattern) => looker.look(pattern, &element)?.map(SortString::bytes),
+            Some(pattern) => looker.look_up(pattern, &element)?.map(SortString::bytes),
         };
         weighed.push(if request.is_text {
             Weighed::by_text(text, element)
@@ -452,7 +453,7 @@ fn results<'k>(
     }
     let mut looker = Looker {
         keyspace,
-        looked: (0, 0),
+        examined: (0, 0),
         database: database_of(key),
         key: Vec::new(),
     };

@@ -80,7 +80,7 @@ fn settle<'a>(keyspace: &mut KeyAccess, key: &'a [u8]) -> Done<(Located<'a>, Opt
 }
 
 /// Looks up a filter that must exist.
-fn look<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<(CollectionRef<'a>, Header)> {
+fn look_up<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<(CollectionRef<'a>, Header)> {
     let stored = typed(keyspace.get(key), Kind::Bloom)?;
     Ok((stored, header_of(stored).ok_or(NOT_FOUND)?))
 }
@@ -189,7 +189,7 @@ fn mexists(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> D
 
 /// Checks whether each item is in the filter. As in Redis, a key of another type has no items.
 fn check_items(keyspace: &KeyAccess, args: Args<'_>) -> Vec<Done<bool>> {
-    let filter = look(keyspace, args.get(1));
+    let filter = look_up(keyspace, args.get(1));
     let check = |item| match &filter {
         Ok(_) if !keyspace.affords(0) => Err(STOPPED),
         Ok((stored, header)) => {
@@ -212,7 +212,7 @@ fn info(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done
     if args.len() > 3 {
         return Err(wrong_arity("bf.info"));
     }
-    let (_, header) = look(keyspace, args.get(1))?;
+    let (_, header) = look_up(keyspace, args.get(1))?;
     let layers = header.layers.len() as u64;
     let mut facts = vec![
         (
@@ -256,7 +256,7 @@ fn info(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done
 }
 
 fn debug(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
-    let (_, header) = look(keyspace, args.get(1))?;
+    let (_, header) = look_up(keyspace, args.get(1))?;
     replies.array(1 + header.layers.len());
     replies.texts(&[&format!("size:{}", header.items)]);
     for layer in &header.layers {
@@ -269,7 +269,7 @@ fn debug(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Don
 }
 
 fn scandump(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
-    let (stored, header) = look(keyspace, args.get(1))?;
+    let (stored, header) = look_up(keyspace, args.get(1))?;
     let (cursor, chunk) =
         chunk_behind(stored, &header, at_least(args.get(2), 0, BAD_CURSOR)?).unwrap_or_default();
     keyspace.meter().add(chunk.len() as u64);

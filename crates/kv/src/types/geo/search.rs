@@ -16,7 +16,7 @@ use crate::limits::{COMBINED_ELEMENTS_MAX, LOOKUP_UNITS};
 use crate::refusal::{Refusal, STOPPED, SYNTAX, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Clock, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS, Traits};
-use crate::types::collections::{as_most, buffer_to_store, look};
+use crate::types::collections::{as_most, buffer_to_store, look_up};
 use crate::types::sorted_sets::parse_score;
 
 const GEORADIUS: u16 = 213;
@@ -359,9 +359,9 @@ impl Request {
             return Err(TOO_MANY_POINTS);
         }
         let elements = runs.iter().flat_map(|run| row.range(run.start, run.end));
-        let mut looked_at = 0;
+        let mut examined = 0;
         let within = elements.filter_map(|element| {
-            looked_at += 1;
+            examined += 1;
             let score = score::score_of(&element);
             let point = point_of(score);
             let meters = shape.meters_within(middle, point)?;
@@ -378,7 +378,7 @@ impl Request {
         } else {
             within.collect()
         };
-        keyspace.meter().on_lookups(looked_at);
+        keyspace.meter().on_lookups(examined);
         let is_falling = match self.is_falling {
             None if self.count > 0 && !self.is_any => Some(false),
             asked => asked,
@@ -435,7 +435,7 @@ fn search<'k>(
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) -> Option<(Request, Vec<Found<'k>>)> {
-    let set = look(keyspace, key, Kind::SortedSet, replies)?;
+    let set = look_up(keyspace, key, Kind::SortedSet, replies)?;
     let asked = SearchArgs {
         keyspace,
         set,

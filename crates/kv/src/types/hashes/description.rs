@@ -41,7 +41,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         read: ("HGETALL", &[]),
         width: 2,
         scan: Some("HSCAN"),
-        look: "HMGET",
+        lookup: "HMGET",
         confirms: is_last_arg,
         add: ("HSET", &[0, 1]),
         single: None,

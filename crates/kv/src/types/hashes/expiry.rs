@@ -12,7 +12,7 @@ use super::{GROWS, PER_FIELD, RANDOM, READ_ACCESS};
 use crate::encode::{Encoder, LoggedExpiry, as_it_is};
 use crate::refusal::Refusal;
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec, Traits};
-use crate::types::collections::{find_member, look, settle};
+use crate::types::collections::{find_member, look_up, settle};
 use crate::types::expiry::{ABSENT, ENDLESS, Unit, conditions};
 use crate::types::strings::{READ_WRITE, lifetime};
 
@@ -298,7 +298,7 @@ fn reply_each(
     replies: &mut Replies<'_>,
     what: impl Fn(UnixMillis) -> u64,
 ) {
-    let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) else {
+    let Some(hash) = look_up(keyspace, args.get(1), Kind::Hash, replies) else {
         return;
     };
     let fields = match only_fields(args.skip(2)) {

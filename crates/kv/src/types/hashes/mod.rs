@@ -14,7 +14,9 @@ use crate::decimal::Decimal;
 use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{NAN_OR_INFINITY, NOT_A_FLOAT, OVERFLOW, Refusal, fixed, wrong_arity};
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec, Traits};
-use crate::types::collections::{find_member, integer, look, reply_random, scan, settle, take_out};
+use crate::types::collections::{
+    find_member, integer, look_up, reply_random, scan, settle, take_out,
+};
 use crate::types::strings::READ_WRITE;
 
 pub(super) use description::TYPE;
@@ -200,7 +202,7 @@ fn apply_hmset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
 }
 
 fn apply_hsetnx(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(old) = look(keyspace, args.get(0), Kind::Hash, replies) else {
+    let Some(old) = look_up(keyspace, args.get(0), Kind::Hash, replies) else {
         return;
     };
     let is_new = value_of(keyspace, old, args.get(1)).is_none();
@@ -232,7 +234,7 @@ fn change_field(
 ) -> Option<Vec<u8>> {
     let (key, field) = (args.get(0), args.get(1));
     let (at, _) = settle(keyspace, key, Kind::Hash, replies)?;
-    let old = look(keyspace, key, Kind::Hash, replies)?;
+    let old = look_up(keyspace, key, Kind::Hash, replies)?;
     match change(value_of(keyspace, old, field).as_deref()) {
         Ok(new) => {
             keyspace.edit_collection(at, Kind::Hash, |hash| {
@@ -293,13 +295,13 @@ fn value_of<'a>(
 }
 
 fn hget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+    if let Some(hash) = look_up(keyspace, args.get(1), Kind::Hash, replies) {
         replies.bulk_or_null(value_of(keyspace, hash, args.get(2)).as_deref());
     }
 }
 
 fn hmget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+    if let Some(hash) = look_up(keyspace, args.get(1), Kind::Hash, replies) {
         replies.array(args.len() - 2);
         let finder = Finder::default();
         for field in args.iter().skip(2) {
@@ -310,27 +312,27 @@ fn hmget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn hexists(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+    if let Some(hash) = look_up(keyspace, args.get(1), Kind::Hash, replies) {
         let value = value_of(keyspace, hash, args.get(2));
         replies.integer(i64::from(value.is_some()));
     }
 }
 
 fn hstrlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+    if let Some(hash) = look_up(keyspace, args.get(1), Kind::Hash, replies) {
         let value = value_of(keyspace, hash, args.get(2));
         replies.integer(value.map_or(0, |value| value.len() as i64));
     }
 }
 
 fn hlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+    if let Some(hash) = look_up(keyspace, args.get(1), Kind::Hash, replies) {
         replies.integer(hash.fields(keyspace.expiry_clock()).len() as i64);
     }
 }
 
 fn hgetall(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+    if let Some(hash) = look_up(keyspace, args.get(1), Kind::Hash, replies) {
         keyspace.meter().on_elements(hash.len());
         let fields = hash.fields(keyspace.expiry_clock());
         replies.map(fields.len() as usize);
@@ -347,7 +349,7 @@ fn reply_all(
     replies: &mut Replies<'_>,
     part: impl Fn(Element<'_>) -> Word<'_>,
 ) {
-    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+    if let Some(hash) = look_up(keyspace, args.get(1), Kind::Hash, replies) {
         keyspace.meter().on_elements(hash.len());
         let fields = hash.fields(keyspace.expiry_clock());
         replies.array(fields.len() as usize);

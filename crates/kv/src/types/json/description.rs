@@ -37,7 +37,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         read: ("JSON.GET", &[]),
         width: 1,
         scan: None,
-        look: "JSON.GET",
+        lookup: "JSON.GET",
         // Servers format some numbers differently, so compare the canonical texts.
         confirms: |reply, args| parse(args[0]).is_ok_and(|text| reply.text() == Some(text.bytes())),
         add: ("JSON.SET", &[0]),
@@ -80,7 +80,7 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
 fn changes(versions: Versions<'_>, steps: &mut Steps, out: &mut Changes<'_>) -> Flow {
     let Versions { old, new } = versions;
     steps.run(|_| {
-        out.look()?;
+        out.visit()?;
         if old == new {
             return Ok(());
         }

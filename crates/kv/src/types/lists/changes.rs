@@ -113,7 +113,7 @@ impl Edit<'_, '_> {
         }
         self.steps.run(|(done, _)| {
             while let Some(one) = self.new.get(added.saturating_sub(*done).wrapping_sub(1)) {
-                self.out.look()?;
+                self.out.visit()?;
                 self.out.element("LPUSH", &[&one.value.bytes()]);
                 *done += 1;
             }
@@ -144,7 +144,7 @@ impl Edit<'_, '_> {
         let (marker, count) = (self.marker("removed"), indexes.end - indexes.start);
         self.steps.run(|(done, _)| {
             while *done < count {
-                self.out.look()?;
+                self.out.visit()?;
                 self.out.command(
                     "LSET",
                     &[&digits(indexes.start + self.marked + *done), &marker],
@@ -179,7 +179,7 @@ impl Edit<'_, '_> {
                 .new
                 .range(indexes.start.saturating_add(*done), indexes.end)
             {
-                self.out.look()?;
+                self.out.visit()?;
                 put(self.out, indexes.start + *done, &one.value.bytes());
                 *done += 1;
             }

@@ -43,7 +43,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         read: ("LRANGE", &["0", "-1"]),
         width: 1,
         scan: None,
-        look: "LRANGE",
+        lookup: "LRANGE",
         confirms: is_last_arg,
         add: ("RPUSH", &[0]),
         single: None,

@@ -10,7 +10,7 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
 use crate::spec::{Apply, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec, Traits};
-use crate::types::collections::{amount, as_most, at_least, integer, look, settle, signed};
+use crate::types::collections::{amount, as_most, at_least, integer, look_up, settle, signed};
 
 pub(super) use description::TYPE;
 
@@ -55,7 +55,7 @@ const IF_THERE: bool = true;
 const INSERTS: &[&str] = &["RW", "insert"];
 const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const PER_ELEMENT: &str = "O(N) in the number of elements that are named";
-const LOOKS_AT_ALL: &str = "O(N) in the length of the list";
+const LINEAR: &str = "O(N) in the length of the list";
 
 const SPECS: &[Spec] = &[
     pushing::<LPUSH>("lpush", apply_push::<false, false>)
@@ -111,7 +111,7 @@ const SPECS: &[Spec] = &[
         .cost(|_| Cost::Search)
         .docs(Group::List, "1.0.0")
         .summary("Removes the list elements that equal a value.")
-        .complexity(LOOKS_AT_ALL),
+        .complexity(LINEAR),
     Spec::write(LINSERT, "linsert", 5, resolve_linsert, apply_linsert)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, INSERTS)
@@ -119,7 +119,7 @@ const SPECS: &[Spec] = &[
         .cost(|_| Cost::Search)
         .docs(Group::List, "2.2.0")
         .summary("Inserts a list element before or after a pivot.")
-        .complexity(LOOKS_AT_ALL),
+        .complexity(LINEAR),
     Spec::read(LLEN, "llen", 2, llen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
@@ -146,7 +146,7 @@ const SPECS: &[Spec] = &[
         .cost(|_| Cost::Search)
         .docs(Group::List, "6.0.6")
         .summary("Finds the indexes of a value in a list.")
-        .complexity(LOOKS_AT_ALL),
+        .complexity(LINEAR),
 ];
 
 const fn pushing<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
@@ -252,7 +252,7 @@ pub(crate) fn pop<const IS_TAIL: bool>(
     count: Option<u64>,
     replies: &mut Replies<'_>,
 ) {
-    let Some(list) = look(keyspace, key, Kind::List, replies) else {
+    let Some(list) = look_up(keyspace, key, Kind::List, replies) else {
         return;
     };
     let taken = count.unwrap_or(1).min(list.len());
@@ -365,7 +365,7 @@ fn apply_lrem(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
         return;
     };
-    let Some(list) = look(keyspace, args.get(0), Kind::List, replies) else {
+    let Some(list) = look_up(keyspace, args.get(0), Kind::List, replies) else {
         return;
     };
     let count = parse_integer(args.get(1)).unwrap_or(0);
@@ -399,7 +399,7 @@ fn apply_linsert(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     if len == 0 {
         return replies.integer(0);
     }
-    let Some(list) = look(keyspace, args.get(0), Kind::List, replies) else {
+    let Some(list) = look_up(keyspace, args.get(0), Kind::List, replies) else {
         return;
     };
     count_search(keyspace, list, len, args.get(2));
@@ -413,13 +413,13 @@ fn apply_linsert(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
 }
 
 fn llen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(list) = look(keyspace, args.get(1), Kind::List, replies) {
+    if let Some(list) = look_up(keyspace, args.get(1), Kind::List, replies) {
         replies.integer(list.len() as i64);
     }
 }
 
 fn lindex(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(list) = look(keyspace, args.get(1), Kind::List, replies) else {
+    let Some(list) = look_up(keyspace, args.get(1), Kind::List, replies) else {
         return;
     };
     if list.is_empty() {
@@ -439,7 +439,7 @@ fn lrange(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
         (Ok(start), Ok(end)) => (start, end),
         (Err(refusal), _) | (_, Err(refusal)) => return refusal.reply(replies),
     };
-    if let Some(list) = look(keyspace, args.get(1), Kind::List, replies) {
+    if let Some(list) = look_up(keyspace, args.get(1), Kind::List, replies) {
         let indexes = indexes_of(start, end, list.len());
         keyspace.meter().on_elements(indexes.end - indexes.start);
         replies.array((indexes.end - indexes.start) as usize);
@@ -485,17 +485,17 @@ fn lpos(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
         Ok(wanted) => wanted,
         Err(refusal) => return refusal.reply(replies),
     };
-    let Some(list) = look(keyspace, args.get(1), Kind::List, replies) else {
+    let Some(list) = look_up(keyspace, args.get(1), Kind::List, replies) else {
         return;
     };
     let (len, most) = (list.len(), as_most(wanted.most) as u64);
-    let looked_at = if wanted.rank > 0 {
+    let examined = if wanted.rank > 0 {
         0..len.min(most)
     } else {
         len.saturating_sub(most)..len
     };
-    count_search(keyspace, list, looked_at.end - looked_at.start, args.get(2));
-    let matches = indexes_with(list, looked_at, args.get(2), wanted.rank < 0);
+    count_search(keyspace, list, examined.end - examined.start, args.get(2));
+    let matches = indexes_with(list, examined, args.get(2), wanted.rank < 0);
     let passed = usize::try_from(wanted.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
     let mut found = matches.skip(passed);
     match wanted.count {

@@ -9,7 +9,7 @@ use super::{TAIL, TAKES, pop};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{COUNTED_KEYS, Clock, Event, Flags, Group, Spec, Split, TWO_KEYS, Traits};
-use crate::types::collections::{at_least, look, pops_from, settle};
+use crate::types::collections::{at_least, look_up, pops_from, settle};
 
 const LMOVE: u16 = 139;
 const LMPOP: u16 = 140;
@@ -92,7 +92,7 @@ pub(super) fn apply_lmove(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mu
     let Some((to, target_len)) = settle(keyspace, target, Kind::List, replies) else {
         return;
     };
-    let Some(list) = look(keyspace, source, Kind::List, replies) else {
+    let Some(list) = look_up(keyspace, source, Kind::List, replies) else {
         return;
     };
     let index = if from_tail { len - 1 } else { 0 };

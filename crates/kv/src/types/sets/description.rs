@@ -39,7 +39,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         read: ("SMEMBERS", &[]),
         width: 1,
         scan: Some("SSCAN"),
-        look: "SMISMEMBER",
+        lookup: "SMISMEMBER",
         confirms: |reply, _| reply.integer() == Some(1),
         add: ("SADD", &[0]),
         single: None,

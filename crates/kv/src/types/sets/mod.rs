@@ -20,7 +20,7 @@ use crate::spec::{
 };
 use crate::types::collections::{
     Combination, TOO_MUCH_REMOVED, amount, as_most, at_least, buffer_to_store, check_work,
-    distinct, find_member, is_looked_for, look, may_take_out, reply_random, resolve_counted_pop,
+    distinct, find_member, is_looked_up, look_up, may_take_out, reply_random, resolve_counted_pop,
     scan, settle, take_out,
 };
 use crate::types::lists::NUMKEYS;
@@ -196,7 +196,7 @@ fn apply_spop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Set, replies) else {
         return;
     };
-    let Some(set) = look(keyspace, args.get(0), Kind::Set, replies) else {
+    let Some(set) = look_up(keyspace, args.get(0), Kind::Set, replies) else {
         return;
     };
     let mut chance = keyspace.chance_of_write(at.slot());
@@ -236,7 +236,7 @@ fn apply_smove(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     let Some((to, _)) = settle(keyspace, target, Kind::Set, replies) else {
         return;
     };
-    let Some(set) = look(keyspace, source, Kind::Set, replies) else {
+    let Some(set) = look_up(keyspace, source, Kind::Set, replies) else {
         return;
     };
     let is_there = has(keyspace, set, member);
@@ -252,13 +252,13 @@ fn has(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> bool {
 }
 
 fn sismember(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) {
+    if let Some(set) = look_up(keyspace, args.get(1), Kind::Set, replies) {
         replies.integer(i64::from(has(keyspace, set, args.get(2))));
     }
 }
 
 fn smismember(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) {
+    if let Some(set) = look_up(keyspace, args.get(1), Kind::Set, replies) {
         replies.array(args.len() - 2);
         let finder = Finder::default();
         for member in args.iter().skip(2) {
@@ -269,7 +269,7 @@ fn smismember(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn scard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) {
+    if let Some(set) = look_up(keyspace, args.get(1), Kind::Set, replies) {
         replies.integer(set.len() as i64);
     }
 }
@@ -291,7 +291,7 @@ fn sets<'a>(
         is_apart || named.insert(*key)
     });
     let sets: Vec<CollectionRef<'_>> = keys
-        .map(|(_, key)| look(keyspace, key, Kind::Set, replies))
+        .map(|(_, key)| look_up(keyspace, key, Kind::Set, replies))
         .collect::<Option<_>>()?;
     match &sets[..] {
         // A single set is only copied to the reply.
@@ -348,7 +348,7 @@ fn combined<'a>(
             let new = sets.iter().flat_map(keys).filter(|key| seen.insert(*key));
             new.take(all.len()).collect()
         }
-        DIFFERENCE if is_looked_for(first.len(), others.iter().map(|set| set.len())) => keys(first)
+        DIFFERENCE if is_looked_up(first.len(), others.iter().map(|set| set.len())) => keys(first)
             .filter(|key| !(1..sets.len()).any(|at| has(at, key)))
             .collect(),
         DIFFERENCE => {

@@ -16,7 +16,7 @@ use crate::spec::{
     Apply, COUNTED_KEYS, Clock, Flags, Group, Read, Spec, TARGET_AND_COUNTED_KEYS, Traits,
 };
 use crate::types::collections::{
-    Combination, as_most, at_least, buffer_to_store, check_work, integer, is_looked_for,
+    Combination, as_most, at_least, buffer_to_store, check_work, integer, is_looked_up,
 };
 use crate::types::sets::LIMIT_NEGATIVE;
 
@@ -259,7 +259,7 @@ impl<'a> Request<'a> {
     /// Returns the members that only the first set has.
     fn difference(&self, locator: &Locator) -> Vec<(WordBytes<'a>, f64)> {
         let (first, others) = (&self.sources[0], &self.sources[1..]);
-        if is_looked_for(first.set.len(), others.iter().map(|other| other.set.len())) {
+        if is_looked_up(first.set.len(), others.iter().map(|other| other.set.len())) {
             let has = |other: &Source<'_>, member: &[u8]| other.score_of(locator, member).is_some();
             let is_left = |member: &[u8]| !others.iter().any(|other| has(other, member));
             return (first.members())

@@ -45,7 +45,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         read: ("ZRANGE", &["0", "-1", "WITHSCORES"]),
         width: 2,
         scan: Some("ZSCAN"),
-        look: "ZMSCORE",
+        lookup: "ZMSCORE",
         confirms: |reply, args| is_same_score(reply.text(), args[1]),
         add: ("ZADD", &[1, 0]),
         single: None,

@@ -11,7 +11,7 @@ use crate::spec::{
     Apply, COUNTED_KEYS, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec, Split, Traits,
 };
 use crate::types::collections::{
-    TOO_MUCH_REMOVED, amount, look, may_take_out, pops_from, reply_random, resolve_counted_pop,
+    TOO_MUCH_REMOVED, amount, look_up, may_take_out, pops_from, reply_random, resolve_counted_pop,
     scan, settle, take_out,
 };
 use crate::types::lists::taken_of;
@@ -340,7 +340,7 @@ fn pop(
     count: u64,
     replies: &mut Replies<'_>,
 ) -> Option<Vec<(Vec<u8>, f64)>> {
-    let set = look(keyspace, key, Kind::SortedSet, replies)?;
+    let set = look_up(keyspace, key, Kind::SortedSet, replies)?;
     let taken = count.min(set.len());
     if !may_take_out(keyspace, taken, set.len()) {
         TOO_MUCH_REMOVED.reply(replies);
@@ -402,19 +402,19 @@ fn apply_zmpop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
 }
 
 fn zcard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
+    if let Some(set) = look_up(keyspace, args.get(1), Kind::SortedSet, replies) {
         replies.integer(set.len() as i64);
     }
 }
 
 fn zscore(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
+    if let Some(set) = look_up(keyspace, args.get(1), Kind::SortedSet, replies) {
         reply_score(set.score_of(keyspace.locator(), args.get(2)), replies);
     }
 }
 
 fn zmscore(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
+    if let Some(set) = look_up(keyspace, args.get(1), Kind::SortedSet, replies) {
         replies.array(args.len() - 2);
         for member in args.iter().skip(2) {
             reply_score(set.score_of(keyspace.locator(), member), replies);
@@ -437,7 +437,7 @@ fn rank<const IS_MAX: bool>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut 
         4 => return SYNTAX.reply(replies),
         _ => return wrong_arity(if IS_MAX { "zrevrank" } else { "zrank" }).reply(replies),
     };
-    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
+    let Some(set) = look_up(keyspace, args.get(1), Kind::SortedSet, replies) else {
         return;
     };
     match index_of(keyspace, set, args.get(2)) {

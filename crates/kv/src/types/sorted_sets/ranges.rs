@@ -15,7 +15,7 @@ use crate::limits::{COMBINED_ELEMENTS_MAX, LOOKUP_UNITS};
 use crate::refusal::{Refusal, STOPPED, SYNTAX, fixed};
 use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Read, Spec, TWO_KEYS, Traits};
 use crate::types::collections::{
-    TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, buffer_to_store, integer, look, may_take_out, settle,
+    TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, buffer_to_store, integer, look_up, may_take_out, settle,
 };
 use crate::types::lists::indexes_of;
 
@@ -308,7 +308,7 @@ fn write_reply<const BY: u8, const IS_FALLING: bool>(
         Ok(request) => request,
         Err(refusal) => return refusal.reply(replies),
     };
-    if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
+    if let Some(set) = look_up(keyspace, args.get(1), Kind::SortedSet, replies) {
         let Range { start, end } = request.indexes(keyspace, set.row());
         keyspace.meter().on_elements(end - start);
         let mut elements: Vec<Element<'_>> = set.row().range(start, end).collect();
@@ -327,7 +327,7 @@ fn resolve_zrangestore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refu
 fn apply_zrangestore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let request =
         Request::parse(args.skip(2), ANY, false, true).expect("checked before it was logged");
-    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
+    let Some(set) = look_up(keyspace, args.get(1), Kind::SortedSet, replies) else {
         return;
     };
     let Range { start, end } = request.indexes(keyspace, set.row());
@@ -353,7 +353,7 @@ fn count<const BY: u8>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Repli
         Ok(ends) => ends,
         Err(refusal) => return refusal.reply(replies),
     };
-    if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
+    if let Some(set) = look_up(keyspace, args.get(1), Kind::SortedSet, replies) {
         let Range { start, end } = ends.indexes(keyspace, set.row(), false, 0);
         replies.integer((end - start) as i64);
     }
@@ -376,7 +376,7 @@ fn apply_removal<const BY: u8>(
     let Some((at, _)) = settle(keyspace, args.get(0), Kind::SortedSet, replies) else {
         return;
     };
-    let Some(set) = look(keyspace, args.get(0), Kind::SortedSet, replies) else {
+    let Some(set) = look_up(keyspace, args.get(0), Kind::SortedSet, replies) else {
         return;
     };
     let Range { start, end } = ends.indexes(keyspace, set.row(), false, 0);

@@ -122,7 +122,7 @@ impl<'a> Edit<'a, '_> {
                     break;
                 }
                 for (id, entry) in ids.into_iter().take(IDS_AT_ONCE) {
-                    self.out.look()?;
+                    self.out.visit()?;
                     put(self.out, id, entry);
                     (*ms, *sequence) = (id.ms, id.sequence);
                 }
@@ -154,7 +154,7 @@ impl<'a> Edit<'a, '_> {
         self.release_entries(name, group.number, before)?;
         self.steps.run(|done| {
             self.comparison.pairs(olds, news, done, |pair| {
-                self.out.look()?;
+                self.out.visit()?;
                 match pair.map(|one| Consumer::of(one).0) {
                     Pair::Added(consumer) => {
                         self.out.command("XGROUP CREATECONSUMER", &[name, consumer]);
@@ -188,7 +188,7 @@ impl<'a> Edit<'a, '_> {
         let (olds, news) = (before.pending_indexes(group), new.pending_indexes(group));
         self.steps.run(|done| {
             comparison.pairs(olds, news, done, |pair| {
-                self.out.look()?;
+                self.out.visit()?;
                 let pair = pair.map(Pending::of);
                 let (id, pending) = pair.latest();
                 match pair {
@@ -229,7 +229,7 @@ impl<'a> Edit<'a, '_> {
         );
         self.steps.run(|done| {
             self.comparison.pairs(olds, news, done, |pair| {
-                self.out.look()?;
+                self.out.visit()?;
                 match pair.map(Pending::of_released) {
                     Pair::Removed(_) => {}
                     Pair::Both(old, new) if old == new => {}
@@ -279,7 +279,7 @@ impl<'a> Edit<'a, '_> {
         let (olds, news) = (old.request_indexes(), new.request_indexes());
         self.steps.run(|done| {
             self.comparison.pairs(olds, news, done, |pair| {
-                self.out.look()?;
+                self.out.visit()?;
                 match pair.map(Request::of) {
                     Pair::Removed(gone) if gone.id >= first_kept && !is_pushed_out(gone) => {
                         return Err(Stop::Rewrite);
@@ -317,7 +317,7 @@ impl<'a> Edit<'a, '_> {
         );
         self.steps.run(|done| {
             self.comparison.pairs(olds, news, done, |pair| {
-                self.out.look()?;
+                self.out.visit()?;
                 match (pair, Entry::read(pair.latest())) {
                     (Pair::Both(one, later), _) if one == later => {}
                     (Pair::Removed(_), Some(gone))

@@ -6,7 +6,9 @@ use kvorum_resp::{Args, Replies};
 
 use super::ids::{parse_end, parse_id, parse_ids, parse_start};
 use super::ranges::{reply_entry, reply_id};
-use super::{ANY_OUTPUT, PER_ID, READ_ACCESS, Room, edit, look, no_group, settle, stream_of};
+use super::{
+    ANY_OUTPUT, PER_ID, READ_ACCESS, Room, edit, no_group, settle, stream_of, stream_or_empty,
+};
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{ELEMENT_UNITS, LOOKUP_UNITS, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::{Done, NOT_AN_INTEGER, Refusal, SYNTAX, fixed, refusing, shown};
@@ -26,7 +28,7 @@ const NO_TIMES: Refusal = fixed("ERR Invalid RETRYCOUNT option argument for XCLA
 const NO_COUNT: Refusal = fixed("ERR COUNT must be > 0");
 
 /// The entries that XAUTOCLAIM examines for each one that it may claim.
-pub(super) const LOOKS_EACH: u64 = 10;
+pub(super) const SCANNED_PER_CLAIM: u64 = 10;
 /// The largest COUNT of XAUTOCLAIM: Redis refuses one whose ids' size in bytes would overflow.
 const COUNT_MAX: i64 = i64::MAX / 16;
 /// The number of deliveries that XNACK FATAL sets: the largest that a reply can hold.
@@ -153,7 +155,7 @@ fn xpending(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> 
         3 => None,
         _ => Some(Range::parse(args.skip(3))?),
     };
-    let stream = look(keyspace, args.get(1))?;
+    let stream = stream_or_empty(keyspace, args.get(1))?;
     let Some(group) = stream.group(args.get(2)) else {
         return Err(no_group(args.get(1), args.get(2), b""));
     };
@@ -237,15 +239,15 @@ fn find_in_group(
     consumer: Option<u64>,
 ) -> Vec<(Id, Pending)> {
     let now_ms = keyspace.reading_clock().get();
-    let mut looked_at = 0;
+    let mut examined = 0;
     let pending = stream.pending(group, range.from, range.to);
     let found = pending
-        .inspect(|_| looked_at += 1)
+        .inspect(|_| examined += 1)
         .filter(|(_, pending)| consumer.is_none_or(|consumer| consumer == pending.consumer))
         .filter(|(_, pending)| pending.is_idle_for(range.idle_ms, now_ms))
         .take(range.count)
         .collect();
-    keyspace.meter().on_elements(looked_at);
+    keyspace.meter().on_elements(examined);
     found
 }
 
@@ -498,7 +500,7 @@ fn claim_in_order(
     let mut consumer = stream.consumer(group, name, now_ms);
     consumer.seen_ms = now_ms;
     let (mut ids, mut gone, mut room) = (Vec::new(), Vec::new(), Room::ALL);
-    let (mut from, mut looks) = (Some(request.from), request.count * LOOKS_EACH);
+    let (mut from, mut looks) = (Some(request.from), request.count * SCANNED_PER_CLAIM);
     let next = loop {
         let next = from.and_then(|from| stream.view().pending(group, from, Id::MAX).next());
         let Some((id, old)) = next else {

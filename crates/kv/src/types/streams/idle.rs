@@ -7,7 +7,7 @@ use std::collections::BinaryHeap;
 use kvorum_keyspace::collection::stream::{Entry, Id, Pending, StreamRef};
 use kvorum_keyspace::{KeyAccess, Rule};
 
-use super::claiming::LOOKS_EACH;
+use super::claiming::SCANNED_PER_CLAIM;
 use super::reading::Request;
 use super::{Room, edit, stream_of};
 use crate::limits::{LOOKUP_UNITS, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
@@ -88,7 +88,7 @@ fn among_lowest_ids<'a>(
     idle_ms: u64,
     streams: usize,
 ) -> impl Iterator<Item = (Entry<'a>, Pending)> + use<'a> {
-    let looks = (STREAM_ENTRIES_AT_ONCE * LOOKS_EACH).div_ceil(streams as u64);
+    let looks = (STREAM_ENTRIES_AT_ONCE * SCANNED_PER_CLAIM).div_ceil(streams as u64);
     // Each pending entry is charged twice: for reading it, and for inserting it into the heap.
     keyspace
         .meter()

@@ -9,7 +9,7 @@ use kvorum_resp::{Args, Replies};
 
 use super::progress::Progress;
 use super::ranges::{reply_entries, reply_entry, reply_id};
-use super::{ANY_OUTPUT, READ_ACCESS, groups, look};
+use super::{ANY_OUTPUT, READ_ACCESS, groups, stream_or_empty};
 use crate::limits::STREAM_ENTRIES_AT_ONCE;
 use crate::refusal::{Done, Refusal, refusing, wrong_subcommand_of};
 use crate::spec::{Clock, Cost, Flags, Group as Page, Read, SECOND_KEY, Spec};
@@ -61,7 +61,7 @@ const fn info(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec
 
 /// Looks up a subcommand's stream, which must exist.
 fn look_up<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<StreamRef<'a>> {
-    let stream = look(keyspace, key)?;
+    let stream = stream_or_empty(keyspace, key)?;
     stream.has_head().then_some(stream).ok_or(NO_SUCH_KEY)
 }
 

@@ -175,7 +175,7 @@ impl Room {
 }
 
 /// Looks up a stream for a read; empty if the key is absent.
-fn look<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<StreamRef<'a>> {
+fn stream_or_empty<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<StreamRef<'a>> {
     Ok(typed(keyspace.get(key), Kind::Stream)?.as_stream())
 }
 
@@ -392,6 +392,6 @@ fn apply_xsetid(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
 }
 
 fn xlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
-    replies.integer(look(keyspace, args.get(1))?.len() as i64);
+    replies.integer(stream_or_empty(keyspace, args.get(1))?.len() as i64);
     Ok(())
 }

@@ -8,7 +8,7 @@ use kvorum_resp::number::put_unsigned;
 use kvorum_resp::{Args, Replies};
 
 use super::ids::{parse_end, parse_start};
-use super::look;
+use super::stream_or_empty;
 use crate::refusal::{Done, Refusal, SYNTAX};
 
 pub(super) fn reply_id(id: Id, replies: &mut Replies<'_>) {
@@ -102,7 +102,7 @@ pub(super) fn write_reply<const IS_REVERSE: bool>(
     replies: &mut Replies<'_>,
 ) -> Done {
     let request = Request::parse(args.skip(2), IS_REVERSE)?;
-    let stream = look(keyspace, args.get(1))?;
+    let stream = stream_or_empty(keyspace, args.get(1))?;
     if !stream.has_head() {
         replies.array(0);
         return Ok(());

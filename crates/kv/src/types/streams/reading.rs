@@ -17,7 +17,7 @@ use super::ids::parse_id;
 use super::progress::Progress;
 use super::ranges::{reply_entries, reply_entry, reply_id_and_fields};
 use super::waiting::{FOR_ENTRIES, FOR_NEW_ENTRIES};
-use super::{READ_ACCESS, Room, edit, look, no_group, settle, stream_of};
+use super::{READ_ACCESS, Room, edit, no_group, settle, stream_of, stream_or_empty};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Done, Refusal, SYNTAX, fixed, refusing};
 use crate::spec::keys::{args_of, keys_at};
@@ -193,7 +193,7 @@ fn xread(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Don
     let request = Request::parse_with(args.skip(1), false, is_newer)?;
     let mut streams = Vec::new();
     for (key, id) in request.streams() {
-        let stream = look(keyspace, key)?;
+        let stream = stream_or_empty(keyspace, key)?;
         let known = match id {
             b"$" => stream.head().last,
             b"+" if is_newer => stream.last_id().previous().unwrap_or(stream.head().last),

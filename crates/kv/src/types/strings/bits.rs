@@ -194,7 +194,7 @@ enum Wanted {
 
 /// An incremental scan over a range of bits.
 #[derive(Debug)]
-struct Look {
+struct BitScan {
     string: Value,
     /// The first and the last bit.
     bits: (usize, usize),
@@ -208,9 +208,9 @@ struct Look {
 /// The bytes that one unit of work scans.
 const BYTES_PER_UNIT: u64 = 3;
 
-impl Look {
+impl BitScan {
     fn new(string: Value, bits: (usize, usize), wanted: Wanted, otherwise: i64) -> Self {
-        let mut look = Self {
+        let mut scan = Self {
             string,
             bits,
             at: bits.0 / 8,
@@ -227,10 +227,10 @@ impl Look {
             };
             let outside = edges
                 .iter()
-                .map(|at| look.string.text().chunk_at(*at)[0] & !look.mask(*at));
-            look.result -= ones(&outside.collect::<Vec<u8>>());
+                .map(|at| scan.string.text().chunk_at(*at)[0] & !scan.mask(*at));
+            scan.result -= ones(&outside.collect::<Vec<u8>>());
         }
-        look
+        scan
     }
 
     /// Returns the mask of the bits of byte `at` that are inside the range.
@@ -287,7 +287,7 @@ fn ones(text: &[u8]) -> i64 {
     count + rest.map(|byte| i64::from(byte.count_ones())).sum::<i64>()
 }
 
-impl Work for Look {
+impl Work for BitScan {
     fn step(&mut self, units: u64) -> bool {
         let all = self.bits.1 / 8 + 1;
         let end = all.min(self.at + (units * BYTES_PER_UNIT) as usize);
@@ -358,7 +358,7 @@ fn bitcount(keyspace: &KeyAccess, args: Args<'_>) -> Box<dyn Work> {
     let bits = text.and_then(|text| Some((text, part.within(text.len())?)));
     match bits {
         Some((text, bits)) if !is_backwards => {
-            Box::new(Look::new(text.to_value(), bits, Wanted::Count, 0))
+            Box::new(BitScan::new(text.to_value(), bits, Wanted::Count, 0))
         }
         _ => Box::new(Known(0)),
     }
@@ -393,7 +393,7 @@ fn bitpos(keyspace: &KeyAccess, args: Args<'_>) -> Box<dyn Work> {
         _ => -1,
     };
     let wanted = Wanted::First { set };
-    Box::new(Look::new(text.to_value(), bits, wanted, otherwise))
+    Box::new(BitScan::new(text.to_value(), bits, wanted, otherwise))
 }
 
 /// The operators of BITOP, as they are encoded in the log.
@@ -574,13 +574,13 @@ mod tests {
                     ] {
                         let none = if wanted == Wanted::Count { 0 } else { -1 };
                         let text = Text::Inline(text).to_value();
-                        let mut look = Look::new(text, (first, last), wanted, none);
+                        let mut scan = BitScan::new(text, (first, last), wanted, none);
                         let mut steps = 0;
-                        while !look.step(1) {
+                        while !scan.step(1) {
                             steps += 1;
                             assert!(steps < 200, "{wanted:?} of {first} to {last} does not end");
                         }
-                        assert_eq!(look.result, expected, "{wanted:?} of {first} to {last}");
+                        assert_eq!(scan.result, expected, "{wanted:?} of {first} to {last}");
                     }
                 }
             }

@@ -53,7 +53,7 @@ pub(crate) fn changes(
     let (old, old_expiry) = old.unwrap_or((Text::Inline(b""), None));
     steps.run(|(done, _)| {
         for offset in (*done as usize..new.len()).step_by(CHUNK_BYTES) {
-            out.look()?;
+            out.visit()?;
             let end = (offset + CHUNK_BYTES).min(new.len());
             let before = old.part(offset.min(old.len())..end.min(old.len()));
             let after = new.part(offset..end);

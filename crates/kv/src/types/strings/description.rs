@@ -33,7 +33,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         read: ("GET", &[]),
         width: 1,
         scan: None,
-        look: "GET",
+        lookup: "GET",
         confirms: is_last_arg,
         add: ("APPEND", &[0]),
         single: Some(&[]),

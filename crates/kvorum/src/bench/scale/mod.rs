@@ -46,7 +46,7 @@ const OTHER_CLIENTS: u32 = 100;
 const WARM_UP: Duration = Duration::from_secs(3);
 /// How long primaries may take to be spread over the nodes.
 const HOME_TIMEOUT: Duration = Duration::from_secs(90);
-const LOOK: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(100);
 /// The maximum number of attempts to fetch a node's counters. Under load it may be slow to answer.
 const QUERIES_MAX: u32 = 10;
 
@@ -310,7 +310,7 @@ fn wait_for_home(http: &[&str], size: Size) {
             eprintln!("  the primaries are not spread evenly over the nodes");
             return;
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL);
     }
 }
 
@@ -327,7 +327,7 @@ fn counted(http: &[&str], ask: impl Fn(&str) -> Option<NodeStatus>) -> Result<Co
     for http in http {
         let status = (0..QUERIES_MAX).find_map(|time| {
             if time > 0 {
-                std::thread::sleep(LOOK);
+                std::thread::sleep(POLL);
             }
             ask(http)
         });

@@ -31,7 +31,7 @@ const PAGES: &[(&str, &str)] = &[
     ("benchmarks", "Key-Value Store Performance"),
 ];
 
-const LOOKS: &[(u32, bool)] = &[(1280, false), (1280, true), (400, false), (400, true)];
+const POLLS: &[(u32, bool)] = &[(1280, false), (1280, true), (400, false), (400, true)];
 
 fn screenshots() -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("dashboard");
@@ -91,7 +91,7 @@ fn every_page_shows_a_live_cluster_and_a_node_that_dies() {
 
 /// Takes its screenshots. Nothing may be cut off at the side.
 fn look_at(browser: &mut Browser, page: &str) {
-    for (width, is_dark) in LOOKS {
+    for (width, is_dark) in POLLS {
         browser.look(*width, *is_dark);
         // Two frames: one to lay out, one to draw what was measured in it.
         let drawn = "new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(0))))";

@@ -18,7 +18,7 @@ use crate::support::process::{Running, TIMEOUT, TempDir};
 const PROGRAMS: &[&str] = &["chromium", "chromium-browser", "google-chrome"];
 
 /// Between two looks at the page.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(50);
 
 /// A browser with one page.
 pub(crate) struct Browser {
@@ -169,7 +169,7 @@ impl Browser {
                 let page = self.evaluate("document.body.innerText");
                 panic!("waited in vain for {text:?}; the page says {page}");
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL);
         }
     }
 

@@ -21,7 +21,7 @@ const FROM_AT: usize = 18;
 const TO_AT: usize = 26;
 
 /// How often what stands still looks whether it may go on.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL: Duration = Duration::from_millis(5);
 
 /// The directions that are cut, as from and to.
 #[derive(Clone, Default)]
@@ -75,7 +75,7 @@ impl Network {
 
     fn wait_for(&self, from: u64, to: u64) {
         while self.lock().contains(&(from, to)) {
-            thread::sleep(LOOK);
+            thread::sleep(POLL);
         }
     }
 

@@ -306,9 +306,9 @@ impl Store {
             self.shared.out.counters.count_request(is_write);
         }
         let group = &self.groups[at];
-        let only_looks = is_write && finds_nothing(group, request, way);
+        let only_reads = is_write && finds_nothing(group, request, way);
         let to = ReplyTo { slot, ..request.to };
-        if way == Way::Gathering && !only_looks {
+        if way == Way::Gathering && !only_reads {
             let mut command = Vec::with_capacity(2 * args.len() + args.payload_bytes());
             let limits = CommandLimits {
                 bytes_max: self.command_bytes_max,
@@ -340,7 +340,7 @@ impl Store {
         // A read behind a pending write of its connection goes through the log, to keep their order.
         let mut follows_write = route.is_behind_write;
         follows_write &= !self.env.config.planted.has(bugs::READ_OVERTAKES_WRITE);
-        if is_write && !only_looks || follows_write {
+        if is_write && !only_reads || follows_write {
             return self.log(request, way, to, order, at);
         }
         if let Some(order) = order.filter(|order| !order.reads.contains(&group.id)) {

@@ -13,7 +13,7 @@ use kvorum_front::{
 };
 use kvorum_kv::spec::Traits;
 use kvorum_kv::{
-    LEVEL_MAX, LOOK, Operation, REFUSAL, Rule, Spec, burst, keys_of_encoded, meets_all_locks,
+    LEVEL_MAX, Operation, PROBE, REFUSAL, Rule, Spec, burst, keys_of_encoded, meets_all_locks,
     names_all_keys,
 };
 use kvorum_resp::ArgsBuf;
@@ -62,7 +62,7 @@ pub(super) fn way_of(
             false => Err(Admission::Later(DISSOLVED, 0)),
         };
     }
-    if std::ptr::eq(operation.spec, &raw const LOOK) {
+    if std::ptr::eq(operation.spec, &raw const PROBE) {
         // A blocking command's probe needs no loan: its reply lists the keys that are in other shards.
         return Ok(Way::Plain);
     }

@@ -117,7 +117,7 @@ impl Store {
 
     /// Records which groups are not overloaded, before delayed requests are retried. Such a group admits them
     /// all: they are in memory already, and otherwise the first few connections could starve the others.
-    pub(crate) fn look_for_room(&mut self) {
+    pub(crate) fn check_for_room(&mut self) {
         (self.memory).measure_room(&mut self.groups, &self.env, &mut self.shared);
         for group in self.groups.iter_mut() {
             group.admits_held = overload(group, &self.env, &self.shared.log).is_none();

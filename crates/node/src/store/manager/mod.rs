@@ -44,7 +44,7 @@ use super::replicas::Replicas;
 use crate::effect::Effect;
 use crate::env::Env;
 use crate::format::manager::ManagerMessage;
-use crate::limits::MANAGER_LOOK_TICKS;
+use crate::limits::MANAGER_CHECK_TICKS;
 use crate::replica::Replica;
 use crate::shared::Shared;
 use catalog::Catalogs;
@@ -76,7 +76,7 @@ impl Manager {
     ) {
         let (asks, reports) = (&mut self.requests, &mut self.reports);
         let has_indexes = self.catalogs.has_indexes();
-        if env.now_tick.is_multiple_of(MANAGER_LOOK_TICKS) {
+        if env.now_tick.is_multiple_of(MANAGER_CHECK_TICKS) {
             for command in self.evidences.take_due(hosting, groups, env) {
                 asks.submit(command.into(), Who::Nobody, groups, env, shared);
             }

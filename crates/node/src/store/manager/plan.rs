@@ -23,7 +23,7 @@ use super::requests::ManagerRequests;
 use crate::env::Env;
 use crate::format::manager::Answer;
 use crate::limits::{
-    HAND_OVER_DOUBLINGS_MAX, HAND_OVER_ELECTIONS, MANAGER_LOOK_TICKS, PLAN_COMMANDS_MAX,
+    HAND_OVER_DOUBLINGS_MAX, HAND_OVER_ELECTIONS, MANAGER_CHECK_TICKS, PLAN_COMMANDS_MAX,
     PLAN_PAUSE_TICKS_MAX,
 };
 use crate::peers::LEVEL_BALANCING;
@@ -184,7 +184,7 @@ impl Planner {
         if std::mem::take(&mut self.is_open) {
             self.pause_ticks = match std::mem::take(&mut self.was_done) {
                 true => 0,
-                false => (self.pause_ticks * 2).clamp(MANAGER_LOOK_TICKS, PLAN_PAUSE_TICKS_MAX),
+                false => (self.pause_ticks * 2).clamp(MANAGER_CHECK_TICKS, PLAN_PAUSE_TICKS_MAX),
             };
             self.not_before_tick = now + self.pause_ticks;
         }

@@ -360,8 +360,8 @@ impl Shared {
         if !is_awaited {
             return Ok(());
         }
-        let look = self.look().await;
-        let mut nodes = look.overview.nodes.iter();
+        let poll = self.poll().await;
+        let mut nodes = poll.overview.nodes.iter();
         if nodes.any(|view| view.node == node.get() && view.silent_ms >= SILENT_MS_MIN) {
             let witnesses = Vec::new();
             self.manage(Command::ReportDead { node, witnesses }).await?;

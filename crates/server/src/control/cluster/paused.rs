@@ -171,14 +171,14 @@ impl Shared {
             .map_err(|error| Failure::Unanswered(format!("cannot write the manifest: {error}")))
     }
 
-    /// Runs `look` on the node in the event loop, after all earlier messages, and returns its result.
+    /// Runs `poll` on the node in the event loop, after all earlier messages, and returns its result.
     pub(crate) async fn inspect<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Node) -> T + Send + 'static,
+        poll: impl FnOnce(&Node) -> T + Send + 'static,
     ) -> Result<T, Failure> {
         let (reply_to, replied) = oneshot::channel();
         self.mail(Mail::Inspect(Inspection(Box::new(move |node| {
-            drop(reply_to.send(look(node)));
+            drop(reply_to.send(poll(node)));
         }))));
         replied.await.map_err(|_| not_running())
     }

@@ -15,8 +15,8 @@ use crate::secrets::{Secrets, Step, fingerprint};
 pub const PATH: &str = "/api/v1/admin/secret";
 
 /// The interval and number of polls while waiting for the event loop.
-const LOOK: Duration = Duration::from_millis(20);
-const LOOKS: u32 = 250;
+const POLL: Duration = Duration::from_millis(20);
+const POLLS: u32 = 250;
 
 /// The event loop's secrets, and the processes whose links use another secret than the current one.
 static AT_EVENT_LOOP: Mutex<Option<(Secrets, Vec<String>)>> = Mutex::new(None);
@@ -66,13 +66,13 @@ impl Shared {
                 order.step
             );
         }
-        for _ in 0..LOOKS {
+        for _ in 0..POLLS {
             self.status_from_now().await;
             let at_event_loop = lock(&AT_EVENT_LOOP).clone();
             if let Some((_, outdated)) = at_event_loop.filter(|(secrets, _)| *secrets == next) {
                 return Ok(Taken { outdated });
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL).await;
         }
         Err(Failure::Unanswered(
             "this node is too busy: run the command again".to_owned(),

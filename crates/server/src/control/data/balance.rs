@@ -215,7 +215,7 @@ pub(super) async fn of_cluster(
     if let Err(reason) = shared.check_member() {
         return unavailable(&format!("{reason}\n")).into_response();
     }
-    let Some(mut balance) = shared.look().await.balance.clone() else {
+    let Some(mut balance) = shared.poll().await.balance.clone() else {
         return unavailable("this node has no state from the shard manager yet\n").into_response();
     };
     // The poll may be older than an order that the caller has just given.

@@ -134,7 +134,7 @@ fn hottest(reply: &mut Elements<'_>, filter: &Filter) -> Option<Vec<HotKey>> {
 }
 
 async fn sizes_of_all(viewer: &Viewer, filter: &Filter) -> Top {
-    let overview = &viewer.shared.look().await.overview;
+    let overview = &viewer.shared.poll().await.overview;
     let mut by_node = BTreeMap::<_, Vec<u64>>::new();
     for shard in overview.shards.iter().filter(|shard| shard.slots > 0) {
         let replicas = shard

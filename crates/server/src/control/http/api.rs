@@ -51,23 +51,23 @@ pub(crate) fn routes() -> Router<Arc<Shared>> {
 
 async fn overview(State(shared): App, caller: Caller) -> Response {
     let kind = [(header::CONTENT_TYPE, "application/json")];
-    (kind, shared.look().await.json(caller).to_owned()).into_response()
+    (kind, shared.poll().await.json(caller).to_owned()).into_response()
 }
 
 async fn nodes(State(shared): App) -> Json<Vec<NodeView>> {
-    Json(shared.look().await.overview.nodes.clone())
+    Json(shared.poll().await.overview.nodes.clone())
 }
 
 async fn shards(State(shared): App) -> Json<Vec<ShardView>> {
-    Json(shared.look().await.overview.shards.clone())
+    Json(shared.poll().await.overview.shards.clone())
 }
 
 async fn slots(State(shared): App) -> Json<Vec<SlotsView>> {
-    Json(shared.look().await.overview.slots.clone())
+    Json(shared.poll().await.overview.slots.clone())
 }
 
 async fn moves(State(shared): App) -> Json<Vec<MoveView>> {
-    Json(shared.look().await.overview.moves.clone())
+    Json(shared.poll().await.overview.moves.clone())
 }
 
 async fn traffic_of_all(State(shared): App, Query(since): Query<Since>) -> Json<Traffic> {
@@ -108,8 +108,8 @@ async fn events(State(shared): App, caller: Caller) -> Response {
         (shared, pace, permit),
         move |(shared, mut pace, permit)| async move {
             pace.tick().await;
-            let look = shared.look().await;
-            let event = Event::default().event("overview").data(look.json(caller));
+            let poll = shared.poll().await;
+            let event = Event::default().event("overview").data(poll.json(caller));
             Some((Ok::<_, Infallible>(event), (shared, pace, permit)))
         },
     );

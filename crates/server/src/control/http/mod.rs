@@ -170,13 +170,13 @@ fn readiness_by(
 }
 
 async fn metrics(State(shared): App) -> Response {
-    let look = shared.look().await;
+    let poll = shared.poll().await;
     shared.status_now().await;
     let mut page = Page::default();
     let (help, ready) = ("1 if clients get answers here.", readiness(&shared).is_ok());
     page.single("kvorum_ready", help, Kind::Gauge, u8::from(ready));
-    health::write_metrics(&look.overview.faults, &mut page);
-    if let Some(balance) = &look.balance {
+    health::write_metrics(&poll.overview.faults, &mut page);
+    if let Some(balance) = &poll.balance {
         balance.write_metrics(&mut page);
     }
     shared.metrics.write(&mut page);

@@ -22,7 +22,7 @@ use crate::identity::Manifest;
 /// The HTTP path of [`Announcement`].
 pub(crate) const PATH: &str = "/api/v1/admin/announce";
 /// The interval between checks of the cluster's record of this node.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
 
 /// A node's addresses and memory limit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -96,7 +96,7 @@ impl Shared {
         let node = NodeId(said.node);
         let mut complaint = String::new();
         loop {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL);
             if let Err(error) = self.forget_recorded(manifest) {
                 tracing::warn!("{error}");
             }

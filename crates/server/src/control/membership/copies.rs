@@ -21,7 +21,7 @@ use crate::identity::Manifest;
 
 /// How long a node at a new address waits for another node to answer: all may be starting.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
 
 const READDRESS: &str =
     "To move all nodes, or to run a copy as a cluster of its own, use `kvorum ctl readdress`";
@@ -85,11 +85,11 @@ impl Shared {
                     manifest.node, known.client
                 ));
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL);
         }
-        if begin.elapsed() > LOOK {
+        if begin.elapsed() > POLL {
             // The original may be starting along with the others.
-            std::thread::sleep(2 * LOOK);
+            std::thread::sleep(2 * POLL);
         }
         refuse_twin().map(|()| ask().collect())
     }

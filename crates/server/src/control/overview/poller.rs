@@ -47,7 +47,7 @@ const OF_ROUTERS: Question<'static> = Question {
 
 /// The overview from one poll, with its JSON, which is serialised once for all callers.
 #[derive(Debug)]
-pub(crate) struct Look {
+pub(crate) struct CachedOverview {
     /// The overview, with the bounds of key ranges redacted.
     pub(crate) overview: Overview,
     pub(crate) balance: Option<Balance>,
@@ -56,7 +56,7 @@ pub(crate) struct Look {
     redacted_json: Option<String>,
 }
 
-impl Look {
+impl CachedOverview {
     fn new(mut overview: Overview, balance: Option<Balance>) -> Self {
         // Serialising an overview cannot fail.
         let json_of = |overview: &Overview| serde_json::to_string(overview).unwrap_or_default();
@@ -86,7 +86,7 @@ pub(crate) struct Poller(Mutex<Seen>);
 #[derive(Debug, Default)]
 struct Seen {
     /// The last poll, and when it ended.
-    last: Option<(Instant, Arc<Look>)>,
+    last: Option<(Instant, Arc<CachedOverview>)>,
     silent: Silent,
     routers: Routers,
     milestones: MilestoneHistory,
@@ -98,10 +98,10 @@ struct Silent(BTreeMap<String, Instant>);
 
 impl Shared {
     /// Polls the cluster, or reuses a poll that ended at most half a second ago.
-    pub(crate) async fn look(self: &Arc<Self>) -> Arc<Look> {
+    pub(crate) async fn poll(self: &Arc<Self>) -> Arc<CachedOverview> {
         let mut seen = self.poller.0.lock().await;
-        if let Some(look) = seen.begin(Instant::now()) {
-            return look;
+        if let Some(poll) = seen.begin(Instant::now()) {
+            return poll;
         }
         let due = seen.milestones.due(Instant::now());
         let own = http::process_status(self).await;
@@ -116,11 +116,11 @@ impl Shared {
         };
         let (overview, milestones) = sources.overview(due);
         seen.milestones.push(Instant::now(), milestones);
-        let look = Arc::new(Look::new(overview, Balance::of(&sources)));
+        let poll = Arc::new(CachedOverview::new(overview, Balance::of(&sources)));
         // The age counts from the end of the poll. With a silent process a poll takes longer than `AGE`, and
         // every waiting caller would otherwise poll again in turn.
-        seen.last = Some((Instant::now(), look.clone()));
-        look
+        seen.last = Some((Instant::now(), poll.clone()));
+        poll
     }
 
     /// The HTTP interfaces of all other nodes, each once: a new node may have the address of a dead one.
@@ -143,14 +143,14 @@ impl Shared {
 
 impl Seen {
     /// Returns the cached poll, if it is fresh.
-    fn begin(&mut self, now: Instant) -> Option<Arc<Look>> {
-        let (when, look) = self.last.as_ref()?;
+    fn begin(&mut self, now: Instant) -> Option<Arc<CachedOverview>> {
+        let (when, poll) = self.last.as_ref()?;
         let age = now.saturating_duration_since(*when);
-        let look = (age < AGE).then(|| look.clone());
+        let poll = (age < AGE).then(|| poll.clone());
         if age > GAP_MAX {
             self.silent = Silent::default();
         }
-        look
+        poll
     }
 
     /// Polls all known nodes and routers concurrently.
@@ -225,8 +225,8 @@ mod tests {
         assert!(seen.begin(now).is_none(), "the last look is too old");
         let answers = vec![("a:1".to_owned(), Err::<(), _>("silent".to_owned()))];
         let heard = seen.silent.receive(answers, now, now);
-        let look = Look::new(Overview::default(), None);
-        seen.last = Some((now, Arc::new(look)));
+        let poll = CachedOverview::new(Overview::default(), None);
+        seen.last = Some((now, Arc::new(poll)));
         heard[0].silent_ms / 1000
     }
 

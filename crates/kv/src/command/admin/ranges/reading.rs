@@ -128,7 +128,7 @@ impl<'a> Query<'a> {
 #[derive(Default)]
 struct Part<'a> {
     found: Vec<(&'a [u8], ValueRef<'a>)>,
-    looked_at: u64,
+    examined: u64,
     bytes: u64,
 }
 
@@ -144,7 +144,7 @@ impl<'a> Part<'a> {
         let mut keys = keys.peekable();
         while let Some(key) = keys.next() {
             let stored = keyspace.table().stored_in(slot, key);
-            self.looked_at += 1;
+            self.examined += 1;
             if !stored.is_expired_at(keyspace.expiry_clock()) {
                 let is_told = query.has_values && matches!(stored.value(), ValueRef::String(_));
                 self.bytes += if is_told {
@@ -163,7 +163,7 @@ impl<'a> Part<'a> {
 
     fn is_full(&self, query: &Query<'_>) -> bool {
         self.found.len() as u64 >= query.limit
-            || self.looked_at >= RANGE_PART_KEYS
+            || self.examined >= RANGE_PART_KEYS
             || self.bytes >= RANGE_PART_BYTES
     }
 
@@ -217,7 +217,7 @@ pub(super) fn part(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         };
         reached = part.fill(keyspace, &query, &wanted, bounds, slot);
     }
-    keyspace.meter().on_lookups(part.looked_at);
+    keyspace.meter().on_lookups(part.examined);
     replies.array(2);
     replies.bulk_or_null(reached);
     replies.array(part.found.len() << usize::from(query.has_values));
@@ -281,12 +281,12 @@ fn page_of<'a>(
         let keys = keyspace
             .table()
             .keys_by_cursor(database, slots.iter().copied(), from);
-        return look_at(keyspace, request, keys, request.count.max(least));
+        return examine(keyspace, request, keys, request.count.max(least));
     }
     let table = keyspace.table();
     let stored = first().map(|(slot, key)| table.stored_in(slot, key));
     let keys = stored.map(|stored| (table.cursor_at(database, stored.position()), stored));
-    look_at(
+    examine(
         keyspace,
         request,
         keys.filter(|(cursor, _)| *cursor >= from),
@@ -295,20 +295,20 @@ fn page_of<'a>(
 }
 
 /// Examines the given number of keys, plus any that share the last key's cursor.
-fn look_at<'a>(
+fn examine<'a>(
     keyspace: &Keyspace,
     request: &Request<'_>,
     keys: impl Iterator<Item = (u64, StoredKey<'a>)>,
     count: u64,
 ) -> Result<Page<'a>, Refusal> {
     let (mut found, mut next, mut last) = (Vec::new(), 0, None);
-    let (mut looked_at, mut steps) = (0, glob::STEPS_AT_ONCE);
+    let (mut examined, mut steps) = (0, glob::STEPS_AT_ONCE);
     for (cursor, stored) in keys {
-        if looked_at >= count && last != Some(cursor) {
+        if examined >= count && last != Some(cursor) {
             next = cursor;
             break;
         }
-        (looked_at, last) = (looked_at + 1, Some(cursor));
+        (examined, last) = (examined + 1, Some(cursor));
         if let Some(key) = request
             .shown(keyspace, stored, &mut steps)
             .ok_or(SLOW_PATTERN)?
@@ -316,7 +316,7 @@ fn look_at<'a>(
             found.push((cursor, key));
         }
     }
-    keyspace.meter().on_lookups(looked_at);
+    keyspace.meter().on_lookups(examined);
     Ok((found, next))
 }
 

@@ -184,7 +184,7 @@ impl Requests {
         let room = self.reply_room.unwrap_or(usize::MAX) / SPECULATED_REPLY_COPIES;
         for (spec, args) in &self.all {
             let (mut out, mut is_cut) = (OutBuf::new(), false);
-            let result = blank.look(terms, || {
+            let result = blank.read_step(terms, || {
                 let run = |replies: &mut Replies<'_>| {
                     replies.limit(room);
                     reader.answer(spec, args.as_args(), replies);

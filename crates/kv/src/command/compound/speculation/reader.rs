@@ -437,7 +437,7 @@ impl<'a> Reader<'a> {
             pace: Some(pace),
             is_awaited: true,
         };
-        match keyspace.look(terms, || work(keyspace)) {
+        match keyspace.read_step(terms, || work(keyspace)) {
             Ok(()) => {}
             Err(TakenBack::Limit(limit)) => guard.exceeds(limit),
             Err(_) => self.stop(Stop::Long),

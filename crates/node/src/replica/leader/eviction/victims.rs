@@ -20,7 +20,7 @@ use crate::eviction::Eviction;
 use crate::eviction::usage::Use;
 use crate::format::eviction::Victims;
 use crate::limits::{
-    COLD_PER_MILLE, EVICTION_LOOKS_PER_TURN, EVICTION_PLAN_TICKS, EVICTION_SAMPLES,
+    COLD_PER_MILLE, EVICTION_CHECKS_PER_TURN, EVICTION_PLAN_TICKS, EVICTION_SAMPLES,
     EVICTION_STALL_TICKS, VICTIMS_BYTES_MAX,
 };
 use crate::replica::executor::Executor;
@@ -147,7 +147,7 @@ impl Evictor {
             keyspace.table().residents_from(self.hand),
             Vec::with_capacity(WARM_KEYS_MAX),
         );
-        for _ in 0..EVICTION_LOOKS_PER_TURN / WARM_KEYS_MAX {
+        for _ in 0..EVICTION_CHECKS_PER_TURN / WARM_KEYS_MAX {
             some.extend(around.by_ref().take(WARM_KEYS_MAX));
             if some.is_empty() {
                 // No more keys are cold enough. Make a new plan at the next tick.

@@ -18,7 +18,7 @@ use super::requests::{Obstacle, Request};
 use crate::format::loans::{Age, LoanNote, LoanStep, put_step};
 use crate::limits::{
     BORROWED_BYTES_MAX, KEPT_LARGE_BYTES, KEPT_LARGE_TICKS, KEPT_SHARED_TICKS, KEPT_TICKS_MAX,
-    LOAN_LOOK_TICKS, MANY_KEYS, TRAVEL_COPIES,
+    LOAN_CHECK_TICKS, MANY_KEYS, TRAVEL_COPIES,
 };
 
 /// The retry timeout of a loan request grows by one tick per this many keys, for encoding and decoding them.
@@ -273,7 +273,7 @@ impl Primary<'_> {
                 }
                 (Stage::NotHere, _) => loan
                     .requested
-                    .is_some_and(|(_, tick)| now_tick < tick + LOAN_LOOK_TICKS),
+                    .is_some_and(|(_, tick)| now_tick < tick + LOAN_CHECK_TICKS),
                 (Stage::TooLarge | Stage::Large, _) => false,
                 // Yield to an older request (wound-wait). At equal age, this request needs a larger loan.
                 (_, Some(age)) => loan.recalled.is_none_or(|other| age < other),
@@ -430,7 +430,7 @@ impl Primary<'_> {
     }
 
     /// Resends unconfirmed returns of borrowed keys. Forgets loans once confirmed, or if the lender is gone.
-    pub(super) fn look_at_borrowed(&mut self) {
+    pub(super) fn check_borrowed(&mut self) {
         let (borrowed, mut forgotten) = (self.keyspace.loans().borrowed(), Vec::new());
         self.work
             .home

@@ -332,7 +332,7 @@ impl Primary<'_> {
     }
 
     /// Resends the offers of keys that are still lent, and drops loan requests that are no longer repeated.
-    pub(super) fn look_at_locks(&mut self) {
+    pub(super) fn check_locks(&mut self) {
         let now_tick = self.env.now_tick;
         self.work.lender.requests.retain(|_, ask| {
             now_tick

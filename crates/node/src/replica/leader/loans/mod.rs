@@ -93,7 +93,7 @@ pub(crate) struct LoanDriver {
     inherited: (Index, BatchNumber),
     /// True if something has changed, so that the queue of lock waiters must be scanned again.
     needs_pass: bool,
-    looked_tick: u64,
+    checked_tick: u64,
 }
 
 impl LoanDriver {
@@ -104,8 +104,8 @@ impl LoanDriver {
 
     #[inline]
     /// Schedules a check of all loans for the next turn.
-    pub(crate) fn look_again(&mut self) {
-        self.looked_tick = 0;
+    pub(crate) fn check_again(&mut self) {
+        self.checked_tick = 0;
     }
 
     /// Returns the term that this replica leads, or zero.

@@ -20,7 +20,7 @@ use crate::config::command_bytes_max;
 use crate::env::Env;
 use crate::format::loans::{LoanMessage, LoanNote, LoanStep, put_step};
 use crate::headroom::Headrooms;
-use crate::limits::{LOAN_CHUNK_BYTES, LOAN_LOOK_TICKS, LOAN_RETRY_TICKS};
+use crate::limits::{LOAN_CHECK_TICKS, LOAN_CHUNK_BYTES, LOAN_RETRY_TICKS};
 use crate::log::Log;
 use crate::moves::Moving;
 use crate::peers::Peers;
@@ -113,13 +113,13 @@ impl<'a> Primary<'a> {
             self.receive(node, message);
         }
         let now_tick = self.env.now_tick;
-        if now_tick >= self.work.looked_tick + LOAN_LOOK_TICKS {
-            (self.work.looked_tick, self.work.needs_pass) = (now_tick, true);
+        if now_tick >= self.work.checked_tick + LOAN_CHECK_TICKS {
+            (self.work.checked_tick, self.work.needs_pass) = (now_tick, true);
             self.work.sealing.retain(|(slots, until_tick)| {
                 *until_tick > now_tick && self.keyspace.served().meets(slots)
             });
-            self.look_at_locks();
-            self.look_at_borrowed();
+            self.check_locks();
+            self.check_borrowed();
         }
         while std::mem::take(&mut self.work.needs_pass) {
             self.serve_queue();

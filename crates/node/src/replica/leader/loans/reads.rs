@@ -18,7 +18,7 @@ use kvorum_kv::{
     Keys, Keyspace, Reach, Rule, Spec, Terms, burst, finds_keys, keys_of, meets_all_locks, pace_of,
 };
 use kvorum_resp::Args;
-use kvorum_shard::{Ran, Shard, look};
+use kvorum_shard::{Ran, Shard, run_read};
 
 use super::LoanDriver;
 use super::primary::Primary;
@@ -97,7 +97,7 @@ impl LockedRead {
     /// should not wait for one key. It is also short for a blocking command's check of its keys, which holds
     /// up later requests on an ordered link, and which its front end resends.
     fn timeout_ticks(&self, spec: &Spec, keyspace: &Keyspace, env: &Env, peers: &Peers) -> u64 {
-        if spec.keys != Keys::Burst && !std::ptr::eq(spec, &raw const kvorum_kv::LOOK) {
+        if spec.keys != Keys::Burst && !std::ptr::eq(spec, &raw const kvorum_kv::PROBE) {
             env.deadline_ticks()
         } else if self
             .locks(keyspace)
@@ -302,7 +302,7 @@ fn run_as_step(
     };
     if *size != Size::Long {
         let bytes_max = lacks_room.then_some(SMALL_READ_BYTES);
-        match look(keyspace, spec, args, terms, bytes_max) {
+        match run_read(keyspace, spec, args, terms, bytes_max) {
             ran if ran.is_long() => *size = Size::Long,
             Ran::Replied(draft) if lacks_room && draft.is_cut => *size = Size::Large,
             ran => return Some(ran),

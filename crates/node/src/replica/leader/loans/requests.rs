@@ -30,7 +30,7 @@ use super::remote::RoundTrips;
 use crate::clients::{DISSOLVED, redirect};
 use crate::env::Env;
 use crate::format::loans::{Age, LoanStep, put_step};
-use crate::limits::{FEW_KEYS, LOAN_LOOK_TICKS, MANY_KEYS, WAITING_REQUESTS_MAX};
+use crate::limits::{FEW_KEYS, LOAN_CHECK_TICKS, MANY_KEYS, WAITING_REQUESTS_MAX};
 use crate::replica::requests::batch::BatchNumber;
 use crate::replica::requests::receipts::TOO_LATE;
 use crate::turn::Outbox;
@@ -327,7 +327,7 @@ impl Primary<'_> {
             let has_found = Arc::make_mut(&mut request.wants).merge(wants);
             request.findings += u32::from(has_found);
             if misses_slots && !has_found {
-                request.not_before_tick = now_tick + LOAN_LOOK_TICKS;
+                request.not_before_tick = now_tick + LOAN_CHECK_TICKS;
             }
             (request.batch, request.loans) = (None, Vec::new());
             self.out.counters.taken_back += 1;

@@ -1,6 +1,6 @@
 //! Clients blocked on keys of several slots. An attempt over shards locks its keys, so they probe first.
 //!
-//! 1. The front end sends each shard one *probe* (`LOOK`) with its keys. The primary queues the client, and
+//! 1. The front end sends each shard one *probe* (`PROBE`) with its keys. The primary queues the client, and
 //!    then reads the keys as any read does. So the client misses nothing, and takes no lock and no log entry.
 //! 2. A primary *offers* the client an element of one key, in its answer or later.
 //! 3. The client leaves the queues of the other shards, which passes their offers on. The front end tries the
@@ -21,7 +21,7 @@ use kvorum_base::slot::slot_of;
 
 use super::{Blocking, Wait};
 use crate::backend::Via;
-use crate::backend::look::{Finding, Look};
+use crate::backend::probe::{Finding, Probe};
 use crate::bugs;
 use crate::context::Context;
 use crate::limits::{OFFER_TICKS, SHARED_TRIES_REFUSED_MAX};
@@ -33,7 +33,7 @@ use crate::router::table::{Owner, SubRequest};
 enum Stage {
     /// A probe must be sent.
     Due,
-    Looking,
+    Probing,
     /// The client is in the primary's wait queues, and will be notified of an element.
     Queued,
     /// The key at this index probably has an element, so an attempt is worthwhile.
@@ -70,22 +70,22 @@ impl Wait {
         let mut open = self
             .parts
             .values()
-            .filter(|part| part.stage == Stage::Looking);
+            .filter(|part| part.stage == Stage::Probing);
         open.all(|part| !reads_all && part.indexes[0] > first)
             .then_some((first, fails))
     }
 
-    fn send_looks(&mut self, cx: &mut Context) {
+    fn send_probes(&mut self, cx: &mut Context) {
         let keys: Vec<&[u8]> = self.blocked().keys().collect();
         let due = self.parts.iter().filter(|(_, part)| part.is_due());
         for (number, part) in due {
             let args = self.blocked().narrowed(&part.indexes);
             let slot = slot_of(keys[part.indexes[0]]);
             let call = self.call(cx.env.deadline_tick());
-            cx.send_args(&call, args, slot, Owner::Look(*number));
+            cx.send_args(&call, args, slot, Owner::Probe(*number));
         }
         for part in self.parts.values_mut().filter(|part| part.is_due()) {
-            part.stage = Stage::Looking;
+            part.stage = Stage::Probing;
         }
     }
 
@@ -94,7 +94,7 @@ impl Wait {
         let reads_all = self.blocked().reads_all_keys();
         for (number, part) in &mut self.parts {
             match part.stage {
-                Stage::Looking => continue,
+                Stage::Probing => continue,
                 Stage::Ready(index) if reads_all || index == offered => {}
                 _ => cx
                     .router
@@ -128,10 +128,10 @@ impl Blocking {
     }
 
     /// Takes the next step for an idle blocked client: a probe, an attempt, or the end of its wait.
-    pub(super) fn look_or_try(&mut self, cx: &mut Context, conn: ConnId) {
+    pub(super) fn probe_or_try(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         if wait.parts.values().any(Part::is_due) {
-            wait.send_looks(cx);
+            wait.send_probes(cx);
         }
         let end = wait.end_at(cx.env.now_tick);
         let Some((first, fails)) = wait.first_finding() else {
@@ -166,7 +166,7 @@ impl Blocking {
         }
     }
 
-    pub(crate) fn look_answered(
+    pub(crate) fn probe_answered(
         &mut self,
         cx: &mut Context,
         sub_request: &SubRequest,
@@ -188,9 +188,9 @@ impl Blocking {
         part.stage = Stage::Due;
         match outcome {
             _ if wait.is_tried => cx.router.leave_queue(&cx.env, part.at.take(), conn, number),
-            Outcome::Done(reply) => match Look::parse(reply, part.indexes.len()) {
-                Some(look) => self.take_look(cx, conn, number, look),
-                None => self.stop_looking(cx, conn),
+            Outcome::Done(reply) => match Probe::parse(reply, part.indexes.len()) {
+                Some(probe) => self.take_probe(cx, conn, number, probe),
+                None => self.stop_probing(cx, conn),
             },
             _ if !outcome.is_definite() && wait.nothing_tick.is_some() => {}
             _ => self.wait_ends(cx, conn, cx.clients.outcome_writer(outcome)),
@@ -198,13 +198,13 @@ impl Blocking {
         self.go_on(cx, conn);
     }
 
-    fn take_look(&mut self, cx: &Context, conn: ConnId, number: u64, mut look: Look) {
+    fn take_probe(&mut self, cx: &Context, conn: ConnId, number: u64, mut probe: Probe) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         // An offer to another client may expire. A client that cannot wait that long competes for it.
         let is_hurried =
             wait.nothing_tick.is_none() && wait.end_at(cx.env.now_tick + OFFER_TICKS).is_some();
         let Part { indexes, stage, .. } = wait.parts.get_mut(&number).expect("a part that looks");
-        *stage = match look.finding {
+        *stage = match probe.finding {
             Finding::Offer(index) => Stage::Ready(indexes[index]),
             Finding::Taken(index) if is_hurried => Stage::Ready(indexes[index]),
             Finding::MustRun if !wait.has_run => Stage::Ready(indexes[0]),
@@ -216,16 +216,16 @@ impl Blocking {
                 return self.add_part(conn, foreign);
             }
         };
-        if !look.pins.is_empty() {
-            for (index, _) in &mut look.pins {
+        if !probe.pins.is_empty() {
+            for (index, _) in &mut probe.pins {
                 *index = indexes[*index];
             }
-            wait.args = wait.blocked().pinned(&look.pins);
+            wait.args = wait.blocked().pinned(&probe.pins);
         }
     }
 
     /// Falls back to [`super::registrations`] for a client, since a node of an older release has no probes.
-    fn stop_looking(&mut self, cx: &mut Context, conn: ConnId) {
+    fn stop_probing(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         for (number, part) in std::mem::take(&mut wait.parts) {
             self.numbers.remove(&number);
@@ -249,7 +249,7 @@ impl Part {
     }
 
     /// Schedules a new probe, unless this part has found something or has a probe in flight.
-    pub(super) fn look_again(&mut self) {
+    pub(super) fn probe_again(&mut self) {
         if self.stage == Stage::Queued {
             self.stage = Stage::Due;
         }

@@ -1,4 +1,4 @@
-//! A primary's answer to a blocked client's probe (a `Look`): a read that queues it on one shard's keys.
+//! A primary's answer to a blocked client's probe: a read that queues it on one shard's keys.
 //!
 //! ```text
 //! [kind, [place ...], [place id ...]]
@@ -28,13 +28,13 @@ pub(crate) enum Finding {
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Look {
+pub(crate) struct Probe {
     pub(crate) finding: Finding,
     /// The stream ids that XREAD's `$` resolves to, by key index. See [`kvorum_kv::Preview::pins`].
     pub(crate) pins: Vec<(usize, String)>,
 }
 
-impl Look {
+impl Probe {
     pub(crate) fn of(finding: Finding) -> Self {
         let pins = Vec::new();
         Self { finding, pins }
@@ -106,11 +106,11 @@ mod tests {
             Finding::Elsewhere(vec![1, 2]),
         ] {
             let pins = vec![(2, "7-1".to_owned())];
-            let (look, mut reply) = (Look { finding, pins }, Vec::new());
-            look.write_reply(&mut Replies::stored(&mut reply));
-            assert_eq!(Look::parse(&reply, 3), Some(look));
-            assert_eq!(Look::parse(&reply, 2), None);
+            let (probe, mut reply) = (Probe { finding, pins }, Vec::new());
+            probe.write_reply(&mut Replies::stored(&mut reply));
+            assert_eq!(Probe::parse(&reply, 3), Some(probe));
+            assert_eq!(Probe::parse(&reply, 2), None);
         }
-        assert_eq!(Look::parse(b"-ERR unknown command 'LOOK'\r\n", 3), None);
+        assert_eq!(Probe::parse(b"-ERR unknown command 'LOOK'\r\n", 3), None);
     }
 }
