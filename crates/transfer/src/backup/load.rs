@@ -124,7 +124,7 @@ pub(super) fn load(
         let read = |worker: &mut Worker,
                     file: &Opened,
                     wants: &dyn Fn(&Key) -> bool,
-                    is_difference: bool| {
+                    is_differential: bool| {
             let mut loader = Loader::new(&worker.runtime, &mut worker.import);
             (loader.later_ms, loader.writers) = (later_ms, Some(sender.clone()));
             each_key(file, |key, reader| {
@@ -134,7 +134,7 @@ pub(super) fn load(
                 }
                 may_write()?;
                 worker.expiries.add(key.end, later_ms);
-                worker.met.extend(is_difference.then(|| name_of(&key)));
+                worker.met.extend(is_differential.then(|| name_of(&key)));
                 match key.end {
                     Some(GONE) => Ok(()),
                     _ => loader.take(key, file, reader),

@@ -34,7 +34,7 @@ use crate::topology::{Connector, Topology};
 use crate::units::{amount, now_ms, time};
 
 /// The maximum number of differential backups that build on one full backup.
-const DIFFERENCES_MAX: usize = 100;
+const DIFFERENTIALS_MAX: usize = 100;
 /// The approximate size limit of a backup's file. One for an object store is written to this machine first.
 const FILE_BYTES: u64 = 256 << 20;
 /// The pause between two polls while a shard has no primary.
@@ -335,10 +335,10 @@ fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &O
 fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
     folder.chain(&last.name()).is_ok_and(|chain| {
         let files = chain.iter().flat_map(|backup| &backup.files);
-        let differences = files.filter(|rdb_file| rdb_file.is_difference);
+        let differentials = files.filter(|rdb_file| rdb_file.is_difference);
         last.ordered.is_empty()
-            && chain.len() <= DIFFERENCES_MAX
-            && differences.map(|rdb_file| rdb_file.keys).sum::<u64>() <= last.keys / 2
+            && chain.len() <= DIFFERENTIALS_MAX
+            && differentials.map(|rdb_file| rdb_file.keys).sum::<u64>() <= last.keys / 2
             && folder.has_files_of(&chain)
     })
 }
@@ -398,8 +398,8 @@ fn fill(
             }
         }
     }
-    let has_differences = backup.files.iter().any(|rdb_file| rdb_file.is_difference);
-    backup.parent = parent.filter(|_| has_differences).map(Backup::name);
+    let has_differentials = backup.files.iter().any(|rdb_file| rdb_file.is_difference);
+    backup.parent = parent.filter(|_| has_differentials).map(Backup::name);
     Ok(())
 }
 
